@@ -1,10 +1,12 @@
-//! Argo CD's REST gateway: its paths, parameters and shapes under `/api/v1/`, so that what speaks to Argo CD speaks to a hub.
+//! The Argo CD gateway. It serves Argo CD's REST API under `/api/v1/`, so that existing Argo CD clients work with a
+//! hub.
 //!
-//! Every request becomes one or more requests of the resource API, sent through the same door as a client's: accounts, limits,
-//! admission and the log are those of [`crate::server::entry`]. Nothing here reads or writes a state around it, but for what a refresh
-//! waits for, and for the projects' rules that Argo CD checks before it stores an Application.
+//! Each request is translated into one or more internal requests to the hub's Kubernetes API. These go through
+//! [`crate::server::entry`], so the usual authentication, limits, authorization and validation apply. The gateway never
+//! writes the state directly. It reads the state directly only for a few checks, such as waiting for a refresh and
+//! validating an Application against its project.
 //!
-//! Errors are grpc-gateway's: `{"error", "code", "message"}` with the code of gRPC.
+//! Errors have grpc-gateway's format, `{"error", "code", "message"}`, with a gRPC status code.
 
 mod applications;
 pub(crate) mod badge;
@@ -41,7 +43,8 @@ use crate::server::entry::ApiServer;
 
 type Answered = Result<Response<Body>, ArgoError>;
 
-/// First segments below `/api/v1` that are Argo CD's; the others are Kubernetes' own.
+/// The first path segments after `/api/v1` that belong to Argo CD's API. All other paths there belong to the Kubernetes
+/// core API.
 const ROOTS: &[&str] = &[
     "account",
     "applications",
@@ -59,7 +62,7 @@ const ROOTS: &[&str] = &[
     "write-repositories",
 ];
 
-/// The segments of a path of the gateway, decoded; `None` for any other path.
+/// Returns the percent-decoded segments of an Argo CD API path, or `None` for any other path.
 pub(super) fn path(path: &str) -> Option<Vec<String>> {
     if path.trim_end_matches('/') == "/api/version" {
         return Some(vec!["version".to_owned()]);
@@ -70,7 +73,8 @@ pub(super) fn path(path: &str) -> Option<Vec<String>> {
     Some(segments)
 }
 
-/// The headers of a request, with Argo CD's cookie as a bearer token where that counts.
+/// Returns a request's headers. On Argo CD API paths, the `argocd.token` cookie is added as a bearer token if there is
+/// no `Authorization` header.
 pub(super) fn credentials(parts: &Parts) -> HeaderMap {
     let mut headers = parts.headers.clone();
     if let Some(token) = gate::cookie(&headers).filter(|_| path(parts.uri.path()).is_some()) {
@@ -80,7 +84,7 @@ pub(super) fn credentials(parts: &Parts) -> HeaderMap {
 }
 
 impl ApiServer {
-    /// Answers a path of the gateway; the text is the account that asked.
+    /// Handles a request to Argo CD's API. Returns the response and the caller's user name.
     pub(super) async fn argo(&self, path: Vec<String>, parts: Parts, body: Body) -> (Response<Body>, String) {
         let mut gate = match Gate::new(self, parts) {
             Ok(gate) => gate,
@@ -107,7 +111,7 @@ impl ApiServer {
         (response, account)
     }
 
-    /// What anybody may ask.
+    /// Handles the Argo CD routes that need no authentication. Returns `None` for other routes.
     async fn argo_public(&self, gate: &Gate<'_>, path: &[&str]) -> Option<Answered> {
         match (gate.method.as_str(), path) {
             ("GET", ["version"]) => Some(Ok(session::version())),
@@ -144,7 +148,7 @@ async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> An
     }
 }
 
-/// `GET /api/v1/account/can-i/RESOURCE/ACTION/OBJECT`
+/// Returns whether the caller has a permission. Handles `GET /api/v1/account/can-i/RESOURCE/ACTION/OBJECT`.
 async fn can_i(gate: &Gate<'_>, resource: &str, action: &str, object: &str) -> Answered {
     let (state, _) = gate.api.read_state(None).await?;
     let rights = gate.api.policies.rights(&state, gate.identity().await?);
@@ -153,7 +157,7 @@ async fn can_i(gate: &Gate<'_>, resource: &str, action: &str, object: &str) -> A
     Ok(gate::json(&serde_json::json!({"value": if is_allowed { "yes" } else { "no" }})))
 }
 
-/// The refusal of what the gateway has and Windlass has not.
+/// Returns the error for an Argo CD feature that Windlass does not implement.
 fn unimplemented(what: &str) -> ArgoError {
     ArgoError::new(Code::Unimplemented, what)
 }

@@ -1,7 +1,8 @@
-//! Who asks: a bearer token, else the cookie of a session, else a client certificate. Errors never say what was wrong with one.
+//! Authenticates a request by its bearer token, session cookie or client certificate, in that order. Errors never
+//! reveal why a credential was rejected.
 //!
-//! An address that keeps sending wrong tokens gets 429; a right token always passes, since another process behind the same address
-//! must not be able to lock it out.
+//! An address that keeps sending invalid tokens gets HTTP 429. A valid token is always accepted, so that another client
+//! behind the same address cannot lock its owner out.
 
 pub mod accounts;
 mod browser;
@@ -42,7 +43,7 @@ pub(super) use self::{
     sign_in::{NOT_REVOCABLE, SignInRoute},
 };
 
-/// Knows the accounts, and who has failed lately.
+/// The state of authentication: the credential store, the cached sign-in settings and the counts of recent failures.
 pub(super) struct Authenticator {
     vault: Vault,
     settings: Mutex<Option<Arc<Settings>>>,
@@ -60,20 +61,22 @@ impl Authenticator {
         }
     }
 
-    /// Counts a wrong credential.
+    /// Counts an invalid credential from an address. Returns a 401 error, or a 429 error if the address has exceeded
+    /// its limit.
     fn failed(&self, address: Option<IpAddr>) -> ApiError {
         let counted = address.map(|address| self.failures.count(throttle::network(address), Instant::now()));
         counted.and_then(Result::err).unwrap_or_else(ApiError::unauthorized)
     }
 
-    /// Whether this address may still make the hub ask others on its behalf.
+    /// Fails with HTTP 429 if an address has sent too many invalid credentials. Call it before contacting other hubs or
+    /// the identity provider on that client's behalf.
     fn admit(&self, address: Option<IpAddr>) -> Result<(), ApiError> {
         address.map_or(Ok(()), |address| self.failures.admit(&throttle::network(address), Instant::now()))
     }
 }
 
 impl ApiServer {
-    /// Who sends these headers.
+    /// Authenticates a request and returns the caller's identity.
     pub(super) async fn identify(
         &self,
         headers: &HeaderMap,
@@ -99,9 +102,9 @@ impl ApiServer {
             }
             self.session_of(&ticket, address).await?.map(|(_, identity)| identity)
         } else if let Some(certificate) = remote.and_then(|remote| remote.certificate.as_deref()) {
-            // A browser shows its certificate whichever page asks.
+            // A browser presents its client certificate regardless of which site triggers the request.
             require_same_site(headers)?;
-            // A connection may outlive it.
+            // The certificate may have expired since the connection was opened.
             (vault.now() <= certificate.not_after).then(|| Identity {
                 origin: Origin::Certificate,
                 groups: certificate.organizations.clone(),
@@ -113,20 +116,21 @@ impl ApiServer {
         identity.ok_or_else(|| self.authenticator.failed(address))
     }
 
-    /// Fails without the group's key or state, where a right credential would be called wrong.
+    /// Returns the credential store. Fails if this hub does not yet have the operator key or the replicated state,
+    /// because valid credentials would then be rejected as invalid.
     fn vault(&self) -> Result<&Vault, ApiError> {
         self.context.sealer.key_id()?;
         if self.context.replica.state().meta().cluster_id.is_empty() {
             return Err(ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "ServiceUnavailable",
-                "this hub is joining its group",
+                "this hub is still joining the hub cluster; try again shortly",
             ));
         }
         Ok(&self.authenticator.vault)
     }
 
-    /// Read again only when one of their objects has changed.
+    /// Returns the sign-in settings. They are cached until one of their ConfigMaps or Secrets changes.
     pub(super) fn sign_in_settings(&self, state: &State) -> Result<Arc<Settings>, ApiError> {
         let mut known = self.authenticator.settings.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(settings) = known.as_ref().filter(|settings| settings.is_of(state)) {
@@ -134,12 +138,12 @@ impl ApiServer {
         }
         let settings = Settings::read(state, &self.context.sealer, &self.context.addresses)?;
         for problem in &settings.problems {
-            tracing::warn!(problem, "a setting of sign-in is wrong");
+            tracing::warn!(problem, "invalid sign-in setting");
         }
         Ok(Arc::clone(known.insert(Arc::new(settings))))
     }
 
-    /// A token of an account or a role, or an ID token.
+    /// Verifies an account token, a project role token or an OIDC ID token. Returns `None` if the token is invalid.
     async fn prove_token(&self, token: &str, address: Option<IpAddr>) -> Result<Option<Proven>, ApiError> {
         let (vault, hash) = (&self.authenticator.vault, TokenHash::of(token));
         let find = |state: &State, settings: &Settings| {
@@ -155,7 +159,7 @@ impl ApiServer {
             (None, Ok(provider)) => match Box::pin(provider.accept(token, vault.now())).await {
                 Ok(grant) => Ok(Proven::by_provider(provider, grant)),
                 Err(OidcError::Refused(reason)) => {
-                    tracing::debug!(reason, "a token is not the provider's");
+                    tracing::debug!(reason, "the bearer token is not a valid ID token of the identity provider");
                     Ok(None)
                 }
                 Err(error) => Err(error.into()),
@@ -180,7 +184,8 @@ impl ApiServer {
         .await
     }
 
-    /// What this hub does not know, another may have given out a moment ago.
+    /// Looks up a credential in the local state, and then in the latest state if it is not found. Another hub may have
+    /// issued the credential a moment ago.
     async fn look_up<T>(
         &self,
         address: Option<IpAddr>,
@@ -213,7 +218,8 @@ impl From<OidcError> for ApiError {
     }
 }
 
-/// Whether a request comes with what a client sends by itself: the cookie of a session, or a certificate.
+/// Returns whether a request carries a credential that browsers send automatically: a session cookie or a client
+/// certificate.
 pub(super) fn has_ambient_credential(headers: &HeaderMap, remote: Option<&Remote>) -> bool {
     browser::cookie(headers, browser::SESSION).is_some() || remote.is_some_and(|remote| remote.certificate.is_some())
 }

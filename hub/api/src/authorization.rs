@@ -1,7 +1,8 @@
-//! The one place where permissions are checked: for a route before its handler runs, and for a write once its content is known.
+//! All authorization checks. A route is checked before its handler runs, and a write is checked again once its content
+//! is known.
 //!
-//! What a route needs stands in [`permission`], what objects and changes need in [`windlass_hub_core::access`]. Lists and watches are
-//! narrowed by the [`View`](crate::kubernetes::object::View) of their caller.
+//! [`permission`] defines the permissions that routes require, and [`windlass_hub_core::access`] those that objects and
+//! changes require. Lists and watches are filtered by the caller's [`View`](crate::kubernetes::object::View).
 
 mod lapse;
 pub(super) mod permission;
@@ -35,12 +36,14 @@ use crate::{
 
 pub(super) use self::{lapse::while_admitted, policies::Policies};
 
-/// An extension of requests that Argo CD's paths make: there a list is empty instead of forbidden, and no Secret gets out.
+/// A request extension that marks internal requests of the Argo CD gateway. For these, a forbidden list is returned as
+/// empty, and reads of Secrets are not audited because the gateway never returns secret values.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ForArgo;
 
 impl ApiServer {
-    /// Lets a request in, with the newest rights of its caller; gives its body back.
+    /// Authorizes a request against the caller's current permissions and audits it if necessary. Returns the body for
+    /// the handler.
     pub(super) async fn admit(&self, route: &Route, asked: &mut Asked, mut body: Body) -> Result<Body, ApiError> {
         let mut content = Value::Null;
         if asked.method == Method::POST && route.is_judged_by_body() {
@@ -59,7 +62,7 @@ impl ApiServer {
     }
 
     async fn check(&self, route: &Route, asked: &mut Asked, content: &Value) -> Result<(), ApiError> {
-        // What was given or taken at another hub counts at once.
+        // Use the latest state, so that a policy change made through another hub takes effect immediately.
         let (state, _) = self.read_state(None).await?;
         asked.rights = self.policies.rights(&state, &asked.identity);
         let question = Question { method: &asked.method, query: &asked.query, body: content, who: &asked.identity };
@@ -77,10 +80,11 @@ impl ApiServer {
             if !is_incidental(route, asked) {
                 self.recorder.note(deed(route, asked, content, Some(&lack)));
             }
-            // What is lacking names the project of the object.
+            // The missing permission contains the object's project, so show it only to a caller who may read the
+            // object.
             return Err(refusal(route, asked, is_seen.then_some(&lack)));
         }
-        // Nobody was asked about what comes into being after this look.
+        // Fail now if the object does not exist: an object created after this check would not have been authorized.
         let may_be_new = match route {
             Route::Resource(_) => {
                 asked.method == Method::PATCH || asked.query.flag("watch") && asked.method == Method::GET
@@ -92,7 +96,7 @@ impl ApiServer {
             .map_or(Ok(()), |key| Err(ApiError::not_found(&key)))
     }
 
-    /// For what was let in and then failed on a password or a token.
+    /// Audits an authorized request to change a password or a token that failed in its handler.
     pub(super) fn note_failure(&self, asked: &Asked, error: &ApiError) {
         if asked.method != Method::GET {
             self.recorder.note(asked.deed(
@@ -103,7 +107,8 @@ impl ApiServer {
         }
     }
 
-    /// Lets writes be proposed, bound to the objects by which they were judged.
+    /// Authorizes writes by their content. Adds preconditions, so that the writes fail if the checked objects change
+    /// before the commit.
     pub(super) fn admit_writes(
         &self,
         asked: &Asked,
@@ -161,25 +166,28 @@ impl Asked {
         }
     }
 
-    /// Whether a list of a kind has to be narrowed for the caller.
+    /// Returns whether the caller may read only some objects of a kind, so that lists must be filtered.
     pub(super) fn sees_part(&self, kind: Kind) -> bool {
         !self.rights.have(&Guarded::on_all(kind))
     }
 
-    /// Whether the caller has a permission that widens an answer, where another one lets the request in.
+    /// Returns whether the caller has a permission. Handlers use it for permissions beyond the one that the route
+    /// requires.
     pub(super) fn has(&self, permission: &Permission) -> bool {
         self.rights.have(permission)
     }
 }
 
-/// Whether a write may turn out to be no update, but a refresh, a sync or a decision: [`ApiServer::admit_writes`] knows.
+/// Returns whether a PUT or PATCH may be only a refresh, a sync or a rollout decision, which needs no `update`
+/// permission. [`ApiServer::admit_writes`] checks the actual change.
 fn may_only_ask(route: &Route, method: &Method) -> bool {
     let Route::Resource(Target { kind, name: Some(_), .. }) = route else { return false };
     matches!(*method, Method::PUT | Method::PATCH)
         && matches!(kind, Kind::Application | Kind::ApplicationSet | Kind::Rollout)
 }
 
-/// Looks that clients and Argo CD's paths take by the way, and do without.
+/// Returns whether a request is an optional background read by a client or by the Argo CD gateway. Denials of such
+/// reads are not audited.
 fn is_incidental(route: &Route, asked: &Asked) -> bool {
     let Route::Resource(Target { kind, name, .. }) = route else { return matches!(route, Route::HubStatus) };
     let is_setting = asked.is_for_argo && matches!(kind, Kind::ConfigMap | Kind::Secret);
@@ -188,7 +196,8 @@ fn is_incidental(route: &Route, asked: &Asked) -> bool {
     asked.method == Method::GET && (is_setting || is_overview && name.is_none())
 }
 
-/// `kubectl --as` asks about somebody else. Nothing is done in another name, nor in the caller's own where another was meant.
+/// Applies `kubectl --as`, which is supported only for reviews by administrators. Discovery ignores it. Other requests
+/// are rejected, so that they never run under the caller's own identity by mistake.
 fn impersonate(route: &Route, asked: &mut Asked) -> Result<(), ApiError> {
     let named = |header| {
         asked.headers.get_all(header).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
@@ -200,14 +209,15 @@ fn impersonate(route: &Route, asked: &mut Asked) -> Result<(), ApiError> {
             asked.identity = Identity::named(&user, named("impersonate-group").collect());
         }
         _ => {
-            let message = "--as works only with `kubectl auth`, and for administrators";
+            let message = "impersonation (--as) is supported only for `kubectl auth` commands run by an administrator";
             return Err(ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message));
         }
     }
     Ok(())
 }
 
-/// Whether a request is worth a record although it may change nothing in the state. A patch answers with the whole Secret.
+/// Returns whether a request is audited even if it does not change the state. This includes patches of a Secret,
+/// because the response contains the whole Secret.
 fn is_recorded(route: &Route, asked: &Asked) -> bool {
     match route {
         Route::Resource(target) => target.kind == Kind::Secret && asked.method != Method::POST && !asked.is_for_argo,
@@ -232,7 +242,7 @@ fn deed(route: &Route, asked: &Asked, content: &Value, lack: Option<&str>) -> De
                 lack,
             )
         }
-        // What a write changes has a record of its own.
+        // Record only the read. The changes of a write get their own audit record.
         Route::Resource(_) if lack.is_none() => asked.deed("get", object, lack),
         Route::Resource(target) => asked.deed(verb(asked, target), object, lack),
         Route::Ask { part: AskPart::Actions, .. } if asked.method == Method::POST => {
@@ -257,12 +267,12 @@ fn refusal(route: &Route, asked: &Asked, lack: Option<&str>) -> ApiError {
         ApiError::new(StatusCode::FORBIDDEN, "Forbidden", format!("{} is forbidden: User {user:?}", asked.path))
     };
     error.message.push_str(": permission denied");
-    let why = if asked.rights.are_none() { Some("no policy gives this user or its groups a role") } else { lack };
+    let why = if asked.rights.are_none() { Some("the RBAC policy grants no role to this user or its groups") } else { lack };
     error.message.extend(why.map(|why| format!(": {why}")));
     error
 }
 
-/// As Kubernetes calls it.
+/// Returns the Kubernetes RBAC verb of a request, such as `list` or `patch`.
 fn verb(asked: &Asked, target: &Target) -> &'static str {
     match (&asked.method, &target.name) {
         (&Method::GET, _) if asked.query.flag("watch") => "watch",

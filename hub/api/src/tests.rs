@@ -1,6 +1,6 @@
-//! The API as its clients see it: requests through the router, over a replica with a real Raft node of one.
+//! Tests of the API from a client's point of view. Requests go through the router to a real single-node Raft cluster.
 //!
-//! Nothing sleeps: watches are read until the expected event is there.
+//! The tests never sleep: they read a watch until the expected event arrives.
 
 mod access;
 mod argo;

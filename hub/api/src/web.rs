@@ -1,4 +1,5 @@
-//! The web page: the files of `hub/ui` as they are, for anybody. They hold no data; the page asks the API as every client does.
+//! Serves the web UI's static files from `hub/ui`, without authentication. The files contain no data: the UI calls the
+//! API like any other client.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -13,7 +14,7 @@ macro_rules! embedded {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../../ui/", $name)))),*] };
 }
 
-/// Name and text of every file; a test holds this against the folder.
+/// The name and contents of every web UI file. A test checks this list against the `hub/ui` folder.
 pub(super) const FILES: &[(&str, &str)] = embedded![
     "base.css",
     "icon.svg",
@@ -60,21 +61,24 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/warnings.js",
 ];
 
-/// First segments of the addresses that the page shows by itself; Argo CD's links are among them.
+/// The first path segments that the web UI routes on the client side, including those of Argo CD's links. These paths
+/// get `index.html`.
 const VIEWS: [&str; 9] =
     ["", "applications", "applicationsets", "audit", "clusters", "login", "rollouts", "settings", "user-info"];
 
-/// Nothing inline and nothing from elsewhere. Without any policy of Trusted Types, browsers refuse to read a text as HTML at all.
+/// The Content Security Policy of the web UI. It forbids inline code and other origins. It allows no Trusted Types
+/// policy, so browsers refuse to parse any string as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// Text and entity tag by name. The tag is of the content, so that all hubs of a release agree.
+/// The contents and `ETag` of each file, by name. The tag is a content hash, so all hubs of one Windlass version return
+/// the same tag.
 static TAGGED: LazyLock<BTreeMap<&str, (&str, String)>> = LazyLock::new(|| {
     FILES.iter().map(|(name, text)| (*name, (*text, format!("\"{}\"", Digest::of(text.as_bytes()))))).collect()
 });
 
-/// The file that a request asks for; `None` for a request of the API.
+/// Returns the response for a web UI file, or `None` if the request is for the API.
 pub(super) fn file(parts: &Parts) -> Option<Response<Body>> {
     let name = name_of(parts.uri.path()).filter(|_| matches!(parts.method, Method::GET | Method::HEAD))?;
     let (text, tag) = TAGGED.get(name)?;

@@ -1,4 +1,4 @@
-//! A backup of the group as a download.
+//! The endpoint that downloads a backup of the hub cluster.
 
 use axum::body::Body;
 use http::{HeaderValue, Method, Response, header};
@@ -9,10 +9,11 @@ use crate::server::{
 };
 
 impl ApiServer {
-    /// `GET /apis/windlass.io/v1alpha1/hubbackup`
+    /// Streams a backup. Handles `GET /apis/windlass.io/v1alpha1/hubbackup`.
     pub(crate) async fn hub_backup(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::GET)?;
-        // Everything acknowledged before the request is in it, or the answer says that it may not be.
+        // The backup contains every write acknowledged before this request. If that cannot be confirmed, a response
+        // header says so.
         let (_, freshness) = self.read_state(None).await?;
         self.read_key_file();
         let backup = self.context.backend.backup().await?;

@@ -1,4 +1,5 @@
-//! The hubs through the API: status of the group, join tokens for hubs, removal, transfer of leadership.
+//! Endpoints for hub membership: the status of the hub cluster, join tokens for hubs, removal of a hub and transfer of
+//! leadership.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ use crate::{
 };
 
 impl ApiServer {
-    /// `GET .../hubstatus`
+    /// Returns the status of the hub cluster and its members. Handles `GET .../hubstatus`.
     pub(crate) async fn hub_status(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::GET)?;
         self.read_key_file();
@@ -56,7 +57,7 @@ impl ApiServer {
         Ok(response::json(StatusCode::OK, &answer))
     }
 
-    /// Every hub that the state or Raft knows, with what it says about itself.
+    /// Returns every hub in the replicated state or the Raft configuration, with the status that each one reports.
     async fn hubs(&self, status: &Status) -> Vec<Value> {
         let replica = &self.context.replica;
         let state = replica.state();
@@ -88,7 +89,7 @@ impl ApiServer {
         nodes.into_iter().map(entry).collect()
     }
 
-    /// `POST .../hubtokens`
+    /// Creates a token with which a new hub can join. Handles `POST .../hubtokens`.
     pub(crate) async fn hub_token(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::POST)?;
         let bytes = self.read_body(body).await?;
@@ -107,7 +108,7 @@ impl ApiServer {
         Ok(response::json(StatusCode::CREATED, &answer))
     }
 
-    /// `POST .../hubs/NODE/remove` and `.../lead`
+    /// Removes a hub or makes it the leader. Handles `POST .../hubs/NODE/remove` and `POST .../hubs/NODE/lead`.
     pub(crate) async fn hub_action(
         &self,
         asked: &Asked,
@@ -115,7 +116,7 @@ impl ApiServer {
         action: HubAction,
     ) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::POST)?;
-        let node: u64 = node.parse().map_err(|_| ApiError::bad_request(format!("{node:?} is no node id")))?;
+        let node: u64 = node.parse().map_err(|_| ApiError::bad_request(format!("invalid hub node ID {node:?}: expected a number; `windlass hub members` lists the IDs")))?;
         let replica = &self.context.replica;
         match action {
             HubAction::Remove => {

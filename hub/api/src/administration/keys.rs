@@ -1,4 +1,4 @@
-//! The operator keys of the hubs: which one seals, who holds which, and the change to a new one.
+//! Endpoints that show and rotate the operator key, with which the hubs encrypt Secrets.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,20 +21,21 @@ use crate::server::{
     response,
 };
 
-/// Hubs look at their files every five seconds; then it goes through the log.
+/// How long to wait for all hubs to report a new key. Each hub reads its key file every five seconds and reports the
+/// result through Raft.
 const TOLD_WITHIN: Duration = Duration::from_secs(8);
 const LOOK: Duration = Duration::from_millis(200);
 
 impl ApiServer {
-    /// `GET .../hubkeys`
+    /// Returns the current operator key's ID and the keys that each hub has. Handles `GET .../hubkeys`.
     pub(crate) async fn hub_keys(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::GET)?;
         self.read_key_file();
         self.keys_as_of_now().await
     }
 
-    /// `POST .../hubkeys/rotate`: the newest key in the file of this hub becomes the group's. Done already is no error,
-    /// except after a theft.
+    /// Makes the newest key in this hub's key file the current operator key. Handles `POST .../hubkeys/rotate`. If that
+    /// key is already current, the request succeeds unless `afterTheft` is set.
     pub(crate) async fn rotate_hub_key(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::POST)?;
         let bytes = self.read_body(body).await?;
@@ -55,11 +56,11 @@ impl ApiServer {
         if let Some(change) = change.map_err(|error| ApiError::internal(error.to_string()))? {
             let command = Command::ChangeKey { change: Box::new(change) };
             replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
-            tracing::info!(from = %present, to = %newest, ?names, "the operator key is replaced");
+                        tracing::info!(from = %present, to = %newest, after_theft = is_set("afterTheft"), "rotated the operator key");
         } else if matches!(names, Names::Renewed) {
             return Err(ApiError::bad_request(format!(
-                "nothing has changed: {newest}, the newest key in this hub's file, is in use already; if that one was stolen, add a \
-                 new key to the file of every hub first"
+                "the operator key was not rotated: {newest}, the newest key in this hub's key file, is already in \
+                 use. If that key was stolen, first add a new key to the key file of every hub"
             )));
         }
         self.keys_as_of_now().await
@@ -70,7 +71,8 @@ impl ApiServer {
         self.context.sealer.refresh(&self.context.operator_key_file);
     }
 
-    /// Gives hubs the time to read their files and to say that they hold a key.
+    /// Waits until every hub reports that it has `key`, or until `TOLD_WITHIN` has passed, and returns the state at
+    /// that time.
     async fn once_held(&self, key: KeyId) -> Arc<State> {
         let replica = &self.context.replica;
         let end = Instant::now() + TOLD_WITHIN;
@@ -83,7 +85,7 @@ impl ApiServer {
         }
     }
 
-    /// Hubs that nobody has heard of the key from, and that do not answer now.
+    /// Returns the hubs that have not reported `key` and are currently unreachable.
     async fn away(&self, state: &State, key: KeyId) -> Vec<u64> {
         let replica = &self.context.replica;
         let this = replica.raft().identity().node;

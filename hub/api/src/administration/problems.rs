@@ -1,6 +1,7 @@
-//! Problems of the hubs that need an operator: a lost majority, and operator key files that would not let a hub start again.
+//! Problems of the hubs that need an operator's attention: a lost majority, and operator key files that would prevent a
+//! hub from restarting.
 //!
-//! `hub status`, `hub operator-key` and the web UI all show this one list.
+//! `hub status`, `hub operator-key` and the web UI all show this list.
 
 use std::time::Duration;
 
@@ -13,15 +14,15 @@ use windlass_raft::Majority;
 
 use crate::server::context::ApiContext;
 
-/// Time between two checks for a client that follows the problems.
+/// The interval at which the problems are checked for a client that watches them.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The message of a lost majority, also the body of `/readyz`.
+/// The message for a lost Raft majority. It is also the body of `/readyz` in that case.
 pub(crate) const MAJORITY_LOST: &str = "this hub cannot reach a majority of the voting hubs: writes fail, nothing new is \
     deployed, and the data that it serves is stale. Start the stopped hubs or repair the network between them (`windlass hub \
     members`). If they are lost for good, run `windlass admin backup` on this hub and restore that backup";
 
-/// One problem of one hub.
+/// A problem of one hub that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct HubProblem {
     reason: ProblemReason,
@@ -37,7 +38,7 @@ enum ProblemReason {
 }
 
 impl ApiContext {
-    /// Returns the current problems. It reads no file and sends no request.
+    /// Returns the current problems of the hubs, without reading a file or sending a request.
     pub(crate) fn problems(&self) -> Vec<HubProblem> {
         let raft = self.replica.raft();
         let lost = (raft.majority() == Majority::Lost).then(|| HubProblem {
@@ -48,7 +49,8 @@ impl ApiContext {
         lost.into_iter().chain(self.key_file_problems()).collect()
     }
 
-    /// Returns the problems of key files: this hub's as it was last read, and those of other hubs as they have reported them.
+    /// Returns the problems with operator key files. It uses this hub's file as last read, and the keys that the other
+    /// hubs have reported.
     pub(crate) fn key_file_problems(&self) -> Vec<HubProblem> {
         let (state, this) = (self.replica.state(), self.replica.raft().identity().node);
         let sealing = state.group_key().map(|key| key.id).or_else(|| self.sealer.key_id().ok());
@@ -66,7 +68,7 @@ impl ApiContext {
         own.map(|problem| (this, problem)).into_iter().chain(others).map(describe).collect()
     }
 
-    /// Returns watch events of the type `HUB`: one at once, and one whenever the problems change.
+    /// Returns a stream of `HUB` watch events: one immediately, and one whenever the list of problems changes.
     pub(crate) fn follow_problems(self) -> impl Stream<Item = Bytes> + Send {
         stream::unfold((self, None), |(context, sent): (Self, Option<Vec<HubProblem>>)| async move {
             let mut problems = context.problems();

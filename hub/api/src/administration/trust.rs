@@ -1,4 +1,5 @@
-//! Replacing the root of the trust domain: begin and finish. The hubs follow the state that results.
+//! Endpoints that start and finish a rotation of the root certificate. They only update the replicated state, on which
+//! each hub then acts.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
@@ -17,7 +18,8 @@ use crate::server::{
 };
 
 impl ApiServer {
-    /// `POST .../hubtrust/rotate` and `.../hubtrust/finish`
+    /// Starts or finishes a rotation of the root certificate. Handles `POST .../hubtrust/rotate` and `POST
+    /// .../hubtrust/finish`.
     pub(crate) async fn hub_trust(
         &self,
         asked: &Asked,
@@ -42,7 +44,9 @@ impl ApiServer {
                 let (names, count) = trust::unready(&state).map_err(refused)?;
                 if count > 0 && !forced && trust::is_rotating(state.trust()) {
                     return Err(conflict(format!(
-                        "{count} connected agents do not have the new root, or no certificate below it, yet: {}; wait until they have renewed, or use --force: they are then cut off and renew when they come back",
+                        "cannot finish the rotation: {count} connected agents do not yet have the new root \
+                         certificate or a certificate issued under it: {}. Wait until they have renewed, or use \
+                         --force, which disconnects them and makes them renew when they reconnect",
                         names.join(", ")
                     )));
                 }

@@ -1,4 +1,4 @@
-//! Applications: list, get, create, update, patch and delete as Argo CD's gateway does them.
+//! Argo CD's Application endpoints: list, get, create, update, patch and delete.
 
 use std::time::Duration;
 
@@ -22,14 +22,14 @@ use super::{
     listing, live, operations,
 };
 
-/// How long a `get` with `refresh` waits for the comparison; then it answers with what is known.
+/// How long a `get` with `refresh` waits for the refresh to finish. After that, it returns the current Application.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(30);
 const FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreground";
 const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
 
-/// `/api/v1/applications...`
+/// Dispatches requests under `/api/v1/applications`.
 pub(super) async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> Answered {
-    // `project` is a precondition of every route of an Application.
+    // On every route of one Application, the `project` parameter must match the Application's project.
     if let Some(name) = path.first()
         && named_project(gate)?.is_some()
     {
@@ -51,7 +51,7 @@ pub(super) async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: 
     }
 }
 
-/// What a list or a stream is narrowed to beside labels.
+/// The name, project and repository filters of an Application list or stream.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filter {
     name: String,
@@ -83,13 +83,14 @@ impl Filter {
     }
 }
 
-/// Two texts that name one repository become equal.
+/// Normalizes a repository URL for comparison: lowercase, without a trailing slash or `.git`.
 pub(super) fn same_url(url: &str) -> String {
     let url = url.trim().trim_end_matches('/');
     url.strip_suffix(".git").unwrap_or(url).to_lowercase()
 }
 
-/// The label selector as a parameter of the resource API.
+/// Returns Argo CD's `selector` parameter as a `labelSelector` query parameter that starts with `mark`, or an empty
+/// string if there is no selector.
 pub(super) fn labels(gate: &Gate<'_>, mark: char) -> String {
     match gate.query("selector") {
         "" => String::new(),
@@ -97,14 +98,14 @@ pub(super) fn labels(gate: &Gate<'_>, mark: char) -> String {
     }
 }
 
-/// Reads an Application; a project that is named must be its own.
+/// Reads an Application. Fails if the request specifies a project and the Application is in another one.
 pub(super) async fn fetch(gate: &Gate<'_>, name: &str) -> Result<Value, ArgoError> {
     let application = gate.get(&object(Kind::Application, gate.namespace(), name)).await?;
     require_project(gate, &application)?;
     Ok(application)
 }
 
-/// Returns the project that a request for one Application names.
+/// Returns the project that a request for one Application specifies, if any.
 fn named_project<'a>(gate: &'a Gate<'_>) -> Result<Option<&'a str>, ArgoError> {
     match [gate.all("project"), gate.all("projects")].concat().as_slice() {
         [] => Ok(None),
@@ -115,7 +116,7 @@ fn named_project<'a>(gate: &'a Gate<'_>) -> Result<Option<&'a str>, ArgoError> {
     }
 }
 
-/// Fails if the request names a project and the Application is in another one.
+/// Fails if the request specifies a project and the Application is in another one.
 fn require_project(gate: &Gate<'_>, application: &Value) -> Result<(), ArgoError> {
     if named_project(gate)?.is_some_and(|named| named != windlass_protocol::application::project(application)) {
         return Err(ArgoError::new(Code::PermissionDenied, "permission denied"));
@@ -136,7 +137,7 @@ async fn get(gate: &Gate<'_>, name: &str) -> Answered {
     Ok(gate::json(&Fields::parse(gate.query("fields"), &[]).apply(application)))
 }
 
-/// Waits until the hub has taken the annotation away, or long enough.
+/// Waits until the hub has removed an Application's refresh annotation, or until `REFRESH_TIME_MAX` has passed.
 async fn refreshed(gate: &Gate<'_>, name: &str) {
     let replica = &gate.api.context.replica;
     let key = ObjectKey::new(Kind::Application, gate.namespace(), name);
@@ -145,7 +146,7 @@ async fn refreshed(gate: &Gate<'_>, name: &str) {
         let state = replica.state();
         !state.object(&key).is_some_and(|record| planner::asks_refresh(record))
     });
-    // What is known is the answer, whether it is new or not.
+    // A timeout is not an error: the caller returns the Application as it is.
     let _ = tokio::time::timeout(REFRESH_TIME_MAX, done).await;
 }
 
@@ -179,7 +180,8 @@ async fn create(gate: &Gate<'_>, application: &Value) -> Answered {
     }
 }
 
-/// Whether labels, annotations and finalizers of one are all in the other.
+/// Returns whether `existing` already has all the labels and annotations of `wanted`, and the same finalizers if
+/// `wanted` sets any.
 pub(super) fn metadata_is_in(wanted: &Value, existing: &Value) -> bool {
     let map = |field: &str| {
         let wanted = json::at(wanted, &["metadata", field]).and_then(Value::as_object).into_iter().flatten();
@@ -192,7 +194,8 @@ pub(super) fn metadata_is_in(wanted: &Value, existing: &Value) -> bool {
         && finalizers.is_none_or(|wanted| json::at(existing, &["metadata", "finalizers"]) == Some(wanted))
 }
 
-/// Puts spec, labels, annotations and finalizers of one object into another, as Argo CD updates; merged for an upsert.
+/// Copies the spec, labels, annotations and finalizers of `wanted` into `existing`, as an Argo CD update does. With
+/// `merge` (an upsert), other existing labels and annotations are kept.
 pub(super) fn take_over(existing: &mut Value, wanted: &Value, merge: bool) {
     if let Some(spec) = wanted.get("spec") {
         json::set(existing, &["spec"], spec.clone());
@@ -217,10 +220,11 @@ pub(super) fn take_over(existing: &mut Value, wanted: &Value, merge: bool) {
     }
 }
 
-/// Before clients give the hub up, and blame it: they wait for 60 s.
+/// The time limit for rendering an Application during validation. It is below the clients' 60-second timeout, so that
+/// they receive the real cause.
 const READ_TIME_MAX: Duration = Duration::from_secs(45);
 
-/// Refuses what could not be deployed, with Argo CD's sentences, unless `validate=false`.
+/// Rejects an Application that could not be deployed, with Argo CD's messages. `validate=false` skips the check.
 async fn validate(gate: &Gate<'_>, namespace: &str, application: &Value) -> Result<(), ArgoError> {
     if gate.flag("validate") == Some(false) {
         return Ok(());
@@ -239,12 +243,14 @@ async fn validate(gate: &Gate<'_>, namespace: &str, application: &Value) -> Resu
             Ok(Err(error)) if error.code == Code::PermissionDenied => Err(error),
             Ok(Err(error)) => Err(invalid(format!("InvalidSpecError: {}", error.message))),
             Err(_) => Err(invalid(format!(
-                "InvalidSpecError: its repository gave no manifests within {} s; without validation it can be created all the same",
+                "InvalidSpecError: timed out after {} s generating manifests from the repository; set \
+                 validate=false to save the Application without this check",
                 READ_TIME_MAX.as_secs()
             ))),
         };
     };
-    // Who may not write learns nothing; a shape that is refused is refused in its own words.
+    // Try a dry run first, so that authorization and schema errors take precedence. A caller without write access must
+    // not see the project's rules.
     let tried = if state.object(&key).is_some() {
         let path = format!("{}?dryRun=All", object(Kind::Application, namespace, &name));
         gate.json_patch(&path, json!([{"op": "add", "path": "/spec", "value": application.get("spec")}]).to_string())
@@ -288,7 +294,7 @@ async fn update_spec(gate: &Gate<'_>, name: &str, spec: &Value) -> Answered {
     Ok(gate::json(updated.await?.get("spec").unwrap_or(&Value::Null)))
 }
 
-/// `{"patch": "<text>", "patchType": "json" | "merge"}`
+/// Patches an Application. The body is `{"patch": "<text>", "patchType": "json" | "merge"}`.
 async fn patch(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
     let path = object(Kind::Application, gate.namespace(), name);
     let text = json::text(question, &["patch"]);
@@ -310,7 +316,7 @@ async fn patch(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
 async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
     let path = object(Kind::Application, gate.namespace(), name);
     let application = fetch(gate, name).await?;
-    // The Application that passed the checks is the one that is deleted.
+    // The UID precondition ensures that the deleted Application is the one that passed the checks.
     let mut options = json!({"preconditions": {"uid": json::text(&application, &["metadata", "uid"])}});
     let policy = gate.query("propagationPolicy").to_lowercase();
     let finalizer = match policy.as_str() {

@@ -1,6 +1,6 @@
-//! `/api/badge`: health and sync of an Application, or of projects, as a picture for a README.
+//! `/api/badge`: an SVG badge with the health and sync status of an Application or of projects, for use in a README.
 //!
-//! It needs no account, so it says `Unknown` of everything until `statusbadge.enabled` is set, as in Argo CD.
+//! The endpoint needs no authentication. As in Argo CD, every badge shows `Unknown` until `statusbadge.enabled` is set.
 
 use axum::body::Body;
 use http::{HeaderValue, Response, StatusCode, Uri, header};
@@ -17,12 +17,13 @@ use crate::{
     server::{entry::ApiServer, error::ApiError, response},
 };
 
-/// Badges of projects that are made at a time: each reads all Applications, and strangers may ask.
+/// Limits the number of project badges that are computed concurrently. Each one scans all Applications, and requests
+/// need no authentication.
 static PROJECT_BADGES: Semaphore = Semaphore::const_new(4);
-/// Pixels of a letter, and beside a word.
+/// The width of one character of a badge, in pixels.
 const LETTER: usize = 7;
 const MARGIN: usize = 8;
-/// Digits of a commit that are shown, as in Git.
+/// The length of an abbreviated commit SHA, as in Git.
 const SHORT: usize = 7;
 const UNKNOWN: &str = "Unknown";
 
@@ -38,7 +39,7 @@ impl ApiServer {
         let words = match (query.get("name"), query.get("project")) {
             (Some(name), _) if is_enabled => of_application(&view, name, &query),
             (None, Some(_)) if is_enabled => {
-                let busy = |_| ApiError::too_many_requests("too many badges of projects at a time, try again later");
+                let busy = |_| ApiError::too_many_requests("too many concurrent requests for project badges, try again later");
                 let place = PROJECT_BADGES.try_acquire().map_err(busy)?;
                 off_thread(move || Ok((of_projects(&view, &query), place))).await?.0
             }
@@ -67,7 +68,8 @@ fn of_application(view: &View, name: &str, query: &Query) -> Vec<String> {
     words.into_iter().flatten().map(str::to_owned).collect()
 }
 
-/// Healthy and Synced where all of their Applications are.
+/// Returns the labels of a badge for projects. They are `Healthy` and `Synced` only if all Applications of those
+/// projects are.
 fn of_projects(view: &View, query: &Query) -> Vec<String> {
     let all = view.state.objects(Kind::Application, None).map(|(_, record)| record);
     let theirs =
@@ -82,7 +84,7 @@ fn of_projects(view: &View, query: &Query) -> Vec<String> {
 fn draw(words: &[String]) -> String {
     let (mut fields, mut title, mut left) = (String::new(), Vec::new(), 0);
     for word in words {
-        // A status is whatever was written there: nothing of it may be markup.
+        // A status can contain arbitrary text, so remove every character that could be markup.
         let word: String = word.chars().filter(|it| it.is_ascii_alphanumeric() || " .-+_".contains(*it)).collect();
         let colour = match word.as_str() {
             "Healthy" | "Synced" => "#17784c",

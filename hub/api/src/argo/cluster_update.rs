@@ -1,4 +1,4 @@
-//! `PUT /api/v1/clusters/ID`: changes the fields that `updatedFields` names, or all that the body contains.
+//! `PUT /api/v1/clusters/ID`: updates the fields listed in `updatedFields`, or by default all fields in the body.
 
 use serde_json::{Map, Value, json};
 use windlass_hub_core::{
@@ -16,13 +16,13 @@ use super::{
     gate::{Gate, object},
 };
 
-/// The values of `updatedFields` in Argo CD.
+/// The values that Argo CD accepts in `updatedFields`.
 const FIELDS: [&str; 8] =
     ["annotations", "clusterResources", "config", "labels", "name", "namespaces", "project", "shard"];
-/// The maps of a cluster, each with the key that the hub maintains in it.
+/// A cluster's metadata maps, each with the key that the hub manages and that an update must preserve.
 const MAPS: [(&str, &str); 2] = [("labels", SECRET_TYPE_LABEL), ("annotations", CLUSTER_ALIAS_ANNOTATION)];
 
-/// Updates a cluster, given in Argo CD's shape, and returns the new Cluster object.
+/// Applies an update in Argo CD's cluster format and returns the updated Cluster object.
 pub(super) async fn update(gate: &Gate<'_>, current: &Value, body: &Value) -> Result<Value, ArgoError> {
     let changes = select_changes(&gate.all("updatedFields"), body)?;
     refuse_unsupported(current, &changes)?;
@@ -50,7 +50,8 @@ pub(super) async fn update(gate: &Gate<'_>, current: &Value, body: &Value) -> Re
     changed.await
 }
 
-/// Returns the fields to change with their new values. A field that is named but absent from the body is cleared, as in Argo CD.
+/// Returns the fields to change, with their new values. As in Argo CD, a field that is listed in `updatedFields` but
+/// missing from the body is cleared.
 fn select_changes(updated_fields: &[&str], body: &Value) -> Result<Map<String, Value>, ArgoError> {
     let given = |field: &str| body.get(field).filter(|value| !value.is_null()).cloned();
     let mut changes = Map::new();
@@ -75,7 +76,7 @@ fn select_changes(updated_fields: &[&str], body: &Value) -> Result<Map<String, V
     }
 }
 
-/// Refuses the changes that the caller would rely on and that Windlass cannot make.
+/// Rejects changes that Windlass cannot make and that are unsafe to ignore: namespaces, name and server URL.
 fn refuse_unsupported(current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
     let text = |field: &str| changes.get(field).and_then(Value::as_str).unwrap_or_default().trim_end_matches('/');
     let own = |path: &[&str]| json::text(current, path).trim_end_matches('/');
@@ -91,7 +92,8 @@ fn refuse_unsupported(current: &Value, changes: &Map<String, Value>) -> Result<(
     Err(ArgoError::invalid(format!("cannot update cluster {}: {problem}", own(&["name"]))))
 }
 
-/// Applies the changes to the cluster's Secret, if it has one. The Cluster follows that Secret and would otherwise lose them again.
+/// Applies the changes to the cluster's Secret, if it has one. The Cluster is derived from that Secret, which would
+/// otherwise revert the changes.
 async fn update_secret(gate: &Gate<'_>, current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
     let state = gate.api.context.replica.state();
     let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", json::text(current, &["name"])));

@@ -1,4 +1,4 @@
-//! Clusters of the gateway: Windlass has no credentials of clusters, so what Argo CD keeps of them is left out.
+//! Argo CD's cluster endpoints. Windlass stores no cluster credentials, so responses omit those fields.
 
 use axum::body::Body;
 use serde_json::{Value, json};
@@ -13,10 +13,11 @@ use super::{
     gate::{self, Gate, collection, object},
 };
 
-/// Why nobody makes a cluster here.
-const DIALS_IN: &str = "a cluster is added by its agent, which dials in: use `windlass cluster add`";
+/// The error message for requests that create a cluster or rotate its credentials.
+const DIALS_IN: &str = "Windlass stores no cluster credentials, because each cluster's agent connects to the hub. To add a cluster, \
+     run `windlass cluster add`";
 
-/// `/api/v1/clusters...`
+/// Dispatches requests under `/api/v1/clusters`.
 pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
     match (gate.method.as_str(), path) {
         ("GET", []) => {
@@ -47,13 +48,13 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
             gate.delete(&object(Kind::Cluster, "", json::text(&cluster, &["name"])), &json!({})).await?;
             Ok(gate::json(&json!({})))
         }
-        // The agent watches its cluster: there is no cache here that could be old.
+        // The agent watches its cluster, so the hub has no cache to invalidate.
         ("POST", [id, "invalidate-cache"]) => find(gate, id).await.map(|cluster| gate::json(&cluster)),
         _ => Err(ArgoError::no_such_path()),
     }
 }
 
-/// All clusters in Argo CD's shape.
+/// Returns all clusters that the caller may read, in Argo CD's format.
 pub(super) async fn all(gate: &Gate<'_>) -> Result<Vec<Value>, ArgoError> {
     let mut list = gate.get(&collection(Kind::Cluster, "")).await?;
     Ok(gate::items(&mut list).iter().map(shown).collect())
@@ -92,7 +93,7 @@ fn shown(cluster: &Value) -> Value {
     let phase = json::text(cluster, &["status", "phase"]);
     let message = match connection {
         _ if is_stale => {
-            format!("stale: the hub cannot reach a majority of the hubs; the agent was last known as {phase}")
+            format!("stale: the hub cannot reach a majority of the hubs; the agent's last known phase is {phase}")
         }
         "Successful" => String::new(),
         _ => format!("the agent is {phase}"),

@@ -1,4 +1,4 @@
-//! Errors as grpc-gateway writes them.
+//! Errors in the format of grpc-gateway, which Argo CD's REST API uses.
 
 use axum::body::Body;
 use http::{Response, StatusCode};
@@ -7,7 +7,7 @@ use windlass_protocol::json;
 
 use crate::server::{error::ApiError, response};
 
-/// Codes of gRPC that the gateway answers with.
+/// The gRPC status codes that the Argo CD gateway returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {
     InvalidArgument,
@@ -40,7 +40,7 @@ impl Code {
         }
     }
 
-    /// As grpc-gateway maps them.
+    /// Returns the HTTP status that grpc-gateway uses for this gRPC code.
     const fn status(self) -> StatusCode {
         match self {
             Self::InvalidArgument | Self::FailedPrecondition => StatusCode::BAD_REQUEST,
@@ -57,12 +57,12 @@ impl Code {
     }
 }
 
-/// A failed request of the gateway.
+/// An error response of the Argo CD gateway.
 #[derive(Clone, Debug)]
 pub(super) struct ArgoError {
     pub(super) code: Code,
     pub(super) message: String,
-    /// Kubernetes' reason, where the resource API said no.
+    /// The Kubernetes `reason` if the error came from the hub's Kubernetes API, and empty otherwise.
     pub(super) reason: String,
 }
 
@@ -89,7 +89,7 @@ impl ArgoError {
         Self::new(Code::NotFound, "Not Found")
     }
 
-    /// From an answer of the resource API.
+    /// Converts a Kubernetes `Status` response into an Argo CD error.
     pub(super) fn of_status(status: StatusCode, body: &Value) -> Self {
         let code = match status.as_u16() {
             400 | 406 | 413 | 415 | 422 => Code::InvalidArgument,
@@ -105,7 +105,7 @@ impl ArgoError {
             _ => Code::Internal,
         };
         let message = match json::text(body, &["message"]) {
-            // What Argo CD says to strangers.
+            // Argo CD's message for unauthenticated requests.
             _ if code == Code::Unauthenticated => "no session information".to_owned(),
             "" => status.canonical_reason().unwrap_or_default().to_owned(),
             message => message.to_owned(),
@@ -113,7 +113,7 @@ impl ArgoError {
         Self { code, message, reason: json::text(body, &["reason"]).to_owned() }
     }
 
-    /// Whether another writer came between.
+    /// Returns whether the request conflicted with a concurrent write.
     pub(super) fn is_conflict(&self) -> bool {
         self.reason == "Conflict"
     }

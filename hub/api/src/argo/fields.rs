@@ -1,11 +1,12 @@
-//! The parameter `fields` of lists and streams: which fields an answer keeps, or (with `-` before them) leaves out.
+//! Argo CD's `fields` parameter, which lists the fields that a response includes. With a leading `-`, it lists the
+//! fields to exclude.
 
 use serde_json::{Map, Value};
 
-/// Paths that are honoured; more ask for everything.
+/// The maximum number of paths in the `fields` parameter. Further paths are ignored.
 const PATHS_MAX: usize = 100;
 
-/// Which fields are wanted.
+/// A parsed `fields` parameter: the paths to include in a response, or to exclude from it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fields {
     paths: Vec<Vec<String>>,
@@ -13,7 +14,8 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// From the parameter; `within` is taken off the front of each path.
+    /// Parses the `fields` parameter. The prefix `within` is removed from each path, and paths without that prefix are
+    /// ignored.
     pub(super) fn parse(text: &str, within: &[&str]) -> Self {
         let exclude = text.starts_with('-');
         let paths = text.trim_start_matches('-').split(',').filter(|path| !path.is_empty()).take(PATHS_MAX);
@@ -34,7 +36,7 @@ impl Fields {
     }
 }
 
-/// Keeps the fields at these paths; a path goes into every element of a list.
+/// Returns `value` with only the fields at these paths. A path that crosses a list applies to each of its elements.
 fn only(value: Value, paths: &[&[String]]) -> Value {
     if paths.iter().any(|path| path.is_empty()) {
         return value;

@@ -1,4 +1,4 @@
-//! The way from the gateway to the resource API: a request of the gateway, and the requests that it makes of it.
+//! The context of a request to the Argo CD gateway, and the client with which handlers call the hub's Kubernetes API.
 
 use std::{
     net::IpAddr,
@@ -24,17 +24,17 @@ use crate::{
     server::{entry::ApiServer, error::ApiError, response, serve::Remote},
 };
 
-/// Cookie in which Argo CD's own pages keep their token.
+/// The cookie in which Argo CD's web UI stores its token.
 const COOKIE: &str = "argocd.token";
-/// Bytes of a cookie header that is read.
+/// The maximum size of a `Cookie` header. Longer headers are ignored.
 const COOKIE_BYTES_MAX: usize = 16 * 1024;
-/// Attempts of a change that others come between.
+/// The maximum number of attempts for an update that conflicts with concurrent writes.
 pub(super) const ATTEMPTS_MAX: usize = 5;
-/// Most warnings that are recorded for one request, since each is compared with the others.
+/// The maximum number of warnings recorded per request. It bounds the cost of removing duplicates.
 const RECORDED_WARNINGS_MAX: usize = 1_000;
 const JSON: &str = "application/json";
 
-/// One request of the gateway without its body.
+/// A request to the Argo CD gateway, without its body. Its methods call the hub's Kubernetes API as the same user.
 pub(super) struct Gate<'a> {
     pub(super) api: &'a ApiServer,
     pub(super) method: Method,
@@ -44,14 +44,14 @@ pub(super) struct Gate<'a> {
     extensions: Extensions,
     /// The query parameters.
     pub(super) parameters: Vec<(String, String)>,
-    /// Warnings about the request itself and about the writes that it has made.
+    /// The warnings about the request itself and about the writes that it has made.
     warnings: Mutex<Vec<String>>,
 }
 
 impl<'a> Gate<'a> {
     pub(super) fn new(api: &'a ApiServer, parts: Parts) -> Result<Self, ArgoError> {
         let query = Pairs::<Vec<(String, String)>>::try_from_uri(&parts.uri)
-            .map_err(|error| ArgoError::invalid(format!("the query cannot be read: {error}")))?;
+            .map_err(|error| ArgoError::invalid(format!("failed to parse the query string: {error}")))?;
         let authorization = parts.headers.get(header::AUTHORIZATION).cloned().or_else(|| cookie(&parts.headers));
         let Parts { method, headers, extensions, .. } = parts;
         let (identity, warnings) = (OnceCell::new(), Mutex::default());
@@ -71,40 +71,41 @@ impl<'a> Gate<'a> {
         response::warn(response, &self.warnings.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// A parameter; empty when it is absent.
+    /// Returns the value of a query parameter, or an empty string if it is absent.
     pub(super) fn query(&self, name: &str) -> &str {
         let found = self.parameters.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_str()).unwrap_or_default()
     }
 
-    /// All values of a parameter.
+    /// Returns all non-empty values of a query parameter.
     pub(super) fn all(&self, name: &str) -> Vec<&str> {
         let values = self.parameters.iter().filter(|(key, value)| key == name && !value.is_empty());
         values.map(|(_, value)| value.as_str()).collect()
     }
 
-    /// A parameter that [`super::routes`] lists as a flag; `None` when it is absent.
+    /// Returns a query parameter that [`super::routes`] declares as a boolean, or `None` if it is absent.
     pub(super) fn flag(&self, name: &str) -> Option<bool> {
         self.query(name).parse().ok()
     }
 
-    /// The namespace of an Application: the control namespace unless it is named.
+    /// Returns the Application's namespace from the `appNamespace` parameter. The default is the control namespace.
     pub(super) fn namespace(&self) -> &str {
         or_control(self.query("appNamespace"))
     }
 
-    /// Who asks; counts wrong tokens.
+    /// Authenticates the caller and caches the identity. A failure counts toward the rate limit for invalid
+    /// credentials.
     pub(super) async fn identity(&self) -> Result<&Identity, ArgoError> {
         let identify = || async { self.api.identify(&self.credentials(), &self.method, self.extensions.get()).await };
         Ok(self.identity.get_or_try_init(identify).await?)
     }
 
-    /// Whether the request has a credential at all.
+    /// Returns whether the request carries any credential, valid or not.
     pub(super) fn has_token(&self) -> bool {
         self.authorization.is_some() || authentication::has_ambient_credential(&self.headers, self.extensions.get())
     }
 
-    /// The headers, with Argo CD's cookie as a bearer token.
+    /// Returns the request's headers, with Argo CD's token cookie converted into a bearer token.
     pub(super) fn credentials(&self) -> HeaderMap {
         let mut headers = self.headers.clone();
         headers.extend(self.authorization.clone().map(|value| (header::AUTHORIZATION, value)));
@@ -115,7 +116,7 @@ impl<'a> Gate<'a> {
         self.extensions.get::<Remote>().map(|remote| remote.address.ip())
     }
 
-    /// The body as JSON; nothing is an empty object.
+    /// Reads the request body as a JSON object. An empty body is treated as `{}`.
     pub(super) async fn body(&self, body: Body) -> Result<Value, ArgoError> {
         let bytes = self.api.read_body(body).await?;
         if bytes.is_empty() {
@@ -129,7 +130,8 @@ impl<'a> Gate<'a> {
         Ok(value)
     }
 
-    /// A request of the resource API by the same client. Boxed: the way back in has no end that a compiler sees.
+    /// Sends an internal request to the hub's Kubernetes API as the same user. The future is boxed because the call
+    /// re-enters the request handler.
     pub(super) fn send(
         &self,
         method: Method,
@@ -141,7 +143,7 @@ impl<'a> Gate<'a> {
         let request = request.header(header::ACCEPT, JSON).body(Body::from(body));
         Box::pin(async move {
             let request =
-                request.map_err(|error| ArgoError::invalid(format!("the request cannot be read: {error}")))?;
+                request.map_err(|error| ArgoError::invalid(format!("failed to translate the request into a Kubernetes API request: {error}")))?;
             let (mut parts, body) = request.into_parts();
             parts.extensions = self.extensions.clone();
             parts.extensions.insert(self.identity().await?.clone());
@@ -183,7 +185,7 @@ impl<'a> Gate<'a> {
         self.value(Method::DELETE, path, JSON, options.to_string()).await
     }
 
-    /// Reads an object, changes it, and writes it back on exactly what was read.
+    /// Reads an object, modifies it with `change` and writes it back. Retries if the object was modified in between.
     pub(super) async fn change(
         &self,
         path: &str,
@@ -205,12 +207,13 @@ pub(super) fn json(value: &Value) -> Response<Body> {
     response::json(StatusCode::OK, value)
 }
 
-/// The control namespace, unless there is a name.
+/// Returns `namespace`, or the control namespace if it is empty.
 pub(super) fn or_control(namespace: &str) -> &str {
     if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace }
 }
 
-/// Path of a collection; of all namespaces for an empty one, of the cluster where the kind has none.
+/// Returns the Kubernetes API path of a collection. An empty `namespace` selects all namespaces, and cluster-scoped
+/// kinds ignore it.
 pub(super) fn collection(kind: Kind, namespace: &str) -> String {
     let info = kind.info();
     let root =
@@ -221,7 +224,7 @@ pub(super) fn collection(kind: Kind, namespace: &str) -> String {
     format!("{root}/{}", info.plural)
 }
 
-/// Path of an object.
+/// Returns the Kubernetes API path of an object.
 pub(super) fn object(kind: Kind, namespace: &str, name: &str) -> String {
     format!("{}/{}", collection(kind, namespace), percent::encode(name))
 }
@@ -233,7 +236,7 @@ pub(super) fn items(list: &mut Value) -> Vec<Value> {
     }
 }
 
-/// A name that must be there.
+/// Returns an object's `metadata.name`, or an empty string if it has none.
 pub(super) fn name(object: &Value) -> &str {
     json::text(object, &["metadata", "name"])
 }
@@ -241,8 +244,8 @@ pub(super) fn name(object: &Value) -> &str {
 async fn read(response: Response<Body>) -> Result<Value, ArgoError> {
     let unreadable = |message: String| ArgoError::new(super::Code::Internal, message);
     let collected = response.into_body().collect().await;
-    let bytes = collected.map_err(|error| unreadable(format!("the answer could not be read: {error}")))?.to_bytes();
-    serde_json::from_slice(&bytes).map_err(|error| unreadable(format!("the answer could not be read: {error}")))
+    let bytes = collected.map_err(|error| unreadable(format!("failed to read the response of the hub's Kubernetes API: {error}")))?.to_bytes();
+    serde_json::from_slice(&bytes).map_err(|error| unreadable(format!("failed to parse the response of the hub's Kubernetes API: {error}")))
 }
 
 async fn failure(response: Response<Body>) -> ArgoError {
@@ -253,7 +256,8 @@ async fn failure(response: Response<Body>) -> ArgoError {
     }
 }
 
-/// The token of Argo CD's cookie as a header; long ones are split over `argocd.token-1` and so on by Argo CD, ours are short.
+/// Returns the token in Argo CD's cookie as an `Authorization` value, unless the request is cross-site. Argo CD splits
+/// long tokens over several cookies, but Windlass's tokens fit into one.
 pub(super) fn cookie(headers: &HeaderMap) -> Option<HeaderValue> {
     if authentication::is_cross_site(headers) {
         return None;

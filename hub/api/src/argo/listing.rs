@@ -1,5 +1,5 @@
-//! The list of Applications in Argo CD's shape, object by object as it comes from the resource API: neither it nor its text is ever in
-//! memory as a whole.
+//! Streams the Application list in Argo CD's format. Objects are converted one at a time, so the whole list is never in
+//! memory.
 
 use axum::body::{Body, BodyDataStream};
 use bytes::{Bytes, BytesMut};
@@ -16,14 +16,14 @@ use super::{
     gate::{self, Gate, collection},
 };
 
-/// What comes before the objects of a list.
+/// The JSON text that precedes the items of a Kubernetes list.
 const ITEMS: &[u8] = b"\"items\":[";
-/// Bytes of one object and what came with it: the largest object, with room.
+/// The maximum number of bytes buffered while parsing one list item. It is well above the size of the largest object.
 const ITEM_BYTES_MAX: usize = 8 << 20;
-/// Bytes of one piece of the answer.
+/// The approximate size of one chunk of the response.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Where the reading stands.
+/// The progress of reading and filtering a streamed Application list.
 struct Listing {
     body: BodyDataStream,
     buffer: BytesMut,
@@ -32,13 +32,13 @@ struct Listing {
     is_first: bool,
 }
 
-/// `GET /api/v1/applications`
+/// Lists Applications. Handles `GET /api/v1/applications`.
 pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
     let path = format!("{}{}", collection(Kind::Application, gate.query("appNamespace")), labels(gate, '?'));
     let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
     let (body, fields) = (response.into_body().into_data_stream(), Fields::parse(gate.query("fields"), &[]));
     let mut listing = Listing { body, buffer: BytesMut::new(), filter: Filter::of(gate), fields, is_first: true };
-    let unreadable = |message: String| ArgoError::new(Code::Internal, format!("the list could not be read: {message}"));
+    let unreadable = |message: String| ArgoError::new(Code::Internal, format!("failed to read the list of Applications: {message}"));
     let version = listing.head().await.map_err(unreadable)?;
     let head = listing.fields.apply(json!({"metadata": {"resourceVersion": version}, "items": []}));
     if head.get("items").is_none() {
@@ -51,7 +51,7 @@ pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
         match listing.piece().await {
             Ok((piece, true)) => Some((Ok(piece), None)),
             Ok((piece, false)) => Some((Ok(piece), Some(listing))),
-            // The head has been sent: a broken transfer is the only way to say so.
+            // The status code has already been sent, so aborting the transfer is the only way to report the error.
             Err(message) => Some((Err(std::io::Error::other(message)), None)),
         }
     });
@@ -62,7 +62,7 @@ pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
 }
 
 impl Listing {
-    /// Reads up to the first object; gives the list's `resourceVersion`.
+    /// Reads the list up to its first item and returns its `resourceVersion`.
     async fn head(&mut self) -> Result<String, String> {
         loop {
             if let Some(at) = self.buffer.windows(ITEMS.len()).position(|window| window == ITEMS) {
@@ -75,7 +75,7 @@ impl Listing {
         }
     }
 
-    /// Some objects as text; true with the last of them.
+    /// Returns the next chunk of the response, and whether it is the last one.
     async fn piece(&mut self) -> Result<(Bytes, bool), String> {
         let mut text = String::new();
         while text.len() < PIECE_BYTES {
@@ -97,7 +97,7 @@ impl Listing {
         Ok((text.into(), false))
     }
 
-    /// The next object; `None` behind the last one.
+    /// Returns the next item of the list, or `None` at its end.
     async fn next(&mut self) -> Result<Option<Value>, String> {
         loop {
             while self.buffer.first() == Some(&b',') {
@@ -121,12 +121,12 @@ impl Listing {
 
     async fn more(&mut self) -> Result<(), String> {
         if self.buffer.len() > ITEM_BYTES_MAX {
-            return Err(format!("an object has more than {ITEM_BYTES_MAX} bytes"));
+            return Err(format!("an object is larger than {ITEM_BYTES_MAX} bytes"));
         }
         match self.body.next().await {
             Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
             Some(Err(error)) => return Err(error.to_string()),
-            None => return Err("it ended early".to_owned()),
+            None => return Err("the list ended unexpectedly".to_owned()),
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! What an Application is made of: its tree, manifests, live objects, Events, logs and actions. The agent's answers come through
-//! the resource API's routes that ask it.
+//! Argo CD's endpoints for an Application's resources: tree, manifests, live state, Events, logs and actions. They call
+//! the Application's subresources in the hub's Kubernetes API, which contact the agent.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -21,9 +21,9 @@ use super::{
     revisions, stream, unimplemented,
 };
 
-/// Parameters that say which object of a cluster is meant, as the gateway and the resource API name them.
+/// The parameters that identify a resource in a cluster. Argo CD's API and the hub's Kubernetes API use the same names.
 const OBJECT: &[&str] = &["group", "version", "kind", "namespace", "resourceName"];
-/// Parameters that clients send with a question about logs.
+/// The parameters of a logs request that are forwarded unchanged.
 const LOGS: &[&str] = &[
     "group",
     "kind",
@@ -38,7 +38,7 @@ const LOGS: &[&str] = &[
     "filter",
 ];
 
-/// `/api/v1/applications/NAME/...`, but for what changes the Application.
+/// Dispatches the requests under `/api/v1/applications/NAME/` that do not modify the Application itself.
 pub(super) async fn answer(gate: &Gate<'_>, name: &str, path: &[&str], body: Body) -> Answered {
     match (gate.method.as_str(), path) {
         ("GET", ["resource-tree"]) => resource_tree(gate, name).await.map(|tree| gate::json(&tree)),
@@ -73,18 +73,19 @@ pub(super) async fn answer(gate: &Gate<'_>, name: &str, path: &[&str], body: Bod
         }
         ("POST", ["resource"]) => patch_resource(gate, name, body).await,
         ("GET", ["revisions", _, "chartdetails" | "ocimetadata"] | ["server-side-diff"]) => {
-            Err(unimplemented("Windlass has no such answer yet"))
+            Err(unimplemented("chart details, OCI metadata and server-side diff are not supported by this API"))
         }
         _ => Err(ArgoError::no_such_path()),
     }
 }
 
-/// Asks one of the routes beside an Application.
+/// Sends a GET request to a subresource of an Application.
 async fn part(gate: &Gate<'_>, name: &str, part: &str, query: &str) -> Result<Value, ArgoError> {
     gate.get(&format!("{}/{part}{query}", object(Kind::Application, gate.namespace(), name))).await
 }
 
-/// Parameters as they came, and more.
+/// Returns a query string with the request's parameters that are listed in `names`, followed by `more`. Empty values
+/// are omitted.
 fn forward(gate: &Gate<'_>, names: &[&str], more: &[(&str, &str)]) -> String {
     let given = names.iter().map(|name| (*name, gate.query(name))).chain(more.iter().copied());
     let pairs: Vec<String> = given
@@ -94,7 +95,8 @@ fn forward(gate: &Gate<'_>, names: &[&str], more: &[(&str, &str)]) -> String {
     if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
 }
 
-/// The tree of an Application, narrowed to an object where one is named.
+/// Returns an Application's resource tree, filtered by the parameters `group`, `kind`, `namespace`, `name` and
+/// `version`.
 pub(super) async fn resource_tree(gate: &Gate<'_>, name: &str) -> Result<Value, ArgoError> {
     let mut tree = part(gate, name, "resourcetree", "").await?;
     let wanted: Vec<(&str, &str)> = ["group", "kind", "namespace", "name", "version"]
@@ -141,7 +143,7 @@ async fn logs(gate: &Gate<'_>, name: &str, pod: &str) -> Answered {
     let query = forward(gate, &names, &more);
     let path = format!("{}/logs{query}", object(Kind::Application, gate.namespace(), name));
     let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
-    // Errors within a stream are grpc-gateway's, too.
+    // Errors inside the stream also use grpc-gateway's format.
     let result = |line: Value| match line.get("error") {
         Some(status) => {
             let code = status.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok());
@@ -154,7 +156,7 @@ async fn logs(gate: &Gate<'_>, name: &str, pod: &str) -> Answered {
     Ok(stream::respond(gate, response.into_body(), result))
 }
 
-/// One live object: `{"manifest": "<json>"}`
+/// Returns the live state of one resource as `{"manifest": "<json>"}`.
 async fn resource(gate: &Gate<'_>, name: &str) -> Answered {
     let resource = gate.query("resourceName");
     let query = forward(gate, &["group", "kind", "namespace"], &[("name", resource)]);
@@ -169,7 +171,7 @@ async fn resource(gate: &Gate<'_>, name: &str) -> Answered {
     Ok(gate::json(&json!({"manifest": state})))
 }
 
-/// The patch is the body, as a JSON text.
+/// Patches a live resource. The request body is the patch, usually encoded as a JSON string.
 async fn patch_resource(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
     let bytes: Bytes = gate.api.read_body(body).await?;
     let patch = match serde_json::from_slice::<Value>(&bytes) {
@@ -187,12 +189,13 @@ async fn patch_resource(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
     resource(gate, name).await
 }
 
-/// Where the objects of an Application are.
+/// Returns the path of an Application's `managedresources` subresource.
 fn managed(gate: &Gate<'_>, name: &str) -> String {
     format!("{}/managedresources", object(Kind::Application, gate.namespace(), name))
 }
 
-/// The older form: the object in the query, and the action's name alone as a JSON text in the body.
+/// Runs a resource action through Argo CD's older endpoint, where the query identifies the resource and the body is the
+/// action name as a JSON string.
 async fn run_old_action(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
     let bytes: Bytes = gate.api.read_body(body).await?;
     let body: Value = serde_json::from_slice(&bytes)
@@ -221,11 +224,12 @@ async fn run_action(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
     Ok(gate::json(&json!({})))
 }
 
-/// Windows of the project that speak of this Application, which of them are open, and whether a person may sync now.
+/// Returns the project's sync windows that apply to an Application, those that are active, and whether a manual sync is
+/// allowed now.
 async fn sync_windows(gate: &Gate<'_>, name: &str) -> Answered {
     let application = applications::fetch(gate, name).await?;
     let project = windlass_protocol::application::project(&application);
-    // Who may get an Application learns its windows, also without a right to its project.
+    // A caller who may read an Application may see its sync windows, even without read access to the project.
     let key = windlass_hub_core::ObjectKey::new(Kind::AppProject, gate::or_control(""), project);
     let project = gate.api.context.replica.state().object(&key).map(|record| record.value());
     let spec = project.and_then(|project| project.get("spec").cloned()).unwrap_or_default();

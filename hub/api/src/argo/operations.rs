@@ -1,4 +1,5 @@
-//! Sync, rollback and the end of an operation: the same `operation` field and phase that everybody else writes.
+//! Argo CD's sync, rollback and terminate endpoints. They write the Application's `operation` field or its operation
+//! phase, as any other client would.
 
 use serde_json::{Value, json};
 use windlass_protocol::{
@@ -16,17 +17,17 @@ use super::{
     gate::{self, Gate, object},
 };
 
-/// Digits of a commit that are enough to name it, as in Git.
+/// The minimum length of an abbreviated commit SHA, as in Git.
 const REVISION_MIN: usize = 7;
-/// Attempts to begin or end an operation that others come between: each change of the status counts, and a busy Application has several a
-/// second.
+/// The maximum number of attempts to start or terminate an operation. Every status update causes a conflict, and a busy
+/// Application has several per second.
 const ATTEMPTS_MAX: usize = 100;
 
-/// `POST {name}/sync`
+/// Starts a sync of an Application. Handles `POST {name}/sync`.
 pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &Value) -> Answered {
     let has = |field: &str| question.get(field).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
     if has("manifests") {
-        return Err(ArgoError::precondition("syncing local manifests is not supported: commit them"));
+        return Err(ArgoError::precondition("syncing local manifests is not supported: commit them to the repository and sync that revision"));
     }
     operate(gate, account, name, question, |application| {
         let (revision, own) = (json::text(question, &["revision"]), sources::of_application(application));
@@ -70,27 +71,28 @@ pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &
     .await
 }
 
-/// `revisions` at their `sourcePositions`, with an empty text for each other source; nothing where none is asked for.
+/// Returns one revision per source, built from the request's `revisions` and `sourcePositions`. Sources that are not
+/// listed get an empty string. The result is empty if the request lists no revision.
 pub(super) fn by_position(question: &Value, sources: usize) -> Result<Vec<String>, ArgoError> {
     let list = |field: &str| question.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let (revisions, positions) = (list("revisions"), list("sourcePositions"));
     if revisions.len() != positions.len() {
-        return Err(ArgoError::invalid("as many revisions as sourcePositions are needed"));
+        return Err(ArgoError::invalid("revisions and sourcePositions must have the same length"));
     }
     let mut all = vec![String::new(); if revisions.is_empty() { 0 } else { sources }];
     for (revision, position) in revisions.iter().zip(positions) {
         let number = position.as_u64().or_else(|| position.as_str()?.parse().ok());
         let place = number.and_then(|number| all.get_mut(usize::try_from(number).ok()?.checked_sub(1)?));
-        let outside = || ArgoError::invalid(format!("source position {position} is out of range: 1 to {sources}"));
+        let outside = || ArgoError::invalid(format!("source position {position} is out of range: it must be from 1 to {sources}"));
         *place.ok_or_else(outside)? =
-            revision.as_str().ok_or_else(|| ArgoError::invalid("revisions are texts"))?.to_owned();
+            revision.as_str().ok_or_else(|| ArgoError::invalid("each item of revisions must be a string"))?.to_owned();
     }
     Ok(all)
 }
 
-/// `POST {name}/rollback`
+/// Starts a rollback to an entry of an Application's history. Handles `POST {name}/rollback`.
 pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, question: &Value) -> Answered {
-    // grpc-gateway writes 64 bit numbers as texts, and takes both.
+    // grpc-gateway writes 64-bit integers as strings, and accepts both strings and numbers.
     let id = match question.get("id") {
         Some(Value::String(text)) => text.parse().ok(),
         Some(value) => value.as_u64(),
@@ -103,7 +105,7 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, questio
     }
     operate(gate, account, name, &request, |application| {
         let mut history = ApplicationStatus::of(application).history().iter();
-        // Argo CD knows the id alone; whoever names a commit means its newest deployment.
+        // Argo CD supports only `id`. Windlass also accepts a commit, and uses its latest deployment.
         let entry = if revision.is_empty() {
             history.rfind(|entry| entry.get("id").and_then(Value::as_u64) == id).filter(|_| id.is_some())
         } else {
@@ -136,7 +138,8 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, questio
     .await
 }
 
-/// Writes an operation into an Application that has none, or one that gives way, on exactly what was read.
+/// Sets an Application's `operation`, and retries on conflicts. Fails if an operation that cannot be replaced is in
+/// progress.
 async fn operate(
     gate: &Gate<'_>,
     account: &str,
@@ -172,7 +175,7 @@ async fn operate(
     }
 }
 
-/// `DELETE {name}/operation`
+/// Terminates an Application's operation. Handles `DELETE {name}/operation`.
 pub(super) async fn terminate(gate: &Gate<'_>, name: &str) -> Answered {
     let path = object(Kind::Application, gate.namespace(), name);
     let mut attempt = 1;
@@ -183,7 +186,7 @@ pub(super) async fn terminate(gate: &Gate<'_>, name: &str) -> Answered {
         }
         let revision = json::text(&application, &["metadata", "resourceVersion"]);
         let written = if application.get("operation").is_some_and(Value::is_object) {
-            // It has not begun: it never will.
+            // The operation has not started yet, so remove the request for it.
             gate.merge(&path, &json!({"metadata": {"resourceVersion": revision}, "operation": null})).await
         } else {
             let mut patch = json!({"metadata": {"resourceVersion": revision}});

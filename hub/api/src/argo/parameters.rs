@@ -1,7 +1,8 @@
-//! Checks the query and the body of a request against its entry in [`routes`], before the handler runs.
+//! Checks a request's query and body against its entry in [`routes`] before the handler runs.
 //!
-//! No parameter is ignored silently: one that the route does not implement gets a warning. A write is refused if such a parameter
-//! would have limited it, that is, if it is a limiting parameter of Argo CD, a misspelling of one, or one in the wrong place.
+//! No parameter is ignored silently: one that the route does not implement causes a warning. A write is rejected if
+//! such a parameter would have restricted it. This covers Argo CD's restricting parameters, such as `dryRun`, even if
+//! they are misspelled or sent in the wrong place.
 
 use axum::body::Body;
 use http::Method;
@@ -15,10 +16,10 @@ use super::{
     routes::{self, LIMITING, Parameter, Route, Shape},
 };
 
-/// The outcome of [`check`] for a request that is not refused.
+/// The result of [`check`] for an accepted request.
 #[derive(Debug, Default, PartialEq)]
 struct Checked {
-    /// The query, with flags as `true` or `false`, and with the namespace and project that the body names.
+    /// The normalized query: booleans are `true` or `false`, and the namespace and project from the body are included.
     query: Vec<(String, String)>,
     warnings: Vec<String>,
 }
@@ -76,7 +77,8 @@ fn check(
     Ok(Checked { query: normalized, warnings: checker.warnings })
 }
 
-/// Adds a value from the body to the query, so that handlers read the namespace and the project of an Application in one place.
+/// Copies a value from the body into the query, so that handlers find an Application's namespace and project in one
+/// place. Fails if the two disagree.
 fn merge_scope(query: &mut Vec<(String, String)>, name: &str, value: &str) -> Result<(), ArgoError> {
     if value.is_empty() {
         return Ok(());
@@ -92,13 +94,14 @@ fn merge_scope(query: &mut Vec<(String, String)>, name: &str, value: &str) -> Re
 }
 
 struct Checker {
-    /// The parameters that must not be missed. Empty for a read.
+    /// The parameters that restrict a write and so must never be ignored. Empty for a read.
     limiting: Vec<Parameter>,
     warnings: Vec<String>,
 }
 
 impl Checker {
-    /// Checks the fields of an object and corrects the case of their names, which Argo CD ignores.
+    /// Checks the fields of a JSON object and normalizes the case of their names, because Argo CD matches names
+    /// case-insensitively.
     fn check_fields(&mut self, fields: &mut Map<String, Value>, known: &[Parameter]) -> Result<(), ArgoError> {
         for (name, mut value) in std::mem::take(fields) {
             let Some(parameter) = known.iter().find(|parameter| parameter.name.eq_ignore_ascii_case(&name)) else {
@@ -133,14 +136,15 @@ impl Checker {
         Err(wrong_type("body field", parameter.name, expected))
     }
 
-    /// Warns about a parameter that is not in `known`, or refuses the request. Values are never quoted, since they may be credentials.
+    /// Warns about a parameter that is not in `known`, or rejects the request if the parameter would have restricted a
+    /// write. Values are never quoted, because they may be credentials.
     fn unknown(&mut self, noun: &str, name: &str, value: &Value, known: &[Parameter]) -> Result<(), ArgoError> {
         let local = known.iter().filter(|parameter| parameter.limits_write && !self.limiting.is_empty());
         let limits = closest(name, self.limiting.iter().chain(local).map(|parameter| parameter.name));
         let is_inactive = match (limits, value) {
-            // A bare `?dryRun` asks for a dry run.
+            // `?dryRun` without a value requests a dry run.
             (Some("dryRun" | "credsOnly"), Value::String(text)) => parse_flag(text) == Some(false),
-            // These limit a write when they are false.
+            // `cascade` restricts a deletion when it is false, so false does not mean unset.
             (Some("cascade"), Value::Bool(_)) => false,
             _ => is_unset(value),
         };
@@ -151,7 +155,7 @@ impl Checker {
         let hint = similar.map(|similar| format!("; did you mean `{similar}`?")).unwrap_or_default();
         let subject = format!("the {noun} `{}` is not supported on this route", shorten(name));
         if limits.is_some() {
-            let message = format!("{subject} and would have limited the write, so nothing was written{hint}");
+            let message = format!("{subject}. Ignoring it could change more than you intended, so nothing was written{hint}");
             return Err(ArgoError::invalid(message));
         }
         self.warnings.push(format!("{subject} and has no effect{hint}"));

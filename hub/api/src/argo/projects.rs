@@ -1,4 +1,4 @@
-//! Projects of the gateway.
+//! Argo CD's project endpoints.
 
 use axum::body::Body;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use super::{
     repositories,
 };
 
-/// `/api/v1/projects...`
+/// Dispatches requests under `/api/v1/projects`.
 pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
     let address = |name: &str| object(Kind::AppProject, CONTROL_NAMESPACE, name);
     match (gate.method.as_str(), path) {
@@ -28,7 +28,7 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
         ("GET", [name, "detailed"]) => detailed(gate, name).await,
         ("GET", [name, "events"]) => events(gate, name).await,
         ("GET", [name, "links" | "globalprojects"]) => {
-            // Global projects are a setting that the hub does not have.
+            // Windlass supports neither global projects nor deep links, so the list is always empty.
             gate.get(&address(name)).await?;
             Ok(gate::json(&json!({"items": []})))
         }
@@ -36,7 +36,7 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
             let project = gate.get(&address(name)).await?;
             let mut windows = json::at(&project, &["spec", "syncWindows"]).cloned().unwrap_or_else(|| json!([]));
             for window in windows.as_array_mut().into_iter().flatten() {
-                // Beyond Argo CD's fields: whoever shows windows need not know cron and time zones.
+                // `active` is a Windlass extension, so that clients need not evaluate cron schedules and time zones.
                 let open =
                     windows::is_open(&windows::read(window), calendar::moment(&gate.api.context.replica.state()));
                 json::set(window, &["active"], open.map_or(Value::Null, Value::Bool));
@@ -56,7 +56,7 @@ async fn list(gate: &Gate<'_>) -> Answered {
     Ok(gate::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
 }
 
-/// `{"project": {...}, "upsert": true}`
+/// Creates a project, or updates it if `upsert` is set. The body is `{"project": {...}, "upsert": true}`.
 async fn create(gate: &Gate<'_>, question: &Value) -> Answered {
     let project = payload(question)?;
     match gate.post(&collection(Kind::AppProject, CONTROL_NAMESPACE), project).await {
@@ -83,7 +83,8 @@ async fn update(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
     let named = json::text(project, &["metadata", "resourceVersion"]);
     let existing = gate.get(&path).await?;
     if !named.is_empty() && named != json::text(&existing, &["metadata", "resourceVersion"]) {
-        // The author has read an older one: the resource API says so in its own words.
+        // The client has an outdated version. Send the write anyway, so that the Kubernetes API returns its standard
+        // conflict error.
         let mut stale = existing;
         json::set(&mut stale, &["metadata", "resourceVersion"], json!(named));
         json::set(&mut stale, &["spec"], project.get("spec").cloned().unwrap_or_default());
@@ -111,7 +112,7 @@ async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
     }
     let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
     gate.get(&path).await?;
-    // Those count, too, that the caller may not get.
+    // Read the state directly, to include Applications that the caller may not read.
     let state = gate.api.context.replica.state();
     let count = state.objects(Kind::Application, None).filter(|(_, record)| record.project() == name).count();
     if count > 0 {
@@ -121,7 +122,7 @@ async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
     Ok(gate::json(&json!({})))
 }
 
-/// The project with the clusters and repositories that are reserved for it.
+/// Returns a project together with its project-scoped clusters and repositories.
 async fn detailed(gate: &Gate<'_>, name: &str) -> Answered {
     let project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
     let own = |one: &Value| json::text(one, &["project"]) == name;

@@ -1,4 +1,5 @@
-//! Repositories and credential templates of the gateway: Secrets in Argo CD's shape, of which nothing secret is ever returned.
+//! Argo CD's endpoints for repositories and credential templates. Both are stored as Secrets in Argo CD's format, and
+//! secret fields are never returned.
 
 use axum::body::Body;
 use http::Method;
@@ -14,7 +15,7 @@ use super::{
     unimplemented,
 };
 
-/// `/api/v1/repositories...`
+/// Dispatches requests under `/api/v1/repositories`.
 pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
     match (gate.method.as_str(), path) {
         ("GET", []) => {
@@ -32,13 +33,14 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
         ("DELETE", [url]) => delete(gate, "repository", url).await,
         ("POST", [url, "validate"]) => validate(gate, url, body).await,
         ("GET", [_, "apps" | "helmcharts" | "oci-tags" | "refs"]) | ("POST", [_, "appdetails"]) => {
-            Err(unimplemented("repositories are not browsed by this path: look at the Application's manifests"))
+            Err(unimplemented("browsing a repository is not supported; to see the rendered manifests of an Application, run \
+                 `windlass app manifests`"))
         }
         _ => Err(ArgoError::no_such_path()),
     }
 }
 
-/// `/api/v1/repocreds...`
+/// Dispatches requests under `/api/v1/repocreds`.
 pub(super) async fn credentials(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
     match (gate.method.as_str(), path) {
         ("GET", []) => {
@@ -54,7 +56,7 @@ pub(super) async fn credentials(gate: &Gate<'_>, path: &[&str], body: Body) -> A
     }
 }
 
-/// All of a type, without their secrets.
+/// Returns all repositories or all credential templates, depending on `kind`, without their secret fields.
 pub(super) async fn all(gate: &Gate<'_>, kind: &'static str) -> Result<Vec<Value>, ArgoError> {
     Ok(secrets::list(gate, kind).await?.into_iter().map(|stored| stored.shown).collect())
 }
@@ -68,8 +70,8 @@ async fn find(gate: &Gate<'_>, kind: &'static str, url: &str, project: Option<&s
     })
 }
 
-/// Selects among the entries for a URL. Without a project, the entry that belongs to no project is preferred. A write fails if the
-/// choice is ambiguous.
+/// Returns the entry that matches a URL and a project. If no project is given, an entry without a project is preferred.
+/// For a write, several matches are an error.
 async fn select(
     gate: &Gate<'_>,
     kind: &'static str,
@@ -109,7 +111,7 @@ async fn create(gate: &Gate<'_>, kind: &'static str, field: &str, wanted: &Value
         if gate.flag("upsert") != Some(true) {
             let what = if kind == "repository" { "repository" } else { "repository credentials" };
             let message = format!("existing {what} spec is different, use upsert flag to force update");
-            // What is secret is not compared: only whoever says upsert may have meant another password.
+            // Secret fields are not compared. A request that contains one may change it, so it requires `upsert`.
             return if secrets::is_same(&known, wanted) {
                 Ok(gate::json(&known.shown))
             } else {
@@ -132,9 +134,9 @@ async fn delete(gate: &Gate<'_>, kind: &'static str, url: &str) -> Answered {
     Ok(gate::json(&json!({})))
 }
 
-/// Tests the connection: with what the query says, or with what the hub knows.
+/// Tests the connection to a repository, with the credentials in the query or else with the stored ones.
 async fn validate(gate: &Gate<'_>, url: &str, body: Body) -> Answered {
-    // Argo CD takes the URL as a JSON text in the body, too.
+    // Argo CD's clients also send the URL as a JSON string in the body. It is read and ignored.
     gate.api.read_body(body).await?;
     let mut spec = json!({"url": url, "project": gate.query("project")});
     for field in ["username", "password", "bearerToken"] {

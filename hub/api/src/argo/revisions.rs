@@ -1,4 +1,4 @@
-//! Author and message of a commit that an Application has deployed or is compared with.
+//! Argo CD's endpoint for the author and message of a commit that an Application has deployed or is compared with.
 
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ use super::{
 };
 use crate::server::response;
 
-/// For a hub that has to fetch the commit first.
+/// The time limit for reading a commit, which the hub may have to fetch first.
 const READ_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// `GET /api/v1/applications/NAME/revisions/REVISION/metadata`. Of a chart, and with a warning of a commit that cannot be read, it
-/// tells only when it was deployed.
+/// Handles `GET /api/v1/applications/NAME/revisions/REVISION/metadata`. For a Helm chart, only the deployment time is
+/// returned. The same applies to a commit that cannot be read, with a warning.
 pub(super) async fn metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Answered {
     let found = applications::fetch(gate, name).await?;
     let status = ApplicationStatus::of(&found);
@@ -31,11 +31,11 @@ pub(super) async fn metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Ans
     let (entry, place) = entries
         .filter_map(|entry| Some((entry, place_of(revision, entry)?)))
         .next()
-        .ok_or_else(|| ArgoError::new(Code::NotFound, format!("revision {revision} was never deployed by {name}")))?;
+        .ok_or_else(|| ArgoError::new(Code::NotFound, format!("revision {revision} is not in the history or the sync status of Application {name}")))?;
     let source = sources::of(entry.get("comparedTo").unwrap_or(entry)).get(place).unwrap_or(&Value::Null);
     let (said, warning) = match authorship(gate, application::project(&found), source, revision).await {
         Ok(said) => (said.unwrap_or_default(), None),
-        Err(reason) => (Authorship::default(), Some(format!("the commit cannot be read: {reason}"))),
+        Err(reason) => (Authorship::default(), Some(format!("failed to read the commit: {reason}"))),
     };
     let date = said.at.map(|at| json!(at.rfc3339())).or_else(|| entry.get("deployedAt").cloned());
     let mut response = gate::json(&json!({"author": said.author, "date": date, "message": said.message, "tags": []}));
@@ -43,7 +43,7 @@ pub(super) async fn metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Ans
     Ok(response)
 }
 
-/// Which source of an entry of the history, or of a sync status, is at a revision.
+/// Returns the index of the source that is at `revision` in a history entry or a sync status.
 fn place_of(revision: &str, entry: &Value) -> Option<usize> {
     let joined = json::text(entry, &["revision"]);
     let mut listed = entry.get("revisions").and_then(Value::as_array).into_iter().flatten();
@@ -59,5 +59,5 @@ async fn authorship(
 ) -> Result<Option<Authorship>, String> {
     let source = parse::<ApplicationSource>("source", source).map_err(|error| error.to_string())?.value;
     let read = tokio::time::timeout(READ_TIME_MAX, gate.api.context.backend.authorship(project, &source, revision));
-    read.await.map_err(|_| "its repository does not answer in time".to_owned())?.map_err(|error| error.to_string())
+    read.await.map_err(|_| "timed out waiting for the repository".to_owned())?.map_err(|error| error.to_string())
 }

@@ -1,11 +1,12 @@
-//! The query parameters and body fields that each route of the gateway implements. [`super::parameters`] reports all others.
+//! The query parameters and body fields that each route of the Argo CD gateway implements. [`super::parameters`]
+//! reports all others.
 //!
 //! Add a parameter here together with the code that reads it.
 
 /// The type of a query parameter or a body field.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
-    /// The handler or the resource API checks the value.
+    /// Any value is accepted here. The handler or the Kubernetes API validates it.
     Any,
     Flag,
     Text,
@@ -19,7 +20,8 @@ pub(super) enum Shape {
 pub(super) struct Parameter {
     pub(super) name: &'static str,
     pub(super) shape: Shape,
-    /// The parameter narrows a write or selects its object, so a write must fail rather than miss it.
+    /// Whether the parameter restricts a write or selects its target. A write must fail rather than ignore such a
+    /// parameter.
     pub(super) limits_write: bool,
 }
 
@@ -39,16 +41,17 @@ const fn selecting(name: &'static str) -> Parameter {
     limiting(name, Shape::Text)
 }
 
-/// Groups of parameters.
+/// A route's parameters, as a list of groups that routes can share.
 pub(super) type Parameters = &'static [&'static [Parameter]];
 
-/// One operation of the gateway.
+/// A route of the Argo CD gateway and the parameters that it implements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
     /// The method and the path below `/api/v1`, with `*` for one segment.
     pattern: &'static str,
     pub(super) query: Parameters,
-    /// `None` if the body is a Kubernetes object, which the resource API validates, or a string.
+    /// The supported body fields. `None` if the body is not checked here, because it is a Kubernetes object or a
+    /// string.
     pub(super) body: Option<Parameters>,
 }
 
@@ -71,7 +74,8 @@ const fn with_object(pattern: &'static str, query: Parameters) -> Route {
     Route { pattern, query, body: None }
 }
 
-/// Parameters of Argo CD that limit a write. A write route that does not implement one of them refuses it.
+/// Argo CD's parameters that restrict a write. A write route that does not implement one of them rejects requests that
+/// set it.
 pub(super) const LIMITING: &[Parameter] = &[
     DRY_RUN,
     limiting("credsOnly", Shape::Flag),
@@ -93,7 +97,7 @@ const SET_NAMESPACE: Parameter = selecting("appsetNamespace");
 const ID_TYPE: Parameter = selecting("id.type");
 
 const APPLICATION: &[Parameter] = &[selecting("appNamespace"), selecting("project"), selecting("projects")];
-/// The path takes precedence over `name`, as in Argo CD.
+/// The body fields that identify an Application. As in Argo CD, the name in the path takes precedence over `name`.
 const APPLICATION_BODY: &[Parameter] = &[selecting("appNamespace"), selecting("project"), any("name")];
 const APPLICATION_LIST: &[Parameter] = &[any("name"), any("repo"), any("selector"), FIELDS];
 const RESOURCE: &[Parameter] =
@@ -133,7 +137,8 @@ const SYNC: &[Parameter] = &[
     limiting("syncOptions", Shape::Fields(&[limiting("items", Shape::List)])),
 ];
 const CLUSTER_ID: &[Parameter] = &[ID_TYPE, selecting("name"), selecting("server")];
-/// `connectionState`, `info` and `serverVersion` are output, which clients send back.
+/// The body fields of a cluster. `connectionState`, `info` and `serverVersion` are read-only, but clients send them
+/// back.
 const CLUSTER: &[Parameter] = &[
     any("annotations"),
     any("clusterResources"),
@@ -148,7 +153,8 @@ const CLUSTER: &[Parameter] = &[
     plain("server", Shape::Text),
     selecting("project"),
 ];
-/// These are stored in the Secret, which gets its own warnings. `connectionState` and `inheritedCreds` are output.
+/// The body fields of a repository or credential template. They are stored in a Secret, whose validation warns about
+/// unsupported ones. `connectionState` and `inheritedCreds` are read-only.
 const CREDENTIALS: &[Parameter] = &[
     any("connectionState"),
     any("githubAppID"),
@@ -178,7 +184,7 @@ const CREDENTIALS: &[Parameter] = &[
 ];
 const TOKEN: &[Parameter] = &[any("id"), limiting("expiresIn", Shape::Any)];
 
-/// Every operation that reads a parameter or writes. Any other `GET` has no parameters.
+/// All routes that write or that have parameters. A `GET` route that is not listed has no parameters.
 const ROUTES: &[Route] = &[
     with_body("PUT account/password", &[], &[&[selecting("name"), any("currentPassword"), any("newPassword")]]),
     with_body("POST account/*/token", &[], &[TOKEN, &[any("name")]]),

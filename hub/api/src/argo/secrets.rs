@@ -1,4 +1,5 @@
-//! The Secrets behind repositories: from and to Argo CD's fields. What is secret goes in and never comes out.
+//! Converts between Argo CD's repository objects and the Secrets that store them. Secret fields can be written but are
+//! never returned.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
@@ -12,9 +13,9 @@ use super::{
     gate::{self, Gate, collection, object},
 };
 
-/// Fields that are stored as they are called.
+/// The non-secret string fields, which are stored under the same name in the Secret.
 const PLAIN: &[&str] = &["type", "name", "project", "username", "proxy", "noProxy", "githubAppEnterpriseBaseUrl"];
-/// Fields that never leave the hub.
+/// The secret fields, which are stored but never returned.
 const SECRET: &[&str] = &[
     "password",
     "bearerToken",
@@ -24,7 +25,7 @@ const SECRET: &[&str] = &[
     "githubAppPrivateKey",
     "gcpServiceAccountKey",
 ];
-/// True or false: the field, and the key in the Secret.
+/// The boolean fields, each as its name in the API and its key in the Secret.
 const FLAGS: &[(&str, &str)] = &[
     ("insecure", "insecure"),
     ("insecureIgnoreHostKey", "insecureIgnoreHostKey"),
@@ -34,15 +35,15 @@ const FLAGS: &[(&str, &str)] = &[
     ("useAzureWorkloadIdentity", "useAzureWorkloadIdentity"),
     ("insecureOCIForceHttp", "insecureOCIForceHttp"),
 ];
-/// Numbers: the field, and the key in the Secret.
+/// The numeric fields, each as its name in the API and its key in the Secret.
 const NUMBERS: &[(&str, &str)] =
     &[("githubAppID", "githubAppID"), ("githubAppInstallationID", "githubAppInstallationID")];
 
-/// A repository or a template as it is stored.
+/// A stored repository or credential template.
 pub(super) struct Stored {
     pub(super) name: String,
     pub(super) url: String,
-    /// Argo CD's shape, without secrets.
+    /// The entry in Argo CD's format, without its secret fields.
     pub(super) shown: Value,
 }
 
@@ -67,7 +68,7 @@ pub(super) async fn create(gate: &Gate<'_>, kind: &'static str, url: &str, wante
     Ok(stored(kind, &created).shown)
 }
 
-/// Fields that are absent stay.
+/// Updates the Secret of a repository or credential template. Fields that are missing from `wanted` keep their values.
 pub(super) async fn update(
     gate: &Gate<'_>,
     kind: &'static str,
@@ -85,7 +86,7 @@ pub(super) async fn delete(gate: &Gate<'_>, known: &Stored) -> Result<(), ArgoEr
     gate.delete(&object(Kind::Secret, CONTROL_NAMESPACE, &known.name), &json!({})).await.map(drop)
 }
 
-/// Whether everything that may be shown is the same, and nothing secret is given.
+/// Returns whether `wanted` has the same non-secret strings and booleans as the stored entry, and sets no secret field.
 pub(super) fn is_same(known: &Stored, wanted: &Value) -> bool {
     let fields = PLAIN.iter().copied().chain(FLAGS.iter().map(|(field, _)| *field));
     let empty = |value: &Value| matches!(value, Value::Null | Value::Bool(false)) || value == "" || value == "git";
@@ -97,7 +98,8 @@ pub(super) fn is_same(known: &Stored, wanted: &Value) -> bool {
     same.all(|same| same) && SECRET.iter().all(|field| json::text(wanted, &[field]).is_empty())
 }
 
-/// `repo-1234567890`, as Argo CD names them by a hash of the URL; the hash is another one.
+/// Returns the name of a new Secret, such as `repo-1234567890`. The format is Argo CD's, but the hash of the URL and
+/// project differs from Argo CD's.
 fn name(kind: &str, url: &str, project: &str) -> String {
     let prefix = if kind == "repository" { "repo" } else { "creds" };
     let hash = blake3::hash(format!("{url}\n{project}").as_bytes()).to_hex();
@@ -155,7 +157,7 @@ fn stored(kind: &str, secret: &Value) -> Stored {
         }
     }
     if kind == "repository" {
-        // Whether it answers now only a test of the connection tells.
+        // The connection state is known only after a connection test.
         let unknown = json!({"status": "Unknown", "message": "", "attemptedAt": null});
         json::set(&mut shown, &["connectionState"], unknown);
     }

@@ -1,4 +1,4 @@
-//! Sessions, the version, settings and accounts of the gateway.
+//! Argo CD's endpoints for sessions, the version, settings and accounts.
 
 use axum::body::Body;
 use http::{HeaderValue, Response, header};
@@ -18,12 +18,12 @@ use super::{
 use crate::authentication::{NOT_REVOCABLE, require_same_site};
 
 const ACCOUNTS: &str = "/apis/windlass.io/v1alpha1/accounts";
-/// Argo CD's sentence for whoever is not who he says.
+/// Argo CD's error message for a failed sign-in.
 const WRONG: &str = "Invalid username or password";
-/// `path`, `SameSite` and `httpOnly` as Argo CD sets them.
+/// The attributes of the session cookie, as Argo CD sets them.
 const COOKIE_ATTRIBUTES: &str = "path=/; SameSite=lax; httpOnly; Secure";
 
-/// `POST /api/v1/session`
+/// Signs in with a user name and password and returns a token. Handles `POST /api/v1/session`.
 pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
     require_same_site(&gate.headers)?;
     let question = gate.body(body).await?;
@@ -43,7 +43,7 @@ pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
     Ok(response)
 }
 
-/// `DELETE /api/v1/session`
+/// Signs out and clears the cookie. Handles `DELETE /api/v1/session`.
 pub(super) async fn delete(gate: &Gate<'_>) -> Answered {
     let mut response = match gate.api.sign_out(&gate.credentials(), gate.address()).await {
         Ok(_) => gate::json(&json!({"token": ""})),
@@ -58,7 +58,7 @@ pub(super) async fn delete(gate: &Gate<'_>) -> Answered {
     Ok(response)
 }
 
-/// `GET /api/v1/session/userinfo`
+/// Returns whether the caller is signed in, and as which user. Handles `GET /api/v1/session/userinfo`.
 pub(super) async fn user_info(gate: &Gate<'_>) -> Response<Body> {
     let account = if gate.has_token() { gate.identity().await } else { Err(ArgoError::no_such_path()) };
     match account {
@@ -73,7 +73,7 @@ pub(super) async fn user_info(gate: &Gate<'_>) -> Response<Body> {
     }
 }
 
-/// `GET /api/version`
+/// Returns the version information. Handles `GET /api/version`.
 pub(super) fn version() -> Response<Body> {
     let version = env!("CARGO_PKG_VERSION");
     gate::json(&json!({
@@ -85,7 +85,8 @@ pub(super) fn version() -> Response<Body> {
     }))
 }
 
-/// `GET /api/v1/settings`: without an account only what a page of sign-in needs, as in Argo CD.
+/// Handles `GET /api/v1/settings`. As in Argo CD, an unauthenticated caller gets only the settings that a login page
+/// needs.
 pub(super) async fn settings(gate: &Gate<'_>) -> Answered {
     let mut settings = json!({
         "url": "", "userLoginsDisabled": false, "execEnabled": false, "passwordPattern": "",
@@ -110,7 +111,7 @@ pub(super) async fn settings(gate: &Gate<'_>) -> Answered {
         let path = object(Kind::ConfigMap, CONTROL_NAMESPACE, "argocd-cm");
         let config = match gate.get(&path).await {
             Ok(config) => config.get("data").cloned().unwrap_or_default(),
-            // An account without a role may still see the rest.
+            // An account that may not read `argocd-cm` gets the default values.
             Err(error) if matches!(error.code, Code::NotFound | Code::PermissionDenied) => Value::Null,
             Err(error) => return Err(error),
         };
@@ -137,7 +138,7 @@ pub(super) async fn settings(gate: &Gate<'_>) -> Answered {
     Ok(gate::json(&settings))
 }
 
-/// `/api/v1/account...`
+/// Dispatches requests under `/api/v1/account`.
 pub(super) async fn accounts(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
     let who = gate.identity().await?;
     let own = Some(who.subject.as_str()).filter(|_| who.origin == Origin::Account);
@@ -153,7 +154,8 @@ pub(super) async fn accounts(gate: &Gate<'_>, path: &[&str], body: Body) -> Answ
         ("PUT", ["password"]) => {
             let question = gate.body(body).await?;
             let name = Some(json::text(&question, &["name"])).filter(|name| !name.is_empty()).or(own);
-            let name = name.ok_or_else(|| ArgoError::invalid("name: only local accounts have a password here"))?;
+            let name = name.ok_or_else(|| ArgoError::invalid("the field name is required: you are not signed in with a local account, and only local accounts \
+                 have passwords"))?;
             gate.put(&at(name, "/password"), &question).await?
         }
         ("POST", [name, "token"]) => gate.post(&at(name, "/tokens"), &gate.body(body).await?).await?,
@@ -165,7 +167,7 @@ pub(super) async fn accounts(gate: &Gate<'_>, path: &[&str], body: Body) -> Answ
     Ok(gate::json(&answer))
 }
 
-/// `/api/v1/projects/PROJECT/roles/ROLE/token...`
+/// Creates or revokes a token of a project role. Handles `/api/v1/projects/PROJECT/roles/ROLE/token`.
 pub(super) async fn role_tokens(gate: &Gate<'_>, project: &str, role: &str, path: &[&str], body: Body) -> Answered {
     let project = object(Kind::AppProject, CONTROL_NAMESPACE, project);
     let tokens = format!("{project}/roles/{}/tokens", percent::encode(role));

@@ -1,4 +1,4 @@
-//! ApplicationSets of the gateway.
+//! Argo CD's ApplicationSet endpoints.
 
 use std::convert::Infallible;
 
@@ -17,7 +17,7 @@ use super::{
     gate::{self, Gate, collection, object, or_control},
 };
 
-/// `/api/v1/applicationsets...`
+/// Dispatches requests under `/api/v1/applicationsets`.
 pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
     let namespace = or_control(gate.query("appsetNamespace"));
     match (gate.method.as_str(), path) {
@@ -77,7 +77,7 @@ async fn create(gate: &Gate<'_>, set: &Value) -> Answered {
     }
 }
 
-/// `{"applicationSet": {...}}`: the Applications that it would make.
+/// Returns the Applications that an ApplicationSet would generate. The body is `{"applicationSet": {...}}`.
 async fn generate(gate: &Gate<'_>, question: &Value) -> Answered {
     let mut set = question.get("applicationSet").cloned().unwrap_or_default();
     if !set.is_object() {
@@ -106,7 +106,7 @@ struct RawList<'a> {
     items: &'a RawValue,
 }
 
-/// The Applications that a set has made.
+/// Returns an ApplicationSet's resource tree, which lists the Applications that it owns.
 async fn resource_tree(gate: &Gate<'_>, namespace: &str, name: &str) -> Answered {
     let set = gate.get(&object(Kind::ApplicationSet, namespace, name)).await?;
     let uid = json::text(&set, &["metadata", "uid"]);

@@ -1,4 +1,5 @@
-//! Streams of the gateway: one JSON object a line, or server-sent events for whoever asks for them, as Argo CD's pages do.
+//! Argo CD's streaming endpoints. They send one JSON object per line, or server-sent events if the client requests
+//! them, as Argo CD's web UI does.
 
 use std::collections::VecDeque;
 
@@ -18,10 +19,10 @@ use super::{
 };
 use crate::subresources::tree::tree;
 
-/// Bytes of a line that is put together: an object of the API, with room.
+/// The maximum length of a buffered line. It is well above the size of the largest object.
 const LINE_BYTES_MAX: usize = 8 << 20;
 
-/// `GET /api/v1/stream/applications`
+/// Streams changes to Applications. Handles `GET /api/v1/stream/applications`.
 pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
     let mut path =
         format!("{}?watch=1{}", collection(Kind::Application, gate.query("appNamespace")), labels(gate, '&'));
@@ -46,9 +47,10 @@ pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
     }))
 }
 
-/// `GET /api/v1/stream/applications/NAME/resource-tree`: the tree again whenever the Application changes.
+/// Streams an Application's resource tree whenever the Application changes. Handles `GET
+/// /api/v1/stream/applications/NAME/resource-tree`.
 pub(super) async fn resource_tree(gate: &Gate<'_>, name: &str) -> Answered {
-    // What cannot be read now is an error, not an empty stream.
+    // Read the tree once first, so that a failure is reported as an error instead of an empty stream.
     super::live::resource_tree(gate, name).await?;
     let path = collection(Kind::Application, gate.namespace());
     let selector = percent::encode(&format!("metadata.name={name}"));
@@ -74,7 +76,8 @@ fn failed(status: &Value) -> Value {
     json!({"error": error.body()})
 }
 
-/// A stream whose lines become other ones; `None` leaves one out.
+/// Returns a streaming response that transforms each JSON line of `body` with `turn`. A line for which `turn` returns
+/// `None` is dropped.
 pub(super) fn respond(
     gate: &Gate<'_>,
     body: Body,
@@ -102,7 +105,7 @@ pub(super) fn respond(
     response
 }
 
-/// Whole lines of a body, as they come.
+/// A reader that splits a streamed body into complete lines.
 struct Lines {
     body: BodyDataStream,
     held: Vec<u8>,
@@ -137,7 +140,7 @@ impl Lines {
                 self.ready.push_back(std::mem::take(&mut self.held));
             }
         }
-        // A line without an end is no line of ours.
+        // The hub never produces a line this long, so end the stream instead of buffering more.
         self.ended |= self.held.len() > LINE_BYTES_MAX;
     }
 }

@@ -15,12 +15,12 @@ use super::{
 use crate::kubernetes::{object::View, read::off_thread};
 
 const KINDS: [Kind; 5] = [Kind::ConfigMap, Kind::Secret, Kind::AppProject, Kind::ApplicationSet, Kind::Cluster];
-/// Most different warnings in a response.
+/// The maximum number of distinct warnings in a response.
 const WARNINGS_MAX: usize = 200;
-/// Most objects that are named for one warning. Every cluster Secret of a fleet may have the same one.
+/// The maximum number of objects listed per warning. Every cluster Secret of a fleet may have the same warning.
 const OBJECTS_MAX: usize = 5;
 
-/// Returns `{"items": [{"message", "objects", "count"}], "truncated"}`.
+/// Returns the warnings about stored settings as `{"items": [{"message", "objects", "count"}], "truncated"}`.
 pub(super) async fn list(gate: &Gate<'_>) -> Answered {
     let (state, _) = gate.api.read_state(None).await?;
     let rights = gate.api.policies.rights(&state, gate.identity().await?);

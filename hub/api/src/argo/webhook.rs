@@ -1,4 +1,5 @@
-//! Deliveries of Git hosts. They carry no account: the signature is checked behind [`crate::Backend`].
+//! The webhook endpoint for Git providers. Requests carry no user credential: the [`crate::Backend`] verifies their
+//! signature.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode, request::Parts};
@@ -8,7 +9,7 @@ use windlass_source::webhook::MAX_BODY_BYTES;
 use crate::server::{body, entry::ApiServer, error::ApiError, response};
 
 impl ApiServer {
-    /// `POST /api/webhook`
+    /// Receives a webhook from a Git provider. Handles `POST /api/webhook`.
     pub(crate) async fn webhook(&self, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {
         if parts.method != Method::POST {
             return Err(ApiError::method_not_allowed());
@@ -16,7 +17,7 @@ impl ApiServer {
         let _place = self
             .webhooks
             .try_acquire()
-            .map_err(|_| ApiError::too_many_requests("too many deliveries at a time, please try again later"))?;
+            .map_err(|_| ApiError::too_many_requests("too many concurrent webhook requests, please try again later"))?;
         let bytes = body::read(body, MAX_BODY_BYTES, self.context.limits.body_timeout).await?;
         let message = self.context.backend.deliver_webhook(parts.headers, bytes).await?;
         let status = json!({

@@ -1,5 +1,5 @@
-//! Accounts and credentials as the group keeps them. Here: the Secret with the hash of each account's primary token, which is all that
-//! a new group has.
+//! The storage of accounts and credentials. This file defines the Secret with the hash of each account's primary token,
+//! which is the only credential in a new hub cluster.
 
 pub(crate) mod oidc;
 pub(crate) mod password;
@@ -24,20 +24,21 @@ use windlass_protocol::{
 
 pub use self::sweep::sweep;
 
-/// Name of the Secret: `data.<account>` is [`token_hash`] of the account's token.
+/// The name of the Secret that stores primary tokens. Its key `data.<account>` is the [`token_hash`] of that account's
+/// token.
 pub const ACCOUNTS_SECRET: &str = "windlass-accounts";
 
-/// A bearer token; never printed by accident.
+/// An administrator's bearer token. Its `Debug` output hides the value.
 #[derive(Clone)]
 pub struct AdminToken(String);
 
 impl AdminToken {
-    /// The random bytes are the whole secret: they must be fresh.
+    /// Creates a token from `random`, which must be freshly generated because it is the token's only secret part.
     pub fn new(random: [u8; 32]) -> Self {
         Self(format!("wla_{}", URL_SAFE_NO_PAD.encode(random)))
     }
 
-    /// The token in clear, for who is to use it.
+    /// Returns the token in plain text, to hand it to its user.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
@@ -50,16 +51,17 @@ impl std::fmt::Debug for AdminToken {
     }
 }
 
-/// How the Secret keeps a token: BLAKE3 in 64 hexadecimal digits, in base64 as all data of a Secret.
+/// Returns the value that the accounts Secret stores for a token: its BLAKE3 hash as 64 hexadecimal digits, encoded as
+/// base64 like all Secret data.
 #[must_use]
 pub fn token_hash(token: &str) -> String {
     STANDARD.encode(Digest::of(token.as_bytes()).to_string())
 }
 
-/// The Secret of a group that has none: accounts with their tokens.
+/// Returns the write that creates the accounts Secret of a new hub cluster, from pairs of account name and token.
 ///
 /// # Errors
-/// [`SealError`] when it cannot be sealed.
+/// Returns [`SealError`] if the Secret cannot be encrypted.
 pub fn new_accounts(sealer: &Sealer, uid: String, accounts: &[(&str, &str)]) -> Result<Write, SealError> {
     let data: Map<_, _> =
         accounts.iter().map(|(account, token)| ((*account).to_owned(), json!(token_hash(token)))).collect();

@@ -1,4 +1,4 @@
-//! Cookies, and what keeps the pages of other sites from using them.
+//! Browser cookies and the protection against cross-site request forgery (CSRF).
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
@@ -9,7 +9,8 @@ use super::accounts::{
 };
 use crate::server::error::ApiError;
 
-/// With the prefix `__Host-`, no other host of the domain can set it.
+/// The name and `SameSite` attribute of a cookie. Names start with `__Host-`, so other hosts in the same domain cannot
+/// set the cookie.
 #[derive(Clone, Copy)]
 pub(super) struct Cookie {
     name: &'static str,
@@ -17,20 +18,22 @@ pub(super) struct Cookie {
 }
 
 pub(super) const SESSION: Cookie = Cookie { name: "__Host-windlass-session", same_site: "Strict" };
-/// It has to come along when the provider sends the browser back.
+/// The cookie with the state of a single sign-on flow. It is `Lax`, so that the browser sends it when the identity
+/// provider redirects back.
 pub(super) const FLOW: Cookie = Cookie { name: "__Host-windlass-flow", same_site: "Lax" };
-/// Why single sign-on has failed, until the page has shown it. No parameter of its address: anybody can make a link.
+/// The cookie that passes a single sign-on error to the login page. A URL parameter is not used, because an attacker
+/// could put any text into a link.
 pub(super) const REFUSAL: Cookie = Cookie { name: "__Host-windlass-refusal", same_site: "Strict" };
 const CSRF: &str = "x-csrf-token";
 
 pub(super) fn cookie(headers: &HeaderMap, cookie: Cookie) -> Option<&str> {
-    // By bytes: other programs of the domain may set cookies that are not ASCII.
+    // Split the header as bytes, because other services in the domain may set cookies that are not ASCII.
     let pairs = headers.get_all(header::COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok());
     pairs.find_map(|pair| pair.trim().strip_prefix(cookie.name)?.strip_prefix('='))
 }
 
-/// Zero seconds delete it.
+/// Sets a cookie that expires after `seconds`. Zero deletes the cookie.
 pub(super) fn set_cookie(response: &mut Response<Body>, Cookie { name, same_site }: Cookie, value: &str, seconds: u64) {
     let line = format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; Secure; SameSite={same_site}");
     if let Ok(line) = HeaderValue::from_str(&line) {
@@ -47,7 +50,8 @@ pub(super) fn set_ticket(response: &mut Response<Body>, vault: &Vault, ticket: &
     Ok(())
 }
 
-/// The same for all of a session, so that tabs do not outdate each other's.
+/// Returns the CSRF token of a session. It stays the same for the whole session, so that browser tabs do not invalidate
+/// each other's token.
 pub(super) fn csrf_token(vault: &Vault, ticket: &Ticket) -> Result<String, ApiError> {
     Ok(vault.proof(CSRF, &ticket.session)?.to_string())
 }
@@ -57,11 +61,13 @@ pub(super) fn require_csrf_token(vault: &Vault, headers: &HeaderMap, ticket: &Ti
     if vault.is_proven(CSRF, &ticket.session, given) {
         return Ok(());
     }
-    let message = "with a cookie, this method needs the header X-CSRF-Token: csrfToken of GET /auth/session";
+    let message = "missing or invalid X-CSRF-Token header: a write that uses the session cookie must send the csrfToken \
+         from GET /auth/session";
     Err(ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message))
 }
 
-/// Whether a browser says that a page of another origin asks. Scripts send neither header.
+/// Returns whether `Sec-Fetch-Site` or `Origin` shows that the request comes from a page of another origin. Clients
+/// other than browsers send neither header.
 pub(crate) fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
@@ -72,7 +78,7 @@ pub(crate) fn is_cross_site(headers: &HeaderMap) -> bool {
 
 pub(crate) fn require_same_site(headers: &HeaderMap) -> Result<(), ApiError> {
     if is_cross_site(headers) {
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "Forbidden", "pages of other sites may not ask this"));
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "Forbidden", "cross-site requests are not allowed"));
     }
     Ok(())
 }

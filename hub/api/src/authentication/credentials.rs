@@ -1,4 +1,4 @@
-//! Accounts, their passwords, and the tokens of accounts and project roles, in the shapes of Argo CD's API.
+//! Endpoints for accounts, passwords, and the tokens of accounts and project roles, in the formats of Argo CD's API.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
@@ -25,26 +25,27 @@ use crate::{
     },
 };
 
-/// Of a change that others come between.
+/// The maximum number of attempts for a credential change that conflicts with concurrent writes.
 const ATTEMPTS_MAX: usize = 16;
 const ID_BYTES_MAX: usize = 64;
-/// A hundred years: who means more means never.
+/// The maximum lifetime of a token that expires: 100 years.
 const LIFE_SECONDS_MAX: u64 = 100 * 365 * 86_400;
 
-/// What somebody who is signed in asks about credentials.
+/// A route with which an authenticated user manages accounts, passwords or tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CredentialRoute {
-    /// `/apis/windlass.io/v1alpha1/accounts`
+    /// The list of accounts, at `/apis/windlass.io/v1alpha1/accounts`.
     Accounts,
-    /// `…/accounts/NAME`
+    /// One account, at `…/accounts/NAME`.
     Account(String),
-    /// `…/accounts/NAME/password`
+    /// An account's password, at `…/accounts/NAME/password`.
     Password(String),
-    /// `…/accounts/NAME/tokens` and `…/appprojects/PROJECT/roles/ROLE/tokens`, or with an id one of them.
+    /// The tokens at `…/accounts/NAME/tokens` or `…/appprojects/PROJECT/roles/ROLE/tokens`. The optional ID selects one
+    /// token.
     Tokens(Whose, Option<String>),
 }
 
-/// A holder of tokens as a path names it.
+/// The account or project role whose tokens a request path refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Whose {
     Account(String),
@@ -73,7 +74,8 @@ impl CredentialRoute {
         }
     }
 
-    /// `None` where it is enough to be signed in. One's own tokens take a permission, too: else one that expires could make its heir.
+    /// Returns the required permission, or `None` if authentication is enough. Even creating your own tokens needs a
+    /// permission, because an expiring token could otherwise create its own successor.
     pub(crate) fn need(&self, method: &Method, who: &Identity) -> Option<Need> {
         let is_read = *method == Method::GET;
         let action = if is_read { "get" } else { "update" };
@@ -101,7 +103,7 @@ impl ApiServer {
             return self.show_credentials(route).await;
         }
         if asked.query.mode()? == Mode::DryRun {
-            return Err(ApiError::bad_request("dryRun: tokens and passwords have no dry run"));
+            return Err(ApiError::bad_request("dryRun is not supported for tokens and passwords: nothing was changed"));
         }
         let question = self.small_body(body).await?;
         let mut attempt = 1;
@@ -152,7 +154,7 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// `{"currentPassword", "newPassword"}`
+    /// Sets an account's password. The body is `{"currentPassword", "newPassword"}`.
     async fn set_password(
         &self,
         asked: &Asked,
@@ -167,7 +169,8 @@ impl ApiServer {
             )));
         }
         let current = json::text(question, &["currentPassword"]);
-        // Of its tokens only the primary one will do: the others expire, and a password does not.
+        // The primary token may replace the current password. Other tokens may not, because they expire and a password
+        // does not.
         if is_own(&asked.identity, name) && settings.account_of(&blake3::hash(current.as_bytes())) != Some(name) {
             self.prove_password(name, current, asked.source.parse().ok()).await.map_err(|error| match error.code {
                 StatusCode::UNAUTHORIZED => ApiError::bad_request("current password does not match"),
@@ -189,7 +192,8 @@ impl ApiServer {
         Ok(json!({}))
     }
 
-    /// `{"id", "expiresIn"}`, both optional.
+    /// Creates a token for an account or a project role. The body is `{"id", "expiresIn"}`, and both fields are
+    /// optional.
     async fn issue_token(
         &self,
         asked: &Asked,
@@ -212,7 +216,8 @@ impl ApiServer {
         let fits = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
         if id.len() > ID_BYTES_MAX || id.starts_with('.') || !id.chars().all(fits) {
             return Err(ApiError::bad_request(format!(
-                "id: write letters, digits, '-', '_' and '.', at most {ID_BYTES_MAX}"
+                "the token id must have at most {ID_BYTES_MAX} letters, digits, '-', '_' or '.', and must not \
+                 start with '.'"
             )));
         }
         all.tokens.retain(|token| token.is_valid(now));
@@ -220,7 +225,7 @@ impl ApiServer {
             return Err(ApiError::bad_request(format!("'{name}' already has a token with id '{id}'")));
         }
         if all.tokens.len() >= TOKENS_MAX {
-            return Err(ApiError::bad_request(format!("'{name}' has {TOKENS_MAX} tokens: delete one first")));
+            return Err(ApiError::bad_request(format!("'{name}' already has the maximum of {TOKENS_MAX} tokens: delete one first")));
         }
         let expires_at = life(question)?.map(|seconds| now + seconds);
         let token = all.issue(id.clone(), now, expires_at, vault.sealer.random()?);
@@ -228,7 +233,8 @@ impl ApiServer {
         Ok(json!({"token": token, "id": id, "issuedAt": now, "expiresAt": expires_at}))
     }
 
-    /// By its id or, as Argo CD names those of roles, by the second in which it was issued.
+    /// Revokes a token. `id` is its ID or its issue time in Unix seconds, by which Argo CD identifies project role
+    /// tokens.
     async fn revoke_token(&self, asked: &Asked, state: &State, whose: &Whose, id: &str) -> Result<Value, ApiError> {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(state)?);
         let mut all = Tokens::of(vault, state, holder(state, &settings, whose)?);
@@ -240,12 +246,13 @@ impl ApiServer {
             (0, None) => return Err(absent(format!("token with id '{id}' does not exist"))),
             (0, Some(ADMIN_ACCOUNT)) => {
                 let message =
-                    "the primary token of admin can only be replaced: `windlass account generate-token -a admin`";
+                    "the primary token of admin cannot be deleted; to replace it, run `windlass account \
+                     generate-token -a admin`";
                 return Err(ApiError::bad_request(message));
             }
             (0, Some(name)) => vault.edit(author(asked), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,
             (1, _) => all.keep(vault, author(asked), state).await?,
-            _ => return Err(ApiError::bad_request(format!("several tokens were issued at {id}: name one by its id"))),
+            _ => return Err(ApiError::bad_request(format!("several tokens were issued at the time {id}: specify the token by its id instead"))),
         }
         Ok(json!({}))
     }
@@ -275,7 +282,8 @@ fn holder(state: &State, settings: &Settings, whose: &Whose) -> Result<Holder, A
     }
 }
 
-/// A primary token goes by the name of its account.
+/// Returns the ID of an account's primary token, which is the account's name. Returns `None` if the holder has no
+/// primary token.
 fn primary_id<'a>(settings: &Settings, holder: &'a Holder) -> Option<&'a str> {
     let Holder::Account(name) = holder else { return None };
     settings.accounts.get(name)?.primary_token.map(|_| name.as_str())
@@ -287,14 +295,16 @@ fn show_tokens(settings: &Settings, all: &Tokens) -> Vec<Value> {
     primary.into_iter().chain(issued).collect()
 }
 
-/// `expiresIn`, which clients of gRPC write as a text; `None` for never.
+/// Returns a token's lifetime in seconds from `expiresIn`, or `None` if it never expires. gRPC clients send the number
+/// as a string.
 fn life(question: &Value) -> Result<Option<u64>, ApiError> {
     let Some(given) = question.get("expiresIn").filter(|given| !given.is_null()) else { return Ok(None) };
     match given.as_u64().or_else(|| given.as_str()?.parse().ok()) {
         Some(0) => Ok(None),
         Some(seconds @ ..=LIFE_SECONDS_MAX) => Ok(Some(seconds)),
         _ => {
-            Err(ApiError::bad_request(format!("expiresIn: write seconds, at most {LIFE_SECONDS_MAX}, or 0 for never")))
+            Err(ApiError::bad_request(format!("expiresIn must be a number of seconds up to {LIFE_SECONDS_MAX}, or 0 for a token that never \
+                 expires")))
         }
     }
 }

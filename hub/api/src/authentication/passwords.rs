@@ -1,4 +1,5 @@
-//! Checks passwords: few at a time, few guesses by account and by address, and alike for names that nobody has.
+//! Verifies passwords, with limits on concurrent hashing and on failed attempts per account and per address. Unknown
+//! user names are treated like existing ones.
 
 use std::{
     net::IpAddr,
@@ -23,19 +24,23 @@ use crate::{
     subresources::audit::SignInOutcome,
 };
 
-/// Both as in Argo CD.
+/// The period over which failed sign-ins are counted. It and the limit per account match Argo CD's.
 const WINDOW: Duration = Duration::from_secs(300);
 const GUESSES_PER_ACCOUNT: u32 = 5;
-/// An office shares one.
+/// The maximum number of failed sign-ins per address and window. It exceeds the limit per account because many users
+/// may share an address.
 const GUESSES_PER_ADDRESS: u32 = 30;
-/// Processors that strangers can keep busy.
+/// The maximum number of concurrent password hashes, which limits the CPU cores that unauthenticated clients can
+/// occupy.
 const HASHES_AT_A_TIME: usize = 2;
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Wrong passwords of late. Names are kept as hashes: they may be long, or passwords in the wrong field.
+/// The rate limits for password attempts. User names are stored as hashes, because they may be long or may be passwords
+/// typed into the wrong field.
 pub(super) struct Guesses {
     accounts: Throttle<[u8; 32]>,
-    /// Apart, so that names which are made up push no account out.
+    /// The failures for names that have no account. They are counted separately, so that made-up names cannot evict the
+    /// counts of real accounts.
     other_names: Throttle<[u8; 32]>,
     addresses: Throttle<Option<IpAddr>>,
     hashing: Arc<Semaphore>,
@@ -53,15 +58,16 @@ impl Default for Guesses {
 }
 
 impl Guesses {
-    /// To be held by the thread that hashes: it goes on when its client has left.
+    /// Waits for a permit to hash a password. Move the permit to the hashing thread, because hashing continues even if
+    /// the client disconnects.
     pub(super) async fn turn(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         let turn = tokio::time::timeout(QUEUE_TIME_MAX, Arc::clone(&self.hashing).acquire_owned()).await;
-        turn.ok().and_then(Result::ok).ok_or_else(|| ApiError::too_many_requests("too many sign in at once: try again"))
+        turn.ok().and_then(Result::ok).ok_or_else(|| ApiError::too_many_requests("too many concurrent sign-ins, try again later"))
     }
 }
 
 impl ApiServer {
-    /// The password of an account, or one of its tokens.
+    /// Verifies that `secret` is either the password or a token of the user `name`.
     pub(super) async fn prove_name(
         &self,
         name: &str,
@@ -83,12 +89,12 @@ impl ApiServer {
         let guesses = &self.authenticator.guesses;
         let (from, who) = (address.map(network), *blake3::hash(name.as_bytes()).as_bytes());
         guesses.addresses.admit(&from, Instant::now())?;
-        // The password may have been set at another hub a moment ago.
+        // Use the latest state, because the password may just have been set through another hub.
         let settings = self.sign_in_settings(&self.read_state(None).await?.0)?;
         let is_account = settings.accounts.contains_key(name);
         let names = if is_account { &guesses.accounts } else { &guesses.other_names };
         let turn = guesses.turn().await?;
-        // In advance: else many guesses at once would all be the first.
+        // Count the attempt before verifying it. Otherwise many concurrent guesses would all pass the limit.
         guesses.addresses.count(from, Instant::now())?;
         names.count(who, Instant::now())?;
         let (hash, given) = (settings.password(name).cloned(), given.to_owned());
@@ -97,7 +103,8 @@ impl ApiServer {
             let is_right = password::verify(&given, hash.as_ref(), all);
             Ok((hash.filter(|_| is_right), turn))
         });
-        // Held until a right one is taken back: else many right ones at once would use up the guesses.
+        // Keep the permit until a successful attempt is uncounted. Otherwise concurrent valid sign-ins would exhaust
+        // the limit.
         let (right, _turn) = checked.await?;
         let Some(hash) = right else {
             self.note_sign_in(if is_account { name } else { "" }, address, SignInOutcome::Refused);

@@ -1,4 +1,4 @@
-//! The paths below `/auth`, where sessions begin, are renewed and end: with a cookie for browsers, with tokens for programs.
+//! The `/auth` endpoints, which create, renew and end sessions. Browsers use a cookie, and other clients use tokens.
 
 use std::net::IpAddr;
 
@@ -22,26 +22,27 @@ use crate::{
     subresources::audit::SignInOutcome,
 };
 
-/// Room for an ID token with many groups; strangers send these.
+/// The maximum body size of a sign-in request. It fits an ID token with many groups, and is small because these
+/// requests are unauthenticated.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-/// The reason of the error for a logout with a credential that the hub cannot revoke.
+/// The error `reason` for a sign-out with a credential that the hub cannot revoke.
 pub(crate) const NOT_REVOCABLE: &str = "NotRevocable";
 
-/// What is asked without an account, to get one.
+/// A sign-in route under `/auth`. These routes need no prior authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SignInRoute {
-    /// `/auth/session`
+    /// `/auth/session`: shows, creates or ends a browser's cookie session.
     Session,
-    /// `/auth/token`
+    /// `/auth/token`: issues or renews a bearer token.
     Token,
-    /// `/auth/login`
+    /// `/auth/login`: starts single sign-on.
     Login,
-    /// `/auth/callback`
+    /// `/auth/callback`: receives a browser that returns from the identity provider.
     Callback,
 }
 
 impl SignInRoute {
-    /// By what follows `/auth/`.
+    /// Returns the route for the path segment that follows `/auth/`.
     pub(crate) fn of(name: &str) -> Option<Self> {
         match name {
             "session" => Some(Self::Session),
@@ -62,7 +63,7 @@ impl ApiServer {
     ) -> Result<Response<Body>, ApiError> {
         let (vault, address) = (self.vault()?, parts.extensions.get::<Remote>().map(|remote| remote.address.ip()));
         if parts.method != Method::GET {
-            // Else another site could sign a browser in as somebody of its choice.
+            // Otherwise another site could sign the browser in to an account that the attacker controls.
             browser::require_same_site(&parts.headers)?;
         }
         let question = self.small_body(body).await?;
@@ -91,14 +92,15 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// A small object in JSON, or nothing.
+    /// Reads a JSON object of at most `BODY_BYTES_MAX` from a request body. An empty body is treated as `{}`.
     pub(super) async fn small_body(&self, body: Body) -> Result<Value, ApiError> {
         let bytes = body::read(body, BODY_BYTES_MAX, self.context.limits.body_timeout).await?;
         let question = if bytes.is_empty() { Some(json!({})) } else { serde_json::from_slice(&bytes).ok() };
-        question.filter(Value::is_object).ok_or_else(|| ApiError::bad_request("the body must be an object in JSON"))
+        question.filter(Value::is_object).ok_or_else(|| ApiError::bad_request("the request body must be a JSON object"))
     }
 
-    /// A bearer token for who cannot renew one, as Argo CD's clients: a token that came as password is its own answer.
+    /// Signs in and returns a bearer token that needs no renewal, for Argo CD's clients. If `secret` is already a valid
+    /// token, it is returned unchanged.
     pub(crate) async fn lasting_token(
         &self,
         name: &str,
@@ -115,7 +117,8 @@ impl ApiServer {
         Ok(session.long_ticket(Purpose::Bearer).write(vault)?)
     }
 
-    /// Ends the session that the headers name, also by a ticket that has expired; gives it where it still counted.
+    /// Ends the session that a request's credential refers to, even if its ticket has expired. Returns the session if
+    /// it was still valid.
     pub(crate) async fn sign_out(
         &self,
         headers: &HeaderMap,
@@ -139,7 +142,7 @@ impl ApiServer {
         Ok(Some(session))
     }
 
-    /// Fails if a logout presents a valid ID token. The hub keeps no record of such a token, so it has nothing to delete.
+    /// Fails if a sign-out presents a valid ID token. The hub keeps no record of such a token, so it cannot revoke it.
     async fn refuse_id_token(&self, token: Option<&str>) -> Result<(), ApiError> {
         let settings = self.sign_in_settings(&self.context.replica.state())?;
         let token = token.filter(|token| !TokenHash::of(token).is_issued());
@@ -167,10 +170,11 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// `username` and `password`, or `token`. A ticket is no such token: it would buy a session that outlives its own.
+    /// Verifies the `username` and `password`, or the `token`, in a sign-in request. Session tickets are not accepted,
+    /// because the new session would outlive the ticket's session.
     async fn prove(&self, question: &Value, address: Option<IpAddr>) -> Result<Proven, ApiError> {
         match ["username", "password", "token"].map(|field| json::text(question, &[field])) {
-            ["", _, ""] | [_, "", ""] => Err(ApiError::bad_request("give username and password, or token")),
+            ["", _, ""] | [_, "", ""] => Err(ApiError::bad_request("specify either username and password, or token")),
             [name, password, ""] => self.prove_name(name, password, address).await,
             [_, _, token] => {
                 let proven = self.prove_token(token.trim(), address).await?;
@@ -179,7 +183,8 @@ impl ApiServer {
         }
     }
 
-    /// Counts a sign-in that failed; beyond the limit it is no longer written down.
+    /// Counts and audits a failed sign-in, and returns `why`. Once the address has exceeded its rate limit, it returns
+    /// a 429 error and audits nothing.
     pub(super) fn turn_away(&self, address: Option<IpAddr>, why: ApiError) -> ApiError {
         let counted = self.authenticator.failed(address);
         if counted.code == StatusCode::TOO_MANY_REQUESTS {
@@ -196,13 +201,13 @@ impl ApiServer {
     ) -> Result<(Session, Identity), ApiError> {
         let (settings, identity) = (self.sign_in_settings(&self.context.replica.state())?, proven.identity.clone());
         let full =
-            || ApiError::too_many_requests(format!("there are {SESSIONS_MAX} sessions: use a token, or try later"));
+            || ApiError::too_many_requests(format!("the limit of {SESSIONS_MAX} sessions is reached: use an API token, or try again later"));
         let session = Session::begin(self.vault()?, &settings, proven).await?.ok_or_else(full)?;
         self.note_sign_in(&identity.label(), address, SignInOutcome::SignedIn);
         Ok((session, identity))
     }
 
-    /// A new ticket for one that still counts.
+    /// Returns a new ticket in exchange for `old`, or `None` if `old` or its session is no longer valid.
     async fn renew(
         &self,
         old: &Ticket,
@@ -215,11 +220,12 @@ impl ApiServer {
         }
         if let Ok(provider) = self.sign_in_settings(&self.context.replica.state())?.provider.clone() {
             let (vault, id) = (vault.clone(), old.session.clone());
-            // A task of its own: if the client left half-way, the provider's new refresh token would be lost.
+            // Refresh in a separate task. If the client disconnected halfway, the provider's new refresh token would
+            // otherwise be lost.
             if let Ok(Err(error)) = tokio::spawn(async move { Session::refresh(&vault, &provider, &id).await }).await
                 && !error.is_lost()
             {
-                tracing::warn!(%error, "a session was not refreshed");
+                tracing::warn!(%error, "failed to store a refreshed session");
             }
         }
         let Some((session, identity)) = self.session_of(old, address).await? else { return Ok(None) };
@@ -227,7 +233,7 @@ impl ApiServer {
         let ticket = session.short_ticket(purpose, now);
         if ticket.until <= now {
             return Err(ApiError::unavailable(
-                "the identity provider has not confirmed the session: try again, or sign in anew",
+                "failed to refresh the session with the identity provider: try again, or sign in again",
             ));
         }
         Ok(Some((ticket, identity)))
@@ -253,7 +259,8 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// A short bearer token and the `refreshToken` that buys the next: for that, for a credential, or for the end of single sign-on.
+    /// Returns a short-lived bearer token and a `refreshToken`. The request must contain a refresh token, a password or
+    /// API token, or the result of a single sign-on flow.
     async fn give_token(&self, question: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
         let vault = self.vault()?;
         let [renewal, flow, state, code] =

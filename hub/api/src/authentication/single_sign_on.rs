@@ -1,5 +1,5 @@
-//! The way to the identity provider and back. What has to be remembered meanwhile is sealed and left with the client, so that any hub
-//! can finish what another began, and strangers make no hub store anything.
+//! The redirects to and from the identity provider. The flow's state is encrypted and stored by the client, so any hub
+//! can finish a flow that another hub started, and unauthenticated clients cannot make a hub store anything.
 
 use std::net::IpAddr;
 
@@ -22,11 +22,11 @@ use crate::{
     server::{entry::ApiServer, error::ApiError, response},
 };
 
-/// Time for a password and a second factor.
+/// The time limit for signing in at the identity provider, long enough to enter a password and a second factor.
 const FLOW_SECONDS: u64 = 600;
-/// It has to fit into a cookie.
+/// The maximum length of `return_url`, which must fit into a cookie.
 const RETURN_URL_BYTES_MAX: usize = 1_024;
-/// So has the reason of a failure, for as long as the page may take to load.
+/// The maximum length of a sign-in error message, which must fit into the cookie that passes it to the login page.
 const REFUSAL_CHARS_MAX: usize = 500;
 const REFUSAL_SECONDS: u64 = 30;
 const SEALED_AS: &[u8] = b"single sign-on";
@@ -39,7 +39,7 @@ struct Pending {
 }
 
 impl ApiServer {
-    /// `GET /auth/login`
+    /// Starts single sign-on for a browser by redirecting it to the identity provider. Handles `GET /auth/login`.
     pub(super) async fn send_browser(&self, parts: &Parts) -> Result<Response<Body>, ApiError> {
         let query = Query::of(&parts.uri)?;
         let return_url = query.get("return_url").unwrap_or("/");
@@ -54,10 +54,11 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// `POST /auth/login` with the `port` that the command line listens on.
+    /// Starts single sign-on for the CLI. Handles `POST /auth/login`, whose body contains the local `port` on which the
+    /// CLI awaits the callback.
     pub(super) async fn send_command_line(&self, question: &Value) -> Result<Response<Body>, ApiError> {
         let port = question.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
-        let port = port.ok_or_else(|| ApiError::bad_request("port: give the one that the browser comes back to"))?;
+        let port = port.ok_or_else(|| ApiError::bad_request("port is required: specify the local port that receives the single sign-on callback"))?;
         let provider = self.sign_in_settings(&self.context.replica.state())?.provider.clone()?;
         let (url, flow) =
             provider.begin(Frontend::CommandLine, format!("http://localhost:{port}/auth/callback")).await?;
@@ -65,7 +66,7 @@ impl ApiServer {
         Ok(response::json(StatusCode::OK, &json!({"url": url, "state": state, "flow": self.seal_flow(flow, "")?})))
     }
 
-    /// `GET /auth/callback`
+    /// Finishes single sign-on for a browser and sets its session cookie. Handles `GET /auth/callback`.
     pub(super) async fn receive_browser(
         &self,
         parts: &Parts,
@@ -73,9 +74,9 @@ impl ApiServer {
     ) -> Result<Response<Body>, ApiError> {
         let (vault, query) = (self.vault()?, Query::of(&parts.uri)?);
         if let Some(error) = query.get("error") {
-            // Anybody can make such a link: it gets no sentence of its own onto our page.
+            // An attacker can craft this URL, so accept only a short error code and no free text for the login page.
             let code: String = error.chars().take_while(|it| it.is_ascii_lowercase() || *it == '_').take(40).collect();
-            return Err(self.turn_away(address, refusal(format!("single sign-on failed: the provider says {code}"))));
+            return Err(self.turn_away(address, refusal(format!("single sign-on failed: the identity provider returned {code}"))));
         }
         let sealed = browser::cookie(&parts.headers, browser::FLOW).unwrap_or_default();
         let [state, code] = ["state", "code"].map(|name| query.get(name).unwrap_or_default());
@@ -87,7 +88,8 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// Who has come back with a code, and where they wanted to go.
+    /// Finishes a single sign-on flow with its authorization code. Returns the verified user and the URL that they
+    /// originally requested.
     pub(super) async fn come_back(
         &self,
         frontend: Frontend,
@@ -105,13 +107,14 @@ impl ApiServer {
         };
         let Some(Pending { flow, return_url, .. }) = self.open_flow(sealed).filter(is_ours) else {
             let message =
-                "this sign-in took too long, or began in another browser or at another address: begin again here";
+                "this sign-in attempt has expired, or was started in another browser or at another hub URL: sign \
+                 in again";
             return Err(self.turn_away(address, refusal(message)));
         };
         let provider = self.sign_in_settings(&self.context.replica.state())?.provider.clone()?;
         let grant = Box::pin(provider.finish(flow, code, now)).await;
         let proven = Proven::by_provider(&provider, grant.map_err(|error| self.turn_away(address, error.into()))?);
-        Ok((proven.ok_or_else(|| self.turn_away(address, refusal("the ID token names nobody")))?, return_url))
+        Ok((proven.ok_or_else(|| self.turn_away(address, refusal("the ID token has no subject, or its issuer differs from the one in oidc.config")))?, return_url))
     }
 
     fn seal_flow(&self, flow: Flow, return_url: &str) -> Result<String, ApiError> {
@@ -125,7 +128,7 @@ impl ApiServer {
     }
 }
 
-/// A person in a browser is told of a failure on the page, where they can try again.
+/// Redirects a browser to the login page, which shows `error`. For other clients, it returns the error unchanged.
 pub(super) fn back_to_page(parts: &Parts, error: ApiError) -> Result<Response<Body>, ApiError> {
     let accepted = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if !accepted.is_some_and(|accepted| accepted.contains("text/html")) {
@@ -137,27 +140,29 @@ pub(super) fn back_to_page(parts: &Parts, error: ApiError) -> Result<Response<Bo
     Ok(response)
 }
 
-/// What [`back_to_page`] has left with a browser.
+/// Returns the error message that [`back_to_page`] stored in the browser's cookie.
 pub(super) fn left_refusal(parts: &Parts) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(browser::cookie(&parts.headers, browser::REFUSAL)?).ok()?).ok()
 }
 
-/// The hub's address for this browser. Where the settings name none it is the one that was asked: the provider takes only those that
-/// are registered with it.
+/// Returns the hub's base URL for a browser: the requested host if it is a configured URL or if none is configured, and
+/// the first configured URL otherwise. The host is safe to use because the provider accepts only registered redirect
+/// URLs.
 pub(super) fn home(settings: &Settings, parts: &Parts) -> String {
     let host = parts.uri.authority().map(Authority::as_str).or_else(|| parts.headers.get(header::HOST)?.to_str().ok());
     let asked = format!("https://{}", host.unwrap_or_default());
     settings.urls.first().filter(|_| !settings.urls.contains(&asked)).cloned().unwrap_or(asked)
 }
 
-/// Browsers read `\` as `/` and skip tabs, so that either could begin another host.
+/// Returns whether a URL is a path on this hub. Backslashes and tabs are rejected, because browsers read `\` as `/` and
+/// skip tabs, which could lead to another host.
 fn is_local(url: &str) -> bool {
     let is_plain = url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     is_plain && url.starts_with('/') && !url.starts_with("//") && url.len() <= RETURN_URL_BYTES_MAX
 }
 
 fn redirect(url: &str) -> Result<Response<Body>, ApiError> {
-    let location = HeaderValue::from_str(url).map_err(|_| ApiError::internal("the address to go on at is none"))?;
+    let location = HeaderValue::from_str(url).map_err(|_| ApiError::internal("the redirect URL is not a valid header value"))?;
     let mut response = response::plain(StatusCode::SEE_OTHER, "");
     response.headers_mut().insert(header::LOCATION, location);
     Ok(response)

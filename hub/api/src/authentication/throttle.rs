@@ -1,4 +1,4 @@
-//! Counts failures by who makes them, and refuses who has made too many within a window.
+//! Rate-limits failed authentication attempts per key, such as an address or an account, within a time window.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
 
 use crate::server::error::ApiError;
 
-/// Beyond so many, who has failed least is forgotten.
+/// The maximum number of tracked keys. Beyond it, the key with the fewest failures is evicted.
 const KEYS_MAX: usize = 10_000;
 
 pub(super) struct Throttle<K> {
@@ -28,13 +28,13 @@ impl<K: Ord + Copy> Throttle<K> {
         Self { failures_max, window, failures: Mutex::default() }
     }
 
-    /// 429 where there is no room for another failure.
+    /// Fails with HTTP 429 if `key` has reached its failure limit. Does not count a failure.
     pub(super) fn admit(&self, key: &K, now: Instant) -> Result<(), ApiError> {
         let all = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(key).map_or(Ok(()), |failures| self.judge(failures, now))
     }
 
-    /// The same, and takes that room.
+    /// Counts a failure for `key`, or fails with HTTP 429 if its limit is already reached.
     pub(super) fn count(&self, key: K, now: Instant) -> Result<(), ApiError> {
         let mut all = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= KEYS_MAX && !all.contains_key(&key) {
@@ -53,7 +53,7 @@ impl<K: Ord + Copy> Throttle<K> {
         Ok(())
     }
 
-    /// What was counted in advance was no failure.
+    /// Uncounts an attempt that was counted in advance and then succeeded.
     pub(super) fn take_back(&self, key: &K) {
         if let Some(failures) = self.failures.lock().unwrap_or_else(PoisonError::into_inner).get_mut(key) {
             failures.count = failures.count.saturating_sub(1);
@@ -70,7 +70,8 @@ impl<K: Ord + Copy> Throttle<K> {
     }
 }
 
-/// One machine has a whole /64 to choose from.
+/// Returns the address by which a client is rate-limited. IPv6 addresses are reduced to their /64 prefix, because one
+/// machine can use a whole /64.
 pub(super) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

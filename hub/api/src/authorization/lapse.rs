@@ -1,4 +1,5 @@
-//! Answers without an end, such as watches and followed logs, last only as long as the credential and the rights that they began with.
+//! Ends streaming responses, such as watches and followed logs, when the caller's credential becomes invalid or their
+//! permissions change.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +9,8 @@ use http::{HeaderMap, Method, Response, header};
 
 use crate::server::{entry::ApiServer, serve::Remote};
 
-/// For so long a credential that was revoked may still hear of changes.
+/// The interval at which a stream's credential is checked again. A revoked credential can receive events for up to this
+/// long.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 pub(crate) fn while_admitted(
@@ -17,19 +19,19 @@ pub(crate) fn while_admitted(
     remote: Option<Remote>,
     response: Response<Body>,
 ) -> Response<Body> {
-    // A download was allowed as a whole.
+    // Responses of a known length and file downloads are authorized only once.
     if response.body().size_hint().exact().is_some() || response.headers().contains_key(header::CONTENT_DISPOSITION) {
         return response;
     }
     let lapsed = async move {
         let mut first = None;
         loop {
-            // Boxed, so that an answer holds no room for it between two looks.
+            // Boxed, so that the stream does not reserve memory for this future between checks.
             match Box::pin(api.identify(&credentials, &Method::GET, remote.as_ref())).await {
                 Ok(who) => {
                     let rights = api.policies.rights(&api.context.replica.state(), &who);
                     if first.replace(Arc::clone(&rights)).is_some_and(|before| !rights.are_same(&before)) {
-                        // A watch ends itself meanwhile, and tells its client to list again.
+                        // Give a watch time to end itself with the error that tells its client to list again.
                         return tokio::time::sleep(LOOK_EVERY).await;
                     }
                 }

@@ -1,4 +1,4 @@
-//! What each route needs. The entry checks it, and reviews answer from it.
+//! The permission that each route requires. It is used both to authorize requests and to respond to access reviews.
 
 use http::Method;
 use serde_json::Value;
@@ -14,18 +14,19 @@ use crate::{
     subresources::live,
 };
 
-/// A request, as far as its permission depends on it.
+/// The parts of a request that determine which permission it requires.
 #[derive(Debug)]
 pub(crate) struct Question<'a> {
     pub(crate) method: &'a Method,
     pub(crate) query: &'a Query,
-    /// Null, unless the route [is judged by it](Route::is_judged_by_body).
+    /// The parsed request body. It is null unless [the route's permission depends on it](Route::is_judged_by_body).
     pub(crate) body: &'a Value,
     pub(crate) who: &'a Identity,
 }
 
 impl Route {
-    /// A new route does not compile until it is named here.
+    /// Returns the permission that a request to this route requires. The match is exhaustive, so a new route does not
+    /// compile until it has a permission.
     pub(crate) fn permission(&self, question: &Question<'_>, objects: &Guarded<'_>) -> Permission {
         let is_read = question.method == Method::GET;
         let named =
@@ -48,7 +49,8 @@ impl Route {
             | Self::HubKeys
             | Self::RotateHubKey
             | Self::HubAction { .. } => Permission::administrators(),
-            // Clients learn there which hub to turn to when theirs is away.
+            // Clients read the hub status to find another hub when theirs is down, so read access to any Application is
+            // enough.
             Self::HubStatus => Permission::to(Resource::Hubs, "get", "*").or(some_application()),
             Self::Credential(route) => {
                 route.need(question.method, question.who).map_or(Permission::NONE, Permission::Need)
@@ -65,7 +67,7 @@ impl Route {
                 asked(&NamespacedName::new(namespace, name), *part, question, objects)
             }
             Self::Generate { namespace } => {
-                // Its handler confines it as a write would.
+                // Check the ApplicationSet with the project restrictions that the handler will apply, as for a write.
                 let mut set = question.body.clone();
                 sets::MARKS.iter().for_each(|mark| json::set(&mut set, mark, "true".into()));
                 objects.on_preview(&ObjectKey::new(Kind::ApplicationSet, namespace, manifest::name(&set)), &set)
@@ -90,7 +92,7 @@ impl Route {
         )
     }
 
-    /// The one object that it is about.
+    /// Returns the key of the single object that this route refers to, if there is one.
     pub(crate) fn object(&self) -> Option<ObjectKey> {
         Some(match self {
             Self::Resource(Target { kind, namespace, name, .. }) => {
@@ -123,7 +125,7 @@ fn resource(target: &Target, method: &Method, objects: &Guarded<'_>) -> Permissi
     let Some(name) = &target.name else { return objects.on_some(verb, target.kind, namespace) };
     let key = ObjectKey::new(target.kind, namespace.unwrap_or_default(), name);
     if objects.state.object(&key).is_none() && matches!(*method, Method::GET | Method::PATCH) {
-        // Either is how `kubectl apply` begins to make one.
+        // `kubectl apply` starts to create an object with a GET or a PATCH, so `create` permission is enough.
         return objects.on_name(verb, &key).or(objects.on_name(Verb::Create, &key));
     }
     objects.on_name(verb, &key)

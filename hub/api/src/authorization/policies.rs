@@ -1,4 +1,4 @@
-//! The policy of the newest state, read once for each change of it, and the rights of those who have asked since.
+//! Caches the parsed RBAC policy and each caller's permissions until the policy changes.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use windlass_hub_core::{
 };
 use windlass_protocol::ids::StateRevision;
 
-/// Identities whose rights are kept; those of others are worked out again.
+/// The maximum number of identities whose permissions are cached.
 const IDENTITIES_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Policies(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Of the newest state that was looked at.
+    /// The newest state revision against which the cache has been validated.
     revision: StateRevision,
     version: (usize, StateRevision),
     policy: Arc<Policy>,
@@ -27,7 +27,7 @@ struct Known {
 }
 
 impl Policies {
-    /// As of this state, or of a newer one.
+    /// Returns a caller's permissions under the policy of `state`, or of a newer state if one is already cached.
     pub(crate) fn rights(&self, state: &State, who: &Identity) -> Arc<Rights> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let revision = state.meta().revision;

@@ -1,4 +1,4 @@
-//! What is checked and completed of an object before anybody proposes it: address, defaults, validation, fields that never change.
+//! Checks and completes an object before it is written: kind and namespace, defaults, validation and immutable fields.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ use windlass_protocol::{
 use super::query::{FieldValidation, parse_revision};
 use crate::server::{entry::Asked, error::ApiError, route::TargetPart};
 
-/// Kind, version and namespace must be those of the address; what is missing is filled in.
+/// Checks that an object's kind, API version and namespace match the request path, and fills in those that are missing.
 pub(crate) fn place(kind: Kind, namespace: &str, value: &mut Value) -> Result<(), ApiError> {
     let info = kind.info();
     for (field, ours) in [("apiVersion", info.api_version()), ("kind", info.name.to_owned())] {
@@ -58,7 +58,7 @@ pub(crate) fn place(kind: Kind, namespace: &str, value: &mut Value) -> Result<()
     Ok(())
 }
 
-/// Defaults of core kinds, and who asks for an operation where nobody is named.
+/// Sets the defaults of Secrets and Namespaces, and records the caller as the initiator of an operation that has none.
 pub(crate) fn complete(asked: &Asked, key: &ObjectKey, value: &mut Value) {
     match key.kind {
         Kind::Secret if json::text(value, &["type"]).is_empty() => json::set(value, &["type"], json!("Opaque")),
@@ -75,7 +75,8 @@ pub(crate) fn complete(asked: &Asked, key: &ObjectKey, value: &mut Value) {
     }
 }
 
-/// What depends on who writes: in whose name an operation runs, and which clusters a set sees.
+/// Sets the fields that depend on the caller: the initiator of an Application's operation, and the project restrictions
+/// of an ApplicationSet.
 fn sign(asked: &Asked, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
     let is_new =
         |field| value.get(field).is_some_and(|new| new.is_object() && old.and_then(|old| old.get(field)) != Some(new));
@@ -88,7 +89,8 @@ fn sign(asked: &Asked, key: &ObjectKey, value: &mut Value, old: Option<&Value>) 
     }
 }
 
-/// The generators of a set do not show its author more clusters and repositories than those of its project.
+/// Annotates an ApplicationSet so that its generators use only its project's repositories and clusters, unless the
+/// caller has wider access.
 pub(crate) fn confine(asked: &Asked, set: &mut Value) {
     if !asked.has(&Permission::administrators()) && sets::has_generator(set, "git") {
         json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
@@ -98,7 +100,7 @@ pub(crate) fn confine(asked: &Asked, set: &mut Value) {
     }
 }
 
-/// What validation says, as an error or as warnings; fields that the kind does not have are taken away.
+/// Validates an object and removes its unknown fields. Returns the warnings, or an error if the object is invalid.
 pub(crate) fn check(
     (asked, state): (&Asked, &State),
     key: &ObjectKey,
@@ -119,7 +121,8 @@ pub(crate) fn check(
     sign(asked, key, value, old);
     let mut errors = validate(key, scope, value).err().unwrap_or_default();
     if let Some(old) = old.filter(|_| !errors.is_empty()) {
-        // What was accepted before is not held against who changes something else, or nobody could take a finalizer away.
+        // Ignore errors that the stored object already has. Otherwise an invalid object could not even have its
+        // finalizers removed.
         let before = validate(key, scope, old).err().unwrap_or_default();
         errors.retain(|error| !before.contains(error));
     }
@@ -157,8 +160,8 @@ pub(crate) fn check(
     Err(ApiError::bad_request(message))
 }
 
-/// Returns the warnings about settings that have no effect. A ConfigMap or a Secret gets all of them with every write, since it has no
-/// status that shows them. Other kinds get only the new ones.
+/// Returns the warnings about settings that have no effect. A ConfigMap or a Secret gets all of them on every write,
+/// because it has no status that could show them. Other kinds get only the new warnings.
 fn ineffective_settings(
     asked: &Asked,
     state: &State,
@@ -180,14 +183,16 @@ fn ineffective_settings(
     link.into_iter().chain(warnings.iter().map(|warning| wording::translate(warning).into_owned())).collect()
 }
 
-/// What would only be warned of, were a policy not refused for other fields: who mends these should not have to come back.
+/// Returns the other problems of an invalid RolloutPolicy, which would normally be warnings, so that the user can fix
+/// everything at once.
 fn held(key: &ObjectKey, value: &Value, errors: &[FieldError]) -> Vec<FieldError> {
     let Some(spec) = value.get("spec").filter(|_| key.kind == Kind::RolloutPolicy) else { return Vec::new() };
     let is_told = |problem: &FieldError| errors.iter().any(|error| error.path == problem.path);
     Policy::problems(spec).into_iter().filter(|problem| !is_told(problem)).collect()
 }
 
-/// New sync windows of a project that hold everything, as nobody can tell when they are open.
+/// Returns warnings for the new sync windows of an AppProject that cannot be evaluated. Such a window blocks every sync
+/// that it applies to.
 fn unusable_windows(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
     if key.kind != Kind::AppProject {
         return Vec::new();
@@ -199,10 +204,11 @@ fn unusable_windows(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<St
     let added = of(new).into_iter().filter(|window| !before.contains(window));
     let problems =
         added.filter_map(|window| windows::is_open(&windows::read(&window), calendar::at(wall_clock())).err());
-    problems.map(|problem| format!("{problem}: until it is mended, it holds every sync that it concerns")).collect()
+    problems.map(|problem| format!("{problem}; until this sync window is fixed, it blocks every sync that it applies to")).collect()
 }
 
-/// New windows of a policy that never open: the steps that wait for them would never start.
+/// Returns warnings for the new windows of a RolloutPolicy that never open, because steps with such a window would
+/// never start.
 fn unusable_schedules(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
     if key.kind != Kind::RolloutPolicy {
         return Vec::new();
@@ -213,10 +219,10 @@ fn unusable_schedules(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<
     };
     let before = old.map(of).unwrap_or_default();
     let added = of(new).into_iter().filter(|problem| !before.contains(problem));
-    added.map(|problem| format!("{problem}: steps that wait for it do not start")).collect()
+    added.map(|problem| format!("{problem}; rollout steps that use this window will never start")).collect()
 }
 
-/// What Kubernetes never lets change in Secrets and ConfigMaps.
+/// Returns an error for each change to a field of a Secret or ConfigMap that is immutable in Kubernetes.
 fn immutable_changes(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let Some(old) = old.filter(|_| matches!(key.kind, Kind::Secret | Kind::ConfigMap)) else { return Vec::new() };
     let mut errors = Vec::new();
@@ -232,7 +238,7 @@ fn immutable_changes(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<F
     errors
 }
 
-/// A patch may not turn an object into another one.
+/// Fails if a patch changes an object's name, namespace, UID, kind or API version.
 pub(crate) fn unchanged_identity(key: &ObjectKey, old: &Value, new: &Value) -> Result<(), ApiError> {
     for field in ["name", "namespace", "uid"] {
         let (before, after) = (json::text(old, &["metadata", field]), json::text(new, &["metadata", field]));
@@ -249,7 +255,7 @@ pub(crate) fn unchanged_identity(key: &ObjectKey, old: &Value, new: &Value) -> R
     Ok(())
 }
 
-/// `metadata.resourceVersion`; zero and nothing mean any.
+/// Returns an object's `metadata.resourceVersion`, or `None` if it is missing or zero, which matches any revision.
 pub(crate) fn given_revision(value: &Value) -> Result<Option<StateRevision>, ApiError> {
     match json::text(value, &["metadata", "resourceVersion"]) {
         "" | "0" => Ok(None),

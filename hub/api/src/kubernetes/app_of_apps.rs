@@ -1,5 +1,5 @@
-//! Writes of the hub itself, for Applications that sync to its own API: with the rules of every other write, in the name of the
-//! Application. What it may write was decided before.
+//! Writes that the hub makes to its own API when it syncs an app-of-apps. They are validated like any other write and
+//! attributed to the Application. The caller must have authorized them.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -20,14 +20,14 @@ use crate::server::{
     route::TargetPart,
 };
 
-/// Where proposals of syncs come from, in the records of the state.
+/// The source that is recorded for these writes, in place of a client address.
 const SOURCE: &str = "sync";
 
 impl ApiServer {
-    /// Writes one object as the engine asks; gives the answer of the API.
+    /// Applies one object on behalf of an Application and returns the resulting object.
     ///
-    /// The kinds of the hub know no immutable objects worth to be made anew, and all take server-side apply: `ServerSideApply=false`
-    /// and `Force=true` change nothing here.
+    /// `ServerSideApply=false` and `Force=true` have no effect here: all of the hub's kinds support server-side apply,
+    /// and none has immutable fields that would justify recreating an object.
     pub async fn apply_for(
         &self,
         application: &NamespacedName,
@@ -66,7 +66,7 @@ impl ApiServer {
         self.create(&asked, key.kind, &key.name.namespace, bytes).await
     }
 
-    /// Changes one object by a merge patch.
+    /// Applies a JSON merge patch to one object on behalf of an Application.
     pub async fn patch_for(
         &self,
         application: &NamespacedName,
@@ -79,7 +79,7 @@ impl ApiServer {
         self.object_of(patched).await
     }
 
-    /// Begins the end of one object, only while its uid is this one.
+    /// Starts the deletion of one object on behalf of an Application. If `uid` is set, the object must have that UID.
     pub async fn delete_for(
         &self,
         application: &NamespacedName,
@@ -106,9 +106,9 @@ impl ApiServer {
     }
 }
 
-/// A request that an Application makes.
+/// Builds an internal request with unrestricted permissions that is attributed to an Application.
 fn asked(application: &NamespacedName, method: Method, query: &str, content: &'static str) -> Result<Asked, ApiError> {
-    let uri: Uri = format!("/?{query}").parse().map_err(|_| ApiError::internal("the query cannot be written"))?;
+    let uri: Uri = format!("/?{query}").parse().map_err(|_| ApiError::internal("failed to build the query of an internal request"))?;
     let mut headers = HeaderMap::new();
     if !content.is_empty() {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content));

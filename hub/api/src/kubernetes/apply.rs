@@ -1,5 +1,5 @@
-//! Server-side apply, and who is noted as the manager of what other writes change. What that means for fields is decided in
-//! [`windlass_fields`].
+//! Server-side apply, and the tracking of field managers for other writes. [`windlass_fields`] implements the rules of
+//! field ownership.
 
 use std::sync::Arc;
 
@@ -28,10 +28,10 @@ use crate::server::{
     route::TargetPart,
 };
 
-/// Characters of a manager's name, as Kubernetes.
+/// The maximum length of a field manager's name, as in Kubernetes.
 const MANAGER_MAX: usize = 128;
 
-/// A configuration to be applied.
+/// A parsed server-side apply request.
 struct Configuration {
     value: Value,
     duplicates: Vec<String>,
@@ -40,7 +40,8 @@ struct Configuration {
 }
 
 impl ApiServer {
-    /// `PATCH` with `application/apply-patch+yaml`: makes the object when there is none.
+    /// Handles a server-side apply (`PATCH` with `application/apply-patch+yaml`). Creates the object if it does not
+    /// exist.
     pub(crate) async fn server_side_apply(
         &self,
         asked: &Asked,
@@ -120,13 +121,13 @@ fn read(asked: &Asked, key: &ObjectKey, bytes: &Bytes) -> Result<Configuration, 
         return Err(ApiError::bad_request("metadata.managedFields must be nil"));
     }
     if key.kind == Kind::Secret {
-        // As Kubernetes stores it: what a person writes in clear is data.
+        // Kubernetes stores `stringData` as `data`, so field ownership is tracked on `data`.
         merge_clear(&mut value);
     }
     Ok(Configuration { value, duplicates: document.duplicates, manager, force: asked.query.flag("force") })
 }
 
-/// Turns `stringData` into `data`.
+/// Moves a Secret's `stringData` into `data`, encoded as base64.
 fn merge_clear(secret: &mut Value) {
     use base64::{Engine as _, engine::general_purpose::STANDARD};
     let Some(Value::Object(clear)) = json::remove(secret, &["stringData"]) else { return };
@@ -137,7 +138,8 @@ fn merge_clear(secret: &mut Value) {
     }
 }
 
-/// Notes who owns what a write changes, in `metadata.managedFields` of the new object.
+/// Records the request's field manager as the owner of the changed fields, in `metadata.managedFields` of the new
+/// object.
 pub(crate) fn manage(
     asked: &Asked,
     key: &ObjectKey,
@@ -146,7 +148,7 @@ pub(crate) fn manage(
     new: &mut Value,
 ) -> Result<(), ApiError> {
     if key.kind == Kind::Event {
-        // There are many, and nobody applies them.
+        // Events are numerous and are not written with server-side apply, so skip the tracking.
         json::remove(new, &["metadata", "managedFields"]);
         return Ok(());
     }
@@ -168,7 +170,8 @@ fn half(kind: Kind, part: TargetPart) -> Half {
     }
 }
 
-/// `fieldManager`, else the first part of the user agent.
+/// Returns the field manager of a request: the `fieldManager` parameter, or else the `User-Agent` up to its first
+/// slash.
 fn manager(query: &Query, headers: &HeaderMap) -> String {
     let agent = || {
         let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
@@ -189,7 +192,7 @@ fn checked(key: &ObjectKey, manager: &str) -> Result<String, ApiError> {
     Err(ApiError::invalid(key, &[FieldError::new("fieldManager", problem)]))
 }
 
-/// 409 with a cause for each field.
+/// Returns the 409 error for server-side apply conflicts, with one cause per field.
 fn contested(key: &ObjectKey, conflicts: &[Conflict]) -> ApiError {
     let causes =
         conflicts.iter().map(|conflict| FieldError::new(&conflict.path, format!("conflict with {}", conflict.manager)));

@@ -1,4 +1,4 @@
-//! The columns of each kind in tables, as Argo CD's CRDs and Kubernetes have them.
+//! The columns that `kubectl get` shows for each kind. They match Kubernetes and Argo CD's CRDs.
 
 use serde_json::{Value, json};
 use windlass_protocol::{application_status, json, resource::Kind, time::Millis};
@@ -8,29 +8,29 @@ pub(crate) struct Column {
     pub(crate) name: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) description: &'static str,
-    /// Above zero: only with `-o wide`.
+    /// The column's priority. Columns above zero are shown only with `-o wide`.
     pub(crate) priority: u8,
     cell: Cell,
 }
 
-/// Where a cell's content comes from.
+/// How the value of a table cell is computed from an object.
 #[derive(Clone, Copy, Debug)]
 enum Cell {
     Name,
     Age,
-    /// Text, number or nothing at a path.
+    /// The string or number at a JSON path, or an empty cell if there is none.
     At(&'static [&'static str]),
-    /// How many entries the maps at these fields have.
+    /// The total number of entries in the maps at these top-level fields.
     Count(&'static [&'static str]),
-    /// Texts of a list, joined by commas.
+    /// The strings of the list at a JSON path, joined with commas.
     Joined(&'static [&'static str]),
-    /// Time since a point.
+    /// The time elapsed since the timestamp at a JSON path.
     Since(&'static [&'static str]),
-    /// `kind/name` of an Event's object.
+    /// The `kind/name` of an Event's involved object.
     EventObject,
-    /// Kind and name of a Rollout's owner.
+    /// The `kind/name` of a Rollout's owner.
     RolloutOwner,
-    /// Phase of a Cluster, marked if it is stale.
+    /// A Cluster's phase, followed by `(stale)` if it may be out of date.
     ClusterPhase,
 }
 
@@ -44,31 +44,31 @@ const AGE: Column = column("Age", "string", 0, Cell::Age, "Time since the creati
 const PLAIN: &[Column] = &[NAME, AGE];
 const APPLICATIONS: &[Column] = &[
     NAME,
-    column("Sync Status", "string", 0, Cell::At(application_status::path::SYNC_STATUS), "Compared with the target."),
-    column("Health Status", "string", 0, Cell::At(application_status::path::HEALTH_STATUS), "Worst of all resources."),
-    column("Revision", "string", 10, Cell::At(application_status::path::SYNC_REVISION), "Revision of the target."),
+    column("Sync Status", "string", 0, Cell::At(application_status::path::SYNC_STATUS), "Whether the live resources match the target manifests."),
+    column("Health Status", "string", 0, Cell::At(application_status::path::HEALTH_STATUS), "The worst health status of the Application's resources."),
+    column("Revision", "string", 10, Cell::At(application_status::path::SYNC_REVISION), "The revision of the target manifests."),
     column("Project", "string", 10, Cell::At(&["spec", "project"]), "Project of the Application."),
 ];
 const CLUSTERS: &[Column] = &[
     NAME,
-    column("Phase", "string", 0, Cell::ClusterPhase, "Where the cluster stands."),
-    column("Assignments", "integer", 0, Cell::At(&["status", "assignments"]), "Number of assignments."),
+    column("Phase", "string", 0, Cell::ClusterPhase, "The connection state of the cluster's agent."),
+    column("Assignments", "integer", 0, Cell::At(&["status", "assignments"]), "The number of Applications assigned to the cluster."),
     AGE,
-    column("Generation", "integer", 1, Cell::At(&["status", "generation"]), "Generation on the agent's disk."),
-    column("Hub", "integer", 1, Cell::At(&["status", "hub"]), "Node that holds the agent's session."),
-    column("Kubernetes", "string", 1, Cell::At(&["status", "facts", "kubernetesVersion"]), "As the agent says."),
-    column("Servers", "string", 1, Cell::Joined(&["spec", "servers"]), "URLs that destinations may name."),
+    column("Generation", "integer", 1, Cell::At(&["status", "generation"]), "The generation of the desired state that the agent has stored on its disk."),
+    column("Hub", "integer", 1, Cell::At(&["status", "hub"]), "The node ID of the hub that the agent is connected to."),
+    column("Kubernetes", "string", 1, Cell::At(&["status", "facts", "kubernetesVersion"]), "The Kubernetes version that the agent reports."),
+    column("Servers", "string", 1, Cell::Joined(&["spec", "servers"]), "The server URLs by which an Application's destination can refer to the cluster."),
 ];
 const ROLLOUTS: &[Column] = &[
     NAME,
-    column("Owner", "string", 0, Cell::RolloutOwner, "What the change belongs to."),
-    column("Phase", "string", 0, Cell::At(&["status", "phase"]), "Where the rollout stands."),
-    column("Step", "integer", 0, Cell::At(&["status", "step"]), "The step that is being proven."),
+    column("Owner", "string", 0, Cell::RolloutOwner, "The ApplicationSet, AppProject or Application that the rollout belongs to."),
+    column("Phase", "string", 0, Cell::At(&["status", "phase"]), "The phase of the rollout."),
+    column("Step", "integer", 0, Cell::At(&["status", "step"]), "The step that is in progress."),
     column("Steps", "integer", 0, Cell::At(&["status", "steps"]), "Number of steps."),
     AGE,
-    column("Proven", "integer", 1, Cell::At(&["status", "proven"]), "Members that have proven their digest."),
+    column("Proven", "integer", 1, Cell::At(&["status", "proven"]), "The number of Applications that are synced and healthy at the new revision."),
     column("Revision", "string", 1, Cell::At(&["spec", "revision"]), "Git commit."),
-    column("Message", "string", 0, Cell::At(&["status", "message"]), "What it does or waits for."),
+    column("Message", "string", 0, Cell::At(&["status", "message"]), "What the rollout is doing or waiting for."),
 ];
 const NAMESPACES: &[Column] =
     &[NAME, column("Status", "string", 0, Cell::At(&["status", "phase"]), "The status of the namespace"), AGE];
@@ -81,15 +81,15 @@ const SECRETS: &[Column] = &[
     AGE,
 ];
 const EVENTS: &[Column] = &[
-    column("Last Seen", "string", 0, Cell::Since(&["lastTimestamp"]), "When it was last seen."),
+    column("Last Seen", "string", 0, Cell::Since(&["lastTimestamp"]), "The time since the event last occurred."),
     column("Type", "string", 0, Cell::At(&["type"]), "Type of this event."),
-    column("Reason", "string", 0, Cell::At(&["reason"]), "Why it happened."),
+    column("Reason", "string", 0, Cell::At(&["reason"]), "A short, machine-readable reason for the event."),
     column("Object", "string", 0, Cell::EventObject, "The object that this event is about."),
-    column("Subobject", "string", 1, Cell::At(&["involvedObject", "fieldPath"]), "Part of the object."),
-    column("Source", "string", 1, Cell::At(&["source", "component"]), "Who reports it."),
-    column("Message", "string", 0, Cell::At(&["message"]), "What happened."),
-    column("First Seen", "string", 1, Cell::Since(&["firstTimestamp"]), "When it was first seen."),
-    column("Count", "integer", 1, Cell::At(&["count"]), "How often it happened."),
+    column("Subobject", "string", 1, Cell::At(&["involvedObject", "fieldPath"]), "The part of the object that this event is about."),
+    column("Source", "string", 1, Cell::At(&["source", "component"]), "The component that reported the event."),
+    column("Message", "string", 0, Cell::At(&["message"]), "A description of the event."),
+    column("First Seen", "string", 1, Cell::Since(&["firstTimestamp"]), "The time since the event first occurred."),
+    column("Count", "integer", 1, Cell::At(&["count"]), "The number of times the event has occurred."),
     column("Name", "string", 1, Cell::Name, "Name must be unique within a namespace."),
 ];
 
@@ -142,7 +142,7 @@ impl Cell {
             Self::RolloutOwner => {
                 let kind = json::text(value, &["spec", "ownerKind"]).to_lowercase();
                 let name = json::text(value, &["spec", "owner", "name"]);
-                // One that a person has created releases nothing for anybody.
+                // A Rollout that a user created manually has no owner.
                 if name.is_empty() { json!("") } else { json!(format!("{kind}/{name}")) }
             }
         }

@@ -1,4 +1,4 @@
-//! How an object that was checked gets into the state, and the answer that shows it as it is then.
+//! Proposes a validated object as a Raft command, and builds the response that contains the stored result.
 
 use axum::body::Body;
 use http::{Response, StatusCode};
@@ -32,21 +32,22 @@ use crate::{
     },
 };
 
-/// An object that is ready to be proposed.
+/// A serialized object that is ready to be proposed, with the encrypted data if it is a Secret.
 pub(crate) struct Prepared {
     pub(crate) body: String,
     pub(crate) sealed: Option<Vec<u8>>,
 }
 
 impl ApiServer {
-    /// Seals what must be sealed. A Secret whose data stays as in `old` keeps its sealed content.
+    /// Serializes an object for storage, encrypts a Secret's data and checks the size limit. A Secret whose data equals
+    /// that of `old` keeps its stored ciphertext.
     pub(crate) fn prepare(&self, key: &ObjectKey, mut value: Value, old: Option<&Value>) -> Result<Prepared, ApiError> {
         let sealer = &self.context.sealer;
         if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
             drop_detail(&mut value);
         }
         if key.kind == Kind::Cluster {
-            // It describes one response, and is never stored.
+            // `status.stale` describes a single response and is never stored.
             json::remove(&mut value, &["status", "stale"]);
         }
         let mut sealed = None;
@@ -56,19 +57,19 @@ impl ApiServer {
             sealer.join_secret(&mut joined, &fresh)?;
             let mut data = joined.get("data").and_then(Value::as_object).into_iter().flatten();
             if let Some((field, _)) = data.find(|(_, value)| **value == MASK) {
-                let why = "Invalid value: it is the mask that is shown to who may not read the value";
+                let why = "Invalid value: this is the placeholder for a masked value; set the real value instead";
                 return Err(ApiError::invalid(key, &[FieldError::new(format!("data.{field}"), why)]));
             }
-            // Whoever takes this away locks everybody out.
+            // Removing the admin token could lock all users out.
             let accounts = key.name.name == ACCOUNTS_SECRET && key.name.namespace == CONTROL_NAMESPACE;
             if accounts && json::text(&joined, &["data", ADMIN_ACCOUNT]).is_empty() {
                 let field = format!("data.{ADMIN_ACCOUNT}");
                 return Err(ApiError::invalid(
                     key,
-                    &[FieldError::new(field, "Required value: the administrator's token")],
+                    &[FieldError::new(field, "Required value: the token hash of the admin account cannot be removed")],
                 ));
             }
-            // What is sealed: the data, and kubectl's note of what it applied.
+            // The encrypted content consists of the data and kubectl's last-applied-configuration annotation.
             let content = |secret: &Value| {
                 let note = ["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"];
                 let data = secret.get("data").filter(|data| !data.is_null()).cloned().unwrap_or_else(|| json!({}));
@@ -86,7 +87,7 @@ impl ApiServer {
         Ok(Prepared { body, sealed })
     }
 
-    /// Proposes writes; a dry run applies them to a copy of the state.
+    /// Authorizes writes and proposes them as one Raft command. A dry run applies them to a copy of the state instead.
     pub(crate) async fn commit(
         &self,
         asked: &Asked,
@@ -114,7 +115,7 @@ impl ApiServer {
         let mut reply = state.apply(&envelope).result?;
         for (body, key) in reply.bodies.iter_mut().zip(&keys) {
             let Ok(mut value) = serde_json::from_str::<Value>(body) else { continue };
-            // A revision that was never given out must not be named.
+            // A dry run must not return a `resourceVersion` that was never committed.
             match before.object(key) {
                 Some(record) => {
                     json::set(&mut value, &["metadata", "resourceVersion"], json!(record.revision.to_string()))
@@ -126,7 +127,7 @@ impl ApiServer {
         Ok(reply)
     }
 
-    /// The answer to a write: the object as it is now.
+    /// Builds the response to a write, which contains the object after the write.
     pub(crate) async fn written(
         &self,
         asked: &Asked,
@@ -138,7 +139,7 @@ impl ApiServer {
     ) -> Result<Response<Body>, ApiError> {
         let body = reply.bodies.last().filter(|body| !body.is_empty());
         let Some(body) = body else {
-            // Its last finalizer was taken, or the answer was too large to travel.
+            // The reply has no body if the write removed the last finalizer, or if the object was too large to include.
             return match self.context.replica.state().object(key).cloned() {
                 Some(record) => self.shown(asked, code, key, &record, warnings).await,
                 None => Ok(response::json(code, &deleted(key, ""))),
@@ -178,7 +179,7 @@ impl ApiServer {
     }
 }
 
-/// The write that puts a prepared object in the place of the one there.
+/// Returns the write that replaces a stored object, or its status, with `prepared`.
 pub(crate) fn replacement(key: &ObjectKey, part: TargetPart, prepared: Prepared) -> Write {
     let part = match part {
         TargetPart::Whole => Part::Main,
@@ -187,7 +188,7 @@ pub(crate) fn replacement(key: &ObjectKey, part: TargetPart, prepared: Prepared)
     Write::Replace { key: key.clone(), part, body: prepared.body, sealed: prepared.sealed }
 }
 
-/// The `Status` of a finished deletion.
+/// Returns the `Status` object that reports a completed deletion.
 pub(crate) fn deleted(key: &ObjectKey, uid: &str) -> Value {
     let info = key.kind.info();
     let mut details = json!({"name": key.name.name, "kind": info.plural});

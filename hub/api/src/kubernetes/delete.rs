@@ -1,8 +1,9 @@
-//! `delete` and `deletecollection`, with preconditions and what becomes of what an object owns.
+//! The verbs `delete` and `deletecollection`, with preconditions and propagation policies.
 //!
-//! This only marks an object: with a deletion timestamp and, as `propagationPolicy` says, with the finalizer `orphan` or
-//! `foregroundDeletion`. The leader carries the rest out from the state alone (`windlass_hub_core::planner::owners`), so that a
-//! deletion that a crash interrupted goes on. Orphaning an Application takes its resources finalizer away in the same command.
+//! A request only marks an object: it sets a deletion timestamp and, depending on `propagationPolicy`, the finalizer
+//! `orphan` or `foregroundDeletion`. The leader does the rest based on the state alone
+//! (`windlass_hub_core::planner::owners`), so a deletion continues after a crash. Orphaning an Application removes its
+//! resources finalizer in the same command.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,27 +36,28 @@ use crate::server::{
     route::Target,
 };
 
-/// Objects changed by one command.
+/// The maximum number of objects that `deletecollection` deletes with one Raft command.
 const BATCH_OBJECTS: usize = 100;
-/// Attempts of a deletion whose object others change meanwhile.
+/// The maximum number of attempts to delete an object that is being modified concurrently.
 const ATTEMPTS_MAX: usize = 5;
-/// How long the answer waits for the end of an object whose dependents are let go.
+/// How long a delete request with the `Orphan` policy waits for the object to disappear.
 const ORPHANED_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What becomes of the dependents of a deleted object.
+/// The propagation policy of a deletion, which determines what happens to the object's dependents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Propagation {
-    /// Nothing was said: as finalizers on the object say, else in the background.
+    /// The request specifies no policy. The object's finalizers decide, and the fallback is background deletion.
     Default,
-    /// They are deleted after it.
+    /// The dependents are deleted after the object.
     Background,
-    /// They are deleted before it.
+    /// The dependents are deleted before the object.
     Foreground,
-    /// They live on without it.
+    /// The dependents are kept, without their owner reference.
     Orphan,
 }
 
-/// `DeleteOptions`, from the body or the query. `gracePeriodSeconds` is accepted: nothing here takes time to end.
+/// The `DeleteOptions` from the body or the query. `gracePeriodSeconds` is accepted but ignored, because the hub's
+/// objects need no graceful termination.
 #[derive(Debug)]
 struct Options {
     propagation: Propagation,
@@ -111,9 +113,9 @@ impl Options {
         Ok(Self { propagation, uid: text(&["preconditions", "uid"]), revision, mode })
     }
 
-    /// The finalizers of an object once it is deleted so; `None` where they stay as they are.
+    /// Returns the finalizers that an object needs for this propagation policy, or `None` if they need no change.
     fn finalizers(&self, key: &ObjectKey, value: &Value) -> Option<Vec<String>> {
-        // A Namespace takes along what is in it, whatever was said; it owns nothing else.
+        // Deleting a Namespace always deletes its contents, and a Namespace has no other dependents.
         if key.kind == Kind::Namespace || self.propagation == Propagation::Default {
             return None;
         }
@@ -124,7 +126,7 @@ impl Options {
             Propagation::Foreground => Some(FOREGROUND_FINALIZER),
             Propagation::Background | Propagation::Default => None,
         };
-        // What an orphaned Application has deployed is let go, too.
+        // Orphaning an Application also keeps the resources that it deployed.
         let lets_go = self.propagation == Propagation::Orphan && key.kind == Kind::Application;
         let kept = |name: &&&str| {
             let ours = matches!(**name, ORPHAN_FINALIZER | FOREGROUND_FINALIZER);
@@ -177,11 +179,11 @@ impl ApiServer {
             let value = record.value();
             let finalizers = options.finalizers(key, &value);
             if let Some(finalizers) = &finalizers {
-                // The finalizers must be right when the deletion begins: one command, on exactly this object.
+                // Set the finalizers and start the deletion in one command, on exactly this revision of the object.
                 revision = Some(record.revision);
                 writes.push(with_finalizers(key, value, finalizers));
             }
-            // One that is being deleted is gone with its last finalizer.
+            // An object that is already being deleted disappears when its last finalizer is removed.
             if !record.deleting || finalizers.is_none() {
                 writes.push(Write::Delete { key: key.clone() });
             }
@@ -198,7 +200,7 @@ impl ApiServer {
         }
     }
 
-    /// Waits a while until an object is gone; what takes longer goes on without anybody waiting.
+    /// Waits up to `ORPHANED_TIME_MAX` for an object to disappear. The deletion continues in the background after that.
     async fn wait_for_end(&self, key: &ObjectKey, uid: &str) {
         let replica = &self.context.replica;
         let mut revisions = replica.live().revision();
@@ -221,7 +223,7 @@ impl ApiServer {
             if together && self.commit(asked, Vec::new(), writes, options.mode).await.is_ok() {
                 continue;
             }
-            // One of them stands in the way of all: each for itself then, and the first error counts.
+            // One object can make the whole batch fail, so delete the objects one by one and report the first error.
             for key in batch {
                 match self.delete_one(asked, key, &options).await {
                     Err(error) if error.code != StatusCode::NOT_FOUND => return Err(error),
@@ -242,7 +244,8 @@ impl ApiServer {
         Ok(response::json(StatusCode::OK, &status))
     }
 
-    /// What a `deletecollection` is about: all that the selector takes, or a page of it.
+    /// Returns the keys of the objects that a `deletecollection` request selects, limited to one page if it is
+    /// paginated.
     async fn collection(&self, asked: &Asked, target: &Target) -> Result<(Vec<ObjectKey>, Page), ApiError> {
         let paging = Paging::of(&asked.query)?;
         let (state, _) = self.listed_state(&paging).await?;
@@ -280,7 +283,7 @@ fn precondition(key: &ObjectKey, record: &ObjectRecord, options: &Options) -> Re
     Ok(())
 }
 
-/// The object with other finalizers.
+/// Returns the write that replaces an object's finalizers.
 fn with_finalizers(key: &ObjectKey, mut value: Value, finalizers: &[String]) -> Write {
     if finalizers.is_empty() {
         json::remove(&mut value, &["metadata", "finalizers"]);

@@ -1,5 +1,5 @@
-//! What an agent reported of an Application's objects, put into its status. The lists may have thousands of lines, and everybody who
-//! watches gets them with each change: they stay the text that they are.
+//! Merges an agent's detailed status report into an Application's status. The resource lists can have thousands of
+//! entries and are sent to every watcher on each change, so they are copied as raw JSON without parsing.
 
 use std::fmt;
 
@@ -23,7 +23,7 @@ use windlass_protocol::{
     status::{ResourceStatus, SyncStatus},
 };
 
-/// A detail ([`windlass_protocol::message::Detail`]) as it is read.
+/// An agent's detailed status report ([`windlass_protocol::message::Detail`]), with its long lists left as raw JSON.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Detail<'a> {
@@ -36,11 +36,11 @@ pub(crate) struct Detail<'a> {
     images: Option<Vec<String>>,
 }
 
-/// A path in an object, and the text that stands there.
+/// A JSON path and the raw JSON to insert at it.
 type Text<'a> = (&'a [&'a str], &'a RawValue);
 
 impl<'a> Detail<'a> {
-    /// Reads one; nothing comes of what is not here, or no detail.
+    /// Parses a detailed status report. Returns an empty report if `text` is missing or invalid.
     pub(crate) fn read(text: Option<&'a str>) -> Self {
         let detail: Self = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         let is_filled = |list: &&RawValue| list.get().starts_with('[') && list.get() != "[]";
@@ -48,7 +48,7 @@ impl<'a> Detail<'a> {
         Self { resources, sync_result, ..detail }
     }
 
-    /// Its lists, with where they belong.
+    /// Returns the report's resource lists, each with its path in the Application.
     pub(crate) fn lists(&self) -> Vec<Text<'a>> {
         [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]
             .into_iter()
@@ -56,16 +56,17 @@ impl<'a> Detail<'a> {
             .collect()
     }
 
-    /// Puts what the agent reported beside what the hub knows; nulls hold the places of the lists.
+    /// Merges the report into an Application's status. The resource lists are inserted as null placeholders.
     pub(crate) fn merge(&self, value: &mut Value) {
         if self.resources.is_some() {
             json::set(value, RESOURCES, Value::Null);
         }
         if let Some(images) = &self.images {
-            // The hub alone knows those of the target only, which may wait for its step.
+            // The hub knows only the images of the target manifests, which a rollout may not have deployed yet.
             ApplicationStatusMut::of(value).set_images(json!(images));
         }
-        // What a new operation does comes with the next detail; until then nothing is known of it.
+        // Do not show the sync result of an earlier operation. The result of a new operation arrives with the next
+        // report.
         let state = ApplicationStatus::of(value).operation_state();
         let shown = reported_start(state);
         let is_of_shown = self.sync_started_at.is_empty() || self.sync_started_at == shown;
@@ -84,7 +85,7 @@ impl<'a> Detail<'a> {
         }
     }
 
-    /// Puts the lists in their places.
+    /// Replaces the placeholders that `merge` inserted with the parsed resource lists.
     pub(crate) fn fill(&self, value: &mut Value) {
         for (path, list) in self.lists() {
             if json::at(value, path).is_some() {
@@ -94,11 +95,11 @@ impl<'a> Detail<'a> {
     }
 }
 
-/// Returns the text of an Application's detail without the state of objects that its readers may not see, and the corrections that its
-/// stored status needs.
+/// Removes the state of resources that users may not see from an Application's detailed status report. Returns the new
+/// report and the matching corrections for the stored status.
 pub(crate) fn corrected(state: &State, application: &NamespacedName, text: String) -> (String, Corrections) {
     let Some(assignment) = state.assignment(application) else { return (text, Corrections::default()) };
-    // An object of the hub that the Application may not take over is never in sync.
+    // A hub object that the Application may not adopt is always out of sync.
     let has_foreign_objects =
         assignment.cluster == app_of_apps::CLUSTER && text.contains(SyncStatus::OutOfSync.as_str());
     let parsed = (has_foreign_objects || withhold::may_need_corrections(&text)).then(|| serde_json::from_str(&text));
@@ -106,7 +107,8 @@ pub(crate) fn corrected(state: &State, application: &NamespacedName, text: Strin
     let hub_denial = |line: &ResourceStatus| {
         let info = KINDS.iter().find(|info| info.group == line.group && info.name == line.kind)?;
         let is_candidate = has_foreign_objects && line.status != SyncStatus::Synced && !line.requires_pruning;
-        // The cluster may have a ConfigMap or a Secret with the same name as one of the hub; only the control namespace is the hub's.
+        // A ConfigMap or Secret may belong to the cluster instead of the hub. Only those in the control namespace are
+        // the hub's.
         let is_of_hub = matches!(info.kind, Kind::Application | Kind::ApplicationSet | Kind::AppProject)
             || (matches!(info.kind, Kind::ConfigMap | Kind::Secret) && line.namespace == CONTROL_NAMESPACE);
         let key = (is_candidate && is_of_hub).then(|| ObjectKey::new(info.kind, &*line.namespace, &*line.name))?;
@@ -119,7 +121,7 @@ pub(crate) fn corrected(state: &State, application: &NamespacedName, text: Strin
     (serde_json::to_string(&detail).unwrap_or_default(), corrections)
 }
 
-/// An object some of whose places are taken by texts; they are written as they are.
+/// A JSON value that is serialized with raw JSON fragments in place of the values at the given paths.
 pub(crate) struct Spliced<'a> {
     pub(crate) value: &'a Value,
     pub(crate) texts: &'a [Text<'a>],
@@ -148,7 +150,7 @@ impl Serialize for Spliced<'_> {
 
 impl fmt::Display for Spliced<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Nothing here fails to be written.
+        // Serializing JSON values cannot fail.
         f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
     }
 }

@@ -1,4 +1,4 @@
-//! What there is: `/version`, legacy discovery, and aggregated discovery (`apidiscovery.k8s.io/v2`).
+//! API discovery: `/version`, legacy discovery and aggregated discovery (`apidiscovery.k8s.io/v2`).
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -7,13 +7,13 @@ use windlass_protocol::resource::{KINDS, KindInfo};
 
 use crate::server::{error::ApiError, media, response};
 
-/// The version of Kubernetes whose API conventions are followed; clients compare it with their own.
+/// The major Kubernetes version whose API conventions the hub follows. Clients compare the version with their own.
 const KUBERNETES_MAJOR: &str = "1";
 const KUBERNETES_MINOR: &str = "36";
 const VERBS: [&str; 8] = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 const STATUS_VERBS: [&str; 3] = ["get", "patch", "update"];
 
-/// A resource that is only ever created: a question about accounts.
+/// The discovery entry of a review resource, such as `SelfSubjectAccessReview`. Reviews support only `create`.
 #[derive(Clone, Copy)]
 struct ReviewInfo {
     group: &'static str,
@@ -35,7 +35,7 @@ const REVIEWS: [ReviewInfo; 5] = [
     ReviewInfo { group: "authorization.k8s.io", plural: "selfsubjectrulesreviews", kind: "SelfSubjectRulesReview" },
 ];
 
-/// Groups with their version, core aside.
+/// The served API groups and their versions, excluding the core group.
 const GROUPS: [(&str, &str); 5] = [
     ("argoproj.io", "v1alpha1"),
     ("windlass.io", "v1alpha1"),
@@ -54,7 +54,7 @@ pub(crate) fn version() -> Value {
     })
 }
 
-/// `/api`
+/// Returns the discovery response for `/api`.
 pub(crate) fn core_versions(headers: &HeaderMap) -> Response<Body> {
     if let Some(version) = aggregated(headers) {
         return aggregate(version, &[("", "v1")]);
@@ -66,7 +66,7 @@ pub(crate) fn core_versions(headers: &HeaderMap) -> Response<Body> {
     )
 }
 
-/// `/apis`
+/// Returns the discovery response for `/apis`.
 pub(crate) fn groups(headers: &HeaderMap) -> Response<Body> {
     if let Some(version) = aggregated(headers) {
         return aggregate(version, &GROUPS);
@@ -75,7 +75,7 @@ pub(crate) fn groups(headers: &HeaderMap) -> Response<Body> {
     response::json(StatusCode::OK, &json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}))
 }
 
-/// `/apis/GROUP`
+/// Returns the discovery response for `/apis/GROUP`.
 pub(crate) fn group(name: &str) -> Result<Response<Body>, ApiError> {
     let (group, version) = GROUPS.iter().find(|(group, _)| *group == name).ok_or_else(ApiError::no_such_path)?;
     let mut found = api_group(group, version);
@@ -84,7 +84,7 @@ pub(crate) fn group(name: &str) -> Result<Response<Body>, ApiError> {
     Ok(response::json(StatusCode::OK, &found))
 }
 
-/// `/api/v1` and `/apis/GROUP/VERSION`
+/// Returns the discovery response for `/api/v1` or `/apis/GROUP/VERSION`.
 pub(crate) fn group_version(group: &str, version: &str) -> Result<Response<Body>, ApiError> {
     if !is_served(group, version) {
         return Err(ApiError::no_such_path());
@@ -116,7 +116,7 @@ pub(crate) fn group_version(group: &str, version: &str) -> Result<Response<Body>
     Ok(response::json(StatusCode::OK, &list))
 }
 
-/// Every served group and version, core first.
+/// Returns every served API group and version, starting with the core group.
 pub(crate) fn served() -> impl Iterator<Item = (&'static str, &'static str)> {
     std::iter::once(("", "v1")).chain(GROUPS)
 }
@@ -134,7 +134,8 @@ fn api_group(group: &str, version: &str) -> Value {
     json!({"name": group, "versions": [version], "preferredVersion": version})
 }
 
-/// `kubectl get argocd` and `kubectl get windlass` list what people look for; nothing joins `all`, as in Argo CD.
+/// Returns the categories of a kind, which make `kubectl get argocd` and `kubectl get windlass` work. As in Argo CD, no
+/// kind is in the category `all`.
 fn categories(info: &KindInfo) -> &'static [&'static str] {
     match info.group {
         "argoproj.io" => &["argocd", "windlass"],
@@ -143,7 +144,7 @@ fn categories(info: &KindInfo) -> &'static [&'static str] {
     }
 }
 
-/// The version of aggregated discovery that the client asks for before plain JSON.
+/// Returns the version of aggregated discovery if the `Accept` header prefers it to plain JSON.
 fn aggregated(headers: &HeaderMap) -> Option<&'static str> {
     for media in media::accepted(headers) {
         if media.name != "application/json" {

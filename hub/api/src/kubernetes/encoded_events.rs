@@ -1,8 +1,8 @@
-//! Watch events that are encoded once for all watches: the text of an object in one form, kept for the short time in which
-//! watchers come by for it.
+//! A short-lived cache of encoded watch events, so that an object is encoded once per representation instead of once
+//! per watch.
 //!
-//! A whole object is sent as it is stored and needs nothing of this; tables, metadata alone, Applications with their detail and Rollouts
-//! do. Secrets are never kept.
+//! Objects that are sent exactly as stored bypass the cache. It serves tables, metadata-only objects, and kinds whose
+//! status is computed on read, such as Applications and Rollouts. Secrets are never cached.
 
 use std::{
     collections::BTreeMap,
@@ -22,12 +22,12 @@ use super::{
 };
 use crate::server::{error::ApiError, media::Form};
 
-/// Texts kept at a time: about the changes of the last second of a busy hub, in a few forms.
+/// The maximum number of cached events. It covers about one second of changes on a busy hub, in a few representations.
 const TEXTS_MAX: usize = 4_096;
-/// Bytes of texts kept at a time.
+/// The maximum total size of the cached events.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The newest texts, for every watch that sends the same object in the same form.
+/// A cache of recently encoded objects, shared by all watches that send the same object in the same representation.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedEvents {
     kept: Mutex<Kept>,
@@ -39,17 +39,18 @@ struct Kept {
     bytes: usize,
 }
 
-/// Revisions are unique to a change, so they tell the object too; oldest first.
+/// The cache key: revision, representation, `includeObject` mode and resource. A revision identifies one change and
+/// therefore one object. Keys sort oldest first.
 type TextKey = (StateRevision, Form, u8, &'static str);
 
 impl EncodedEvents {
-    /// The text of an object at its revision, and whether it was at hand or is cheap to make.
+    /// Returns the cached encoding of an object at its revision, if there is one.
     pub(crate) fn find(&self, presentation: &Presentation, key: &ObjectKey, record: &ObjectRecord) -> Option<Bytes> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         kept.texts.get(&text_key(presentation, key.kind.info(), record)).cloned()
     }
 
-    /// Writes an object, and keeps the text for the next watch.
+    /// Returns the encoding of an object, and caches it for other watches unless the object is a Secret.
     pub(crate) fn make(
         &self,
         presentation: &Presentation,
@@ -81,7 +82,7 @@ fn text_key(presentation: &Presentation, info: &'static KindInfo, record: &Objec
     (record.revision, form, included, info.plural)
 }
 
-/// Whether an object is sent as it is stored.
+/// Returns whether objects can be sent exactly as they are stored, without encoding them again.
 pub(crate) fn is_stored_text(presentation: &Presentation) -> bool {
     let plain = !matches!(presentation.kind, Kind::Secret | Kind::Application | Kind::Namespace | Kind::Rollout);
     presentation.form == Form::Full && plain

@@ -1,5 +1,5 @@
-//! Writes a list piece by piece, each on a thread that may block: a list of many objects is never in memory at once, a client
-//! that reads slowly holds no thread, and a long list travels compressed where the client takes that.
+//! Streams a list response in chunks, each encoded on a blocking thread. A long list is never fully in memory, a slow
+//! client does not occupy a thread, and long lists are compressed if the client accepts gzip.
 
 use std::{
     io::Write as _,
@@ -16,23 +16,23 @@ use windlass_protocol::ids::NamespacedName;
 use super::{object::View, paging::Page, read::off_thread, selector::Selector, table::Presentation};
 use crate::server::{concurrency::Permit, error::ApiError, response};
 
-/// Bytes of one piece; what is smaller as a whole is neither streamed nor compressed, as in Kubernetes.
+/// The approximate size of one chunk. As in Kubernetes, a smaller list is neither streamed nor compressed.
 const PIECE_BYTES: usize = 128 * 1024;
-/// A client must have read its list within this time: as long as it takes, it holds a state.
+/// The time limit for a client to read a list. An unfinished list keeps a snapshot of the state in memory.
 const READ_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// A list on its way.
+/// A list response that is being streamed.
 pub(crate) struct ListStream {
     pub(crate) view: View,
     pub(crate) presentation: Presentation,
     pub(crate) selector: Selector,
     pub(crate) namespace: Option<String>,
     pub(crate) page: Page,
-    /// Counts as a request in flight until it is read.
+    /// The concurrency slot of the request, which stays occupied until the client has read the list.
     pub(crate) _permit: Option<Arc<Permit>>,
 }
 
-/// Where the writing stands.
+/// The progress of encoding a list.
 struct Writing {
     list: ListStream,
     after: Option<NamespacedName>,
@@ -74,13 +74,14 @@ impl ListStream {
 
 type Piece = Result<Bytes, std::io::Error>;
 
-/// The rest of a list; taken away from a client that does not read in time.
+/// The shared encoder of a partly sent list. A timer removes it if the client does not read the list in time.
 type Lent = Arc<Mutex<Option<Writing>>>;
 
 fn lend(writing: Writing) -> Lent {
     let lent = Arc::new(Mutex::new(Some(writing)));
     let held = Arc::downgrade(&lent);
-    // Nobody asks for more of a list whose client does not read: its state and its place are freed from here.
+    // The stream is not polled while its client does not read, so a timer must release the snapshot and the concurrency
+    // slot.
     tokio::spawn(async move {
         tokio::time::sleep(READ_TIME_MAX).await;
         if let Some(lent) = held.upgrade() {
@@ -97,7 +98,7 @@ fn take(lent: &Lent) -> Option<Writing> {
 async fn next_piece(lent: Option<Lent>) -> Option<(Piece, Option<Lent>)> {
     let lent = lent?;
     let Some(writing) = take(&lent) else {
-        return Some((Err(std::io::Error::other("the list was not read in time")), None));
+        return Some((Err(std::io::Error::other("the client did not read the list within the time limit")), None));
     };
     if writing.finished && writing.gzip.is_none() {
         return None;
@@ -111,13 +112,13 @@ async fn next_piece(lent: Option<Lent>) -> Option<(Piece, Option<Lent>)> {
             *lent.lock().unwrap_or_else(PoisonError::into_inner) = Some(writing);
             Some((Ok(bytes), Some(lent)))
         }
-        // The head has been sent: a broken transfer is the only way to say so.
+        // The status code has already been sent, so aborting the transfer is the only way to report the error.
         Err(error) => Some((Err(std::io::Error::other(error.message)), None)),
     }
 }
 
 impl Writing {
-    /// About [`PIECE_BYTES`] more of the text.
+    /// Encodes about [`PIECE_BYTES`] more of the list.
     fn piece(mut self) -> Result<(Self, String), ApiError> {
         let mut text = String::with_capacity(PIECE_BYTES + PIECE_BYTES / 4);
         let ListStream { view, presentation, selector, namespace, page, .. } = &self.list;
@@ -150,7 +151,7 @@ impl Writing {
         Ok((self, text))
     }
 
-    /// The bytes for a piece of text; with the end of the text, the end of the compressed form.
+    /// Returns the bytes to send for a chunk, compressed if gzip is in use. The last chunk finishes the gzip stream.
     fn packed(mut self, text: String) -> Result<(Self, Bytes), ApiError> {
         let Some(mut gzip) = self.gzip.take() else { return Ok((self, text.into())) };
         let failed = |error: std::io::Error| ApiError::internal(format!("the list cannot be compressed: {error}"));
@@ -164,7 +165,7 @@ impl Writing {
     }
 }
 
-/// Whether the client reads gzip (RFC 9110, section 12.5.3).
+/// Returns whether the client accepts gzip (RFC 9110, section 12.5.3).
 fn takes_gzip(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|coding| {

@@ -1,4 +1,5 @@
-//! From a stored record to what a client sees: Secrets get their data back, Applications their detail.
+//! Converts stored records into the objects that clients see: decrypts Secrets and adds the status fields that are
+//! computed on read.
 
 use std::{
     borrow::Cow,
@@ -29,17 +30,18 @@ use windlass_protocol::{
 use super::detail::{Detail, Spliced, corrected};
 use crate::server::{backend::Backend, error::ApiError};
 
-/// Reads records of one state. Cheap to make; may read blobs, so long lists belong on a thread that may block.
+/// A state snapshot as one caller may see it. It is cheap to create, but its methods may read blobs, so encode long
+/// lists on a blocking thread.
 #[derive(Clone)]
 pub(crate) struct View {
     pub(crate) state: Arc<State>,
-    /// Of whoever looks.
+    /// The caller's permissions.
     rights: Arc<Rights>,
     pub(crate) sealer: Arc<Sealer>,
     pub(crate) backend: Arc<dyn Backend>,
-    /// What Rollouts say of changes that are held; found once for all of a list.
+    /// The changes that are blocked from rolling out, by the Rollout whose status shows them. Computed once per list.
     held: Arc<OnceLock<BTreeMap<NamespacedName, Held>>>,
-    /// No majority of the hubs confirms the state, so Clusters are shown with `status.stale`.
+    /// Whether the hubs have no majority to confirm the state. If so, Clusters are shown with `status.stale`.
     is_stale: bool,
 }
 
@@ -59,22 +61,23 @@ impl View {
         Self { is_stale, ..self }
     }
 
-    /// The same of another state.
+    /// Returns a view of another state for the same caller.
     pub(crate) fn of(&self, state: Arc<State>) -> Self {
         Self::new(state, Arc::clone(&self.rights), Arc::clone(&self.sealer), Arc::clone(&self.backend))
     }
 
-    /// Asks what objects need.
+    /// Calls `ask` with the context that determines which permissions objects and changes require.
     pub(crate) fn guarded<T>(&self, ask: impl FnOnce(&Guarded<'_>) -> T) -> T {
         ask(&Guarded { state: &self.state, policy: self.rights.policy(), unseal: &|record| self.unsealed(record) })
     }
 
-    /// Whether whoever looks may get an object.
+    /// Returns whether the caller may read an object.
     pub(crate) fn shows(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
         self.rights.are_unlimited() || self.guarded(|objects| objects.is_shown(&self.rights, key, record))
     }
 
-    /// Null for a Secret that cannot be opened: that is nobody's but the administrators'.
+    /// Returns a Secret with its values decrypted into `stringData`, for permission checks. Returns null if decryption
+    /// fails, so only administrators can access such a Secret.
     fn unsealed(&self, record: &ObjectRecord) -> Value {
         let mut secret = record.value();
         if self.open(&mut secret, record).is_err() {
@@ -90,7 +93,7 @@ impl View {
         self.held.get_or_init(|| self.state.held()).get(rollout)
     }
 
-    /// The object as JSON text; the stored text itself where nothing is to be added.
+    /// Returns an object as JSON text. The stored text is borrowed if no field needs to be added.
     pub(crate) fn text<'a>(&self, key: &ObjectKey, record: &'a ObjectRecord) -> Result<Cow<'a, str>, ApiError> {
         let plain = match key.kind {
             Kind::Secret => record.sealed.is_none(),
@@ -121,7 +124,7 @@ impl View {
         Ok(Cow::Owned(Spliced { value: &value, texts: &detail.lists() }.to_string()))
     }
 
-    /// The object as JSON.
+    /// Returns an object as a JSON value, including the fields that are computed on read.
     pub(crate) fn value(&self, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
         let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
@@ -130,7 +133,7 @@ impl View {
         Ok(value)
     }
 
-    /// The object as JSON, with nulls where the long lists of a detail stand.
+    /// Returns an object as a JSON value, with null placeholders for the long resource lists of its status report.
     fn value_beside(
         &self,
         key: &ObjectKey,
@@ -161,7 +164,7 @@ impl View {
             Kind::Namespace => {
                 let phase = if record.deleting { "Terminating" } else { "Active" };
                 json::set(&mut value, &["status", "phase"], json!(phase));
-                // As in Kubernetes: a Namespace ends with what is in it.
+                // As in Kubernetes, this finalizer shows that the Namespace's contents are deleted first.
                 json::set(&mut value, &["spec", "finalizers"], json!(["kubernetes"]));
             }
             _ => {}
@@ -179,7 +182,7 @@ impl View {
         Ok(value)
     }
 
-    /// The object as it is stored, with a Secret's data: what patches are computed on.
+    /// Returns an object as it is stored, with a Secret's data decrypted. Patches are applied to this form.
     pub(crate) fn stored(&self, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
         let mut value = record.value();
         if key.kind == Kind::Secret {
@@ -206,7 +209,7 @@ impl View {
     }
 }
 
-/// Takes out of a status what is only ever added when it is read, so that it is not stored.
+/// Removes the status fields that are computed on read, so that they are not stored.
 pub(crate) fn drop_detail(value: &mut Value) {
     json::remove(value, &["status", "resourcesCount"]);
     json::remove(value, &["status", "resources"]);
@@ -214,7 +217,7 @@ pub(crate) fn drop_detail(value: &mut Value) {
     json::remove(value, application_status::path::SYNC_RESULT_RESOURCES);
 }
 
-/// `PartialObjectMetadata` of an object.
+/// Converts an object into its `PartialObjectMetadata`, moving the metadata out of `value`.
 pub(crate) fn partial(value: &mut Value) -> Value {
     let metadata = value.get_mut("metadata").map(Value::take).unwrap_or_default();
     let mut partial = Map::new();
@@ -224,7 +227,7 @@ pub(crate) fn partial(value: &mut Value) -> Value {
     Value::Object(partial)
 }
 
-/// Masks a Secret of the hub, except for the keys that identify its repository or cluster.
+/// Masks the values of a Secret stored in the hub, except for the keys that identify its repository or cluster.
 fn mask_credentials(secret: &mut Value, masked_annotations: &[String]) {
     const PLAIN: [&str; 8] = ["enableLfs", "enableOCI", "insecure", "name", "project", "server", "type", "url"];
     let is_typed = json::at(secret, &["metadata", "labels", SECRET_TYPE_LABEL]).is_some();
@@ -240,7 +243,7 @@ fn decoded(value: &Value) -> String {
     String::from_utf8(STANDARD.decode(value.as_str().unwrap_or_default()).unwrap_or_default()).unwrap_or_default()
 }
 
-/// What stands for a value of a Secret.
+/// The placeholder that is shown instead of a Secret's value.
 pub(crate) const MASK: &str = secrets::MASK;
 
 #[cfg(test)]

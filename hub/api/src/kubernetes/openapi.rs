@@ -1,8 +1,8 @@
-//! OpenAPI: what `kubectl explain`, `apply` and `--validate` ask for before they trust the server with the work, and what
-//! generators of clients read.
+//! The OpenAPI documents, which `kubectl explain`, `kubectl apply`, client-side validation and client generators read.
 //!
-//! Version 3 is one document per group and version, named by its hash, so that clients keep it for ever. Version 2 is one
-//! document, as JSON and as gnostic's protobuf. All are made once, at the first request, from the schemas in `protocol`.
+//! Version 3 has one document per group and version. Its URL contains its hash, so clients can cache it forever.
+//! Version 2 is a single document, served as JSON or as gnostic protobuf. Each is built on first use from the schemas
+//! in `protocol`.
 
 mod gnostic;
 mod operations;
@@ -22,11 +22,11 @@ use crate::server::{error::ApiError, media, response};
 const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 const JSON: &str = "application/json";
 const TITLE: &str = "Windlass";
-/// A document that is named by its hash never changes.
+/// The `Cache-Control` value for a document whose URL contains its hash, and which therefore never changes.
 const FOR_EVER: HeaderValue = HeaderValue::from_static("public, immutable, max-age=31536000");
 const ASK_AGAIN: HeaderValue = HeaderValue::from_static("no-cache, private");
 
-/// A document and the hash of its text.
+/// A serialized OpenAPI document and its content hash.
 #[derive(Debug)]
 struct Document {
     text: Bytes,
@@ -40,7 +40,7 @@ impl Document {
         Self { text, hash }
     }
 
-    /// The document, or nothing for a client that has it.
+    /// Returns the document, or HTTP 304 if `If-None-Match` shows that the client already has it.
     fn answer(&self, headers: &HeaderMap, media: &'static str, cache: HeaderValue) -> Response<Body> {
         let tag = format!("\"{}\"", self.hash);
         let known = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -58,7 +58,7 @@ impl Document {
     }
 }
 
-/// `/openapi/v2`
+/// Returns the OpenAPI 2 document for `/openapi/v2`, as JSON or protobuf.
 pub(crate) fn v2(headers: &HeaderMap) -> Result<Response<Body>, ApiError> {
     let accepted = media::accepted(headers);
     let is_protobuf = |media: &media::MediaType<'_>| {
@@ -74,7 +74,7 @@ pub(crate) fn v2(headers: &HeaderMap) -> Result<Response<Body>, ApiError> {
     }
 }
 
-/// Version 2 as JSON and as protobuf.
+/// The OpenAPI 2 document, as JSON and as protobuf.
 static V2: LazyLock<(Document, Document)> = LazyLock::new(|| {
     let (mut paths, mut definitions) = (Map::new(), Map::new());
     for (group, _) in discovery::served() {
@@ -88,7 +88,7 @@ static V2: LazyLock<(Document, Document)> = LazyLock::new(|| {
     (Document::new(document.to_string()), Document::new(gnostic::encode(&document)))
 });
 
-/// `/openapi/v3`
+/// Returns the index of the OpenAPI 3 documents, for `/openapi/v3`.
 pub(crate) fn v3() -> Response<Body> {
     let mut paths = Map::new();
     for ((group, version), document) in V3.iter() {
@@ -103,13 +103,14 @@ fn path(group: &str, version: &str) -> String {
     if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
-/// Documents by group and version: they only change with the build.
+/// The OpenAPI 3 documents by group and version. They are fixed for a given build.
 static V3: LazyLock<BTreeMap<(&str, &str), Document>> = LazyLock::new(|| {
     let text = |group| Document::new(document(group).to_string());
     discovery::served().map(|served| (served, text(served.0))).collect()
 });
 
-/// `/openapi/v3/apis/GROUP/VERSION`; `hash` is the one that the client read in the index.
+/// Returns the OpenAPI 3 document for `/openapi/v3/apis/GROUP/VERSION`. `hash` is the hash that the client found in the
+/// index.
 pub(crate) fn v3_of(
     group: &str,
     version: &str,
@@ -121,7 +122,7 @@ pub(crate) fn v3_of(
     if hash == document.hash {
         return Ok(document.answer(headers, JSON, FOR_EVER));
     }
-    // The index that the client holds is older than this build.
+    // The client's index is from another build, so redirect it to the current document.
     let mut response = response::json(StatusCode::MOVED_PERMANENTLY, &json!({}));
     let place = format!("/openapi/v3/{}?hash={}", path(group, version), document.hash);
     if let Ok(place) = HeaderValue::from_str(&place) {

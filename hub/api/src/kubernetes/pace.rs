@@ -1,4 +1,5 @@
-//! How often a watch sends. What a watcher costs is mostly its writes, so changes that come close together travel together.
+//! Limits how often a watch sends events. Network writes are the main cost of a watch, so changes that are close in
+//! time are sent together.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -8,14 +9,15 @@ use windlass_protocol::time::Millis;
 use super::query::Query;
 use crate::server::error::ApiError;
 
-/// What `gatherMilliseconds` may be; without it, the least.
+/// The allowed values of the `gatherMilliseconds` parameter. The minimum is also the default.
 const GATHER_MILLISECONDS: RangeInclusive<u64> = 20..=2_000;
 
-/// At most one piece in each interval. Intervals are those of the wall clock, so the watches of one connection share their writes.
+/// A rate limiter that lets a watch send one batch per interval. Intervals are aligned to the wall clock, so watches on
+/// the same connection share network writes.
 #[derive(Debug)]
 pub(crate) struct Pace {
     milliseconds: u64,
-    /// More changes wait than a piece holds: there is nothing to gather.
+    /// Whether more changes are pending than fit into one batch. If so, the shortest interval is used.
     pub(crate) is_behind: bool,
     next: Option<Instant>,
 }
@@ -36,7 +38,7 @@ impl Pace {
         self.next = Some(Instant::now() + Duration::from_millis(interval - now.0 % interval));
     }
 
-    /// Until the next piece may be made.
+    /// Waits until the next batch may be sent.
     pub(crate) async fn wait(&mut self) {
         if let Some(next) = self.next.take() {
             tokio::time::sleep_until(next).await;

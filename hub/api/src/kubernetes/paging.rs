@@ -1,8 +1,8 @@
-//! Lists in pages: what a list asks for, the token that continues it, and the snapshots that tokens pin.
+//! Paginated lists: the paging parameters, continue tokens, and the state snapshots that are retained for those tokens.
 //!
-//! A state is made of persistent maps, so a pinned one costs only what has changed since. Tokens name a revision and the last
-//! object: every hub of the group that has that revision at hand can go on with them, any other answers 410 with a token that
-//! goes on inconsistently, as Kubernetes does.
+//! The state consists of persistent maps, so a retained snapshot costs only the data that has changed since. A token
+//! contains a revision and the last returned object. Any hub that has that revision can continue the list. Other hubs
+//! respond as Kubernetes does: with HTTP 410 and a token that continues on the latest state.
 
 use std::{
     collections::BTreeMap,
@@ -25,58 +25,58 @@ use super::{
 };
 use crate::server::error::ApiError;
 
-/// How long a token can be used to go on consistently.
+/// How long a snapshot is retained, and therefore how long a continue token returns consistent pages.
 pub(crate) const PIN_TIME: Duration = Duration::from_secs(300);
-/// Snapshots pinned at a time: each may hold, at worst, a whole state beside the newest one.
+/// The maximum number of retained snapshots. In the worst case, each uses as much memory as the whole state.
 const PINS_MAX: usize = 32;
-/// Longest token that is looked at.
+/// The maximum length of a continue token.
 const TOKEN_BYTES_MAX: usize = 4 * 1024;
-/// Version of tokens, as Kubernetes writes it.
+/// The version field of a continue token, as in Kubernetes.
 const TOKEN_VERSION: &str = "meta.k8s.io/v1";
-/// Revision of a token that goes on with whatever there is.
+/// The revision in a continue token that resumes on the latest state instead of a snapshot.
 const INCONSISTENT: &str = "-1";
 
-/// How `resourceVersion` is meant.
+/// The state revision that a list requires, derived from `resourceVersion` and `resourceVersionMatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Match {
-    /// Everything acknowledged before the request.
+    /// A state that contains every write acknowledged before the request.
     Newest,
-    /// Whatever there is, if it is not older.
+    /// Any state at this revision or later.
     NotOlderThan(StateRevision),
-    /// As of exactly this revision.
+    /// The state at exactly this revision.
     Exact(StateRevision),
 }
 
-/// Which page of which list.
+/// The paging parameters of a list request.
 #[derive(Clone, Debug)]
 pub(crate) struct Paging {
     pub(crate) version: Match,
-    /// Objects of the page; `None` for everything.
+    /// The maximum number of objects in the page, or `None` for no limit.
     pub(crate) limit: Option<usize>,
     pub(crate) token: Option<Token>,
 }
 
-/// Where a list goes on.
+/// A decoded continue token, which tells where the next page of a list starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
-    /// `None` to go on with the newest state.
+    /// The revision of the list's snapshot, or `None` to continue on the latest state.
     pub(crate) revision: Option<StateRevision>,
-    /// The last object of the page before.
+    /// The last object of the previous page.
     pub(crate) after: NamespacedName,
 }
 
-/// What a list says about itself.
+/// The `metadata` of a list response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ListMeta {
     pub(crate) revision: StateRevision,
-    /// Empty on the last page.
+    /// The continue token. Empty on the last page.
     pub(crate) token: String,
-    /// Objects on later pages; unknown where a selector decides.
+    /// The number of objects on later pages. `None` on the last page and for filtered lists.
     pub(crate) remaining: Option<u64>,
 }
 
 impl Paging {
-    /// Reads and checks the parameters of a list, with Kubernetes' rules and sentences.
+    /// Parses and validates the paging parameters of a list, with Kubernetes' rules and messages.
     pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
         let (revision, matching) = (query.get("resourceVersion"), query.get("resourceVersionMatch"));
         let token = query.get("continue").map(Token::parse).transpose()?;
@@ -99,7 +99,8 @@ impl Paging {
                 Match::NotOlderThan(revision.unwrap_or_default())
             }
             (Some(revision), Some(_)) => Match::Exact(revision),
-            // Without a word about it, Kubernetes takes a page as of exactly this revision, and a whole list as not older.
+            // Without `resourceVersionMatch`, Kubernetes uses `Exact` for a paginated list and `NotOlderThan`
+            // otherwise.
             (Some(revision), None) if limit.is_some() => Match::Exact(revision),
             (Some(revision), None) => Match::NotOlderThan(revision),
         };
@@ -162,7 +163,7 @@ impl Token {
         URL_SAFE_NO_PAD.encode(json!({"v": TOKEN_VERSION, "rv": revision, "start": start}).to_string())
     }
 
-    /// The snapshot of this token is gone.
+    /// Returns the 410 error for a token whose snapshot is no longer available.
     pub(crate) fn expired(&self) -> ApiError {
         let message = "The provided continue parameter is too old to display a consistent list result. You can start a new \
                        list without the continue parameter, or use the continue token in this response to retrieve the \
@@ -173,16 +174,16 @@ impl Token {
     }
 }
 
-/// One page: up to which object it goes, and what the list says about itself.
+/// The bounds and list metadata of one page.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
     pub(crate) after: Option<NamespacedName>,
-    /// The last object of the page, if others follow.
+    /// The last object of the page, or `None` if this is the last page.
     pub(crate) last: Option<NamespacedName>,
     pub(crate) meta: ListMeta,
 }
 
-/// Finds where a page ends. Goes over keys, and over objects only as far as the selector needs it.
+/// Computes the bounds and the continue token of a page. Objects are parsed only if the selector needs their fields.
 pub(crate) fn page(state: &State, kind: Kind, namespace: Option<&str>, selector: &Selector, paging: &Paging) -> Page {
     let revision = state.meta().revision;
     let after = paging.token.as_ref().map(|token| token.after.clone());
@@ -193,14 +194,14 @@ pub(crate) fn page(state: &State, kind: Kind, namespace: Option<&str>, selector:
     let last = matching.by_ref().take(limit).last().map(|(key, _)| key.name.clone());
     let rest = if selector.is_empty() { matching.count() } else { usize::from(matching.next().is_some()) };
     let Some(last) = last.filter(|_| rest > 0) else { return Page { after, last: None, meta } };
-    // An inconsistent list goes on consistently from here, as in Kubernetes.
+    // As in Kubernetes, a list that was resumed on the latest state is consistent again from this page on.
     let token = Token { revision: Some(revision), after: last.clone() }.text();
     let remaining = selector.is_empty().then(|| u64::try_from(rest).unwrap_or(u64::MAX));
     Page { after, last: Some(last), meta: ListMeta { revision, token, remaining } }
 }
 
 impl Page {
-    /// The objects of the page behind `after`.
+    /// Returns the objects of this page that come after `after`.
     pub(crate) fn objects<'a>(
         &'a self,
         state: &'a State,
@@ -213,7 +214,7 @@ impl Page {
     }
 }
 
-/// Snapshots that tokens of this hub pin, by revision.
+/// The state snapshots that this hub retains for continue tokens, by revision.
 #[derive(Debug, Default)]
 pub(crate) struct Pins {
     pinned: Mutex<BTreeMap<StateRevision, Pin>>,
@@ -226,12 +227,13 @@ struct Pin {
 }
 
 impl Pins {
-    /// Keeps a state for [`PIN_TIME`]; the oldest gives way to too many. Whether it was not kept before.
+    /// Retains a snapshot for [`PIN_TIME`], and evicts the oldest one if there are too many. Returns whether the
+    /// snapshot is new.
     pub(crate) fn pin(&self, state: &Arc<State>, now: Instant) -> bool {
         let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
         pinned.retain(|_, pin| pin.until > now);
         let revision = state.meta().revision;
-        // The first page counts: later ones do not prolong it.
+        // The retention starts with the first page. Later pages do not extend it.
         let new = !pinned.contains_key(&revision);
         pinned.entry(revision).or_insert_with(|| Pin { state: Arc::clone(state), until: now + PIN_TIME });
         while pinned.len() > PINS_MAX {
@@ -246,7 +248,7 @@ impl Pins {
         pinned.get(&revision).map(|pin| Arc::clone(&pin.state))
     }
 
-    /// Lets go of what nobody can use any longer.
+    /// Releases the snapshots whose retention time has passed.
     pub(crate) fn forget_old(&self, now: Instant) {
         self.pinned.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, pin| pin.until > now);
     }
@@ -274,6 +276,6 @@ mod tests {
         pins.pin(&state, start);
         assert!(pins.find(StateRevision::ZERO, start + PIN_TIME / 2).is_some());
         pins.pin(&state, start + PIN_TIME / 2);
-        assert!(pins.find(StateRevision::ZERO, start + PIN_TIME).is_none(), "a later page does not prolong it");
+        assert!(pins.find(StateRevision::ZERO, start + PIN_TIME).is_none(), "a later page must not extend the retention");
     }
 }

@@ -1,4 +1,4 @@
-//! Patches, computed on the object as it is stored: RFC 6902, RFC 7386, and strategic merge for core kinds.
+//! Parses and applies patches: JSON patch (RFC 6902), merge patch (RFC 7386), and strategic merge patch for core kinds.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -12,12 +12,13 @@ use crate::server::{
     media,
 };
 
-/// Operations of one JSON patch, as Kubernetes.
+/// The maximum number of operations in a JSON patch, as in Kubernetes.
 const OPERATIONS_MAX: usize = 10_000;
-/// Bytes that `copy` operations may add, as Kubernetes: a few of them can double an object many times.
+/// The maximum number of bytes that `copy` operations may add, as in Kubernetes. Each copy can double the size of an
+/// object.
 const COPIED_BYTES_MAX: usize = 3 * 1024 * 1024;
 
-/// A patch that was read.
+/// A parsed patch.
 #[derive(Debug)]
 pub(crate) enum Patch {
     Json(Vec<PatchOperation>),
@@ -26,7 +27,7 @@ pub(crate) enum Patch {
 }
 
 impl Patch {
-    /// Reads a patch; `duplicates` are keys that stand twice in it.
+    /// Parses a patch according to its `Content-Type`. Also returns the paths of its duplicate keys.
     pub(crate) fn read(info: &KindInfo, headers: &HeaderMap, bytes: &Bytes) -> Result<(Self, Vec<String>), ApiError> {
         match media::content_type(headers) {
             "application/json-patch+json" => {
@@ -55,7 +56,7 @@ impl Patch {
         }
     }
 
-    /// The patched object.
+    /// Applies the patch to `value` and returns the result.
     pub(crate) fn apply(&self, mut value: Value) -> Result<Value, ApiError> {
         match self {
             Self::Json(operations) => apply_json(&mut value, operations)?,
@@ -65,7 +66,7 @@ impl Patch {
             }
         }
         if !value.is_object() {
-            return Err(ApiError::bad_request("the patch leaves no object"));
+            return Err(ApiError::bad_request("the result of the patch is not a JSON object"));
         }
         if body::depth(&value) > DEPTH_MAX {
             return Err(ApiError::bad_request(format!("the patched object is nested deeper than {DEPTH_MAX} levels")));
@@ -73,7 +74,7 @@ impl Patch {
         Ok(value)
     }
 
-    /// The patch as Kubernetes quotes it in errors.
+    /// Returns the first 500 characters of the patch, for quoting in error messages as Kubernetes does.
     pub(crate) fn quoted(&self) -> String {
         let text = match self {
             Self::Json(operations) => serde_json::to_string(operations).unwrap_or_default(),
@@ -99,7 +100,7 @@ fn accepted(info: &KindInfo) -> &'static str {
     }
 }
 
-/// One operation after the other, so that the bounds hold at every step.
+/// Applies a JSON patch one operation at a time, and checks the depth and size limits before each one.
 fn apply_json(value: &mut Value, operations: &[PatchOperation]) -> Result<(), ApiError> {
     let mut copied = 0_usize;
     for operation in operations {
@@ -117,13 +118,15 @@ fn apply_json(value: &mut Value, operations: &[PatchOperation]) -> Result<(), Ap
             PatchOperation::Remove(_) | PatchOperation::Test(_) => 0,
         };
         if levels > DEPTH_MAX || copied > COPIED_BYTES_MAX {
-            return Err(ApiError::bad_request("the patch makes the object too deep or copies too much"));
+                        return Err(ApiError::bad_request(format!(
+            "the JSON patch nests the object deeper than {DEPTH_MAX} levels or copies more than {COPIED_BYTES_MAX} bytes"
+            )));
         }
         if let PatchOperation::Test(test) = operation
             && test.value.is_null()
             && test.path.resolve(value).is_err()
         {
-            // To Kubernetes a field that is not there equals null: clients test so before they add it.
+            // Kubernetes treats a missing field as null. Clients test for null before they add a field.
             continue;
         }
         json_patch::patch(value, std::slice::from_ref(operation)).map_err(|error| {

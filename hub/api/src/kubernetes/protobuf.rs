@@ -1,20 +1,21 @@
-//! Bodies in Kubernetes' protobuf form: what typed clients (`kubectl create namespace`, event recorders) send for core kinds.
+//! Decodes request bodies in Kubernetes' protobuf format, which typed clients such as `kubectl create namespace` and
+//! event recorders send for core kinds.
 //!
-//! Only reading, and only the messages below, by their field numbers (`k8s.io/api/core/v1/generated.proto`,
-//! `k8s.io/apimachinery/pkg/apis/meta/v1/generated.proto`). Answers are JSON, which every client accepts.
+//! Only the messages below are supported. Their field numbers come from `k8s.io/api/core/v1/generated.proto` and
+//! `k8s.io/apimachinery/pkg/apis/meta/v1/generated.proto`. Responses are always JSON, which every client accepts.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 use windlass_protocol::time::Millis;
 
-/// Kubernetes begins every protobuf body with it.
+/// The prefix of every Kubernetes protobuf body.
 const MAGIC: &[u8; 4] = b"k8s\0";
-/// Messages are flat: deeper ones are not from a client.
+/// The maximum nesting depth of messages. The supported messages are much shallower.
 const DEPTH_MAX: usize = 8;
-/// Elements of one list or map.
+/// The maximum number of elements in one list or map.
 const ELEMENTS_MAX: usize = 10_000;
 
-/// How a field is read.
+/// The type of a protobuf field, which determines how it is converted to JSON.
 #[derive(Clone, Copy)]
 enum Type {
     Text,
@@ -23,15 +24,15 @@ enum Type {
     Message(&'static [Field]),
     Texts,
     Messages(&'static [Field]),
-    /// Map of texts.
+    /// A map of strings.
     TextMap,
-    /// Map of bytes, base64 in JSON.
+    /// A map of byte strings, which are encoded as base64 in JSON.
     ByteMap,
-    /// Seconds and nanoseconds since 1970.
+    /// A timestamp, as seconds and nanoseconds since the Unix epoch.
     Time,
 }
 
-/// One field of a message.
+/// A field of a protobuf message: its number, its JSON name and its type.
 struct Field(u64, &'static str, Type);
 
 const OWNER_REFERENCE: &[Field] = &[
@@ -126,12 +127,12 @@ const ACCESS_REVIEW: &[Field] = &[Field(2, "spec", Type::Message(ACCESS_REVIEW_S
 const RULES_REVIEW: &[Field] = &[Field(2, "spec", Type::Message(&[Field(1, "namespace", Type::Text)]))];
 const TYPE_META: &[Field] = &[Field(1, "apiVersion", Type::Text), Field(2, "kind", Type::Text)];
 
-/// Why a body cannot be read.
+/// The reason why a protobuf body cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProtobufError {
-    #[error("the body is not in Kubernetes' protobuf form")]
+    #[error("the request body is not valid Kubernetes protobuf")]
     Malformed,
-    #[error("objects of this kind are not read as protobuf")]
+    #[error("protobuf is not supported for this kind; send JSON instead")]
     Kind,
 }
 
@@ -161,7 +162,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Value, ProtobufError> {
     Ok(Value::Object(object))
 }
 
-/// A message as JSON; zero values are left out, as Kubernetes' own JSON does.
+/// Decodes a protobuf message into a JSON object. Zero values are omitted, as in Kubernetes' JSON.
 fn message(bytes: &[u8], fields: &[Field], depth: usize) -> Result<Map<String, Value>, ProtobufError> {
     if depth > DEPTH_MAX {
         return Err(ProtobufError::Malformed);
@@ -255,7 +256,7 @@ fn time(bytes: &[u8]) -> Result<Option<String>, ProtobufError> {
             seconds = Some(number);
         }
     }
-    // A zero time has no seconds, or those of year 1, which are negative.
+    // An unset time has no seconds, or the negative seconds of the year 1.
     let seconds = seconds.filter(|seconds| *seconds < 253_402_300_800);
     Ok(seconds.map(|seconds| Millis::from_secs(seconds).rfc3339()))
 }
@@ -264,7 +265,7 @@ fn text(bytes: &[u8]) -> Result<&str, ProtobufError> {
     std::str::from_utf8(bytes).map_err(|_| ProtobufError::Malformed)
 }
 
-/// Numbers and contents of a message's fields.
+/// An iterator over the field numbers and raw values of an encoded protobuf message.
 struct Fields<'a>(&'a [u8]);
 
 enum Wire<'a> {
@@ -357,7 +358,7 @@ mod tests {
     fn broken_bodies_are_errors() {
         let good = body("ConfigMap", &part(1, &part(1, b"a")));
         for cut in 1..good.len() {
-            // Cut anywhere it is an error, or an object with less in it; never a panic.
+            // A truncated body must produce an error or a partial object, never a panic.
             let _ = read(&good[..cut]);
         }
         assert_eq!(read(b"k8s\0\xff\xff"), Err(ProtobufError::Malformed));

@@ -8,45 +8,45 @@ use windlass_protocol::{ids::StateRevision, time::Millis};
 
 use crate::server::error::ApiError;
 
-/// Parameters of one request; what is not known is ignored, as Kubernetes does.
+/// The query parameters of a request. As in Kubernetes, unknown parameters are ignored.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
     pairs: Vec<(String, String)>,
 }
 
-/// What to do about fields that a kind does not have.
+/// How unknown fields in an object are handled, as selected by the `fieldValidation` parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum FieldValidation {
-    /// Drop unknown fields without a word.
+    /// Drop unknown fields silently.
     Ignore,
-    /// Drop them, and name them in a warning.
+    /// Drop unknown fields and return a warning for each.
     #[default]
     Warn,
     Strict,
 }
 
-/// Whether a write is only tried.
+/// Whether a write is committed or is a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     Commit,
-    /// Everything but the writing.
+    /// Process the write without storing the result.
     DryRun,
 }
 
 impl Query {
     pub(crate) fn of(uri: &Uri) -> Result<Self, ApiError> {
         let pairs = Pairs::<Vec<(String, String)>>::try_from_uri(uri)
-            .map_err(|error| ApiError::bad_request(format!("the query cannot be read: {error}")))?;
+            .map_err(|error| ApiError::bad_request(format!("failed to parse the query string: {error}")))?;
         Ok(Self { pairs: pairs.0 })
     }
 
-    /// A parameter; `None` when it is absent or empty.
+    /// Returns the first value of a parameter, or `None` if it is absent or empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let found = self.pairs.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// All values of a parameter.
+    /// Returns all values of a parameter.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
@@ -63,14 +63,14 @@ impl Query {
         self.get(name).map(parse).transpose()
     }
 
-    /// `timeout`: how long the client waits, as a Go duration.
+    /// Returns the `timeout` parameter, which is a Go duration. Zero is treated as absent.
     pub(crate) fn timeout(&self) -> Result<Option<Duration>, ApiError> {
         let bad = || ApiError::bad_request("invalid timeout specified in the request URL");
         let parse = |text: &str| Millis::parse_duration(text).map(|time| Duration::from_millis(time.0)).ok_or_else(bad);
         Ok(self.get("timeout").map(parse).transpose()?.filter(|time| !time.is_zero()))
     }
 
-    /// `resourceVersion`; `None` when it is absent, zero means "whatever there is".
+    /// Returns the `resourceVersion` parameter, or `None` if it is absent. Zero means that any revision is acceptable.
     pub(crate) fn revision(&self) -> Result<Option<StateRevision>, ApiError> {
         self.get("resourceVersion").map(parse_revision).transpose()
     }
@@ -97,7 +97,7 @@ impl Query {
     }
 }
 
-/// A `resourceVersion`.
+/// Parses a `resourceVersion` as a state revision.
 pub(crate) fn parse_revision(text: &str) -> Result<StateRevision, ApiError> {
     let bad = || ApiError::bad_request(format!("Invalid value: {text:?}: resourceVersion must be a decimal number"));
     text.parse().map(StateRevision).map_err(|_| bad())

@@ -1,4 +1,5 @@
-//! `get` and `list`: from this node's replica, behind a read barrier unless the client takes what is there.
+//! The verbs `get` and `list`. They read this hub's copy of the state, after a Raft read barrier unless the client
+//! specifies a `resourceVersion`.
 
 use std::{
     sync::Arc,
@@ -26,22 +27,24 @@ use crate::server::{
     route::Target,
 };
 
-/// How long a read waits for the leader's word before it is answered from here and labelled.
+/// How long a read waits for the leader's confirmation. After that, it uses the local state and marks the response as
+/// stale.
 const BARRIER_TIME_MAX: Duration = Duration::from_secs(2);
-/// The same once the majority is known to be lost: one request reads several times, and must not wait long for each.
+/// The shorter wait for the leader's confirmation once the majority is known to be lost. One request reads several
+/// times, so the waits add up.
 const LOST_BARRIER_TIME_MAX: Duration = Duration::from_millis(250);
-/// How long a read waits for a revision that this node has not seen.
+/// How long a read waits for this hub to reach the requested revision.
 const REVISION_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// How a state relates to what was acknowledged elsewhere.
+/// How up to date the state is that a read used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
-    /// Holds everything acknowledged before the request.
+    /// The state contains every write acknowledged before the request.
     Linearizable,
     AsAsked,
-    /// A follower's; may be behind.
+    /// The state is a follower's and may lag behind the leader.
     Follower,
-    /// No quorum answers; may be behind for long.
+    /// No majority of the hubs confirmed the state, so it may be far out of date.
     Stale,
 }
 
@@ -61,12 +64,12 @@ impl ApiServer {
         View::new(state, rights, Arc::clone(&self.context.sealer), Arc::clone(&self.context.backend))
     }
 
-    /// A state as the caller may see it.
+    /// Returns a view of `state` with the caller's permissions.
     pub(crate) fn view_of(&self, asked: &Asked, state: Arc<State>) -> View {
         self.view(state, Arc::clone(&asked.rights))
     }
 
-    /// What a request selects of what its caller may get.
+    /// Returns the request's label and field selectors, restricted to the objects that the caller may read.
     pub(crate) fn selector(&self, asked: &Asked, kind: Kind, state: &Arc<State>) -> Result<Selector, ApiError> {
         let mut selector = Selector::parse(kind, asked.query.get("labelSelector"), asked.query.get("fieldSelector"))?;
         selector.within = asked.sees_part(kind).then(|| self.view_of(asked, Arc::clone(state)));
@@ -84,7 +87,7 @@ impl ApiServer {
             let record = record.ok_or_else(|| ApiError::not_found(&key))?;
             presentation.object(&view, &key, record, Header::Present)
         });
-        // That there is no such object may be old news, too.
+        // Errors get the freshness header too, because a 404 can also be out of date.
         let mut response = match text.await {
             Ok(text) => response::json_text(StatusCode::OK, text),
             Err(error) => error.response(),
@@ -93,7 +96,7 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// The objects of a kind that a selector takes: all, or a page of them.
+    /// Handles `list`: returns the objects of a kind that match the selectors, or one page of them.
     pub(crate) async fn list(&self, asked: &Asked, target: &Target) -> Result<Response<Body>, ApiError> {
         let form = media::form(&asked.headers)?;
         let presentation = Presentation::new(target.kind, form, &asked.query, wall_clock())?;
@@ -123,7 +126,7 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// Keeps the state of a page that others follow, for as long as its token is good.
+    /// Retains the snapshot of a page that has further pages, until its continue token expires.
     pub(crate) fn pin(&self, page: &Page, state: &Arc<State>) {
         if page.last.is_some() && self.pins.pin(state, Instant::now()) {
             let pins = Arc::clone(&self.pins);
@@ -134,11 +137,11 @@ impl ApiServer {
         }
     }
 
-    /// The state that a list, or a page of it, is about.
+    /// Returns the state from which a list or one of its pages must be read.
     pub(crate) async fn listed_state(&self, paging: &Paging) -> Result<(Arc<State>, Freshness), ApiError> {
         let at = |revision: StateRevision| {
             let now = self.context.replica.state();
-            // Equal revisions are equal objects, whatever hub gave out the token.
+            // A revision has the same objects on every hub, so a token from another hub works too.
             if now.meta().revision == revision { Some(now) } else { self.pins.find(revision, Instant::now()) }
         };
         let is_lost = self.context.replica.raft().majority() == Majority::Lost;
@@ -159,7 +162,8 @@ impl ApiServer {
         }
     }
 
-    /// A state that is new enough for `resourceVersion`.
+    /// Returns a state that satisfies the requested `resourceVersion`, and how up to date it is. Without a version, it
+    /// waits for a Raft read barrier and falls back to the local state.
     pub(crate) async fn read_state(&self, asked: Option<StateRevision>) -> Result<(Arc<State>, Freshness), ApiError> {
         let replica = &self.context.replica;
         let is_lost = replica.raft().majority() == Majority::Lost;
@@ -180,18 +184,19 @@ impl ApiServer {
         Ok((replica.state(), if is_stale { Freshness::Stale } else { freshness }))
     }
 
-    /// A state that holds everything acknowledged before: a request is refused for what an object is, or is not, only by
-    /// such a state, since this node's own may be behind what the client has seen at another hub.
+    /// Returns a state that contains every acknowledged write, or fails with HTTP 503. Use it before rejecting a
+    /// request because of an object's content or absence: the local state may be older than the one that the client saw
+    /// on another hub.
     pub(crate) async fn newest_state(&self) -> Result<Arc<State>, ApiError> {
         let replica = &self.context.replica;
         match tokio::time::timeout(BARRIER_TIME_MAX, replica.read_barrier()).await {
             Ok(Ok(())) => Ok(replica.state()),
             Ok(Err(error)) => Err(ApiError::unavailable(error.to_string())),
-            Err(_) => Err(ApiError::unavailable("no quorum of hubs answered in time")),
+            Err(_) => Err(ApiError::unavailable("timed out waiting for a majority of the hubs to respond")),
         }
     }
 
-    /// Waits until this node has applied a revision that the client has seen elsewhere.
+    /// Waits until this hub has applied `revision`, which the client may have seen on another hub.
     pub(crate) async fn wait_for(&self, revision: StateRevision) -> Result<(), ApiError> {
         let mut revisions = self.context.replica.live().revision();
         let reached = revisions.wait_for(|now| *now >= revision);
@@ -207,7 +212,8 @@ impl ApiServer {
     }
 }
 
-/// Runs what may read blobs, or goes over many objects, where it holds nobody up.
+/// Runs `work` on a blocking thread if `kind` is Application, because encoding one may read blobs. Other kinds run
+/// inline.
 pub(crate) async fn blocking<T: Send + 'static>(
     kind: Kind,
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
@@ -215,10 +221,10 @@ pub(crate) async fn blocking<T: Send + 'static>(
     if kind == Kind::Application { off_thread(work).await } else { work() }
 }
 
-/// Runs work on a thread that may block.
+/// Runs `work` on a blocking thread.
 pub(crate) async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|_| Err(ApiError::internal("the answer could not be written")))
+    done.unwrap_or_else(|_| Err(ApiError::internal("failed to build the response: the worker task panicked or was cancelled")))
 }

@@ -1,4 +1,4 @@
-//! Questions about accounts: `kubectl auth can-i`, `kubectl auth can-i --list` and `kubectl auth whoami`.
+//! The Kubernetes review APIs behind `kubectl auth can-i`, `kubectl auth can-i --list` and `kubectl auth whoami`.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use crate::{
     },
 };
 
-/// Kubernetes' verbs, and the methods that they are asked with.
+/// The Kubernetes RBAC verbs, each with its HTTP method.
 const VERBS: [(&str, Method); 8] = [
     ("get", Method::GET),
     ("list", Method::GET),
@@ -39,14 +39,14 @@ const VERBS: [(&str, Method); 8] = [
     ("delete", Method::DELETE),
     ("deletecollection", Method::DELETE),
 ];
-/// Verbs of Applications and Rollouts that are no methods.
+/// The additional verbs of Applications and Rollouts, which have no HTTP method.
 const OPERATIONS: [&str; 3] = ["sync", "rollback", "override"];
-/// What every account may ask, as Kubernetes' role `system:basic-user` has it.
+/// The reviews that every account may create, as in the Kubernetes role `system:basic-user`.
 const OWN_REVIEWS: [(&str, &[&str]); 2] = [
     ("authorization.k8s.io", &["selfsubjectaccessreviews", "selfsubjectrulesreviews"]),
     ("authentication.k8s.io", &["selfsubjectreviews"]),
 ];
-/// What every account may read, as Kubernetes' role `system:discovery` has it.
+/// The paths that every account may read, as in the Kubernetes role `system:discovery`.
 const OPEN_PATHS: [&str; 9] =
     ["/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi/*", "/readyz", "/version"];
 
@@ -84,7 +84,7 @@ impl ApiServer {
     }
 }
 
-/// Whom a review is about.
+/// The user that a review is about, with their permissions.
 struct Reviewed<'a> {
     who: &'a Identity,
     rights: &'a Rights,
@@ -107,12 +107,13 @@ impl Reviewed<'_> {
             Some(path) => self.on_path(json::text(path, &["verb"]), json::text(path, &["path"])),
             None => self.on_resource(spec.get("resourceAttributes").unwrap_or(&Value::Null)),
         };
-        // Nobody is anonymous here, and what has no route is nobody's but the administrators'.
+        // Anonymous users have no access, and an action without a route is allowed only for administrators.
         let is_somebody = !self.who.subject.is_empty() || !self.who.groups.is_empty();
         json!({"allowed": is_somebody && self.rights.have(&permission.unwrap_or_else(Permission::administrators))})
     }
 
-    /// Without a name: for some object.
+    /// Returns the permission that a review's `resourceAttributes` require. Without a name, permission for any one
+    /// object is enough.
     fn on_resource(&self, attributes: &Value) -> Option<Permission> {
         let [verb, group, resource, namespace, name, part] =
             ["verb", "group", "resource", "namespace", "name", "subresource"]

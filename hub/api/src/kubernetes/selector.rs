@@ -1,4 +1,4 @@
-//! Label selectors and field selectors, in Kubernetes' text form.
+//! Parses and evaluates Kubernetes label selectors and field selectors.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,16 @@ use windlass_protocol::resource::Kind;
 use super::object::View;
 use crate::server::error::ApiError;
 
-/// Requirements of one selector; more is no selector that a person or a program writes.
+/// The maximum number of requirements in one selector, far more than real selectors have.
 const REQUIREMENTS_MAX: usize = 100;
 
-/// What a list or watch asks for.
+/// The filter of a list or watch: label selector, field selector and the caller's read permissions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selector {
     labels: Vec<Requirement>,
     fields: Vec<FieldRequirement>,
-    /// For a caller who may not get everything.
+    /// The view that checks each object against the caller's permissions. `None` if the caller may read all objects of
+    /// the kind.
     pub(crate) within: Option<View>,
 }
 
@@ -56,7 +57,7 @@ impl Selector {
         self.matches_labels(&record.labels) && self.matches_fields(key, record) && self.shows(key, record)
     }
 
-    /// Whether the caller may get an object.
+    /// Returns whether the caller may read an object.
     pub(crate) fn shows(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
         self.within.as_ref().is_none_or(|view| view.shows(key, record))
     }
@@ -66,12 +67,12 @@ impl Selector {
     }
 
     fn matches_fields(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
-        // Only paths beyond name and namespace need the object itself.
+        // Parse the object only for fields other than its name and namespace.
         let mut value = None;
         self.fields.iter().all(|field| {
             let found = match field.path.as_str() {
                 "metadata.name" => key.name.name.clone(),
-                // The older name of a field, as Kubernetes still has it.
+                // A legacy field name that Kubernetes still supports.
                 "source" => {
                     let value = value.get_or_insert_with(|| record.value());
                     match text_at(value, "source.component") {
@@ -79,7 +80,7 @@ impl Selector {
                         component => component,
                     }
                 }
-                // Derived, not stored.
+                // A Namespace's phase is computed, not stored.
                 "status.phase" if key.kind == Kind::Namespace => {
                     if record.deleting { "Terminating" } else { "Active" }.to_owned()
                 }
@@ -90,12 +91,12 @@ impl Selector {
         })
     }
 
-    /// Whether it takes everything.
+    /// Returns whether the selector matches every object.
     pub(crate) fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.fields.is_empty() && self.within.is_none()
     }
 
-    /// Narrows to one name.
+    /// Restricts the selector to objects with this name.
     pub(crate) fn require_name(&mut self, name: &str) {
         let field = FieldRequirement { path: "metadata.name".to_owned(), equal: true, value: name.to_owned() };
         self.fields.push(field);
@@ -135,7 +136,7 @@ fn parse_labels(text: &str) -> Result<Vec<Requirement>, ApiError> {
             continue;
         }
         let requirement = parse_requirement(part).ok_or_else(|| {
-            ApiError::bad_request(format!("unable to parse requirement: {part:?} is no label requirement"))
+            ApiError::bad_request(format!("unable to parse requirement: {part:?} is not a valid label selector requirement"))
         })?;
         requirements.push(requirement);
         if requirements.len() > REQUIREMENTS_MAX {
@@ -225,7 +226,8 @@ fn parse_field(kind: Kind, part: &str) -> Result<FieldRequirement, ApiError> {
     Ok(FieldRequirement { path: path.to_owned(), equal, value: value.trim().to_owned() })
 }
 
-/// Fields besides name and namespace that may be selected by, as Kubernetes has them.
+/// Returns the fields, other than name and namespace, that a field selector may use for a kind. They match those of
+/// Kubernetes.
 const fn selectable(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Event => &[

@@ -1,4 +1,4 @@
-//! `includeObject=Summary`: what an overview shows of an object.
+//! Table rows for `includeObject=Summary`, a Windlass extension that returns only the fields that overview pages need.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use windlass_protocol::resource::Kind;
 use super::object::View;
 use crate::server::error::ApiError;
 
-/// Name and type of the cells of a row.
+/// Returns the name and type of each column of a kind's summary table.
 pub(crate) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
     if kind == Kind::Application {
         application::COLUMNS.into_iter().chain([("Cluster", "string")]).collect()
@@ -22,20 +22,20 @@ pub(crate) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
     }
 }
 
-/// Adds the row of an object to a text.
+/// Appends an object's summary row to `text`.
 pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
     if !summary::exists_for(key.kind) {
-        return Err(ApiError::bad_request(format!("includeObject: {} have no Summary", key.kind.info().plural)));
+        return Err(ApiError::bad_request(format!("includeObject=Summary is not supported for {}", key.kind.info().plural)));
     }
-    // A part of a Rollout's status is not stored with it.
+    // Part of a Rollout's status is computed on read, so the stored summary is not enough.
     let found = if key.kind == Kind::Rollout {
         summary::of(key.kind, &view.text(key, record)?).map(Cow::Owned)
     } else {
         record.summary(key.kind).map(|summary| wording::translate_object_text(key.kind, summary))
     };
-    let found = found.ok_or_else(|| ApiError::internal(format!("the stored text of {} cannot be read", key.name)))?;
+    let found = found.ok_or_else(|| ApiError::internal(format!("failed to parse the stored object {}", key.name)))?;
     if key.kind == Kind::Application {
-        // A destination may name its cluster by any of its URLs.
+        // Add the resolved cluster name, because a destination may use any of the cluster's URLs.
         let assignment = view.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid);
         let cluster = assignment.and_then(|assignment| view.state.cluster(&assignment.cluster));
         let cluster = json!(cluster.map(|cluster| &cluster.name)).to_string();
@@ -46,7 +46,7 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mu
     Ok(())
 }
 
-/// The cells of an Application by their names.
+/// Returns an Application's summary as a map from column name to value.
 pub(crate) fn cells_of(application: &ObjectRecord) -> Value {
     let cells = application.summary(Kind::Application).and_then(|text| serde_json::from_str::<Vec<Value>>(text).ok());
     let names = application::COLUMNS.into_iter().map(|(name, _)| name.to_owned());

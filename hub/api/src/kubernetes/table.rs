@@ -1,4 +1,4 @@
-//! The form in which objects, lists and events are sent: whole, as metadata only, or as a `meta.k8s.io/v1` Table.
+//! Encodes objects, lists and watch events as full objects, as metadata only, or as a `meta.k8s.io/v1` Table.
 
 use std::fmt::Write as _;
 
@@ -15,30 +15,30 @@ use super::{
 };
 use crate::server::{error::ApiError, media::Form};
 
-/// Group and version of tables and of metadata alone.
+/// The API version of `Table` and `PartialObjectMetadata`.
 const META_VERSION: &str = "meta.k8s.io/v1";
 
-/// How to write objects of one kind.
+/// The settings for encoding objects of one kind in a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Presentation {
     pub(crate) kind: Kind,
     pub(crate) form: Form,
     included: Included,
-    /// Ages are told as of this time.
+    /// The current time, from which ages in table cells are computed.
     now: Millis,
 }
 
-/// What a row of a table carries besides its cells.
+/// The part of an object that a table row includes, as selected by the `includeObject` parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Included {
     Nothing,
     Metadata,
     Object,
-    /// Ours: what an overview shows of the object.
+    /// A Windlass extension: only the fields that overview pages need.
     Summary,
 }
 
-/// Whether a table says what its columns are; watches say it once.
+/// Whether a table includes its column definitions. A watch sends them only with its first event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Header {
     Present,
@@ -57,7 +57,7 @@ impl Presentation {
         Ok(Self { kind, form, included, now })
     }
 
-    /// The same at another time.
+    /// Returns a copy that computes ages relative to `now`.
     pub(crate) const fn at(self, now: Millis) -> Self {
         Self { now, ..self }
     }
@@ -75,14 +75,14 @@ impl Presentation {
             Form::Table => {
                 let mut row = String::new();
                 self.row(view, key, record, &mut row)?;
-                // The rows are the last field of a table.
+                // `rows` is the last field of a table, so the row can be inserted before the closing brackets.
                 let table = self.table(Vec::new(), record.revision, header).to_string();
                 Ok([table.strip_suffix("]}").unwrap_or_default(), &row, "]}"].concat())
             }
         }
     }
 
-    /// The text of a list up to its first item; it ends with `]}`.
+    /// Appends the JSON of a list up to its first item. The caller must close the list with `]}`.
     pub(crate) fn begin_list(&self, meta: &ListMeta, text: &mut String) {
         let info = self.kind.info();
         let mut metadata = json!({"resourceVersion": meta.revision.to_string()});
@@ -104,7 +104,7 @@ impl Presentation {
         let _ = write!(text, "{{\"kind\":\"{kind}\",\"apiVersion\":\"{version}\",\"metadata\":{metadata},{rest}:[");
     }
 
-    /// Adds one item of a list. Stored texts are copied as they are: a list of many objects costs no parsing.
+    /// Appends one list item. Stored JSON is copied unchanged where possible, so a long list needs no parsing.
     pub(crate) fn item(
         &self,
         view: &View,
@@ -120,7 +120,7 @@ impl Presentation {
         Ok(())
     }
 
-    /// Whether two presentations write the same event in the same way, ages aside.
+    /// Returns a key that is equal for presentations that encode an object identically, apart from its age.
     pub(crate) const fn shape(&self) -> (Form, u8) {
         let included = match self.included {
             Included::Nothing => 0,
@@ -131,7 +131,7 @@ impl Presentation {
         (self.form, included)
     }
 
-    /// The object of a bookmark.
+    /// Returns the object of a `BOOKMARK` watch event.
     pub(crate) fn bookmark(&self, revision: StateRevision, annotations: &Value, header: Header) -> Value {
         let info = self.kind.info();
         let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
@@ -168,7 +168,7 @@ impl Presentation {
         self.columns().into_iter().map(definition).collect()
     }
 
-    /// Name, type, description and priority of each.
+    /// Returns the name, type, description and priority of each table column.
     fn columns(&self) -> Vec<(&'static str, &'static str, &'static str, u8)> {
         if self.included == Included::Summary {
             summary::columns(self.kind).into_iter().map(|(name, kind)| (name, kind, "", 0)).collect()
@@ -178,7 +178,7 @@ impl Presentation {
     }
 
     fn row(&self, view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
-        // Few cells need more than the stored text.
+        // For most kinds, the stored object has all the fields that the cells need.
         let mut value = match (self.included, key.kind) {
             (Included::Summary, _) => return summary::row(view, key, record, text),
             (Included::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout | Kind::Cluster) => {

@@ -1,12 +1,12 @@
-//! Watches: a cursor over the event ring per client, read only as fast as the client reads.
+//! Watches. Each watch is a cursor into the hub's ring buffer of recent changes, and advances only as fast as its client reads.
 //!
 //! ```text
-//! initial objects -> (bookmark) -> ring after the cursor -> wait for a revision, a bookmark's time or the end -> ...
+//! initial objects -> (bookmark) -> changes after the cursor -> wait for a change, the next bookmark or the deadline -> ...
 //! ```
 //!
-//! The ring is the buffer of all watches, a few pieces aside. A client that does not read is cut once it is more than
-//! [`BEHIND_MAX`] changes behind: it sees the answer end after what was sent, and watches again from the last
-//! `resourceVersion` that it has seen; if that has left the ring by then, it gets 410 as an event and lists again.
+//! A watch buffers only a few batches itself. If its client stops reading and falls more than [`BEHIND_MAX`] changes behind, the watch
+//! is closed. The client then watches again from the last `resourceVersion` that it received. If that revision has left the ring
+//! buffer, the client gets an error event with the code 410 and must list again.
 
 use std::{collections::VecDeque, fmt::Write as _, sync::Arc, time::Duration};
 
@@ -47,20 +47,21 @@ use crate::{
     },
 };
 
-/// Changes that are written in one go.
+/// The maximum number of changes in one batch of watch events.
 const BATCH: usize = 100;
-/// Changes of a kind that a client who does not read may be behind.
+/// The number of changes by which a client that has stopped reading may fall behind before its watch is closed.
 const BEHIND_MAX: usize = 1_000;
-/// How often a client who does not read is looked after, and how long it may go on.
+/// The interval at which a watch checks whether to disconnect a client that has stopped reading.
 const STALLED_LOOK: Duration = Duration::from_secs(5);
 const STALLED_TIME_MAX: Duration = Duration::from_secs(60);
-/// Pieces that wait for the connection.
+/// The maximum number of encoded batches that are queued for the connection.
 const PIECES: usize = 2;
-/// Initial objects that are written in one go.
+/// The maximum number of initial objects in one batch of watch events.
 const INITIAL_BATCH: usize = 500;
-/// Bytes of stored objects after which a batch ends, however few objects it has.
+/// The total size of stored objects at which a batch ends, regardless of their number.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Shortest and longest time of a watch that names none: spread, so that clients do not come back together.
+/// The range of durations for a watch without `timeoutSeconds`. The duration varies so that clients do not all
+/// reconnect at once.
 const DEFAULT_SECONDS: std::ops::Range<u64> = 1_800..3_600;
 
 impl ApiServer {
@@ -78,7 +79,7 @@ impl ApiServer {
         let time = query.seconds("timeoutSeconds")?.filter(|time| !time.is_zero());
         let time = time.unwrap_or_else(|| Duration::from_secs(seconds)).min(limits.watch_time_max);
         let changes = self.context.replica.live().changes_of(target.kind);
-        // Without a revision the newest is meant, with zero whatever there is.
+        // A missing `resourceVersion` requires the latest state, while zero accepts any state.
         let from = if asked.query.get("resourceVersion").is_none() { None } else { Some(revision.unwrap_or_default()) };
         let (state, freshness) = self.read_state(from).await?;
         let mut selector = self.selector(&asked, target.kind, &state)?;
@@ -132,14 +133,14 @@ impl ApiServer {
     }
 }
 
-/// What a watch begins with.
+/// The events that a watch sends before it starts to stream changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Initial {
-    /// Only what comes after a revision.
+    /// No initial events: only the changes after the starting revision.
     None,
-    /// Everything that is there.
+    /// An `ADDED` event for every existing object.
     Objects,
-    /// Everything that is there, and a bookmark that says so.
+    /// An `ADDED` event for every existing object, then a bookmark that marks the end of those events.
     ObjectsAndBookmark,
 }
 
@@ -182,11 +183,11 @@ struct Watch {
     presentation: Presentation,
     selector: Selector,
     namespace: Option<String>,
-    /// Everything up to here was sent or does not concern this watch.
+    /// The revision up to which all changes have been sent or filtered out.
     cursor: StateRevision,
-    /// Initial objects that are still to be sent.
+    /// The initial objects that have not been sent yet.
     pending: VecDeque<(ObjectKey, Arc<ObjectRecord>)>,
-    /// The bookmark after the initial objects is still to be sent.
+    /// Whether the bookmark that follows the initial objects still has to be sent.
     end_of_initial: bool,
     header: Header,
     bookmarks: bool,
@@ -200,19 +201,21 @@ struct Watch {
     _permit: Option<Arc<Permit>>,
 }
 
-/// An event before it is written.
+/// A watch event that has not been encoded yet.
 struct Event {
     kind: &'static str,
     key: ObjectKey,
     record: Arc<ObjectRecord>,
-    /// Other watches get another text for this revision.
+    /// Whether this event's content is specific to this watch, so it must bypass the shared cache of encoded events.
     is_private: bool,
 }
 
 impl Watch {
-    /// Hands out pieces as fast as the client takes them, until the end or until the client is gone or too slow.
+    /// Sends batches of events as fast as the client reads them, until the watch ends or the client disconnects or
+    /// stalls.
     async fn run(self, pieces: mpsc::Sender<Bytes>) {
-        // Ends before `pieces` does: a client that sees the end finds its place free.
+        // Drop the watch before `pieces`, so that its concurrency slot is free by the time the client sees the stream
+        // end.
         let mut watch = self;
         loop {
             let piece = tokio::select! {
@@ -226,7 +229,8 @@ impl Watch {
         }
     }
 
-    /// A place for the next piece; `None` when the client is gone, or does not read while much is happening.
+    /// Waits for room in the send queue. Returns `None` if the client has disconnected or stalled, or if the server is
+    /// shutting down.
     async fn place<'a>(&self, pieces: &'a mpsc::Sender<Bytes>) -> Option<mpsc::Permit<'a, Bytes>> {
         let begun = Instant::now();
         loop {
@@ -240,18 +244,18 @@ impl Watch {
             if behind.is_ok_and(|behind| behind.len() <= BEHIND_MAX) && begun.elapsed() < STALLED_TIME_MAX {
                 continue;
             }
-            tracing::debug!(plural = kind.info().plural, "a watch is cut: its client does not read");
+            tracing::debug!(plural = kind.info().plural, "closing a watch because its client has stopped reading");
             return None;
         }
     }
 
-    /// The next lines; `None` ends the watch.
+    /// Returns the next batch of encoded events, or `None` when the watch has ended.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if self.finished {
                 return None;
             }
-            // Many changes may not concern this watch: others must get their turn meanwhile.
+            // Yield to other tasks, because this loop may skip many changes that do not match the watch.
             tokio::task::consume_budget().await;
             match self.step().await {
                 Ok(Some(chunk)) => return Some(chunk),
@@ -279,7 +283,7 @@ impl Watch {
             return Ok(Some(self.bookmark(&json!({"k8s.io/initial-events-end": "true"}))));
         }
         self.pace.wait().await;
-        // Marked as seen before the ring is read: a change in between wakes the wait below at once.
+        // Mark the signal as seen before reading the ring buffer, so that a change in between wakes the wait below.
         self.changes.borrow_and_update();
         let (mut changes, now) = self.read_ring()?;
         self.follow_rights()?;
@@ -297,14 +301,15 @@ impl Watch {
         Ok(chunk)
     }
 
-    /// With other rights, what the client holds is wrong: 410 makes it list again.
+    /// Fails with 410 if the caller's permissions have changed, which makes the client discard its cache and list
+    /// again.
     fn follow_rights(&mut self) -> Result<(), ApiError> {
         if self.rights.are_unlimited() {
             return Ok(());
         }
         let rights = self.policies.rights(&self.context.replica.state(), &self.who);
         if !Arc::ptr_eq(&rights, &self.rights) && !rights.are_same(&self.rights) {
-            return Err(ApiError::expired("your permissions have changed: list again"));
+            return Err(ApiError::expired("your permissions have changed: list the objects again and start a new watch"));
         }
         self.rights = rights;
         self.selector.within = self.selector.within.as_ref().map(|_| self.view());
@@ -316,19 +321,21 @@ impl Watch {
         View::new(replica.state(), Arc::clone(&self.rights), Arc::clone(sealer), Arc::clone(backend))
     }
 
-    /// Changes after the cursor, and the revision up to which that is everything if they are fewer than a batch.
+    /// Returns up to one batch of changes after the cursor, and the current revision. If the batch is not full, it is
+    /// complete up to that revision.
     fn read_ring(&self) -> Result<(Vec<Arc<Change>>, StateRevision), ApiError> {
         let machine = self.context.replica.live();
         let kind = self.presentation.kind;
         let read = machine.with_events(|ring| {
-            // The state is swapped under the ring's lock, so both tell of the same moment.
+            // The state is replaced under the ring buffer's lock, so the two are consistent here.
             let now = machine.state().meta().revision;
             ring.after(kind, self.cursor, BATCH).map(|changes| (changes, now))
         });
         read.map_err(|gone: Gone| ApiError::expired(gone.to_string()))
     }
 
-    /// What a change means to this watch: an object may come into view or leave it.
+    /// Converts a change into this watch's event, if any. An object that starts or stops matching the selector becomes
+    /// `ADDED` or `DELETED`.
     fn event(&self, change: &Change) -> Option<Event> {
         if self.namespace.as_ref().is_some_and(|namespace| *namespace != change.key.name.namespace) {
             return None;
@@ -342,7 +349,8 @@ impl Watch {
             (true, true) => "MODIFIED",
             (true, false) => "DELETED",
         };
-        // What an object has become that has left the caller's sight is not told.
+        // If the caller may no longer read the object, send its previous content so that the new content is not
+        // revealed.
         let last_seen =
             change.previous.as_ref().filter(|_| !after && !self.selector.shows(&change.key, &change.object));
         let record =
@@ -350,7 +358,7 @@ impl Watch {
         Some(Event { kind, key: change.key.clone(), record, is_private: last_seen.is_some() })
     }
 
-    /// Sleeps until there may be something; a bookmark where one is due.
+    /// Waits for a change, the deadline or shutdown. Returns a bookmark event if one is due.
     async fn wait(&mut self) -> Result<Option<Bytes>, ApiError> {
         let every = self.context.limits.bookmark_every;
         let bookmark_at = self.bookmarked_at + every;
@@ -362,7 +370,7 @@ impl Watch {
             () = tokio::time::sleep_until(bookmark_at), if self.bookmarks => self.newest_bookmark().map(Some),
             () = tokio::time::sleep_until(self.deadline) => {
                 self.finished = true;
-                // Whoever comes back begins where this watch ended.
+                // Send a final bookmark, so that the client can resume where this watch ended.
                 self.bookmarks.then(|| self.newest_bookmark()).transpose()
             }
             () = self.stopping.cancelled() => {
@@ -400,7 +408,7 @@ impl Watch {
         let text = blocking(presentation.kind, move || {
             let mut out = Vec::new();
             for event in events {
-                // Columns are said once, with the first row of a watch.
+                // The column definitions are sent only with the first row of a watch.
                 let text = if tabled && header == Header::Present || event.is_private {
                     presentation.object(&view, &event.key, &event.record, header)?.into()
                 } else {
@@ -414,7 +422,8 @@ impl Watch {
         text.await.map(Bytes::from)
     }
 
-    /// A bookmark as far on as other kinds have come meanwhile.
+    /// Returns a bookmark event. If no change of this kind is pending, the bookmark advances to the hub's current
+    /// revision.
     fn newest_bookmark(&mut self) -> Result<Bytes, ApiError> {
         let (changes, now) = self.read_ring()?;
         if changes.is_empty() {
@@ -431,7 +440,7 @@ impl Watch {
     }
 }
 
-/// Returns how many of the records go into the next batch: at least one, if there is any.
+/// Returns how many of the records fit into the next batch, which is at least one if there are any.
 fn batch_length<'a>(records: impl Iterator<Item = &'a ObjectRecord>) -> usize {
     let mut bytes = 0;
     let fits = |record: &&ObjectRecord| {
@@ -442,7 +451,8 @@ fn batch_length<'a>(records: impl Iterator<Item = &'a ObjectRecord>) -> usize {
     records.take_while(fits).count()
 }
 
-/// Without the uid by which newer details are found.
+/// Returns a copy of a record with another `resourceVersion`. The record's UID is cleared so that newer status reports
+/// are not merged into it.
 fn at_revision(record: &ObjectRecord, revision: StateRevision) -> Arc<ObjectRecord> {
     let mut value = record.value();
     windlass_protocol::json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
@@ -466,7 +476,7 @@ fn line_bytes(out: &mut Vec<u8>, kind: &str, object: &[u8]) {
     }
 }
 
-/// A cheap number that differs between watches: the low bits of the clock.
+/// Returns a number that varies between watches, taken from the low bits of the clock.
 fn spread() -> u8 {
     u8::try_from(wall_clock().0 % 256).unwrap_or_default()
 }

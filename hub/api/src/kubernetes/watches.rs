@@ -1,8 +1,9 @@
-//! `/apis/windlass.io/v1alpha1/watches?path=...&path=...`: several watches in one answer, and in one place of `limits.watches`.
+//! `/apis/windlass.io/v1alpha1/watches?path=...&path=...`: multiplexes several watches into one response, which counts
+//! once toward `limits.watches`.
 //!
-//! Each path is an ordinary watch, sent through the same door as a client's, so nothing here knows who may see what. Its events get its
-//! number as `watch`. One that is forbidden says so and leaves the others running; when any other ends, all do.
-//! With `hubProblems=true`, the problems of the hubs follow as one more watch.
+//! Each path is an ordinary watch request with the usual authorization. Its events carry the path's index in the field
+//! `watch`. A forbidden watch sends an error event and the others continue. When any other watch ends, the whole
+//! response ends. With `hubProblems=true`, the problems of the hubs are streamed as one more watch.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -24,16 +25,16 @@ use crate::server::{
 };
 
 pub(crate) const PATH: &str = "/apis/windlass.io/v1alpha1/watches";
-/// Watches in one place: each kind once.
+/// The maximum number of watches in one multiplexed request, which allows about one per kind.
 const PATHS_MAX: usize = 10;
-/// Within this time, watches that one tick has woken have had their turn.
+/// How long to wait for the batches of other watches that woke up at the same time, so that all are sent in one write.
 const SAME_MOMENT: Duration = Duration::from_millis(10);
 
-/// Pieces of one watch, with its number; `None` ends all.
+/// The batches of one multiplexed watch, each with the watch's index. `None` ends the whole response.
 type Pieces = BoxStream<'static, Option<(usize, Bytes)>>;
 
 impl ApiServer {
-    /// The answer, and the account that asked.
+    /// Handles a multiplexed watch request. Returns the response and the caller's user name.
     pub(crate) async fn answer_watches(&self, parts: Parts) -> (Result<Response<Body>, ApiError>, String) {
         match self.asked(parts.clone()).await {
             Ok(asked) => (self.watch_several(&asked, parts).await, asked.account),
@@ -41,12 +42,12 @@ impl ApiServer {
         }
     }
 
-    /// A place among `limits.watches`, unless the request has come with one.
+    /// Acquires a slot in `limits.watches`, or reuses the slot that the request already has.
     pub(crate) fn place_of_watch(&self, asked: &Asked) -> Result<Arc<Permit>, ApiError> {
         let (all, own) = (self.context.limits.watches, self.context.limits.watches_per_account);
         asked.permit.clone().or_else(|| self.watches.take(&asked.account)).ok_or_else(|| {
             ApiError::too_many_requests(format!(
-                "too many watches (limits.watches = {all}, {own} of one account), try again later"
+                "too many watches (limits.watches = {all}, at most {own} per account), try again later"
             ))
         })
     }
@@ -56,7 +57,7 @@ impl ApiServer {
         let addresses = asked.query.all("path").map(address).collect::<Result<Vec<_>, _>>()?;
         let (paths, with_problems) = (addresses.len(), asked.query.flag("hubProblems"));
         if paths > PATHS_MAX || paths == 0 && !with_problems {
-            return Err(ApiError::bad_request(format!("path: name 1 to {PATHS_MAX} collections to watch")));
+            return Err(ApiError::bad_request(format!("specify the query parameter path 1 to {PATHS_MAX} times, once for each collection to watch")));
         }
         let place = self.place_of_watch(asked)?;
         parts.extensions.insert(Arc::clone(&place));
@@ -76,7 +77,7 @@ impl ApiServer {
             });
         }
         if with_problems {
-            // They end with the server, and keep the place even if there is no other watch.
+            // This stream ends on shutdown. It keeps the slot occupied even if there is no other watch.
             let events = self.context.clone().follow_problems().take_until(asked.stopping.clone().cancelled_owned());
             let events = events.map(move |event| {
                 let _place = &place;
@@ -91,16 +92,17 @@ impl ApiServer {
     }
 }
 
-/// The address of the watch of a collection or an object, with the parameters that it came with.
+/// Converts a `path` parameter into the URI of a watch, keeping its query parameters.
 fn address(given: &str) -> Result<Uri, ApiError> {
     let (path, query) = given.split_once('?').unwrap_or((given, ""));
     let uri = format!("{path}?watch=1&{query}").parse::<Uri>().ok();
     uri.filter(|uri| uri.path() == path && matches!(Route::of(path), Some(Route::Resource(_)))).ok_or_else(|| {
-        ApiError::bad_request(format!("path: {given:?} is nothing to watch, as /api/v1/configmaps would be"))
+        ApiError::bad_request(format!("cannot watch path {given:?}: expected the path of a collection or an object, such as \
+             /api/v1/configmaps"))
     })
 }
 
-/// The next piece with those that others have made at the same moment: one write instead of several.
+/// Returns the next batch, joined with those that the other watches produce at the same time, to save network writes.
 async fn together(all: &mut (impl FusedStream<Item = (usize, Bytes)> + Unpin)) -> Option<Bytes> {
     let first = all.next().await?;
     tokio::time::sleep(SAME_MOMENT).await;
@@ -112,7 +114,8 @@ async fn together(all: &mut (impl FusedStream<Item = (usize, Bytes)> + Unpin)) -
     Some(lines.into())
 }
 
-/// A piece of a watch is whole lines, each a JSON object: the number goes in without reading them.
+/// Appends a batch of events to `lines` and inserts the field `watch` into each. Every event is a JSON object on its
+/// own line, so no parsing is needed.
 fn add_numbered(lines: &mut Vec<u8>, number: usize, piece: &[u8]) {
     let opening = format!("{{\"watch\":{number},");
     lines.reserve(piece.len() + opening.len());

@@ -1,5 +1,5 @@
-//! `create`, `update` and `patch`: from the body of a request to the write that is proposed. What the object may be is decided in
-//! [`admission`](super::admission), and by `apply`.
+//! The verbs `create`, `update` and `patch`, from the request body to the proposed write. Objects are validated in
+//! [`admission`](super::admission) and again by `State::apply`.
 
 use std::sync::Arc;
 
@@ -30,15 +30,16 @@ use crate::server::{
     route::TargetPart,
 };
 
-/// Attempts of a patch or an applied configuration while others change the object, and of a generated name.
+/// The maximum number of attempts for a patch that conflicts with concurrent writes, and for finding an unused
+/// generated name.
 const ATTEMPTS_MAX: usize = 5;
-/// Letters of generated names, as Kubernetes: no vowels, no digits that look like letters.
+/// The characters of generated names, as in Kubernetes: no vowels, and no digits that look like letters.
 const NAME_LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 const GENERATED_LETTERS: usize = 5;
 const GENERATED_PREFIX_MAX: usize = 58;
 
 impl ApiServer {
-    /// `POST` to a collection.
+    /// Creates an object. Handles `POST` to a collection.
     pub(crate) async fn create(
         &self,
         asked: &Asked,
@@ -70,10 +71,11 @@ impl ApiServer {
                 Err(error) => return Err(ApiError::of_command(error, &key)),
             }
         }
-        Err(ApiError::internal("no free name was found"))
+        Err(ApiError::internal("failed to generate an unused name from metadata.generateName; try again"))
     }
 
-    /// Proposes a complete object that must not be there yet; the inner error is that of the command.
+    /// Proposes the creation of a validated object. A failure of the Raft command is returned as the inner error, so
+    /// that the caller can retry.
     pub(crate) async fn create_at(
         &self,
         asked: &Asked,
@@ -91,7 +93,7 @@ impl ApiServer {
         }
     }
 
-    /// `PUT` of an object, or of its status.
+    /// Replaces an object or its status. Handles `PUT`.
     pub(crate) async fn replace(
         &self,
         asked: &Asked,
@@ -121,7 +123,8 @@ impl ApiServer {
         }
         let warnings = check((asked, &state), key, part, &mut value, Some(&old), &duplicates)?;
         manage(asked, key, part, Some(&old), &mut value)?;
-        // Without a revision another writer may come between: then the content is always sent.
+        // Without a `resourceVersion`, a concurrent write may change a Secret's data, so always send the encrypted
+        // data.
         let prepared = self.prepare(key, value.clone(), revision.map(|_| &old))?;
         let uid = json::text(&value, &["metadata", "uid"]).to_owned();
         let preconditions = if revision.is_none() && uid.is_empty() {
@@ -136,7 +139,8 @@ impl ApiServer {
         self.written(asked, StatusCode::OK, key, &reply, sealed, &warnings).await
     }
 
-    /// `PATCH` of an object, or of its status: computed again when another writer came between.
+    /// Patches an object or its status. Handles `PATCH`, and applies the patch again if a concurrent write causes a
+    /// conflict.
     pub(crate) async fn patch(
         &self,
         asked: &Asked,
@@ -157,7 +161,7 @@ impl ApiServer {
         self.retry(key, |state| self.try_patch(asked, key, part, &patch, &duplicates, state)).await
     }
 
-    /// Tries with the newest state for as long as other writers come between.
+    /// Runs `write`, and retries it on the latest state after each conflict, up to `ATTEMPTS_MAX` attempts.
     pub(crate) async fn retry<F: Future<Output = Result<Response<Body>, Attempt>>>(
         &self,
         key: &ObjectKey,
@@ -205,7 +209,7 @@ impl ApiServer {
         self.replace_at(asked, key, part, record, (&old, new), &warnings).await
     }
 
-    /// Puts a new object in the place of one that must not have changed meanwhile.
+    /// Replaces an object, on condition that it is still at the revision of `record`.
     pub(crate) async fn replace_at(
         &self,
         asked: &Asked,
@@ -234,7 +238,7 @@ impl ApiServer {
             .context
             .replica
             .random_bytes()
-            .map_err(|_| ApiError::internal("the operating system gives no random numbers"))?;
+            .map_err(|_| ApiError::internal("failed to get random numbers from the operating system"))?;
         let letter =
             |byte: &u8| NAME_LETTERS.get(usize::from(*byte) % NAME_LETTERS.len()).map(|byte| char::from(*byte));
         let prefix: String = prefix.chars().take(GENERATED_PREFIX_MAX).collect();
@@ -242,9 +246,9 @@ impl ApiServer {
     }
 }
 
-/// How one attempt of a patch ended without an answer.
+/// The failure of one attempt to patch an object.
 pub(crate) enum Attempt {
-    /// Another writer came between.
+    /// A concurrent write changed the object, so the attempt can be retried.
     Lost(ApiError),
     Failed(ApiError),
 }
@@ -255,7 +259,8 @@ impl From<ApiError> for Attempt {
     }
 }
 
-/// Kubernetes words strict errors of patches as invalid values.
+/// Converts a strict decoding error into the `Invalid` error that Kubernetes returns for patches. Other errors are
+/// returned unchanged.
 fn as_patch_error(key: &ObjectKey, patch: &Patch, error: ApiError) -> ApiError {
     match error.message.split_once("strict decoding error: ") {
         Some((_, found)) if error.code == StatusCode::BAD_REQUEST => {

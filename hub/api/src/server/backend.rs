@@ -1,4 +1,4 @@
-//! What the API asks of the rest of this hub: blobs, Git, agents, keys and backups lie behind one trait.
+//! The [`Backend`] trait, through which the API reaches blobs, Git repositories, agents, keys and backups.
 
 use std::{fmt, io, time::Duration};
 
@@ -21,22 +21,25 @@ use windlass_transport::identity::RootPin;
 
 pub use windlass_hub_state::repositories::RepositoryFields;
 
-/// The rest of this hub, as the API needs it. What the replicated state answers is not asked here.
+/// The services that the API needs from the rest of the hub. Data in the replicated state is read directly, not through
+/// this trait.
 pub trait Backend: Send + Sync {
-    /// The detail of an assignment, as JSON of [`windlass_protocol::message::Detail`], or `None` where it is not here (yet). May
-    /// read a file; called on a thread that may block.
+    /// Returns an Application's detailed status report as the JSON of a [`windlass_protocol::message::Detail`], or
+    /// `None` if this hub does not have it yet. It may read a file, so call it on a blocking thread.
     fn detail(&self, digest: &Digest) -> Option<String>;
 
-    /// What an Application has in the hub's own API, desired beside live.
+    /// Returns the desired and live state of the objects that an Application manages in the hub's own API
+    /// (app-of-apps).
     fn hub_objects<'a>(
         &'a self,
         application: &'a NamespacedName,
     ) -> BoxFuture<'a, Result<Vec<(ObjectKey, Managed)>, BackendError>>;
 
-    /// The target manifests of an Application, in clear; the API masks the data of Secrets.
+    /// Returns an Application's rendered target manifests. Secret values are not masked: the API masks them.
     fn manifests<'a>(&'a self, application: &'a NamespacedName) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
 
-    /// What an Application would deploy, in clear, at a revision or at its own (""); nothing is stored.
+    /// Renders an Application's manifests at `revision`, or at its own target revision if `revision` is empty. Nothing
+    /// is stored, and Secret values are not masked.
     fn preview<'a>(
         &'a self,
         name: &'a NamespacedName,
@@ -44,7 +47,8 @@ pub trait Backend: Send + Sync {
         revision: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
 
-    /// Of a revision of a source, read as a project may; `None` where that is no commit of Git.
+    /// Returns the author, date and message of a commit, read with the repository access of `project`. Returns `None`
+    /// if the revision is not a Git commit.
     fn authorship<'a>(
         &'a self,
         project: &'a str,
@@ -52,20 +56,22 @@ pub trait Backend: Send + Sync {
         revision: &'a str,
     ) -> BoxFuture<'a, Result<Option<Authorship>, BackendError>>;
 
-    /// The Applications that a set would make; nothing is stored.
+    /// Returns the Applications that an ApplicationSet would generate, without storing anything.
     fn generate<'a>(&'a self, namespace: &'a str, set: Value) -> BoxFuture<'a, Result<MadeBySet, BackendError>>;
 
-    /// What is wrong with a repository, `None` when it answers.
+    /// Tests the connection to a repository. Returns the problem, or `None` if the connection works.
     fn check_repository<'a>(
         &'a self,
         url: &'a str,
         given: RepositoryFields,
     ) -> BoxFuture<'a, Result<Option<String>, BackendError>>;
 
-    /// Checks and acts on one delivery of a Git host; the text is the answer's body. Nobody has checked anything about it before.
+    /// Verifies and handles one webhook from a Git provider, and returns the message for the response. The request has
+    /// not been authenticated or validated yet.
     fn deliver_webhook(&self, headers: HeaderMap, body: Bytes) -> BoxFuture<'_, Result<String, BackendError>>;
 
-    /// A token that admits the agent of a Cluster until it expires. `by` is who asked for it, and from where.
+    /// Creates a join token with which an agent can register for a Cluster until the token expires. `by` is the
+    /// requesting user and their address.
     fn join_token<'a>(
         &'a self,
         by: (&'a str, &'a str),
@@ -73,61 +79,63 @@ pub trait Backend: Send + Sync {
         expires_in: Duration,
     ) -> BoxFuture<'a, Result<JoinToken, BackendError>>;
 
-    /// What agents and hubs check before they trust.
+    /// Returns the fingerprint of the root certificate, which joining agents and hubs use to verify this hub.
     fn root_pin(&self) -> RootPin;
 
-    /// Number of agents that are connected to this node.
+    /// Returns the number of agents that are connected to this hub.
     fn sessions(&self) -> usize;
 
-    /// Asks the agent of the Cluster with this uid, through whichever hub holds its session; returns when it has accepted. See
-    /// [`windlass_protocol::ask`]. Whether the account may ask was decided before.
+    /// Sends a request to the agent of the Cluster with the UID `cluster`, through the hub that the agent is connected
+    /// to. Returns once the agent has accepted the request (see [`windlass_protocol::ask`]). The caller must have
+    /// authorized the request.
     fn ask_agent<'a>(&'a self, cluster: &'a str, request: ScopedRequest) -> BoxFuture<'a, Result<Answer, AskError>>;
 
-    /// A backup of the group as it is when this is called.
+    /// Starts a backup of the hub cluster's current state.
     fn backup(&self) -> BoxFuture<'_, Result<BackupStream, BackendError>>;
 }
 
-/// Why the rest of the hub has no answer. The texts go to the client.
+/// An error from a [`Backend`]. Its message is sent to the client unless the variant states otherwise.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BackendError {
-    /// Answered as 404.
+    /// Reported as HTTP 404.
     #[error("{0}")]
     NotFound(String),
-    /// Answered as 422.
+    /// Reported as HTTP 422.
     #[error("{0}")]
     Invalid(String),
-    /// Answered as 401; the text stays in the hub.
+    /// Reported as HTTP 401. The message is logged but not sent to the client.
     #[error("{0}")]
     Unauthorized(String),
-    /// Answered as 503: the client may try again.
+    /// Reported as HTTP 503, so the client may retry.
     #[error("{0}")]
     Unavailable(String),
-    /// A command was not applied.
+    /// A Raft command was rejected or could not be committed.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// Answered as 500; the text goes into the log.
+    /// Reported as HTTP 500. The message is logged but not sent to the client.
     #[error("{0}")]
     Internal(String),
 }
 
-/// What an ApplicationSet would make.
+/// A preview of the Applications that an ApplicationSet would generate.
 #[derive(Clone, Debug, Default)]
 pub struct MadeBySet {
-    /// An `ApplicationList` as JSON. It occupies memory of the previews until it is dropped.
+    /// The generated Applications as a JSON `ApplicationList`. The bytes count toward the memory limit for previews
+    /// until they are dropped.
     pub list: Bytes,
-    /// Which Applications are refused, and what its author may have meant otherwise.
+    /// Warnings about Applications that would be rejected, and about likely mistakes in the ApplicationSet.
     pub warnings: Vec<String>,
 }
 
-/// A new join token, and what an agent needs beside it.
+/// A new join token, with the other information that an agent needs to connect.
 #[derive(Clone)]
 pub struct JoinToken {
-    /// The secret; shown once.
+    /// The secret token, which is shown to the user only once.
     pub token: String,
     pub expires_at: Millis,
-    /// `sha256:...` of the root.
+    /// The fingerprint of the root certificate, as `sha256:...`.
     pub root_pin: String,
-    /// `host:port` of hubs.
+    /// The addresses of the hubs, as `host:port`.
     pub hubs: Vec<String>,
 }
 
@@ -137,9 +145,9 @@ impl fmt::Debug for JoinToken {
     }
 }
 
-/// A backup on its way: an error as its last piece means that it has no end.
+/// A backup that is being streamed. If the last item is an error, the backup is incomplete.
 pub struct BackupStream {
-    /// The name for the file: when it was made.
+    /// The suggested file name, which contains the time of the backup.
     pub name: String,
     pub pieces: BoxStream<'static, io::Result<Bytes>>,
 }
@@ -150,14 +158,15 @@ impl fmt::Debug for BackupStream {
     }
 }
 
-/// A request with the limits of the Application's project.
+/// A request to an agent, with the restrictions of the Application's project.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ScopedRequest {
     pub request: AskRequest,
     pub scope: AskScope,
-    /// The hub cannot filter the result, so the request fails if the agent does not enforce the scope.
+    /// Whether the request must fail if the agent does not enforce `scope`. It is set when the hub cannot filter the
+    /// result itself.
     pub must_be_enforced: bool,
 }
 
-/// The parts of an agent's answer, as they come; an error is the last. Dropping it cancels the question.
+/// An agent's response as a stream of chunks, which ends after an error. Dropping the stream cancels the request.
 pub type Answer = BoxStream<'static, Result<Bytes, AskError>>;

@@ -1,4 +1,4 @@
-//! Request bodies: read within bounds, from JSON or YAML, with the keys that stand twice.
+//! Reads request bodies within size and time limits, parses JSON, YAML or protobuf, and detects duplicate keys.
 
 use std::{fmt, time::Duration};
 
@@ -13,15 +13,16 @@ use windlass_protocol::yaml;
 use super::{error::ApiError, media};
 use crate::kubernetes::protobuf::{self, ProtobufError};
 
-/// Levels of nesting in an object: what is stored must always be readable again, inside of lists and events too.
+/// The maximum nesting depth of an object. A stored object must remain parseable when it is wrapped in a list or a
+/// watch event.
 pub(crate) const DEPTH_MAX: usize = 100;
-/// Duplicate keys that are reported.
+/// The maximum number of duplicate keys that are reported for one body.
 const DUPLICATES_MAX: usize = 50;
 
 #[derive(Debug)]
 pub(crate) struct Document {
     pub(crate) value: Value,
-    /// Paths of keys that stand twice; the last one counts.
+    /// The paths of duplicate keys. For each, `value` contains the last occurrence.
     pub(crate) duplicates: Vec<String>,
 }
 
@@ -30,9 +31,9 @@ pub(crate) async fn read(body: Body, limit: usize, within: Duration) -> Result<B
     match tokio::time::timeout(within, Limited::new(body, limit).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(ApiError::too_large(limit)),
-        Ok(Err(error)) => Err(ApiError::bad_request(format!("the body could not be read: {error}"))),
+        Ok(Err(error)) => Err(ApiError::bad_request(format!("failed to read the request body: {error}"))),
         Err(_) => {
-            let message = "the body did not arrive in time";
+            let message = "timed out reading the request body";
             Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "Timeout", message))
         }
     }
@@ -51,7 +52,7 @@ pub(crate) fn object(headers: &HeaderMap, bytes: &Bytes) -> Result<Document, Api
         }
     };
     if !document.value.is_object() {
-        return Err(ApiError::bad_request("the body of the request is not an object"));
+        return Err(ApiError::bad_request("the request body must be a JSON or YAML object"));
     }
     if depth(&document.value) > DEPTH_MAX {
         return Err(ApiError::bad_request(format!("the object is nested deeper than {DEPTH_MAX} levels")));
@@ -59,7 +60,7 @@ pub(crate) fn object(headers: &HeaderMap, bytes: &Bytes) -> Result<Document, Api
     Ok(document)
 }
 
-/// An object, or nothing at all.
+/// Parses a request body as an object. Returns null if the body is empty.
 pub(crate) fn optional_object(headers: &HeaderMap, bytes: &Bytes) -> Result<Value, ApiError> {
     if bytes.is_empty() {
         return Ok(Value::Null);
@@ -91,7 +92,7 @@ fn from_protobuf(bytes: &[u8]) -> Result<Document, ApiError> {
     Ok(Document { value, duplicates: Vec::new() })
 }
 
-/// Levels of nesting, without recursion.
+/// Returns the nesting depth of a value. It does not recurse, so deep input cannot overflow the stack.
 pub(crate) fn depth(value: &Value) -> usize {
     let mut deepest = 0;
     let mut rest = vec![(value, 1_usize)];
@@ -106,11 +107,11 @@ pub(crate) fn depth(value: &Value) -> usize {
     deepest
 }
 
-/// Paths of keys that stand twice in one map.
+/// Returns the paths of keys that occur more than once in the same JSON object.
 fn duplicates(bytes: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(bytes);
-    // The text was parsed before, so this walk ends well.
+    // The text has already been parsed successfully, so this cannot fail.
     let walked = Walk { path: String::new(), found: &mut found }.deserialize(&mut reader);
     drop(walked);
     found

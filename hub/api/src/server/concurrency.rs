@@ -1,4 +1,4 @@
-//! How many requests are answered at a time: so many in all, and so many of one account, so that nobody can take every place.
+//! Limits the number of concurrent requests, in total and per account, so that one account cannot use all the capacity.
 
 use std::{
     collections::BTreeMap,
@@ -7,16 +7,17 @@ use std::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A bounded number of places, shared by accounts.
+/// A limit on concurrent requests or watches, with a total and a per-account maximum.
 #[derive(Debug)]
 pub(crate) struct ConcurrencyLimit {
     all: Arc<Semaphore>,
     each: usize,
-    /// By account; only authenticated ones come this far, so their number is that of the accounts.
+    /// One semaphore per account. Only authenticated requests get here, so the map is bounded by the number of
+    /// accounts.
     accounts: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 
-/// A place that is taken until this is dropped.
+/// A slot in a [`ConcurrencyLimit`], released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     _all: OwnedSemaphorePermit,
@@ -29,7 +30,7 @@ impl ConcurrencyLimit {
         Self { all: Arc::new(Semaphore::new(permits(all))), each: permits(each), accounts: Mutex::default() }
     }
 
-    /// A place for an account; `None` when there is none now.
+    /// Acquires a slot for an account. Returns `None` if the total limit or the account's limit is reached.
     pub(crate) fn take(&self, account: &str) -> Option<Arc<Permit>> {
         let own = {
             let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,7 +53,7 @@ mod tests {
         let held: Vec<_> = (0..2).map(|_| limit.take("a").unwrap()).collect();
         assert!(limit.take("a").is_none());
         let other = limit.take("b").unwrap();
-        assert!(limit.take("c").is_none(), "all are taken");
+        assert!(limit.take("c").is_none(), "the total limit is reached");
         drop((held, other));
         assert!(limit.take("a").is_some());
     }

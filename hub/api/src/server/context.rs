@@ -1,4 +1,4 @@
-//! What an [`ApiServer`](crate::ApiServer) is made of, and its bounds.
+//! The dependencies and limits of an [`ApiServer`](crate::ApiServer).
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
@@ -8,19 +8,19 @@ use windlass_source::Addresses;
 
 use super::backend::Backend;
 
-/// Everything that an [`ApiServer`](crate::ApiServer) is made of.
+/// The dependencies and settings from which an [`ApiServer`](crate::ApiServer) is built.
 #[derive(Clone)]
 pub struct ApiContext {
-    /// The state, and the way to change it.
+    /// This hub's copy of the replicated state, through which changes are also proposed.
     pub replica: Replica,
-    /// Opens and seals Secrets.
+    /// Encrypts and decrypts the data of Secrets.
     pub sealer: Arc<Sealer>,
-    /// The file that its keys come from.
+    /// The file that contains the operator keys, with which Secrets are encrypted.
     pub operator_key_file: PathBuf,
     pub backend: Arc<dyn Backend>,
-    /// How much is done at a time, and for how long.
+    /// The concurrency, size and time limits of the API.
     pub limits: ApiLimits,
-    /// Where the identity provider may be.
+    /// The network addresses that the hub may connect to when it contacts the identity provider.
     pub addresses: Addresses,
 }
 
@@ -30,32 +30,36 @@ impl fmt::Debug for ApiContext {
     }
 }
 
-/// Bounds of the API of one hub.
+/// The concurrency, size and time limits of one hub's API.
 #[derive(Clone, Debug)]
 pub struct ApiLimits {
-    /// Requests at a time, watches aside. 400 as a Kubernetes API server; more get 429.
+    /// The maximum number of concurrent requests, excluding watches. Further requests get HTTP 429. The default is 400,
+    /// as in Kubernetes.
     pub in_flight: usize,
-    /// Requests of one account at a time: nobody takes all places.
+    /// The maximum number of concurrent requests per account, so that one account cannot starve the others.
     pub in_flight_per_account: usize,
-    /// Watches at a time, 2,000: each holds a task and its place in the stream of changes, idle or not.
+    /// The maximum number of concurrent watches (default 2,000). Even an idle watch costs a task and a subscription to
+    /// changes.
     pub watches: usize,
-    /// Watches of one account at a time.
+    /// The maximum number of concurrent watches per account.
     pub watches_per_account: usize,
-    /// Longest request, watches and logs aside; a client may ask for less with `timeout`. 60 seconds, as Kubernetes.
+    /// The time limit of a request, excluding watches and logs. A client can lower it with the `timeout` parameter. The
+    /// default is 60 seconds, as in Kubernetes.
     pub request_timeout: Duration,
-    /// Bytes of a request body: an object of 1 MiB, and room for the blanks and escapes of its text.
+    /// The maximum size of a request body. The default fits a 1 MiB object plus whitespace and escapes.
     pub body_bytes: usize,
-    /// Bytes of an object with what is sealed of it, at most [`OBJECT_BYTES_MAX`]: an entry of the log.
+    /// The maximum size of a stored object, including its encrypted data. It may not exceed [`OBJECT_BYTES_MAX`], so
+    /// that the object fits into one Raft log entry.
     pub object_bytes: usize,
-    /// Webhook deliveries at a time: each may hold 25 MiB.
+    /// The maximum number of concurrent webhook requests. Each may buffer 25 MiB.
     pub webhooks: usize,
-    /// A request body must be here within this time.
+    /// The time limit for receiving a request body.
     pub body_timeout: Duration,
-    /// An idle watch that asked for bookmarks gets one this often.
+    /// The interval between bookmark events on an idle watch that has requested them.
     pub bookmark_every: Duration,
-    /// Longest watch, whatever was asked for.
+    /// The maximum duration of a watch, even if the client requests a longer one.
     pub watch_time_max: Duration,
-    /// Wrong tokens from one address within a minute before it gets 429.
+    /// The number of invalid tokens that one address may send per minute before it gets HTTP 429.
     pub failures_per_minute: u32,
 }
 

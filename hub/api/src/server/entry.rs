@@ -1,4 +1,4 @@
-//! The way in: limits, the account, the access log, and the route to what answers.
+//! The entry point of every request: authentication, concurrency limits, dispatch to a handler, and the access log.
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Instant};
 
@@ -31,7 +31,7 @@ use crate::{
     kubernetes::{discovery, encoded_events::EncodedEvents, openapi, paging::Pins, query::Query},
 };
 
-/// The resource API over one replica.
+/// The HTTP API server of one hub.
 pub struct ApiServer {
     pub(crate) context: ApiContext,
     pub(crate) authenticator: Authenticator,
@@ -39,9 +39,9 @@ pub struct ApiServer {
     pub(crate) recorder: Arc<Recorder>,
     in_flight: ConcurrencyLimit,
     pub(crate) watches: ConcurrencyLimit,
-    /// Snapshots that lists in pages go on with.
+    /// The state snapshots that are retained for the later pages of paginated lists.
     pub(crate) pins: Arc<Pins>,
-    /// Events that are written once for all watches.
+    /// A cache of encoded watch events, shared by all watches.
     pub(crate) encoded_events: Arc<EncodedEvents>,
     pub(crate) webhooks: Semaphore,
 }
@@ -52,26 +52,26 @@ impl fmt::Debug for ApiServer {
     }
 }
 
-/// One authenticated request without its body.
+/// An authenticated request, without its body.
 #[derive(Debug)]
 pub(crate) struct Asked {
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
     pub(crate) query: Query,
     pub(crate) path: String,
-    /// See [`ForArgo`].
+    /// Whether the Argo CD gateway made this request on a client's behalf. See [`ForArgo`].
     pub(crate) is_for_argo: bool,
     pub(crate) identity: Identity,
     pub(crate) rights: Arc<Rights>,
-    /// The name of `identity`.
+    /// The caller's user name, copied from `identity`.
     pub(crate) account: String,
-    /// In whose name commands are proposed, such as `user:admin`.
+    /// The author that is recorded for commands proposed by this request, such as `user:admin`.
     pub(crate) subject: String,
-    /// From where, for the record of the command: an address.
+    /// The client's IP address, which is recorded with the commands that this request proposes.
     pub(crate) source: String,
-    /// Ends watches when the server stops.
+    /// Cancelled when the server shuts down, which ends watches.
     pub(crate) stopping: CancellationToken,
-    /// The request's place among those in flight, or the watch's.
+    /// The slot that this request occupies in the concurrency limit for requests or for watches.
     pub(crate) permit: Option<Arc<Permit>>,
 }
 
@@ -93,15 +93,17 @@ impl ApiServer {
         }
     }
 
-    /// Answers every path, with a `Status` where there is nothing; other routes may be added before it.
+    /// Returns a router that handles every path through its fallback, so other routes can be added to it. Unknown paths
+    /// get a Kubernetes `Status` error.
     pub fn router(self) -> Router {
         Router::new().fallback(entry).with_state(Arc::new(self))
     }
 
-    /// The answer, and the account that asked.
+    /// Handles a request. Returns the response and the caller's user name, which is empty if the caller was not
+    /// authenticated.
     pub(crate) async fn answer(&self, parts: Parts, body: Body) -> (Result<Response<Body>, ApiError>, String) {
         let Some(route) = Route::of(parts.uri.path()) else {
-            // Strangers learn nothing from 404 either.
+            // Authenticate first, so that a 404 does not reveal to anonymous clients which paths exist.
             return match self.authenticate(&parts).await {
                 Ok(identity) => (Err(ApiError::no_such_path()), identity.name),
                 Err(error) => (Err(error), String::new()),
@@ -132,21 +134,21 @@ impl ApiServer {
         }
     }
 
-    /// Why this hub cannot answer for its group.
+    /// Returns the reason why this hub is not ready to serve requests, or `None` if it is ready.
     fn unready(&self) -> Option<&'static str> {
         let status = self.context.replica.raft().status();
         let status = status.borrow();
         let majority = self.context.replica.raft().majority();
         if status.leader.is_none() {
-            return Some(if majority == Majority::Lost { MAJORITY_LOST } else { "no leader is known" });
+            return Some(if majority == Majority::Lost { MAJORITY_LOST } else { "no Raft leader is known" });
         }
         let is_member = status.voters.contains_key(&status.node) || status.learners.contains_key(&status.node);
         if !is_member {
             let has_joined = status.applied.is_some();
             return Some(if has_joined {
-                "this hub was removed from its group"
+                "this hub was removed from the hub cluster"
             } else {
-                "this hub is joining its group"
+                "this hub is still joining the hub cluster"
             });
         }
         match majority {
@@ -155,12 +157,13 @@ impl ApiServer {
                 Some("this hub has just started, and no majority of the voting hubs has confirmed it yet")
             }
             Majority::Confirmed => {
-                self.context.sealer.key_id().err().map(|_| "this hub does not hold the operator key of its group")
+                self.context.sealer.key_id().err().map(|_| "this hub does not have the hub cluster's current operator key")
             }
         }
     }
 
-    /// A request that this hub makes of itself for a client carries who that is; nothing from outside has extensions.
+    /// Returns the caller's identity. An internal request carries it as an extension, which external clients cannot
+    /// set.
     async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
         match parts.extensions.get::<Identity>() {
             Some(identity) => Ok(identity.clone()),
@@ -182,7 +185,7 @@ impl ApiServer {
             identity,
             source: remote.map(|remote| source(remote.address)).unwrap_or_default(),
             stopping: remote.map(|remote| remote.stopping.clone()).unwrap_or_default(),
-            // One of several watches comes with the place of all.
+            // The watches of a multiplexed request share one slot, which is passed as an extension.
             permit: parts.extensions.get().cloned(),
             method: parts.method,
             headers: parts.headers,
@@ -201,7 +204,8 @@ impl ApiServer {
         let place = self.in_flight.take(&asked.account).ok_or_else(|| {
             let (all, own) = (self.context.limits.in_flight, self.context.limits.in_flight_per_account);
             ApiError::too_many_requests(format!(
-                "too many requests in flight (limits.requests = {all}, {own} of one account), please try again later"
+                "too many requests in flight (limits.requests = {all}, at most {own} per account), please try \
+                 again later"
             ))
         })?;
         asked.permit = Some(Arc::clone(&place));
@@ -324,7 +328,7 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
     if account.is_empty() { response } else { authorization::while_admitted(api, credentials, remote, response) }
 }
 
-/// Refuses `dryRun` on the routes that would make their change anyway.
+/// Rejects `dryRun` on routes that do not implement it and would make the change anyway.
 fn refuse_unsupported_dry_run(route: &Route, asked: &Asked) -> Result<(), ApiError> {
     let is_safe = matches!(
         route,
@@ -340,7 +344,7 @@ fn refuse_unsupported_dry_run(route: &Route, asked: &Asked) -> Result<(), ApiErr
     Err(ApiError::bad_request(format!("dryRun is not supported for {}: nothing was changed", asked.path)))
 }
 
-/// A path that answers one method alone.
+/// Fails with HTTP 405 unless the request uses `method`.
 pub(crate) fn require_method(asked: &Asked, method: &Method) -> Result<(), ApiError> {
     if asked.method == *method { Ok(()) } else { Err(ApiError::method_not_allowed()) }
 }

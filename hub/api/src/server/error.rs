@@ -1,4 +1,4 @@
-//! Errors as Kubernetes' `Status` objects, with its reasons, codes and sentences.
+//! API errors as Kubernetes `Status` objects, with Kubernetes' reasons, codes and messages.
 
 use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use windlass_raft::ProposeError;
 
 use super::{backend::BackendError, response};
 
-/// Causes in one answer; whoever makes more mistakes mends these first.
+/// The maximum number of field errors that one response lists.
 const CAUSES_MAX: usize = 50;
 
 #[derive(Clone, Debug)]
@@ -18,7 +18,8 @@ pub(crate) struct ApiError {
     pub(crate) reason: &'static str,
     pub(crate) message: String,
     details: Value,
-    /// Where a list can go on, inconsistently.
+    /// The continue token with which an expired list can be resumed, without a consistent snapshot. Empty for other
+    /// errors.
     continued: String,
     retry_after_seconds: Option<u32>,
 }
@@ -57,7 +58,7 @@ impl ApiError {
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType", message)
     }
 
-    /// The path names nothing that this server has.
+    /// Returns the 404 error for a path that this server does not serve.
     pub(crate) fn no_such_path() -> Self {
         Self::new(StatusCode::NOT_FOUND, "NotFound", "the server could not find the requested resource")
     }
@@ -83,7 +84,7 @@ impl ApiError {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", message)
     }
 
-    /// Names the limit that says so.
+    /// Appends the name of the configuration key that sets the exceeded limit to the message.
     pub(crate) fn named(mut self, limit: &str) -> Self {
         self.message = format!("{} ({limit})", self.message);
         self
@@ -97,7 +98,7 @@ impl ApiError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message).retry_after(1)
     }
 
-    /// The revision has left the ring, or is not known: list again.
+    /// Returns a 410 error, which tells the client to list again because the requested revision is no longer available.
     pub(crate) fn expired(message: impl Into<String>) -> Self {
         Self::new(StatusCode::GONE, "Expired", message)
     }
@@ -106,13 +107,14 @@ impl ApiError {
         Self::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message).retry_after(1)
     }
 
-    /// Something may have been written: clients that repeat by themselves, as client-go does for `Retry-After`, must not.
+    /// Removes `Retry-After` from an error whose write may have been applied. Clients such as client-go would otherwise
+    /// repeat the write automatically.
     pub(crate) const fn once(mut self) -> Self {
         self.retry_after_seconds = None;
         self
     }
 
-    /// The object breaks rules of its kind.
+    /// Returns the 422 error for an object that fails validation.
     pub(crate) fn invalid(key: &ObjectKey, errors: &[FieldError]) -> Self {
         let texts: Vec<String> = errors.iter().take(CAUSES_MAX).map(ToString::to_string).collect();
         let all = match texts.as_slice() {
@@ -130,7 +132,7 @@ impl ApiError {
         error
     }
 
-    /// Fields of an applied configuration belong to other managers.
+    /// Returns the 409 error for a server-side apply that conflicts with other field managers.
     pub(crate) fn contested(key: &ObjectKey, message: String, conflicts: impl Iterator<Item = FieldError>) -> Self {
         let cause = |conflict: FieldError| json!({"reason": "FieldManagerConflict", "message": conflict.message, "field": conflict.path});
         let mut error = Self::new(StatusCode::CONFLICT, "Conflict", message).about_resource(key);
@@ -139,7 +141,8 @@ impl ApiError {
         error
     }
 
-    /// Parameters of a request contradict each other or say nothing known; `kind` is `ListOptions` or `DeleteOptions`.
+    /// Returns the 422 error for contradictory or unsupported request options. `kind` is `ListOptions` or
+    /// `DeleteOptions`.
     pub(crate) fn invalid_options(kind: &str, errors: &[FieldError]) -> Self {
         let texts: Vec<String> = errors.iter().take(CAUSES_MAX).map(ToString::to_string).collect();
         let all = match texts.as_slice() {
@@ -162,7 +165,7 @@ impl ApiError {
         error
     }
 
-    /// A list may go on with this token.
+    /// Attaches the continue token with which the client can resume an expired list.
     pub(crate) fn continued(mut self, token: &str) -> Self {
         token.clone_into(&mut self.continued);
         self
@@ -234,7 +237,7 @@ impl ApiError {
         response
     }
 
-    /// A command about one object was not applied.
+    /// Converts the failure of a command that writes the object `key` into an API error.
     pub(crate) fn of_command(error: CommandError, key: &ObjectKey) -> Self {
         Self::of_command_about(error, Some(key))
     }
@@ -244,7 +247,7 @@ impl ApiError {
             CommandError::Rejected(rejection) => Self::of_rejection(&rejection, key),
             CommandError::Unavailable(error) => Self::of_proposal(&error),
             CommandError::Encoding(_) => Self::too_large(windlass_hub_core::command::ENVELOPE_BYTES_MAX),
-            CommandError::Random => Self::internal("the operating system gives no random numbers"),
+            CommandError::Random => Self::internal("failed to get random numbers from the operating system"),
         }
     }
 
@@ -262,14 +265,14 @@ impl ApiError {
         | Rejection::AlreadyExists { kind, name }
         | Rejection::Conflict { kind, name, .. } = rejection
         {
-            // The object may be another one than the asked: its namespace.
+            // The rejection may be about another object than the requested one, such as its Namespace.
             let (plural, group) = kind.split_once('.').unwrap_or((kind, ""));
             error.details = details(name, group, plural);
         } else if let Some(key) = key {
             error = error.about_resource(key);
         }
         if matches!(rejection, Rejection::Invalid(_)) {
-            // kubectl shows the causes of what is invalid, not the message.
+            // For an Invalid error, kubectl prints the causes instead of the message.
             let (field, why) = message.split_once(": ").unwrap_or(("", &message));
             if !error.details.is_object() {
                 error.details = json!({});
@@ -298,7 +301,7 @@ impl From<BackendError> for ApiError {
             BackendError::NotFound(message) => Self::new(StatusCode::NOT_FOUND, "NotFound", message),
             BackendError::Invalid(message) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message),
             BackendError::Unauthorized(message) => {
-                tracing::debug!(message, "refused by a provider");
+                tracing::debug!(message, "the request failed authentication in the backend");
                 Self::unauthorized()
             }
             BackendError::Unavailable(message) => Self::unavailable(message),
@@ -306,8 +309,8 @@ impl From<BackendError> for ApiError {
             BackendError::Command(CommandError::Unavailable(error)) => Self::of_proposal(&error),
             BackendError::Command(error) => Self::internal(error.to_string()),
             BackendError::Internal(message) => {
-                tracing::error!(message, "a provider of the API failed");
-                Self::internal("an internal error occurred; the hub's log says more")
+                tracing::error!(message, "an API request failed with an internal error");
+                Self::internal("an internal error occurred; see the hub's log for details")
             }
         }
     }
@@ -317,14 +320,14 @@ impl From<SealError> for ApiError {
     fn from(error: SealError) -> Self {
         match error {
             SealError::Content(message) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message),
-            // Another hub may hold the key.
+            // Report 503, because another hub may have the key.
             SealError::WrongKey { .. } | SealError::KeyFile(_) => Self::unavailable(error.to_string()),
             other => Self::internal(other.to_string()),
         }
     }
 }
 
-/// The machine-readable word for a problem of a field, by Kubernetes' sentence for it.
+/// Returns the `reason` of a field error, derived from the standard Kubernetes prefix of its message.
 fn cause_reason(message: &str) -> &'static str {
     match message.split_once(':').map_or(message, |(sentence, _)| sentence) {
         "Required value" => "FieldValueRequired",
@@ -337,12 +340,12 @@ fn cause_reason(message: &str) -> &'static str {
     }
 }
 
-/// `applications.argoproj.io`, as Kubernetes names resources in sentences.
+/// Returns the qualified resource name that Kubernetes uses in messages, such as `applications.argoproj.io`.
 pub(crate) fn resource(info: &KindInfo) -> String {
     if info.group.is_empty() { info.plural.to_owned() } else { format!("{}.{}", info.plural, info.group) }
 }
 
-/// `details` of a `Status`; empty fields are left out.
+/// Returns the `details` of a `Status`, without empty fields.
 fn details(name: &str, group: &str, kind: &str) -> Value {
     let fields = [("name", name), ("group", group), ("kind", kind)];
     let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());

@@ -1,26 +1,27 @@
-//! What a client wants to read (`Accept`) and what it has written (`Content-Type`).
+//! Parses the `Accept` and `Content-Type` headers.
 
 use http::{HeaderMap, StatusCode, header};
 
 use super::error::ApiError;
 
-/// The form of an answer.
+/// The representation in which objects are returned, selected by the `Accept` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Form {
     Full,
     /// Rows and columns, as `kubectl get` shows them.
     Table,
-    /// Objects with their metadata alone.
+    /// Only each object's metadata (`PartialObjectMetadata`).
     Partial,
 }
 
-/// Media types, in the client's order, with their parameters.
+/// Returns the media types of the `Accept` header, in the order in which the client listed them.
 pub(crate) fn accepted(headers: &HeaderMap) -> Vec<MediaType<'_>> {
     let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(MediaType::of).collect()
 }
 
-/// The form for objects and lists.
+/// Returns the first supported representation in the `Accept` header. Fails with HTTP 406 if the header lists only
+/// unsupported ones.
 pub(crate) fn form(headers: &HeaderMap) -> Result<Form, ApiError> {
     let accepted = accepted(headers);
     if accepted.is_empty() {
@@ -65,7 +66,7 @@ impl<'a> MediaType<'a> {
     }
 }
 
-/// The media type of a request's body, without parameters; JSON when nothing is said.
+/// Returns the request's `Content-Type` without parameters. The default is JSON.
 pub(crate) fn content_type(headers: &HeaderMap) -> &str {
     let text = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     match MediaType::of(text).name {

@@ -1,7 +1,8 @@
-//! Brings into the audit what is no command of its own: refusals, sign-ins, reads of Secrets, what agents are told to do.
+//! Writes audit records for events that are not Raft commands: denied requests, sign-ins, reads of Secrets and changes
+//! made through agents.
 //!
-//! Refusals are rationed, or anybody could push older records out by knocking; those beyond a ration are counted. Without a majority of
-//! the hubs, records wait here.
+//! Denials are rate-limited, because a flood of them could otherwise push older records out of the audit log. Denials
+//! beyond the limit are only counted. Records are queued here while the hubs have no majority.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,19 +16,21 @@ use windlass_hub_core::{
 };
 use windlass_hub_state::replica::{CommandError, Replica};
 
-/// Records that wait; of more, only the number is recorded.
+/// The maximum number of queued audit records. Further records are only logged and counted.
 const WAITING_MAX: usize = 10_000;
-/// Records in one command: each may take 20 KB.
+/// The maximum number of audit records in one Raft command. Each record can be 20 KB.
 const BATCH: usize = 40;
-/// A request waits so long for its record, and is answered all the same: people need their Secrets most when hubs are down.
+/// How long a request waits for its audit record to be committed. The request then proceeds anyway, so that users can
+/// still read Secrets during a hub outage.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// While records wait for a majority, or refusals are counted.
+/// The interval of the background task that retries queued records and summarizes unrecorded denials.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const RATION_TIME: Duration = Duration::from_secs(600);
-/// Refusals of one subject in that time, and of all who could not sign in together.
+/// The number of denials that are recorded per subject within `RATION_TIME`. Failed sign-ins all share
+/// `STRANGERS_RATION`.
 const RATION: u64 = 100;
 const STRANGERS_RATION: u64 = 20;
-/// Subjects with a ration of their own; more share that of strangers.
+/// The maximum number of subjects with their own denial quota. Further subjects share the quota for failed sign-ins.
 const RATIONS_MAX: usize = 1_000;
 pub(crate) const SIGN_IN: &str = "sign-in";
 
@@ -40,10 +43,10 @@ pub(crate) struct Recorder {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Each with the time at which it happened.
+    /// The audit records that are not yet committed, each with the time of its event.
     waiting: VecDeque<(Instant, Deed)>,
     lost: u64,
-    /// By subject: since when refusals are counted, and how many there were.
+    /// For each subject, the start of the current rate-limit window and the number of denials in it.
     refusals: BTreeMap<String, (Instant, u64)>,
     is_tended: bool,
 }
@@ -53,7 +56,7 @@ impl Recorder {
         Arc::new(Self { replica, queue: Mutex::default(), writing: tokio::sync::Mutex::default() })
     }
 
-    /// Without waiting for it.
+    /// Queues an audit record without waiting for it to be committed.
     pub(crate) fn note(self: &Arc<Self>, deed: Deed) {
         let mut queue = self.queue();
         queue.offer(deed.bounded(), Instant::now());
@@ -67,10 +70,10 @@ impl Recorder {
         self.settle().await;
     }
 
-    /// Waits a while until what was noted is in the state.
+    /// Waits up to `PATIENCE` for the queued audit records to be committed.
     pub(crate) async fn settle(self: &Arc<Self>) {
         let recorder = Arc::clone(self);
-        // A task of its own: a write that is given up half-way would be made twice.
+        // Write in a separate task: a write that is cancelled halfway would be repeated and duplicate its records.
         let writing = tokio::spawn(async move { recorder.write().await });
         let _ = tokio::time::timeout(PATIENCE, writing).await;
     }
@@ -84,7 +87,7 @@ impl Recorder {
                 return;
             }
             match self.replica.propose("hub", "audit", Vec::new(), Command::Audit { deeds }).await {
-                // Refused while the group has hubs that keep no audit.
+                // The command is rejected while some hubs are too old to keep an audit log, so a retry would not help.
                 Ok(_) | Err(CommandError::Rejected(_) | CommandError::Encoding(_)) => {
                     drop(self.queue().waiting.drain(..count))
                 }
@@ -98,17 +101,18 @@ impl Recorder {
     }
 }
 
-/// A record has the time at which it is written: one that had to wait says for how long.
+/// Returns the audit event with its queueing delay, if significant, added to the detail. A record's timestamp is the
+/// time of writing, not of the event.
 fn dated((at, deed): &(Instant, Deed)) -> Deed {
     let waited = at.elapsed();
     if waited <= PATIENCE {
         return deed.clone();
     }
-    let detail = format!("({} s before this record) {}", waited.as_secs(), deed.detail);
+    let detail = format!("(happened {} s before this record was written) {}", waited.as_secs(), deed.detail);
     Deed { detail: detail.trim_end().to_owned(), ..deed.clone() }
 }
 
-/// Runs while anything waits or is counted.
+/// Writes queued audit records in the background until the queue is empty and all rate-limit windows have ended.
 async fn tend(recorder: Weak<Recorder>) {
     while let Some(recorder) = recorder.upgrade() {
         recorder.write().await;
@@ -141,7 +145,8 @@ impl Queue {
         }
     }
 
-    /// Makes records of what was only counted; says whether anything is left to do.
+    /// Queues summary records for events that were only counted. Returns whether records or open rate-limit windows
+    /// remain.
     fn sum_up(&mut self, now: Instant) -> bool {
         let sum = |subject: &str, verdict, detail| {
             (
@@ -162,10 +167,11 @@ impl Queue {
             {
                 let more = count.saturating_sub(ration(&subject));
                 self.waiting
-                    .extend((more > 0).then(|| sum(&subject, Verdict::Denied, format!("{more} more refusals"))));
+                    .extend((more > 0).then(|| sum(&subject, Verdict::Denied, format!("{more} more denied requests were not recorded individually"))));
             }
             let lost = std::mem::take(&mut self.lost);
-            let detail = format!("{lost} requests stand only in the log of a hub that had no majority");
+            let detail = format!("{lost} requests were not recorded because the hubs had no majority; see the log of the hub that \
+                 served them");
             self.waiting.extend((lost > 0).then(|| sum("hub", Verdict::Allowed, detail)));
         }
         self.is_tended = !self.waiting.is_empty() || !self.refusals.is_empty();
@@ -199,9 +205,12 @@ mod tests {
         queue.offer(refusal("bob".to_owned(), "get"), start);
         assert_eq!(queue.waiting.drain(..).count(), 121);
         assert!(queue.sum_up(start + RATION_TIME));
-        let sums: Vec<String> =
-            queue.waiting.drain(..).map(|(_, deed)| format!("{}: {}", deed.subject, deed.detail)).collect();
-        assert_eq!(sums, [": 480 more refusals", "ann: 400 more refusals"]);
+                let sums: Vec<String> = queue
+        .waiting
+        .drain(..)
+        .map(|(_, event)| format!("{}: {}", event.subject, event.detail.split(' ').next().unwrap()))
+        .collect();
+        assert_eq!(sums, [": 480", "ann: 400"]);
         assert!(!queue.sum_up(start + RATION_TIME));
     }
 }

@@ -1,15 +1,15 @@
-//! Responses: JSON bodies, warnings, and small lenses for building them.
+//! Helpers that build responses: JSON bodies and `Warning` headers.
 
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::Value;
 
-/// Warnings in one answer, and bytes of each: headers are bounded on both sides.
+/// The maximum number of `Warning` headers in one response. Clients and servers limit the total size of headers.
 const WARNINGS_MAX: usize = 20;
 const WARNING_BYTES_MAX: usize = 250;
 
-/// Says where a read came from when it may be behind the leader.
+/// The response header that marks a read as possibly out of date. Its value is `follower` or `stale`.
 pub(crate) const READ_HEADER: HeaderName = HeaderName::from_static("windlass-read");
 
 pub(crate) fn json(code: StatusCode, value: &Value) -> Response<Body> {
@@ -33,11 +33,12 @@ pub(crate) fn typed(code: StatusCode, media: HeaderValue, body: Bytes) -> Respon
     response
 }
 
-/// The warnings of a response as an extension, so that Argo CD's gateway can pass them on.
+/// The warnings of a response, stored as an extension so that the Argo CD gateway can forward them.
 #[derive(Clone, Debug)]
 pub(crate) struct Warnings(pub(crate) Vec<String>);
 
-/// Adds `Warning` headers (RFC 7234, code 299), which kubectl prints. If there are too many, the last one counts those left out.
+/// Adds `Warning` headers (RFC 7234, code 299), which kubectl prints. If there are too many, the last header reports
+/// how many were omitted.
 pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
     if warnings.is_empty() {
         return;
@@ -45,7 +46,7 @@ pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
     response.extensions_mut().insert(Warnings(warnings.to_vec()));
     let shown = if warnings.len() > WARNINGS_MAX { WARNINGS_MAX - 1 } else { warnings.len() };
     let omitted = (shown < warnings.len()).then(|| {
-        format!("{} more warnings are not shown: `windlass lint` lists those of a manifest", warnings.len() - shown)
+        format!("{} more warnings are not shown; run `windlass lint` on the manifest to see all of them", warnings.len() - shown)
     });
     for warning in warnings.iter().take(shown).chain(&omitted) {
         let text: String =
@@ -58,7 +59,7 @@ pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
     }
 }
 
-/// Sets a field of an object; does nothing to anything else.
+/// Sets a field of a JSON object. Does nothing if the value is not an object.
 pub(crate) fn put(object: &mut Value, field: &str, value: Value) {
     if let Value::Object(map) = object {
         map.insert(field.to_owned(), value);

@@ -1,4 +1,4 @@
-//! From a path to what it names. Pure: no state, no account.
+//! Parses a URL path into a [`Route`], independently of the state and the caller.
 
 use windlass_protocol::resource::{KINDS, Kind};
 
@@ -7,13 +7,13 @@ use crate::authentication::{CredentialRoute, SignInRoute};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
     Public(Public),
-    /// `/api`
+    /// Discovery of the core API versions, at `/api`.
     CoreVersions,
-    /// `/apis`
+    /// Discovery of all API groups, at `/apis`.
     Groups,
-    /// `/apis/GROUP`
+    /// Discovery of one API group, at `/apis/GROUP`.
     Group(String),
-    /// `/api/v1` and `/apis/GROUP/VERSION`
+    /// Discovery of the resources of a group version, at `/api/v1` or `/apis/GROUP/VERSION`.
     GroupVersion {
         group: String,
         version: String,
@@ -28,11 +28,11 @@ pub(crate) enum Route {
     Review(Review),
     Credential(CredentialRoute),
     HubStatus,
-    /// `/apis/windlass.io/v1alpha1/hubbackup`
+    /// The backup download, at `/apis/windlass.io/v1alpha1/hubbackup`.
     HubBackup,
     HubToken,
     HubTrust(Rotation),
-    /// Which operator key seals, and which hubs hold it.
+    /// The status of the operator keys: the key that encrypts Secrets, and the keys that each hub has.
     HubKeys,
     RotateHubKey,
     HubAction {
@@ -46,7 +46,7 @@ pub(crate) enum Route {
         namespace: String,
         name: String,
     },
-    /// What an agent is asked about an Application.
+    /// A subresource of an Application that needs its cluster's agent, such as logs or live resources.
     Ask {
         namespace: String,
         name: String,
@@ -55,49 +55,50 @@ pub(crate) enum Route {
     Generate {
         namespace: String,
     },
-    /// Why a Rollout does not move.
+    /// The explanation of why a Rollout is not progressing.
     Explanation {
         namespace: String,
         name: String,
     },
-    /// What an ApplicationSet took away.
+    /// Lists or restores the Applications that an ApplicationSet recently deleted.
     Undelete {
         namespace: String,
         name: String,
     },
-    /// `/apis/windlass.io/v1alpha1/repositorychecks`
+    /// The repository connection test, at `/apis/windlass.io/v1alpha1/repositorychecks`.
     RepositoryCheck,
-    /// `/apis/windlass.io/v1alpha1/rolloutdecisions`
+    /// The audit records about Rollouts, at `/apis/windlass.io/v1alpha1/rolloutdecisions`.
     RolloutDecisions,
-    /// `/apis/windlass.io/v1alpha1/auditrecords`
+    /// The audit log, at `/apis/windlass.io/v1alpha1/auditrecords`.
     AuditRecords,
 }
 
-/// What anybody may ask, without an account.
+/// A route that needs no authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Public {
     Version,
-    /// `/healthz` and `/livez`
+    /// The liveness probe, at `/healthz` and `/livez`.
     Health,
-    /// The node has a leader and a majority: writes and fresh reads can be served.
+    /// The readiness probe, at `/readyz`. It succeeds if the hub has a leader and a majority, so it can serve writes
+    /// and up-to-date reads.
     Ready,
     Webhook,
     Badge,
     SignIn(SignInRoute),
 }
 
-/// An object, a collection, or a part of an object.
+/// The object, collection or subresource that a Kubernetes API path refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) kind: Kind,
-    /// `None` for cluster-scoped kinds and for all namespaces.
+    /// The namespace, or `None` for cluster-scoped kinds and for requests across all namespaces.
     pub(crate) namespace: Option<String>,
-    /// `None` for the collection.
+    /// The object's name, or `None` if the path refers to a collection.
     pub(crate) name: Option<String>,
     pub(crate) part: TargetPart,
 }
 
-/// Which part of an object a path names.
+/// Whether a path refers to the whole object or to its `status` subresource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TargetPart {
     Whole,
@@ -126,40 +127,40 @@ impl AskPart {
     }
 }
 
-/// Steps of the replacement of a root.
+/// A step in the rotation of the root certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rotation {
     Begin,
     Finish,
 }
 
-/// Questions about accounts.
+/// The kind of a Kubernetes authentication or authorization review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Review {
-    /// `SelfSubjectAccessReview`
+    /// `SelfSubjectAccessReview`: whether the caller may perform an action.
     Access,
-    /// `SubjectAccessReview`
+    /// `SubjectAccessReview`: whether another user may perform an action.
     AccessOf,
-    /// `LocalSubjectAccessReview`
+    /// `LocalSubjectAccessReview`: the namespaced form of `SubjectAccessReview`.
     LocalAccessOf,
-    /// `SelfSubjectRulesReview`
+    /// `SelfSubjectRulesReview`: the actions that the caller may perform in a namespace.
     Rules,
-    /// `SelfSubjectReview`
+    /// `SelfSubjectReview`: the caller's user name and groups.
     Identity,
 }
 
-/// What can be done to a hub.
+/// An administrative action on one hub: remove it from the hub cluster, or make it the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HubAction {
     Remove,
     Lead,
 }
 
-/// Group and version of a core path.
+/// The group and version of the core Kubernetes API.
 const CORE: (&str, &str) = ("", "v1");
 
 impl Route {
-    /// `None` for a path that nothing lives at.
+    /// Parses a URL path. Returns `None` if it matches no route.
     pub(crate) fn of(path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         match parts.as_slice() {
@@ -239,14 +240,14 @@ impl Route {
 }
 
 impl Target {
-    /// Whether the path names the objects of all namespaces.
+    /// Returns whether the path refers to a namespaced kind across all namespaces.
     pub(crate) fn spans_namespaces(&self) -> bool {
         self.kind.info().namespaced && self.namespace.is_none()
     }
 }
 
 fn resource(group: &str, version: &str, rest: &[&str]) -> Option<Target> {
-    // `namespaces/NAME` is the Namespace itself, `namespaces/NAME/PLURAL` what is inside.
+    // `namespaces/NAME` is the Namespace itself, while `namespaces/NAME/PLURAL` is a collection inside it.
     if let ["namespaces", namespace, plural, rest @ ..] = rest
         && KINDS.iter().any(|info| info.namespaced && info.plural == *plural && info.group == group)
     {
@@ -254,7 +255,7 @@ fn resource(group: &str, version: &str, rest: &[&str]) -> Option<Target> {
     }
     let (plural, rest) = rest.split_first()?;
     let target = target(group, version, plural, None, rest)?;
-    // An object of a namespaced kind has no address without its namespace.
+    // A namespaced object can only be addressed with its namespace.
     (target.name.is_none() || !target.kind.info().namespaced).then_some(target)
 }
 

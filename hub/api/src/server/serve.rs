@@ -1,4 +1,4 @@
-//! HTTP/1.1 and HTTP/2 over the TLS listener: bounded, timed, and drained at the end.
+//! Serves HTTP/1.1 and HTTP/2 on the TLS listener, with connection limits, timeouts and graceful shutdown.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -14,33 +14,34 @@ use tokio::{sync::Notify, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 use windlass_transport::https::{ClientCertificate, HttpsListener, HttpsStream};
 
-/// A request's head must be here within this time; it also ends idle HTTP/1.1 connections.
+/// The time limit for receiving a request's headers. It also closes idle HTTP/1.1 connections.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
-/// A connection that begins no request for so long is closed, once what it began has ended.
+/// A connection that starts no request for this long is closed after its running requests have finished.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(300);
-/// Streams of one HTTP/2 connection: a client-go process with informers on every kind uses a few dozen.
+/// The maximum number of concurrent streams per HTTP/2 connection. A client-go process with informers for every kind
+/// uses a few dozen.
 const STREAMS_PER_CONNECTION: u32 = 250;
-/// Bytes of all headers of one request.
+/// The maximum total size of a request's headers.
 const HEADER_BYTES_MAX: u32 = 64 * 1024;
-/// Buffered for one HTTP/2 stream whose client does not read: a slow watch must not hold more.
+/// The maximum number of bytes buffered per HTTP/2 stream, which limits the memory that a slow watch client can use.
 const SEND_BUFFER_BYTES: usize = 256 * 1024;
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_TIME_MAX: Duration = Duration::from_secs(15);
-/// Requests under way may finish within this time after shutdown began.
+/// How long requests in progress may continue after shutdown has started.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Where a request came from; an extension of every request that [`serve`] hands over.
+/// Information about the client's connection. [`serve`] adds it to every request as an extension.
 #[derive(Clone, Debug)]
 pub struct Remote {
     /// The client's address.
     pub address: SocketAddr,
-    /// What it has shown in the handshake.
+    /// The client certificate from the TLS handshake, if the client presented one.
     pub certificate: Option<Arc<ClientCertificate>>,
-    /// Cancelled when the server stops: watches end then.
+    /// Cancelled when the server shuts down, which ends watches.
     pub stopping: CancellationToken,
 }
 
-/// Serves until `shutdown`, then lets requests finish for ten seconds.
+/// Serves `router` until `shutdown` is cancelled, then gives requests in progress ten seconds to finish.
 pub async fn serve(mut listener: HttpsListener, router: Router, shutdown: CancellationToken) {
     let mut connections = JoinSet::new();
     loop {
@@ -53,19 +54,19 @@ pub async fn serve(mut listener: HttpsListener, router: Router, shutdown: Cancel
                     connections.spawn(converse(stream, router.clone(), remote));
                 }
                 None => {
-                    tracing::error!("the API accepts no more connections");
+                    tracing::error!("the API listener has stopped and no longer accepts connections");
                     break;
                 }
             },
-            // Finished connections are reaped; the listener bounds their number.
+            // Reap finished connections. The listener limits the number of open ones.
             Some(_) = connections.join_next() => {}
         }
     }
     drop(listener);
-    // Connections watch the same token and drain by themselves.
+    // Each connection watches the same token and shuts down gracefully on its own.
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
-        tracing::warn!("some API requests did not finish in time and were cut");
+        tracing::warn!("aborted API requests that did not finish within the shutdown grace period");
     }
 }
 
@@ -102,11 +103,11 @@ async fn converse(stream: HttpsStream, router: Router, remote: Remote) {
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%address, error, "a connection of the API ended");
+        tracing::debug!(%address, error, "an API connection ended with an error");
     }
 }
 
-/// Waits until no more requests come, and says whether there was any.
+/// Waits until a connection is idle. Returns whether it received any request.
 async fn idle(asked: &Notify) -> bool {
     let has_asked = tokio::time::timeout(HEAD_TIME_MAX, asked.notified()).await.is_ok();
     if has_asked {

@@ -1,4 +1,5 @@
-//! The chained records of what was done and decided: all of them, or the decisions about rollouts.
+//! Endpoints that read the hash-chained audit log, either in full or only the decisions about Rollouts. Also records
+//! sign-in events.
 
 use std::net::IpAddr;
 
@@ -25,10 +26,10 @@ use crate::{
     },
 };
 
-/// Records in one answer: about half a MiB.
+/// The maximum number of audit records in one response, about 0.5 MiB.
 const PAGE: usize = 1_000;
 
-/// What became of somebody at the door.
+/// The outcome of a sign-in or sign-out, for the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SignInOutcome {
     SignedIn,
@@ -37,7 +38,8 @@ pub(crate) enum SignInOutcome {
 }
 
 impl ApiServer {
-    /// `GET .../auditrecords`: those whose `subject` and `object` hold these texts, with this `verdict`, not before `since`.
+    /// Lists audit records. Handles `GET .../auditrecords`. The parameters `subject` and `object` filter by substring,
+    /// `verdict` by result, and `since` by time.
     pub(crate) async fn audit_records(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
         self.recorder.settle().await;
         let [subject, object, verdict] =
@@ -52,7 +54,8 @@ impl ApiServer {
         .await
     }
 
-    /// `GET .../rolloutdecisions`: about the Rollouts that the caller may get, of everything or of one `owner`.
+    /// Lists the decisions about Rollouts that the caller may read, optionally for one `owner`. Handles `GET
+    /// .../rolloutdecisions`.
     pub(crate) async fn rollout_decisions(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
         let owner = asked.query.get("owner").map(|owner| format!("/{owner}"));
         let sees_all = !asked.sees_part(Kind::Rollout) || asked.has(&whole_audit());
@@ -68,7 +71,8 @@ impl ApiServer {
         .await
     }
 
-    /// A page between `after` and `before`, the oldest first: from the beginning, or the `last` so many.
+    /// Returns one page of matching audit records, oldest first. The parameters `after` and `before` limit the record
+    /// numbers, and `last` selects the newest N records.
     async fn records(
         &self,
         asked: &Asked,
@@ -95,7 +99,8 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// A token that was revoked, has expired, or never was one. All of them share a ration, apart from that of wrong passwords.
+    /// Audits the use of a revoked, expired or unknown token. All such events share one rate limit, separate from the
+    /// one for wrong passwords.
     pub(crate) fn note_dead_token(&self, address: Option<IpAddr>) {
         self.recorder.note(Deed {
             subject: "token:unknown".to_owned(),
@@ -107,7 +112,8 @@ impl ApiServer {
         });
     }
 
-    /// `name` is empty where it is that of nobody: it may be a password in the wrong field.
+    /// Audits a sign-in or sign-out. Pass an empty `name` if no such account exists, because the user may have typed a
+    /// password into the name field.
     pub(crate) fn note_sign_in(&self, name: &str, address: Option<IpAddr>, outcome: SignInOutcome) {
         let (verb, verdict) = match outcome {
             SignInOutcome::SignedIn => (SIGN_IN, Verdict::Allowed),
@@ -129,6 +135,6 @@ impl ApiServer {
 
 fn number(asked: &Asked, name: &str) -> Result<Option<u64>, ApiError> {
     let parse =
-        |text: &str| text.parse().map_err(|_| ApiError::bad_request(format!("{name}: {text:?} is not a whole number")));
+        |text: &str| text.parse().map_err(|_| ApiError::bad_request(format!("the query parameter {name} must be a non-negative integer, not {text:?}")));
     asked.query.get(name).map(parse).transpose()
 }

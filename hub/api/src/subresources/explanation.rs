@@ -1,4 +1,5 @@
-//! `.../rollouts/NAME/explanation`: why a Rollout does not move, member by member, and what ends it.
+//! The `.../rollouts/NAME/explanation` endpoint. It reports, for each Application, why a Rollout is not progressing and
+//! what would unblock it.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};

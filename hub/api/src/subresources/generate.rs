@@ -1,4 +1,4 @@
-//! The Applications that an ApplicationSet would make, before anybody stores it.
+//! The endpoint that previews the Applications of an ApplicationSet without storing it.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
@@ -19,7 +19,8 @@ use crate::{
 };
 
 impl ApiServer {
-    /// `POST .../applicationsets/generate`
+    /// Returns the Applications that the ApplicationSet in the body would generate. Handles `POST
+    /// .../applicationsets/generate`.
     pub(crate) async fn generate(
         &self,
         asked: &Asked,

@@ -1,4 +1,4 @@
-//! Join tokens: what an agent shows once to become the agent of a Cluster.
+//! The endpoint that creates join tokens. An agent presents such a token once to register for a Cluster.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use crate::server::{
     response,
 };
 
-/// How long a join token lives when nobody says.
+/// The default lifetime of a join token.
 const TOKEN_SECONDS: u64 = 3_600;
-/// How long it may live.
+/// The maximum lifetime of a join token.
 const TOKEN_SECONDS_MAX: u64 = 7 * 86_400;
 
 impl ApiServer {
-    /// `POST .../clusters/NAME/token`
+    /// Creates a join token for a Cluster's agent. Handles `POST .../clusters/NAME/token`.
     pub(crate) async fn join_token(
         &self,
         asked: &Asked,
@@ -49,7 +49,7 @@ impl ApiServer {
     }
 }
 
-/// How long a token shall live.
+/// Returns the token lifetime that the request sets in `spec.expirationSeconds`, or the default.
 pub(crate) fn token_seconds(question: &Value) -> Result<u64, ApiError> {
     match json::at(question, &["spec", "expirationSeconds"]) {
         None | Some(Value::Null) => Ok(TOKEN_SECONDS),

@@ -1,7 +1,8 @@
-//! What is asked of an Application's cluster when somebody wants to know: logs, Events, live objects, actions, the resource tree.
+//! On-demand access to an Application's cluster: logs, Events, live resources, resource actions and the resource tree.
 //!
-//! Answers come from the agent, through whichever hub holds its session ([`crate::Backend::ask_agent`]); the tree and the Events of
-//! the Application itself come from the state. Nothing here is stored. The gateway with Argo CD's paths uses the same functions.
+//! Requests go to the agent through the hub that it is connected to ([`crate::Backend::ask_agent`]). The top level of
+//! the resource tree and the Application's own Events come from the replicated state. Nothing is stored. The Argo CD
+//! gateway uses the same functions.
 
 mod access;
 mod hub_objects;
@@ -35,17 +36,17 @@ use crate::{
     },
 };
 
-/// Entries of a log as Argo CD's `LogEntry`, the last one marked; an error is the last.
+/// A stream of log lines in Argo CD's `LogEntry` format. It ends with an entry marked `last`, or with an error.
 pub(crate) type LogEntries = BoxStream<'static, Result<Value, AskError>>;
 
-/// Patches of single objects.
+/// The supported content types for patching a live resource, as listed in error messages.
 const PATCHES: &str =
     "application/merge-patch+json, application/strategic-merge-patch+json or application/json-patch+json";
-/// Parameters of one action.
+/// The maximum number of parameters of one resource action.
 const PARAMETERS_MAX: usize = 32;
 
 impl ApiServer {
-    /// `.../applications/NAME/{logs,events,managedresources,actions,resourcetree}`
+    /// Handles `.../applications/NAME/{logs,events,managedresources,actions,resourcetree}`.
     pub(crate) async fn ask(
         &self,
         asked: &Asked,
@@ -108,7 +109,8 @@ impl ApiServer {
         }
     }
 
-    /// `GET .../logs`: one `LogEntry` a line; after an error a line with `error`.
+    /// Streams pod logs as one `LogEntry` per line, for `GET .../logs`. A failure is sent as a final line with the
+    /// field `error`.
     async fn logs(&self, asked: &Asked, namespace: &str, name: &str) -> Result<Response<Body>, ApiError> {
         let entries = self.log_entries(asked, namespace, name, log_query(&asked.query)?).await?;
         let lines = entries.map(|entry| {
@@ -122,7 +124,7 @@ impl ApiServer {
         Ok(response)
     }
 
-    /// The log of pods of an Application. A followed one takes the place of a watch.
+    /// Returns the logs of an Application's pods. A followed log counts toward the limit on watches.
     pub(crate) async fn log_entries(
         &self,
         asked: &Asked,
@@ -132,7 +134,7 @@ impl ApiServer {
     ) -> Result<LogEntries, ApiError> {
         let place = if query.follow {
             let place = self.watches.take(&asked.account);
-            let full = || ApiError::too_many_requests("too many watches and followed logs at a time");
+            let full = || ApiError::too_many_requests("too many concurrent watches and followed logs (limits.watches), try again later");
             Some(place.ok_or_else(full)?)
         } else {
             None
@@ -143,7 +145,7 @@ impl ApiServer {
         let entries = response.log_lines().map(|line| line.map(|line| log_entry(&line)));
         let last = json!({"content": "", "timeStamp": null, "timeStampStr": "", "last": true, "podName": ""});
         let ended = entries.chain(futures::stream::iter([Ok(last)]));
-        // Whoever got an error gets no end.
+        // After an error, omit the entry that marks a normal end.
         let until_error = ended.scan((false, place), |(failed, _place), entry| {
             let now = (!*failed).then_some(entry);
             *failed |= now.as_ref().is_some_and(Result::is_err);
@@ -152,7 +154,7 @@ impl ApiServer {
         Ok(until_error.take_until(asked.stopping.clone().cancelled_owned()).boxed())
     }
 
-    /// Events about an object of the cluster, or about the Application itself.
+    /// Returns the Events of a resource in the cluster, or of the Application itself if `object` is `None`.
     pub(crate) async fn events(
         &self,
         asked: &Asked,
@@ -186,7 +188,8 @@ impl ApiServer {
         .await
     }
 
-    /// Desired beside live objects, as Argo CD's `ResourceDiff`. Empty fields of `only` take everything.
+    /// Returns the desired and live state of an Application's resources, as Argo CD's `ResourceDiff`. `only` filters
+    /// them, and its empty fields match everything.
     pub(crate) async fn managed_resources(
         &self,
         asked: &Asked,
@@ -221,7 +224,7 @@ impl ApiServer {
         Ok(chosen.map(resource_diff).collect())
     }
 
-    /// What can be done with an object: `{name, disabled, params}`.
+    /// Returns the actions that are available for a resource, each as `{name, disabled, params}`.
     pub(crate) async fn actions(
         &self,
         asked: &Asked,
@@ -245,7 +248,7 @@ impl ApiServer {
         Ok(offers.into_iter().map(offer).collect())
     }
 
-    /// Does something with an object.
+    /// Runs a resource action, such as `restart`, on a resource of an Application.
     pub(crate) async fn run_action(
         &self,
         asked: &Asked,
@@ -257,15 +260,15 @@ impl ApiServer {
     ) -> Result<(), ApiError> {
         named(&object)?;
         if action.is_empty() {
-            return Err(ApiError::bad_request("action: which one? GET the same path lists them"));
+            return Err(ApiError::bad_request("the field action is required; a GET request to the same path lists the available actions"));
         }
-        tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, action, "action asked for");
+        tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, action, "resource action requested");
         let (key, action, subject) = (object.clone(), action.to_owned(), asked.subject.clone());
         let request = |of| AskRequest::Act { of, object: key, action, parameters, subject };
         self.request_from_agent(asked, namespace, name, &object, request).await?.done().await
     }
 
-    /// Deletes or patches an object by hand.
+    /// Deletes or patches a live resource at a user's request.
     async fn change_object(
         &self,
         asked: &Asked,
@@ -275,18 +278,19 @@ impl ApiServer {
         change: ObjectChange,
     ) -> Result<(), ApiError> {
         named(&object)?;
-        tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, "change asked for");
+        tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, "deletion or patch of a live resource requested");
         let (key, subject) = (object.clone(), asked.subject.clone());
         let request = |of| AskRequest::Change { of, object: key, change, subject };
         self.request_from_agent(asked, namespace, name, &object, request).await?.done().await
     }
 
-    /// The objects of an Application as Argo CD's `ApplicationTree`, with what they own where the agent answers.
+    /// Returns an Application's resources as Argo CD's `ApplicationTree`. Dependents such as Pods are included only if
+    /// the agent responds.
     pub(crate) async fn resource_tree(&self, asked: &Asked, namespace: &str, name: &str) -> Result<Value, ApiError> {
         let any = ResourceKey::default();
         let owned = match self.request_from_agent(asked, namespace, name, &any, |of| AskRequest::Tree { of }).await {
             Ok(response) => response.tree().await.unwrap_or_default(),
-            // What was reported is there without the agent.
+            // Without the agent, the tree still shows the resources from its last status report.
             Err(_) => Vec::new(),
         };
         let (state, _) = self.read_state(None).await?;
@@ -300,7 +304,8 @@ impl ApiServer {
     }
 }
 
-/// Refuses a JSON patch that reads from a Secret. It could copy a value to a field that is not masked, or test guesses of it.
+/// Rejects a JSON patch that reads from a Secret. Such a patch could copy a value into an unmasked field, or test
+/// guesses of the value.
 fn refuse_secret_reads(object: &ResourceKey, change: &ObjectChange) -> Result<(), ApiError> {
     let ObjectChange::Operations { patch } = change else { return Ok(()) };
     let only_writes = |operation: &Value| {
@@ -320,7 +325,7 @@ fn refuse_secret_reads(object: &ResourceKey, change: &ObjectChange) -> Result<()
     )))
 }
 
-/// The patch in a request's body, by its content type.
+/// Parses the patch in a request body according to its `Content-Type`.
 fn patch(headers: &HeaderMap, body: &[u8]) -> Result<ObjectChange, ApiError> {
     let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let is_list = kind == "application/json-patch+json";
@@ -329,7 +334,7 @@ fn patch(headers: &HeaderMap, body: &[u8]) -> Result<ObjectChange, ApiError> {
     };
     let Some(text) = std::str::from_utf8(body).ok().filter(fits) else {
         let wanted = if is_list { "a JSON list of operations" } else { "a JSON object" };
-        return Err(ApiError::bad_request(format!("the body of the request is no patch: {wanted} is expected")));
+        return Err(ApiError::bad_request(format!("the request body is not a valid patch: expected {wanted}")));
     };
     let patch = text.to_owned();
     match kind {
@@ -339,12 +344,12 @@ fn patch(headers: &HeaderMap, body: &[u8]) -> Result<ObjectChange, ApiError> {
         other => Err(ApiError::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "UnsupportedMediaType",
-            format!("patches of type {other:?} are not taken: {PATCHES}"),
+            format!("unsupported patch type {other:?}: use {PATCHES}"),
         )),
     }
 }
 
-/// The failure of a question as an answer of the API.
+/// Converts the failure of a request to an agent into an API error.
 pub(crate) fn failure(error: AskError) -> ApiError {
     let (code, reason) = match error.reason {
         AskFailure::NotFound => (StatusCode::NOT_FOUND, "NotFound"),
@@ -360,13 +365,14 @@ pub(crate) fn failure(error: AskError) -> ApiError {
     ApiError::new(code, reason, error.message)
 }
 
-/// The object that a query names.
+/// Returns the resource that the query parameters identify. `namespace` is the name of the parameter that contains its
+/// namespace.
 pub(crate) fn object_of(query: &Query, namespace: &str) -> ResourceKey {
     let text = |field: &str| query.get(field).unwrap_or_default().to_owned();
     ResourceKey { group: text("group"), kind: text("kind"), namespace: text(namespace), name: text("resourceName") }
 }
 
-/// The object that the body of a request names, and what is to be done with it.
+/// Returns the resource and the action name from the body of a resource action request.
 pub(crate) fn action_of(question: &Value) -> (ResourceKey, String) {
     let text = |field: &str| json::text(question, &[field]).to_owned();
     (
@@ -382,19 +388,19 @@ pub(crate) fn action_of(question: &Value) -> (ResourceKey, String) {
 
 fn named(object: &ResourceKey) -> Result<(), ApiError> {
     if object.kind.is_empty() || object.name.is_empty() {
-        return Err(ApiError::bad_request("kind and resourceName must name an object"));
+        return Err(ApiError::bad_request("both kind and resourceName are required to identify the resource"));
     }
     Ok(())
 }
 
-/// Which logs a query asks for.
+/// Parses the query parameters of a logs request.
 pub(crate) fn log_query(query: &Query) -> Result<LogQuery, ApiError> {
     let text = |field: &str| query.get(field).unwrap_or_default().to_owned();
     // Argo CD's clients send zero for "all".
     let number = |field: &str| match query.get(field).map(str::parse::<u64>) {
         None | Some(Ok(0)) => Ok(None),
         Some(Ok(number)) => Ok(Some(number)),
-        Some(Err(_)) => Err(ApiError::bad_request(format!("{field}: not a whole number"))),
+        Some(Err(_)) => Err(ApiError::bad_request(format!("the query parameter {field} must be a non-negative integer"))),
     };
     Ok(LogQuery {
         object: object_of(query, "namespace"),
@@ -409,7 +415,8 @@ pub(crate) fn log_query(query: &Query) -> Result<LogQuery, ApiError> {
     })
 }
 
-/// `parameters` of an action: a list of names and values, or a map. Argo CD calls it `resourceActionParameters`.
+/// Returns the parameters of a resource action from `parameters` or Argo CD's `resourceActionParameters`. Both a map
+/// and a list of names and values are accepted.
 fn parameters(question: &Value) -> Result<Vec<(String, String)>, ApiError> {
     let given = ["parameters", "resourceActionParameters"].iter().find_map(|field| question.get(*field));
     let value = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -423,14 +430,14 @@ fn parameters(question: &Value) -> Result<Vec<(String, String)>, ApiError> {
         Some(_) => return Err(ApiError::bad_request("parameters: must be a list of names and values")),
     };
     if all.len() > PARAMETERS_MAX {
-        return Err(ApiError::bad_request(format!("parameters: at most {PARAMETERS_MAX}")));
+        return Err(ApiError::bad_request(format!("parameters: an action accepts at most {PARAMETERS_MAX} parameters")));
     }
     Ok(all)
 }
 
-/// Argo CD's `LogEntry`.
+/// Converts a log line into Argo CD's `LogEntry`.
 fn log_entry(line: &LogLine) -> Value {
-    // `timeStamp` knows whole seconds only, as all times of Kubernetes' objects.
+    // `timeStamp` has whole seconds only, like all timestamps in Kubernetes objects.
     let seconds = line.time.split_once('.').map_or(line.time.as_str(), |(seconds, _)| seconds);
     let seconds = seconds.trim_end_matches('Z');
     let stamp = if seconds.is_empty() { Value::Null } else { json!(format!("{seconds}Z")) };
@@ -439,7 +446,7 @@ fn log_entry(line: &LogLine) -> Value {
     })
 }
 
-/// Argo CD's `ResourceDiff`; states are texts of JSON.
+/// Converts a resource into Argo CD's `ResourceDiff`, in which each state is a JSON-encoded string.
 fn resource_diff(object: LiveObject) -> Value {
     let text = |state: &Option<Value>| state.as_ref().map_or_else(|| "null".to_owned(), Value::to_string);
     let version = object.live.as_ref().map(|live| json::text(live, &["metadata", "resourceVersion"]));

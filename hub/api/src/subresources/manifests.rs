@@ -1,4 +1,5 @@
-//! The rendered manifests of an Application, Secrets masked: as it is, at another revision, or before anybody stores it.
+//! The endpoint that returns an Application's rendered manifests, with Secrets masked. It can also render another
+//! revision or an unsaved Application.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
@@ -14,7 +15,8 @@ use crate::server::{
 };
 
 impl ApiServer {
-    /// `GET .../applications/NAME/manifests`, `POST` with an Application that need not be stored; with `?revision=` at that one.
+    /// Handles `.../applications/NAME/manifests`. `GET` returns the manifests of the stored Application, and `POST`
+    /// renders the Application in the body. `?revision=` selects another revision.
     pub(crate) async fn manifests(
         &self,
         asked: &Asked,

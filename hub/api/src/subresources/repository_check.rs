@@ -1,9 +1,10 @@
-//! `POST /apis/windlass.io/v1alpha1/repositorychecks`: does a repository answer, and take these credentials?
+//! `POST /apis/windlass.io/v1alpha1/repositorychecks`: tests whether a repository is reachable and accepts the given
+//! credentials.
 //!
-//! The question is `{"spec": {"url", "type", "credentials": {"username", "password", "bearerToken"}}}`; all of it may stand at the top
-//! as well. `type` is that of the repository's Secret, whose other options may stand beside it. Without `type` the hub uses what it
-//! knows of the URL, and so for `credentials`. The answer carries
-//! no part of the credentials, and nothing of the question is logged or stored.
+//! The request is `{"spec": {"url", "type", "credentials": {"username", "password", "bearerToken"}}}`, and the `spec`
+//! wrapper is optional. `type` and the other options next to it are those of a repository Secret. If `type` or
+//! `credentials` is missing, the hub uses its stored settings for the URL. The response never contains the credentials,
+//! and the request is not logged or stored.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::server::{
 };
 
 impl ApiServer {
-    /// `POST .../repositorychecks`
+    /// Tests the connection to a repository. Handles `POST .../repositorychecks`.
     pub(crate) async fn repository_check(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
         require_method(asked, &Method::POST)?;
         let bytes = self.read_body(body).await?;
@@ -41,7 +42,8 @@ impl ApiServer {
     }
 }
 
-/// What is said of the repository, with what the hub can present to its server.
+/// Returns the repository's options and credentials from the request. Fails on a credential field that the hub does not
+/// support.
 fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
     let invalid = |message: String| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message);
     let written = |value: &Value| match value {
@@ -60,13 +62,13 @@ fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
     let is_given = |value: &Value| value.as_str().is_none_or(|text| !text.is_empty());
     if let Some((key, _)) = given.iter().find(|(key, value)| !KNOWN.contains(&key.as_str()) && is_given(value)) {
         let known = KNOWN.join(", ");
-        return Err(invalid(format!("spec.credentials.{key}: the hub cannot use it; it takes {known}")));
+        return Err(invalid(format!("spec.credentials.{key}: unsupported field; the supported fields are {known}")));
     }
     fields.extend(given.iter().map(|(key, value)| (key.clone(), written(value))));
     Ok(RepositoryFields { fields, has_credentials: true })
 }
 
-/// Fields of a repository's Secret that are no credentials.
+/// The fields of a repository Secret that are options rather than credentials.
 const OPTIONS: [&str; 8] =
     ["project", "type", "enableOCI", "insecure", "insecureOCIForceHttp", "passCredentials", "proxy", "noProxy"];
 const KNOWN: [&str; 10] = [

@@ -1,5 +1,5 @@
-//! Argo CD's `ApplicationTree` from what agents and the hub have reported: an Application's objects, below each Application among them
-//! its own.
+//! Builds Argo CD's `ApplicationTree` from status reports. The resources of each child Application appear below that
+//! Application.
 
 use serde_json::{Value, json};
 use windlass_hub_core::{ObjectKey, app_of_apps};
@@ -9,10 +9,11 @@ use windlass_protocol::{
 
 use crate::{kubernetes::object::View, server::response};
 
-/// Nodes of one tree; what is below is cut.
+/// The maximum number of nodes in a resource tree. Further nodes are omitted.
 const NODES_MAX: usize = 10_000;
 
-/// The tree of an Application with its detail; `owned` is what its agent has seen of it.
+/// Returns the resource tree of an Application. `application` must include `status.resources`, and `owned` contains the
+/// live nodes that the agent returned.
 pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Value {
     let mut nodes = Vec::new();
     grow(view, application, None, 0, &mut nodes);
@@ -21,7 +22,7 @@ pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
         if let Some(node) = own {
             put_seen(node, &seen);
         } else if nodes.len() < NODES_MAX {
-            // Without an owner it is a hook, or something that no report has yet, or any more.
+            // A node without an owner is a hook, or a resource that is not in the latest status report.
             let mut node = of_key(&seen.key);
             response::put(&mut node, "version", json!(seen.version));
             if let Some(owner) = &seen.owner {
@@ -83,7 +84,7 @@ fn of_key(key: &ResourceKey) -> Value {
     node
 }
 
-/// What only the agent knows.
+/// Adds the fields that only the agent's live data provides: UID, creation time, images and current health.
 fn put_seen(node: &mut Value, seen: &TreeNode) {
     response::put(node, "uid", json!(seen.uid));
     if !seen.created_at.is_empty() {
@@ -92,7 +93,7 @@ fn put_seen(node: &mut Value, seen: &TreeNode) {
     if !seen.images.is_empty() {
         response::put(node, "images", json!(seen.images));
     }
-    // Newer than what the agent has reported, by up to ten seconds.
+    // This health is up to ten seconds newer than the one in the status report.
     if let Some(health) = &seen.health {
         response::put(node, "health", json!(health));
     }

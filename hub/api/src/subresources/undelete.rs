@@ -1,4 +1,5 @@
-//! `.../applicationsets/NAME/undelete`: what a set took away in the last day, and how it comes back.
+//! The `.../applicationsets/NAME/undelete` endpoint, which lists and restores the Applications that an ApplicationSet
+//! deleted in the last day.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
@@ -22,7 +23,8 @@ use crate::server::{
 };
 
 impl ApiServer {
-    /// `GET` lists what can be brought back, `POST` brings `applications` of the body back.
+    /// Handles `undelete`. `GET` lists the Applications that can be restored, and `POST` restores those in the body's
+    /// `applications` field.
     pub(crate) async fn undelete(
         &self,
         asked: &Asked,
@@ -64,7 +66,7 @@ impl ApiServer {
         let applications = names.iter().map(undeletion).collect::<Result<Vec<_>, _>>().map_err(failed)?;
         let rollout_uid = replica.new_uid().map_err(failed)?;
         let suffix: String = rollout_uid.chars().filter(char::is_ascii_hexdigit).take(10).collect();
-        // Room for the suffix within the 253 characters of a name.
+        // Leave room for the suffix within the limit of 253 characters for a name.
         let stem: String = key.name.name.chars().take(240).collect();
         let command = Command::Undelete {
             set: key.clone(),
@@ -93,7 +95,8 @@ impl ApiServer {
     }
 }
 
-/// With the time of day until which its resources run, while they do.
+/// Returns the list item for a deleted Application. If its resources are still being kept, `heldUntil` is the time at
+/// which that ends.
 fn withdrawn(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> Value {
     let mut said = item(application, standing(state, application, record));
     if let Some((until, now)) = record.held_until.zip(state.time_of_day()) {
@@ -102,7 +105,7 @@ fn withdrawn(state: &State, application: &NamespacedName, record: &WithdrawnReco
     said
 }
 
-/// How an Application stands that its set took away.
+/// Returns the state of an Application that its ApplicationSet deleted: `Deleted`, `Replaced`, `Held` or `Deleting`.
 fn standing(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> &'static str {
     let key = ObjectKey::application(application);
     match state.object(&key) {
@@ -121,7 +124,7 @@ fn names(key: &ObjectKey, question: &Value) -> Result<Vec<String>, ApiError> {
     let list = question.get("applications").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let names: Vec<String> = list.iter().filter_map(Value::as_str).map(str::to_owned).collect();
     if names.is_empty() || names.len() != list.len() || names.len() > ENVELOPE_OBJECTS_MAX {
-        let message = format!("Invalid value: must be 1 to {ENVELOPE_OBJECTS_MAX} names of Applications");
+        let message = format!("Invalid value: must be a list of 1 to {ENVELOPE_OBJECTS_MAX} Application names");
         return Err(ApiError::invalid(key, &[FieldError::new("applications", message)]));
     }
     Ok(names)

@@ -1,4 +1,4 @@
-//! Whom each route answers.
+//! Checks which routes an account without a role may use.
 
 use axum::body::Body;
 use http::{Request, header};
@@ -8,15 +8,15 @@ use crate::server::route::{Review, Route};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
-    /// Whoever has an account, with a role or without.
+    /// The route is open to every account, even one without a role.
     Open,
     Admin,
 }
 
-/// Makes of one table the match that knows every route, and the list of all paths in it.
+/// Generates, from one table, an exhaustive match over all routes and a list of their example paths.
 macro_rules! routes {
     ($($route:pat => $access:ident $paths:tt,)+) => {
-        /// Whom a route answers, and its paths in the table.
+        /// Returns the expected access level of a route, and its example paths.
         const fn decided(route: &Route) -> (Access, &'static [&'static str]) {
             match route { $($route => (Access::$access, &$paths),)+ }
         }
@@ -24,7 +24,7 @@ macro_rules! routes {
     };
 }
 
-// A new route does not compile until somebody says here whom it answers.
+// A new route does not compile until its access level is declared here.
 routes! {
     Route::Public(_) => Open ["/version", "/healthz", "/livez", "/readyz", "/api/webhook"],
     Route::CoreVersions => Open ["/api"],

@@ -1,4 +1,4 @@
-//! Argo CD's REST gateway: paths, shapes and codes that integrations rely on, in one session of a user.
+//! Tests of the Argo CD gateway: the paths, response formats and status codes that integrations rely on.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Questions about an Application, as far as they need no agent.
+//! Tests of an Application's live subresources when no agent is connected.
 
 use serde_json::json;
 
@@ -15,8 +15,8 @@ async fn questions_without_an_agent_say_what_is_missing() {
     hub.make(APPLICATIONS, &application("web")).await;
     let answer = hub.get(&format!("{path}/logs?follow=true")).await;
     assert_eq!(answer.code, 404);
-    assert!(answer.failure().contains("is on no cluster"), "{answer:?}");
-    for (query, what) in [("logs?tailLines=x", "tailLines"), ("actions", "must name an object")] {
+    assert!(answer.failure().contains("not assigned to a cluster"), "{answer:?}");
+    for (query, what) in [("logs?tailLines=x", "tailLines"), ("actions", "resourceName")] {
         let answer = hub.get(&format!("{path}/{query}")).await;
         assert_eq!(answer.code, 400, "{answer:?}");
         assert!(answer.failure().contains(what), "{answer:?}");

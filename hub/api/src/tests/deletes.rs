@@ -88,7 +88,7 @@ async fn collections_go_by_selector_and_past_what_stands_in_the_way() {
     assert_eq!(hub.delete("/api/v1/configmaps", &Value::Null).await.code, 405);
 }
 
-/// A ConfigMap that another one owns.
+/// Returns a ConfigMap with an owner reference to another ConfigMap.
 fn owned(name: &str, owner: &Value, blocks: bool) -> Value {
     let mut body = config_map(name);
     let (owner, uid) = (&owner["metadata"]["name"], &owner["metadata"]["uid"]);
@@ -109,7 +109,7 @@ async fn what_is_owned_goes_after_or_before_its_owner() {
     let mut watch = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&resourceVersion={revision}")).await;
     let held = hub.delete(&format!("{CONFIG_MAPS}/a"), &policy("Foreground")).await.body;
     assert_eq!(held["metadata"]["finalizers"], json!(["foregroundDeletion"]));
-    // Whoever others depend on goes last.
+    // Foreground deletion removes dependents before their owners.
     let mut gone = Vec::new();
     while gone.len() < 3 {
         let event = watch.next().await.unwrap();

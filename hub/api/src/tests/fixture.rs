@@ -1,4 +1,4 @@
-//! A hub's API in this process, and a small client.
+//! An in-process API server and a small client for tests.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
@@ -39,7 +39,7 @@ pub(super) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub(super) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 pub(super) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
-/// A bound on what would otherwise hang when it fails.
+/// The timeout that keeps a failing test from hanging.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) struct Hub {
@@ -50,7 +50,7 @@ pub(super) struct Hub {
     _directory: TempDir,
 }
 
-/// A response, read to its end.
+/// A response with its complete body.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) code: u16,
@@ -59,7 +59,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// `reason: message` of a Status.
+    /// Returns the `Status` in the body as `reason: message`.
     pub(super) fn failure(&self) -> String {
         format!("{}: {}", self.body["reason"].as_str().unwrap_or("-"), self.body["message"].as_str().unwrap_or("-"))
     }
@@ -85,7 +85,7 @@ impl Hub {
         let replica = Replica::new(Arc::clone(&live), raft);
         let sealer = Arc::new(Sealer::new(&[9; 32]).unwrap());
         found(&replica, &sealer).await;
-        // What the leader does for deletions; it ends with the test's runtime.
+        // The leader's background tasks. They end with the test's runtime.
         tokio::spawn(windlass_hub_planner::collect_owned(replica.clone(), CancellationToken::new()));
         tokio::spawn(windlass_hub_planner::write_events(replica.clone(), CancellationToken::new()));
         tokio::spawn(accounts::sweep(replica.clone(), Arc::clone(&sealer), CancellationToken::new()));
@@ -102,12 +102,12 @@ impl Hub {
         Self { router: ApiServer::new(context).router(), replica, live, operator_key_file, _directory: directory }
     }
 
-    /// Sends a request as it is.
+    /// Sends a request without adding credentials.
     pub(super) async fn send(&self, request: Request<Body>) -> http::Response<Body> {
         TowerToHyperService::new(self.router.clone()).call(request).await.unwrap()
     }
 
-    /// A request of the admin; `content` is the media type of the body.
+    /// Sends a request as `admin`. `content` is the media type of the body.
     pub(super) async fn ask(&self, method: &str, path: &str, content: &str, body: impl Into<Bytes>) -> Answer {
         let request = Request::builder()
             .method(method)
@@ -145,7 +145,7 @@ impl Hub {
         self.ask("DELETE", path, "application/json", body).await
     }
 
-    /// Makes an object that must be accepted.
+    /// Creates an object and asserts that the request succeeds.
     pub(super) async fn make(&self, path: &str, body: &Value) -> Value {
         let answer = self.post(path, body).await;
         assert_eq!(answer.code, 201, "{}", answer.body);
@@ -161,7 +161,7 @@ pub(super) async fn read(response: http::Response<Body>) -> Answer {
     Answer { code: parts.status.as_u16(), headers: parts.headers, body }
 }
 
-/// What `windlass-hub init` does: bootstrap, and the accounts `admin` and `guest`.
+/// Initializes the state as `windlass-hub init` does, with the accounts `admin` and `guest`.
 async fn found(replica: &Replica, sealer: &Sealer) {
     let uids = (0..3).map(|_| replica.new_uid().unwrap()).collect();
     let (cluster_id, trust_domain) = ("c".to_owned(), "fleet.example".to_owned());
@@ -172,7 +172,7 @@ async fn found(replica: &Replica, sealer: &Sealer) {
     replica.propose("init", "", Vec::new(), Command::Write { writes: vec![write] }).await.unwrap();
 }
 
-/// A hub around the API with known answers.
+/// A backend that returns fixed responses.
 struct Stub;
 
 impl Backend for Stub {
@@ -253,7 +253,7 @@ impl Backend for Stub {
     }
 
     fn ask_agent<'a>(&'a self, _: &'a str, _: ScopedRequest) -> BoxFuture<'a, Result<crate::Answer, AskError>> {
-        Box::pin(async { Err(AskError::new(AskFailure::Unreachable, "nobody is connected")) })
+        Box::pin(async { Err(AskError::new(AskFailure::Unreachable, "the agent is not connected")) })
     }
 
     fn backup(&self) -> BoxFuture<'_, Result<BackupStream, BackendError>> {

@@ -66,7 +66,7 @@ async fn an_operation_says_who_asks_for_it() {
     let path = format!("{APPLICATIONS}/web");
     let asked = hub.merge(&path, &json!({"operation": {"sync": {}}})).await;
     assert_eq!(asked.body["operation"]["initiatedBy"], json!({"username": "admin"}));
-    // Whoever acts for somebody else may say so.
+    // An administrator may name another user as the initiator.
     let named = json!({"operation": {"sync": {}, "initiatedBy": {"username": "ci"}}});
     assert_eq!(hub.merge(&path, &named).await.body["operation"]["initiatedBy"], json!({"username": "ci"}));
 }

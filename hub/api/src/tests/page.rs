@@ -1,4 +1,4 @@
-//! What the hub has for its web page: the files, summaries, several watches in one, badges.
+//! Tests of the endpoints for the web UI: static files, summaries, multiplexed watches and badges.
 
 use std::{fs, path::Path};
 
@@ -22,7 +22,7 @@ fn all_files_are_embedded_and_within_the_budget() {
         if path.is_dir() {
             open.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else if !name.ends_with(".d.ts") {
-            assert!(FILES.iter().any(|(known, _)| *known == name), "{name} is not among the FILES of page.rs");
+            assert!(FILES.iter().any(|(known, _)| *known == name), "{name} is missing from FILES in web.rs");
         }
     }
     assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() <= 300_000);
@@ -157,6 +157,7 @@ async fn a_revision_is_looked_up_in_the_source_that_had_it() {
     }
     let unread = ask("r1").await;
     assert_eq!((&unread.body["message"], &unread.body["date"]), (&json!(""), &json!(at)));
-    assert!(unread.headers[header::WARNING].to_str().unwrap().contains("cannot be read: away"));
+        let warning = unread.headers[header::WARNING].to_str().unwrap();
+    assert!(warning.contains("commit") && warning.contains("away"), "{warning}");
     assert_eq!(ask("r5").await.code, 404);
 }

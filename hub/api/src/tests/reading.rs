@@ -27,7 +27,7 @@ async fn pages_show_one_snapshot_and_expire_in_kubernetes_words() {
         (names(&first), &first["metadata"]["remainingItemCount"]),
         (vec!["m0".to_owned(), "m1".to_owned()], &json!(3))
     );
-    // What happens meanwhile does not show.
+    // Later pages must not reflect these changes.
     hub.delete(&format!("{CONFIG_MAPS}/m3"), &Value::Null).await;
     hub.make(CONFIG_MAPS, &config_map("m9")).await;
     let token = first["metadata"]["continue"].as_str().unwrap();
@@ -38,7 +38,7 @@ async fn pages_show_one_snapshot_and_expire_in_kubernetes_words() {
     let third = hub.get(&format!("{CONFIG_MAPS}?limit=2&continue={token}")).await.body;
     assert_eq!((names(&third), third["metadata"].get("continue")), (vec!["m4".to_owned()], None));
 
-    // A revision that nobody pinned any longer, as after a restart.
+    // A token for a revision whose snapshot is no longer retained, as after a restart.
     use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
     let old = URL_SAFE_NO_PAD.encode(json!({"v": "meta.k8s.io/v1", "rv": "1", "start": "default/m2"}).to_string());
     let gone = hub.get(&format!("{CONFIG_MAPS}?limit=2&continue={old}")).await;

@@ -1,4 +1,4 @@
-//! Over TLS, and what the hub offers beyond objects.
+//! Tests of serving over TLS, and of the endpoints that call the backend.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -20,7 +20,7 @@ use crate::serve;
 
 const DAY: u64 = 86_400;
 
-/// TLS of a hub on this machine, and the root to believe in.
+/// Returns the TLS configuration of a local hub, and the root certificate that clients must trust.
 fn tls() -> (ServerTls, TrustBundle) {
     let now = wall_clock().as_secs();
     let validity = || Validity::new(now - DAY, now + DAY).unwrap();
@@ -58,7 +58,7 @@ async fn https_speaks_both_versions_and_drains() {
         let refused = client.get(format!("{url}/api/v1/namespaces")).send().await.unwrap();
         assert_eq!(refused.status().as_u16(), 401);
     }
-    // A watch under way ends when the server does.
+    // A running watch ends when the server shuts down.
     let client = client().build().unwrap();
     let watch = client.get(format!("{url}/api/v1/namespaces?watch=1")).bearer_auth("admin-token");
     let watch = watch.send().await.unwrap();

@@ -1,4 +1,5 @@
-//! A write changes only the object that it names, and reports every setting and parameter that has no effect.
+//! Checks that a write changes only its target object, and that every setting or parameter without effect causes a
+//! warning.
 
 use http::header;
 use serde_json::{Value, json};

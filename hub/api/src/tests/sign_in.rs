@@ -1,4 +1,4 @@
-//! Local accounts, tokens and sessions, and what does not get in.
+//! Tests of local accounts, tokens and sessions, including credentials that must be rejected.
 
 use axum::body::Body;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -17,7 +17,8 @@ const PROJECTS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects
 const WHO: &str = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
 const PASSWORD: &str = "correct horse";
 
-/// `alice` signs in, `ci` has tokens; they and `admin` have [`PASSWORD`].
+/// Starts a hub where `alice` has the `login` capability and `ci` has `apiKey`. Both accounts and `admin` have the
+/// password [`PASSWORD`].
 async fn hub() -> Hub {
     let (hub, hash) = (Hub::start().await, bcrypt::hash(PASSWORD, 4).unwrap());
     let data = json!({"accounts.alice": "login", "accounts.ci": "apiKey"});
@@ -49,7 +50,7 @@ async fn with_token(hub: &Hub, token: &str, line: &str, body: Value) -> Answer {
     call(hub, line, &[("authorization", &format!("Bearer {token}"))], body).await
 }
 
-/// A name, or the code of the refusal.
+/// Returns the authenticated user name, or the HTTP status code if authentication fails.
 async fn who(hub: &Hub, headers: &[(&str, &str)]) -> String {
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
     let answer = call(hub, WHO, headers, review).await;
@@ -128,7 +129,7 @@ async fn a_password_without_its_account_is_warned_of() {
     let hub = hub().await;
     hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {"accounts.alice": null}})).await;
     let listed = hub.get("/apis/windlass.io/v1alpha1/accounts").await;
-    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("accounts.alice.password: there is no such"));
+    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("accounts.alice.password"));
 }
 
 #[tokio::test]
@@ -148,7 +149,7 @@ async fn guesses_are_bounded_by_name_and_address_and_tokens_still_pass() {
         assert_eq!(log_in(&hub, name, PASSWORD).await.code, 429);
     }
     let answers = futures::future::join_all((0..8).map(|_| log_in(&hub, "alice", PASSWORD))).await;
-    assert!(answers.iter().all(|answer| answer.code == 200), "right ones do not count: {answers:?}");
+    assert!(answers.iter().all(|answer| answer.code == 200), "successful sign-ins must not count toward the limit: {answers:?}");
     for number in 0..30 {
         log_in(&hub, &format!("user{number}"), "wrong").await;
     }
@@ -177,7 +178,7 @@ async fn a_new_password_takes_the_old_one_and_ends_its_sessions() {
         assert_eq!(answer.code, code, "{new}: {answer:?}");
     }
     assert_eq!((whose(&hub, &session).await.as_str(), log_in(&hub, "alice", PASSWORD).await.code), ("401", 401));
-    // Or the password of before would bring it back.
+    // The session must be deleted, or restoring the old password would revive it.
     swept(&hub, "windlass-session-").await;
     assert_eq!(log_in(&hub, "alice", "battery staple").await.code, 200);
     assert_eq!(log_in(&hub, "admin", PASSWORD).await.code, 200, "other keys of the Secret stay");
@@ -242,7 +243,7 @@ async fn tokens_expire_and_are_revoked_one_by_one_with_their_sessions() {
         assert_eq!(issue(name, body).await.code, 400);
     }
     assert_eq!(with_token(&hub, &two, "POST /api/v1/account/ci/token", json!({})).await.code, 403);
-    // Once a session of a second is swept, the second of the token is over, too.
+    // Once a one-second session has been cleaned up, the one-second token has expired too.
     set(&hub, "users.session.duration", "1s").await;
     let session = token(log_in(&hub, "alice", PASSWORD).await);
     swept(&hub, "windlass-session-").await;
@@ -305,10 +306,10 @@ async fn single_sign_on_says_what_is_wrong_and_leads_nowhere_else() {
     let hub = hub().await;
     for (config, words) in [
         ("", "has no oidc.config"),
-        ("[", "write a map"),
-        ("{issuer: 'ftp://127.0.0.1', clientID: a}", "issuer must be a URL with https"),
+        ("[", "YAML map"),
+        ("{issuer: 'ftp://127.0.0.1', clientID: a}", "issuer must be"),
         ("{issuer: 'https://127.0.0.1:1'}", "clientID is required"),
-        ("{issuer: 'https://127.0.0.1:1', clientID: '$windlass-accounts:admin'}", "clientID names no key"),
+        ("{issuer: 'https://127.0.0.1:1', clientID: '$windlass-accounts:admin'}", "clientID refers to a key"),
     ] {
         set(&hub, "oidc.config", config).await;
         let failure = hub.get("/auth/login").await.failure();

@@ -1,4 +1,5 @@
-//! A hub that two tenants share, `shop` and `bank`, as the account `guest` meets it with one policy or another.
+//! Tests of a hub that the tenants `shop` and `bank` share, accessed by the account `guest` under different RBAC
+//! policies.
 
 mod reach;
 mod records;
@@ -16,7 +17,7 @@ const SETTINGS: &str = "/api/v1/namespaces/argocd/configmaps";
 const HUB_SECRETS: &str = "/api/v1/namespaces/argocd/secrets";
 const SHOP: &str = "/apis/argoproj.io/v1alpha1/namespaces/shop/applications/web";
 const BANK: &str = "/apis/argoproj.io/v1alpha1/namespaces/bank/applications/web";
-/// All that a tenant is usually given.
+/// The permissions that a tenant typically has.
 const OWNER: &[&str] = &["*, *, shop/*", "namespaces, *, shop", "projects, *, shop"];
 
 impl Hub {
@@ -39,7 +40,7 @@ impl Hub {
         hub
     }
 
-    /// `guest` has these lines, and no others.
+    /// Replaces the RBAC policy with these rules for `guest`.
     async fn grant(&self, lines: &[&str]) {
         let line = |line: &&str| format!("p, guest, {line}{}\n", if line.ends_with("deny") { "" } else { ", allow" });
         self.set_policy("policy.csv", &lines.iter().map(line).collect::<String>()).await;
@@ -133,7 +134,7 @@ async fn a_tenant_sees_its_own_and_nothing_else() {
     }
     assert_eq!(hub.guest("GET", &format!("{SHOP}2"), &Value::Null).await.code, 404);
     hub.allows("DELETE", APPLICATIONS, &Value::Null).await;
-    assert_eq!(hub.get(APPLICATIONS).await.body["items"].as_array().unwrap().len(), 1, "that of the bank stays");
+    assert_eq!(hub.get(APPLICATIONS).await.body["items"].as_array().unwrap().len(), 1, "the Application of the tenant bank must remain");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -220,7 +221,7 @@ async fn what_is_asked_of_a_cluster_has_permissions_of_its_own() {
         hub.refuses(method, &format!("{SHOP}/{part}"), &body, line).await;
         hub.grant(&["applications, get, */*", line]).await;
         assert!(
-            hub.guest(method, &format!("{SHOP}/{part}"), &body).await.failure().contains("is on no cluster"),
+            hub.guest(method, &format!("{SHOP}/{part}"), &body).await.failure().contains("not assigned to a cluster"),
             "{part}"
         );
     }
@@ -244,7 +245,7 @@ async fn a_watch_follows_what_its_caller_may_get_and_ends_with_that() {
 
     let mut watch = Lines::open_as(&hub, "guest", &format!("{APPLICATIONS}?watch=1")).await;
     hub.merge(&format!("{HUB_SECRETS}/windlass-accounts"), &json!({"data": {"guest": null}})).await;
-    assert_eq!(watch.next().await, None, "its token is gone");
+    assert_eq!(watch.next().await, None, "the watch must end when its token is revoked");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Bad objects as clients are told of them, and objects that were stored before anybody checked.
+//! Tests of validation errors and warnings, and of invalid objects that were stored before validation existed.
 
 use http::header;
 use serde_json::{Value, json};
@@ -76,8 +76,8 @@ async fn a_policy_that_makes_no_sense_is_taken_and_says_so() {
         ),
         (json!({"window": hours("0 9 * * *", "Mars")}), "spec.window: Invalid value: there is no time zone \"Mars\""),
         (json!({"window": hours("0 9 30 2 *", "")}), "spec.window: Invalid value: the window never opens"),
-        // What labels that are misspelt leave of a selector.
-        (json!({"steps": [{"clusters": {}}]}), "spec.steps[0].clusters: Invalid value: {}: takes everything"),
+        // Misspelled labels leave an empty selector.
+        (json!({"steps": [{"clusters": {}}]}), "spec.steps[0].clusters: Invalid value: {}: "),
         (json!({"checks": [{"name": "errors"}]}), "spec.checks[0].query: Required value"),
     ] {
         let taken = hub.post(POLICIES, &policy(spec.clone())).await;
@@ -85,14 +85,14 @@ async fn a_policy_that_makes_no_sense_is_taken_and_says_so() {
             taken.headers.get_all(header::WARNING).iter().map(|text| text.to_str().unwrap()).collect();
         let warnings = warnings.join(" ").replace('\\', "");
         assert!(taken.code == CREATED && warnings.contains(expected), "{} {warnings}", taken.code);
-        assert_eq!(taken.body["spec"], spec, "nothing of it is pruned: it would hold less");
+        assert_eq!(taken.body["spec"], spec, "no field may be pruned, because that would weaken the policy");
         hub.delete(&format!("{POLICIES}/p"), &json!({})).await;
     }
     let three = json!({"steps": [{"take": "one"}, {"soak": "an hour"}], "deadline": "soon"});
     let taken = hub.post(POLICIES, &policy(three.clone())).await;
     assert_eq!((taken.code, taken.headers.get_all(header::WARNING).iter().count()), (CREATED, 3));
     hub.delete(&format!("{POLICIES}/p"), &json!({})).await;
-    // Who is refused for one field hears of the others, too.
+    // A rejection for one field also lists the problems of the other fields.
     let refused = hub.post(POLICIES, &policy(json!({"onFailure": "explode", "steps": three["steps"]}))).await;
     let fields = ["spec.onFailure: Unsupported value", "spec.steps[0].take: Invalid", "spec.steps[1].soak: Invalid"];
     assert!(fields.iter().all(|field| refused.failure().contains(field)), "{}", refused.failure());

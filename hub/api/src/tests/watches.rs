@@ -1,4 +1,4 @@
-//! Watches: what comes into view and leaves it, bookmarks, the end of the ring.
+//! Tests of watches: objects that start or stop matching, bookmarks, and expired revisions.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use windlass_raft::Replicated;
 use super::fixture::*;
 use crate::ApiLimits;
 
-/// The lines of a running watch.
+/// A reader for the events of a running watch.
 pub(super) struct Lines {
     body: Body,
     rest: Vec<u8>,
@@ -29,7 +29,7 @@ impl Lines {
         Self { body: response.into_body(), rest: Vec::new() }
     }
 
-    /// The next event; `None` at the end.
+    /// Returns the next event, or `None` when the watch has ended.
     pub(super) async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
@@ -41,7 +41,7 @@ impl Lines {
         }
     }
 
-    /// Type, name and label `a` of the next event.
+    /// Returns the type of the next event, and its object's name and label `a`.
     async fn seen(&mut self) -> (String, String, String) {
         let event = self.next().await.expect("an event");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -122,7 +122,7 @@ async fn a_watch_goes_on_where_a_list_ended() {
 async fn what_has_left_the_ring_is_gone() {
     let hub = Hub::start().await;
     hub.make(CONFIG_MAPS, &config_map("old")).await;
-    // A node that takes over a snapshot knows nothing of what came before it.
+    // After restoring a snapshot, a hub has no record of earlier changes.
     let mut snapshot = Vec::new();
     hub.live.snapshot().write(&mut snapshot).unwrap();
     hub.live.restore(&mut snapshot.as_slice()).unwrap();

@@ -1,7 +1,8 @@
-//! Single sign-on by OpenID Connect: the authorization code flow with PKCE, refresh, and ID tokens as bearer tokens.
+//! Single sign-on with OpenID Connect: the authorization code flow with PKCE, token refresh, and ID tokens as bearer
+//! tokens.
 //!
-//! The hub is the provider's client for browsers and for the command line alike, so the client's secret and refresh tokens never
-//! leave the group. Times are seconds since 1970.
+//! The hub is the OIDC client for both the web UI and the CLI, so users never receive the client secret or the
+//! provider's refresh tokens. Times are Unix seconds.
 
 mod config;
 mod http;
@@ -32,18 +33,19 @@ use self::http::{Http, HttpError, unavailable};
 
 pub(crate) use self::config::OidcConfig;
 
-/// For so long a key that the provider has withdrawn is still believed.
+/// How long the provider's metadata and signing keys are cached. A withdrawn key is still accepted for this long.
 const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(600);
-/// Tokens with unknown keys, which anybody can send, make the hub ask no more often.
+/// The minimum interval between discovery requests. Without it, unauthenticated clients could trigger a request with
+/// every token that has an unknown key.
 const DISCOVERY_PAUSE: Duration = Duration::from_secs(10);
-/// A session that is in use is refreshed this often.
+/// The interval at which an active session is refreshed with the identity provider.
 const REFRESH_SECONDS: u64 = 5 * 60;
-/// By which clocks may differ.
+/// The tolerated clock difference between the hub and the identity provider.
 const SKEW_SECONDS: u64 = 60;
-/// Marks the ID tokens of our own sessions.
+/// The nonce prefix that identifies ID tokens issued for Windlass's own sessions.
 const NONCE_PREFIX: &str = "windlass-";
 const OFFLINE: &str = "offline_access";
-/// Those with a public key: neither `none` nor a shared secret.
+/// The accepted signature algorithms of ID tokens. All use a public key, which excludes `none` and shared secrets.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RsaSsaPkcs1V15Sha256,
     Algorithm::RsaSsaPkcs1V15Sha384,
@@ -56,15 +58,16 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::EdDsa,
 ];
 
-/// The identity provider of one set of settings.
+/// A client of the OIDC identity provider. A new one is created whenever the sign-in settings change.
 pub(crate) struct Provider {
     pub(crate) config: OidcConfig,
-    /// `scopes` of `argocd-rbac-cm`.
+    /// The claims that contain a user's groups, from `scopes` in `argocd-rbac-cm`.
     group_claims: Vec<String>,
     addresses: Addresses,
-    /// The last discovery that succeeded.
+    /// The result of the last successful OIDC discovery.
     known: Mutex<Option<Arc<Discovered>>>,
-    /// The last one that failed. Held while asking, so that one request asks for all.
+    /// The time and error of the last failed discovery. The lock is held during discovery, so that concurrent requests
+    /// share one attempt.
     asking: tokio::sync::Mutex<Option<(Instant, OidcError)>>,
 }
 
@@ -80,20 +83,20 @@ pub(crate) enum OidcError {
     NotSetUp,
     #[error("{0}")]
     Settings(String),
-    #[error("the identity provider cannot be used: {0}")]
+    #[error("the identity provider is unavailable or misconfigured: {0}")]
     Unavailable(String),
     #[error("single sign-on failed: {0}")]
     Refused(String),
 }
 
-/// What somebody signs in with.
+/// The client with which a user signs in: the web UI or the CLI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Frontend {
     Web,
     CommandLine,
 }
 
-/// What has to be remembered while somebody is at the provider.
+/// The state of an authorization code flow, which is kept while the user signs in at the identity provider.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Flow {
     pub(crate) frontend: Frontend,
@@ -103,12 +106,12 @@ pub(crate) struct Flow {
     verifier: String,
 }
 
-/// What the provider has said of somebody.
+/// The claims and tokens that the identity provider issued for a user.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Grant {
     claims: Value,
     frontend: Frontend,
-    /// The first one, by which the provider knows its session at sign-out.
+    /// The ID token from the initial sign-in. At sign-out, it identifies the session to the provider.
     id_token: Option<String>,
     refresh_token: Option<RefreshToken>,
     pub(super) confirmed_at: u64,
@@ -121,7 +124,7 @@ impl Grant {
         Self { claims, frontend, id_token: None, refresh_token: None, confirmed_at: now, refresh_at }
     }
 
-    /// `None` where it can be refreshed.
+    /// Returns the time at which the grant expires, or `None` if it has a refresh token.
     pub(super) fn ends_at(&self) -> Option<u64> {
         self.refresh_token.is_none().then(|| time(&self.claims, "exp"))
     }
@@ -132,13 +135,13 @@ impl Provider {
         Self { config, group_claims, addresses, known: Mutex::default(), asking: tokio::sync::Mutex::default() }
     }
 
-    /// `None` for what another issuer has said.
+    /// Returns the user identity in a grant, or `None` if the grant is from another issuer or has no subject.
     pub(super) fn identity(&self, Grant { claims, .. }: &Grant) -> Option<Identity> {
         let subject = json::text(claims, &["sub"]);
         if json::text(claims, &["iss"]) != self.config.issuer || subject.is_empty() {
             return None;
         }
-        // Anybody can type another's address into a profile.
+        // Ignore an unverified email address, because a user can enter any address in their profile.
         let is_unverified = claims.get("email_verified").is_some_and(|value| *value == false || *value == "false");
         let believed = |claim: &str| claims.get(claim).filter(|_| claim != "email" || !is_unverified);
         let email = believed("email").and_then(Value::as_str).filter(|email| email.contains('@'));
@@ -151,9 +154,10 @@ impl Provider {
         })
     }
 
-    /// Where to send somebody, who then comes back to `redirect`.
+    /// Starts an authorization code flow. Returns the provider URL to send the user to, and the state for finishing the
+    /// flow. The provider sends the user back to `redirect`.
     pub(crate) async fn begin(&self, frontend: Frontend, redirect: String) -> Result<(String, Flow), OidcError> {
-        let wrong = |_| OidcError::Settings("argocd-cm: url: write the hub's address, with https://".to_owned());
+        let wrong = |_| OidcError::Settings("argocd-cm: url must be the hub's address, starting with https://".to_owned());
         let redirect = RedirectUrl::new(redirect).map_err(wrong)?;
         let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
         let client = self.client(&discovered, frontend).set_redirect_uri(redirect.clone());
@@ -173,13 +177,13 @@ impl Provider {
         }
         let (url, state, nonce) = request.url();
         if !http::is_protected(&url) {
-            return Err(OidcError::Unavailable("its authorization_endpoint is not https".to_owned()));
+            return Err(OidcError::Unavailable("its authorization_endpoint does not use HTTPS".to_owned()));
         }
         let (state, nonce, verifier) = (state.into_secret(), nonce.secret().clone(), verifier.into_secret());
         Ok((url.into(), Flow { frontend, state, redirect, nonce, verifier }))
     }
 
-    /// Redeems the code that somebody came back with.
+    /// Exchanges an authorization code for tokens and verifies the ID token.
     pub(crate) async fn finish(&self, flow: Flow, code: &str, now: u64) -> Result<Grant, OidcError> {
         let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
         let client = self.client(&discovered, flow.frontend).set_redirect_uri(flow.redirect);
@@ -187,10 +191,10 @@ impl Provider {
         let request = request.map_err(|error| unavailable(&error))?;
         let request = request.set_pkce_verifier(PkceCodeVerifier::new(flow.verifier));
         let answer = request.request_async(&discovered.http).await.map_err(of_token_request)?;
-        let id_token = answer.id_token().ok_or_else(|| refused("the provider gave no ID token"))?.to_string();
+        let id_token = answer.id_token().ok_or_else(|| refused("the identity provider returned no ID token"))?.to_string();
         let claims = self.verify(&id_token, &[client.client_id().to_string()], now).await?;
         if json::text(&claims, &["nonce"]) != flow.nonce {
-            return Err(refused("the ID token belongs to another sign-in"));
+            return Err(refused("the nonce of the ID token does not match this sign-in attempt"));
         }
         let refresh_token = answer.refresh_token().cloned();
         Ok(Grant { id_token: Some(id_token), refresh_token, ..Grant::new(claims, flow.frontend, now) })
@@ -209,55 +213,59 @@ impl Provider {
             None => Grant { confirmed_at: now, refresh_at: now + REFRESH_SECONDS, ..old.clone() },
         };
         if new.claims.get("sub") != old.claims.get("sub") {
-            return Err(refused("the new ID token is of somebody else"));
+            return Err(refused("the refreshed ID token belongs to a different user"));
         }
         let refresh_token = Some(answer.refresh_token().unwrap_or(token).clone());
         Ok(Grant { id_token: old.id_token.clone(), refresh_token, ..new })
     }
 
-    /// Takes an ID token that a client got from the provider by itself.
+    /// Verifies an ID token that a client obtained directly from the provider and uses as a bearer token.
     pub(crate) async fn accept(&self, token: &str, now: u64) -> Result<Grant, OidcError> {
         let claims = self.verify(token, &self.config.audiences, now).await?;
-        // It stands in the address for sign-out, and so in a browser's history.
+        // A session's ID token appears in the sign-out URL, and so in the browser history. It must not work as a
+        // credential.
         if json::text(&claims, &["nonce"]).starts_with(NONCE_PREFIX) {
-            return Err(refused("the ID token belongs to a session"));
+            return Err(refused("the ID token was issued for a Windlass session and cannot be used as a bearer token"));
         }
         Ok(Grant::new(claims, Frontend::Web, now))
     }
 
-    /// Where a browser ends its session at the provider; `home` is the hub's page.
+    /// Returns the URL at which a browser ends its session with the identity provider, if there is one. `home` is the
+    /// URL of the web UI.
     pub(crate) async fn logout_url(&self, grant: &Grant, home: &str) -> Option<String> {
         let token = grant.id_token.as_ref()?;
         if let Some(url) = &self.config.logout_url {
             return Some(url.replace("{{token}}", token).replace("{{logoutRedirectURL}}", &percent::encode(home)));
         }
-        // Without a way back: providers refuse one that was not registered.
+        // Send no redirect URL, because providers reject one that is not registered.
         let discovered = self.discovered(DISCOVERY_AGE_MAX).await.ok()?;
         let mut url = discovered.metadata.additional_metadata().end_session_endpoint.as_ref()?.url().clone();
         url.query_pairs_mut().append_pair("id_token_hint", token);
         http::is_protected(&url).then(|| url.into())
     }
 
-    /// The claims of an ID token that is signed by the provider, valid now, and meant for one of `audiences`.
+    /// Verifies that an ID token is signed by the provider, currently valid and issued for one of `audiences`. Returns
+    /// its claims.
     async fn verify(&self, text: &str, audiences: &[String], now: u64) -> Result<Value, OidcError> {
         let payload = text.split('.').nth(1).and_then(|payload| URL_SAFE_NO_PAD.decode(payload).ok());
         let claims: Option<Value> = payload.and_then(|payload| serde_json::from_slice(&payload).ok());
-        let (claims, token) = claims.zip(text.parse::<CoreIdToken>().ok()).ok_or_else(|| refused("not an ID token"))?;
+        let (claims, token) = claims.zip(text.parse::<CoreIdToken>().ok()).ok_or_else(|| refused("the token is not a well-formed ID token"))?;
         if !claims.get("aud").into_iter().flat_map(texts).any(|one| audiences.iter().any(|ours| ours == one)) {
-            return Err(refused("the ID token is meant for another audience"));
+            return Err(refused("the audience (aud) of the ID token is not an allowed audience"));
         }
         if time(&claims, "nbf") > now + SKEW_SECONDS {
-            return Err(refused("the ID token is not valid yet: check the clocks"));
+            return Err(refused("the ID token is not valid yet: check the clocks of the hub and the identity provider"));
         }
         let mut checked = self.discovered(DISCOVERY_AGE_MAX).await?.check(&token);
         if matches!(checked, Err(ClaimsVerificationError::SignatureVerification(_))) {
-            // The provider may have a new key.
+            // The provider may have rotated its signing key.
             checked = self.discovered(DISCOVERY_PAUSE).await?.check(&token);
         }
         checked.map(|()| claims).map_err(|error| OidcError::Refused(error.to_string()))
     }
 
-    /// Endpoints and keys, asked for again where they are older than `age_max`. While the provider is away the last ones count.
+    /// Returns the provider's endpoints and keys, and fetches them again if they are older than `age_max`. If the
+    /// provider is unreachable, the cached ones are returned.
     async fn discovered(&self, age_max: Duration) -> Result<Arc<Discovered>, OidcError> {
         let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let fresh = || known().filter(|known| known.at.elapsed() < age_max);
@@ -274,7 +282,7 @@ impl Provider {
         match self.discover().await.map(Arc::new) {
             Ok(found) => Ok(Arc::clone(self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(found))),
             Err(error) => {
-                tracing::warn!(%error, issuer = self.config.issuer, "discovery failed");
+                tracing::warn!(%error, issuer = self.config.issuer, "OIDC discovery failed");
                 *failed = Some((Instant::now(), error.clone()));
                 known().ok_or(error)
             }
@@ -306,7 +314,8 @@ impl Provider {
 }
 
 impl Discovered {
-    /// Signature, issuer and expiry. Audience and nonce depend on how the token came, and are the caller's.
+    /// Verifies an ID token's signature, issuer and expiry. The caller must check the audience and the nonce, which
+    /// depend on how the token was obtained.
     fn check(&self, token: &CoreIdToken) -> Result<(), ClaimsVerificationError> {
         let (issuer, keys) = (self.metadata.issuer().clone(), self.metadata.jwks().clone());
         let verifier = CoreIdTokenVerifier::new_public_client(ClientId::new(String::new()), issuer, keys)
@@ -320,26 +329,27 @@ fn refused(why: &str) -> OidcError {
     OidcError::Refused(why.to_owned())
 }
 
-/// Only the code of an error is told: descriptions, and what could not be parsed, may quote tokens.
+/// Converts the error of a token request. Only the OAuth error code is kept, because descriptions and unparsed
+/// responses may contain tokens.
 fn of_token_request(error: RequestTokenError<HttpError, StandardErrorResponse<CoreErrorResponseType>>) -> OidcError {
     match error {
         RequestTokenError::ServerResponse(answer) => match answer.error().as_ref() {
-            code @ ("invalid_grant" | "access_denied") => OidcError::Refused(format!("the provider says {code}")),
-            code => OidcError::Unavailable(format!("it says {code}: check clientID and clientSecret of oidc.config")),
+            code @ ("invalid_grant" | "access_denied") => OidcError::Refused(format!("the identity provider returned {code}")),
+            code => OidcError::Unavailable(format!("it returned {code}; check clientID and clientSecret in oidc.config")),
         },
         RequestTokenError::Request(error) => unavailable(&error),
         RequestTokenError::Parse(..) | RequestTokenError::Other(_) => {
-            OidcError::Unavailable("the answer of its token_endpoint cannot be read".to_owned())
+            OidcError::Unavailable("failed to parse the response of its token_endpoint".to_owned())
         }
     }
 }
 
-/// A claim that is one text or a list of them.
+/// Returns the strings of a claim that is either one string or a list of strings.
 fn texts(claim: &Value) -> impl Iterator<Item = &str> {
     claim.as_array().map_or_else(|| std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
 }
 
-/// Zero where the claim is absent.
+/// Returns a time claim as Unix seconds, or zero if the claim is missing.
 fn time(claims: &Value, claim: &str) -> u64 {
     let seconds = claims.get(claim).and_then(Value::as_f64).unwrap_or_default();
     Duration::try_from_secs_f64(seconds.max(0.0)).map_or(u64::MAX, |time| time.as_secs())

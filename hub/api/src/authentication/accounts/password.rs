@@ -1,12 +1,14 @@
-//! Passwords, kept as bcrypt hashes as Argo CD keeps them. Hashing takes a processor for a while: callers give it a thread.
+//! Password hashing with bcrypt, compatible with Argo CD. Hashing is CPU-intensive, so callers must use a blocking
+//! thread.
 
 use std::{hint::black_box, ops::RangeInclusive};
 
-/// As in Argo CD.
+/// The bcrypt cost of new hashes, as in Argo CD.
 const COST: u32 = 10;
-/// Each step doubles the time; beyond 15 a stranger's guess would take a processor for many seconds.
+/// The accepted bcrypt costs. Each step doubles the CPU time, so above 15 one unauthenticated guess would occupy a core
+/// for many seconds.
 const COSTS: RangeInclusive<u32> = 4..=15;
-/// bcrypt looks at no more than 72 bytes.
+/// The allowed password lengths in bytes. bcrypt ignores everything after 72 bytes.
 const BYTES: RangeInclusive<usize> = 8..=72;
 
 #[derive(Clone)]
@@ -17,13 +19,13 @@ pub(crate) struct PasswordHash {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PasswordError {
-    #[error("not a bcrypt hash with a cost of {} to {}: make one with `windlass account bcrypt`", COSTS.start(), COSTS.end())]
+    #[error("not a bcrypt hash with a cost of {} to {}: create one with `windlass account bcrypt`", COSTS.start(), COSTS.end())]
     Hash,
-    #[error("a password has {} to {} bytes", BYTES.start(), BYTES.end())]
+    #[error("the password must be {} to {} bytes long", BYTES.start(), BYTES.end())]
     Length,
     #[error("the password does not match passwordPattern of argocd-cm: {0}")]
     Pattern(String),
-    #[error("passwordPattern of argocd-cm is no regular expression")]
+    #[error("passwordPattern in argocd-cm is not a valid regular expression")]
     BadPattern,
 }
 
@@ -34,7 +36,7 @@ impl PasswordHash {
         Ok(Self { text: text.to_owned(), cost: cost.filter(|cost| COSTS.contains(cost)).ok_or(PasswordError::Hash)? })
     }
 
-    /// Of a new password.
+    /// Hashes a new password after checking its length and that it matches `pattern`.
     pub(crate) fn new(password: &str, pattern: Option<&str>, salt: [u8; 16]) -> Result<Self, PasswordError> {
         if !BYTES.contains(&password.len()) {
             return Err(PasswordError::Length);
@@ -52,13 +54,14 @@ impl PasswordHash {
         &self.text
     }
 
-    /// Changes with the password, and helps nobody to guess it.
+    /// Returns a digest of the hash, which changes with the password but does not help to guess it.
     pub(crate) fn fingerprint(&self) -> String {
         blake3::hash(self.text.as_bytes()).to_string()
     }
 }
 
-/// Whether a password is right. It takes as long as the dearest of `all`, whatever `hash` is and also without one.
+/// Returns whether a password matches `hash`. To avoid revealing which accounts exist, it always takes as long as the
+/// most expensive hash in `all`, even if `hash` is `None`.
 pub(crate) fn verify<'a>(
     password: &str,
     hash: Option<&PasswordHash>,
@@ -71,7 +74,7 @@ pub(crate) fn verify<'a>(
     hash.is_some_and(|hash| bcrypt::verify(password, &hash.text).unwrap_or(false))
 }
 
-/// Costs of the hashes that are computed only to pass the time.
+/// Returns the costs of the dummy hashes that make a check at the cost `own` take as long as one at the cost `dearest`.
 fn padding(own: Option<u32>, dearest: u32) -> std::ops::Range<u32> {
     own.map_or(dearest..dearest + 1, |own| own..dearest)
 }

@@ -1,7 +1,8 @@
-//! Sessions: one Secret each, from sign-in to sign-out. Clients hold tickets, which name a session and say until when they count.
+//! Sign-in sessions, each stored as a Secret until sign-out or expiry. Clients get tickets: signed strings with a
+//! session ID and an expiry time.
 //!
-//! A new ticket costs no write. No ticket outlives its session, and no session the credential that it came from.
-//! Times are seconds since 1970.
+//! Issuing a ticket needs no write. A ticket never outlives its session, and a session never outlives the credential
+//! that created it. Times are Unix seconds.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -21,18 +22,20 @@ use super::{
 
 const SECRET_PREFIX: &str = "windlass-session-";
 const PREFIX: &str = "wls_";
-/// Labels, so that sessions are counted and swept without being opened.
+/// The label that identifies a session's owner. Labels let the hub count and expire sessions without decrypting them.
 const OWNER: &str = "windlass.io/session-of";
 const ENDS: &str = "windlass.io/session-ends";
-/// Every hub holds them in memory, a few KiB each.
+/// The maximum total number of sessions. Every hub keeps all of them in memory, at a few KiB each.
 pub(crate) const SESSIONS_MAX: usize = 10_000;
-/// One more ends the oldest: a script that signs in at each run takes nobody's place.
+/// The maximum number of sessions per user. A further sign-in ends that user's oldest session, so a script that signs
+/// in on every run cannot crowd out other users.
 const SESSIONS_PER_OWNER: usize = 100;
-/// Life of a ticket that can be renewed.
+/// The lifetime of a renewable session ticket.
 const TICKET_SECONDS: u64 = 15 * 60;
-/// No ticket counts for longer after the provider has last vouched for somebody.
+/// How long a session's tickets stay valid after the identity provider last confirmed the user.
 const UNCONFIRMED_SECONDS_MAX: u64 = 20 * 60;
-/// For so long others leave a refresh to who began it: longer than the requests that it takes.
+/// How long other requests leave a token refresh to the request that started it. It is longer than the refresh can
+/// take.
 const REFRESH_SECONDS_MAX: u64 = 45;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -43,7 +46,7 @@ pub(crate) struct Session {
     owner: String,
 }
 
-/// The credential that a session came from.
+/// The credential with which a session was created.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Basis {
     Password { account: String, fingerprint: String },
@@ -51,7 +54,7 @@ pub(crate) enum Basis {
     Provider(Box<Grant>),
 }
 
-/// A credential that was good a moment ago.
+/// A credential that has just been verified, with its identity and expiry time.
 pub(crate) struct Proven {
     pub(crate) identity: Identity,
     pub(crate) basis: Basis,
@@ -66,7 +69,7 @@ impl Proven {
 }
 
 impl Session {
-    /// `None` where there are too many.
+    /// Creates and stores a session. Returns `None` if the total session limit is reached.
     pub(crate) async fn begin(vault: &Vault, settings: &Settings, proven: Proven) -> Result<Option<Self>, VaultError> {
         let (state, owner) = (vault.replica.state(), owner(&proven.identity));
         let mut own: Vec<_> = all(&state).filter(|(_, _, of)| *of == owner).collect();
@@ -85,12 +88,12 @@ impl Session {
 
     pub(crate) fn find(vault: &Vault, state: &State, id: &str) -> Option<Self> {
         let name = secret_name(id);
-        // A finalizer must not keep anybody signed in.
+        // A session that is being deleted is invalid, so that a finalizer cannot keep a user signed in.
         state.object(&secret_key(&name)).filter(|record| !record.deleting)?;
         vault.get(state, &name).filter(|session: &Self| vault.now() < session.ends_at)
     }
 
-    /// Whose it is, as long as its credential is good.
+    /// Returns the session's user, or `None` if the credential that created the session is no longer valid.
     pub(crate) fn identity(&self, vault: &Vault, state: &State, settings: &Settings) -> Option<Identity> {
         match &self.basis {
             Basis::Password { account, fingerprint } => {
@@ -105,7 +108,7 @@ impl Session {
         vault.remove(secret_key(&secret_name(id)), Vec::new()).await
     }
 
-    /// A ticket that has to be renewed soon.
+    /// Returns a short-lived ticket for this session, which the client has to renew.
     pub(crate) fn short_ticket(&self, purpose: Purpose, now: u64) -> Ticket {
         let confirmed_at = match &self.basis {
             Basis::Provider(grant) if grant.ends_at().is_none() => grant.confirmed_at,
@@ -115,12 +118,13 @@ impl Session {
         Ticket { session: self.id.clone(), purpose, until }
     }
 
-    /// A ticket for all of its life.
+    /// Returns a ticket that is valid until the session ends.
     pub(crate) fn long_ticket(&self, purpose: Purpose) -> Ticket {
         Ticket { session: self.id.clone(), purpose, until: self.ends_at }
     }
 
-    /// Asks the provider again if that is due: takes its new claims, or ends the session.
+    /// Refreshes a single sign-on session if that is due. Stores the new claims, or ends the session if the provider
+    /// rejects the refresh.
     pub(crate) async fn refresh(vault: &Vault, provider: &Provider, id: &str) -> Result<(), VaultError> {
         let (state, now) = (vault.replica.state(), vault.now());
         let Some(mut session) = Self::find(vault, &state, id) else { return Ok(()) };
@@ -128,7 +132,8 @@ impl Session {
         if grant.ends_at().is_some() || now < grant.refresh_at {
             return Ok(());
         }
-        // Providers take a refresh token that comes twice for a stolen one: of all tabs and hubs, only one wins this write.
+        // Providers treat a reused refresh token as stolen. Only one of the concurrent requests, across all hubs, wins
+        // this write and refreshes.
         grant.refresh_at = now + REFRESH_SECONDS_MAX;
         let old = grant.clone();
         session.keep(vault, &state).await?;
@@ -136,12 +141,12 @@ impl Session {
             Ok(grant) => session.basis = Basis::Provider(Box::new(grant)),
             Err(OidcError::Refused(_)) => return Self::end(vault, id).await,
             Err(error) => {
-                tracing::warn!(%error, "a session was not refreshed");
+                tracing::warn!(%error, "failed to refresh a session with the identity provider");
                 return Ok(());
             }
         }
         let state = vault.replica.state();
-        // Whoever has signed out meanwhile stays so.
+        // Do not recreate a session whose user has signed out in the meantime.
         if Self::find(vault, &state, id).is_some() { session.keep(vault, &state).await } else { Ok(()) }
     }
 
@@ -151,19 +156,19 @@ impl Session {
     }
 }
 
-/// What a client shows of a session: `wls_<session>.<until>.<proof>`.
+/// The signed credential that a client presents for a session, encoded as `wls_<session>.<until>.<proof>`.
 pub(crate) struct Ticket {
     pub(crate) session: String,
     pub(crate) purpose: Purpose,
     pub(crate) until: u64,
 }
 
-/// A ticket is good for one thing.
+/// The use that a session ticket is signed for. A ticket is invalid for any other use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Cookie,
     Bearer,
-    /// Buys bearer tickets.
+    /// A refresh token, which is exchanged for new bearer tickets.
     Renewal,
 }
 
@@ -178,7 +183,7 @@ impl Purpose {
 }
 
 impl Ticket {
-    /// One that a hub has written for this purpose; it may have expired.
+    /// Parses a ticket and verifies that a hub signed it for `purpose`. Does not check its expiry time.
     pub(crate) fn read(vault: &Vault, purpose: Purpose, text: &str) -> Option<Self> {
         let (content, proof) = text.strip_prefix(PREFIX)?.rsplit_once('.')?;
         let (session, until) = content.split_once('.')?;
@@ -192,10 +197,10 @@ impl Ticket {
     }
 }
 
-/// End, Secret and owner of each session.
+/// Returns the expiry time, Secret key and owner label of every session.
 pub(super) fn all(state: &State) -> impl Iterator<Item = (u64, &ObjectKey, &str)> {
     let secrets = state.objects(Kind::Secret, Some(CONTROL_NAMESPACE));
-    // With any further label it is somebody's repository or cluster.
+    // A Secret with additional labels is a user's repository or cluster Secret, not a session.
     let ours = secrets.filter(|(key, record)| key.name.name.starts_with(SECRET_PREFIX) && record.labels.len() == 2);
     ours.filter(|(_, record)| !record.deleting).filter_map(|(key, record)| {
         Some((record.labels.get(ENDS)?.parse().ok()?, key, record.labels.get(OWNER)?.as_str()))
@@ -206,7 +211,8 @@ fn secret_name(id: &str) -> String {
     format!("{SECRET_PREFIX}{id}")
 }
 
-/// The roles of a project count as one, since a tenant can make any number of them.
+/// Returns the owner label by which a user's sessions are counted. All roles of a project share one label, because a
+/// tenant can create any number of roles.
 fn owner(identity: &Identity) -> String {
     let project = identity.subject.rsplit_once(':').filter(|_| identity.origin == Origin::ProjectRole);
     let name = project.map_or(identity.subject.as_str(), |(project, _)| project);

@@ -1,6 +1,6 @@
-//! Who may sign in, as `argocd-cm`, `argocd-secret`, `argocd-rbac-cm` and `windlass-accounts` say it.
+//! The sign-in settings, read from `argocd-cm`, `argocd-secret`, `argocd-rbac-cm` and `windlass-accounts`.
 //!
-//! What cannot be read is named and lets nobody in.
+//! An invalid setting is reported and never grants access.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -22,23 +22,23 @@ use super::{
     vault::texts,
 };
 
-/// Argo CD's Secret, which holds the hashes of passwords.
+/// The name of Argo CD's Secret, which contains the password hashes.
 pub(crate) const SETTINGS_SECRET: &str = "argocd-secret";
-/// As in Argo CD.
+/// The default session lifetime, as in Argo CD.
 const SESSION_SECONDS: u64 = 24 * 3_600;
 const SESSION_SECONDS_MAX: u64 = 366 * SESSION_SECONDS;
 
-/// The settings at one moment.
+/// A snapshot of the sign-in settings.
 pub(crate) struct Settings {
     pub(crate) accounts: BTreeMap<String, Account>,
-    /// `users.session.duration`
+    /// The session lifetime, from `users.session.duration`.
     pub(crate) session_seconds: u64,
-    /// `passwordPattern`
+    /// The regular expression that new passwords must match, from `passwordPattern`.
     pub(crate) password_pattern: Option<String>,
-    /// `url`, then `additionalUrls`.
+    /// The hub's external URLs: `url`, followed by `additionalUrls`.
     pub(crate) urls: Vec<String>,
     pub(crate) provider: Result<Arc<Provider>, OidcError>,
-    /// What is wrong, one sentence each.
+    /// One message for each invalid setting.
     pub(crate) problems: Vec<String>,
     read: Vec<(ObjectKey, Option<StateRevision>)>,
 }
@@ -47,12 +47,12 @@ pub(crate) struct Settings {
 #[derive(Default)]
 pub(crate) struct Account {
     pub(crate) is_disabled: bool,
-    /// The capability `login`.
+    /// Whether the account has the `login` capability, which allows sign-in with a password.
     pub(crate) has_login: bool,
-    /// The capability `apiKey`.
+    /// Whether the account has the `apiKey` capability, which allows API tokens.
     pub(crate) has_api_key: bool,
     pub(crate) password: Option<PasswordHash>,
-    /// Hash of its token in `windlass-accounts`.
+    /// The hash of the account's token in the Secret `windlass-accounts`.
     pub(crate) primary_token: Option<blake3::Hash>,
 }
 
@@ -66,7 +66,8 @@ impl Settings {
             None => SESSION_SECONDS,
             Some(Some(seconds @ 1..=SESSION_SECONDS_MAX)) => seconds,
             Some(_) => {
-                reader.problems.push("argocd-cm: users.session.duration: write 1s to a year, such as 8h".to_owned());
+                reader.problems.push("argocd-cm: users.session.duration must be a duration from 1s to one year, such as 8h; using \
+                     24h".to_owned());
                 SESSION_SECONDS
             }
         };
@@ -87,20 +88,21 @@ impl Settings {
         })
     }
 
-    /// Whether nothing that was read has changed.
+    /// Returns whether these settings are still current in `state`, that is, none of their source objects has changed.
     pub(crate) fn is_of(&self, state: &State) -> bool {
         self.read.iter().all(|(key, revision)| state.object(key).map(|record| record.revision) == *revision)
     }
 
-    /// The password that signs an account in.
+    /// Returns an account's password hash, or `None` if it has none, is disabled or lacks the `login` capability.
     pub(crate) fn password(&self, account: &str) -> Option<&PasswordHash> {
         self.accounts.get(account).filter(|account| account.has_login && !account.is_disabled)?.password.as_ref()
     }
 
-    /// Whose primary token this is. That of `admin` counts whatever `argocd-cm` says: it is the way back in.
+    /// Returns the account whose primary token has this hash. The token of `admin` works even if `argocd-cm` disables
+    /// that account, so that a lockout can be repaired.
     pub(crate) fn account_of(&self, hash: &blake3::Hash) -> Option<&str> {
         let mut found = None;
-        // Every account is compared, so that time tells nothing; `blake3::Hash` compares in constant time.
+        // Compare every account, so that the timing reveals nothing. `blake3::Hash` compares in constant time.
         for (name, account) in &self.accounts {
             if account.primary_token.as_ref() == Some(hash) && (!account.is_disabled || name == ADMIN_ACCOUNT) {
                 found = Some(name.as_str());
@@ -110,12 +112,12 @@ impl Settings {
     }
 }
 
-/// The key of an account's `field` in `argocd-cm` or `argocd-secret`.
+/// Returns the key under which `argocd-cm` or `argocd-secret` stores an account's `field`.
 pub(crate) fn account_key(account: &str, field: &str) -> String {
     if account == ADMIN_ACCOUNT { format!("admin.{field}") } else { format!("accounts.{account}.{field}") }
 }
 
-/// Remembers which objects were looked at.
+/// A reader of settings objects that records their revisions, so that later changes can be detected.
 struct Reader<'a> {
     state: &'a State,
     sealer: &'a Sealer,
@@ -137,7 +139,8 @@ impl<'a> Reader<'a> {
         data.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
     }
 
-    /// Those of repositories and clusters are no settings, whatever their names: tenants write them.
+    /// Returns the decrypted data of a settings Secret. Repository and cluster Secrets are ignored regardless of their
+    /// name, because tenants can write them.
     fn secret(&mut self, name: &str) -> BTreeMap<String, String> {
         let record = self.object(Kind::Secret, name).filter(|record| {
             let is_part = record.labels.get("app.kubernetes.io/part-of").is_some_and(|whole| whole == "argocd");
@@ -159,7 +162,7 @@ impl<'a> Reader<'a> {
             let Some(name) = key.strip_prefix("accounts.").filter(is_name) else { continue };
             let words: Vec<&str> = capabilities.split(',').map(str::trim).collect();
             if let Some(word) = words.iter().find(|word| !["login", "apiKey", ""].contains(word)) {
-                self.problems.push(format!("argocd-cm: {key}: {word:?} is no capability: write login, apiKey or both"));
+                self.problems.push(format!("argocd-cm: {key}: unknown capability {word:?}; use login, apiKey or both"));
             }
             let account = accounts.entry(name.to_owned()).or_default();
             (account.has_login, account.has_api_key) = (words.contains(&"login"), words.contains(&"apiKey"));
@@ -168,8 +171,8 @@ impl<'a> Reader<'a> {
         let holders = secret.keys().filter_map(|key| key.strip_prefix("accounts.")?.strip_suffix(".password"));
         for name in holders.filter(|name| !accounts.contains_key(*name)) {
             self.problems.push(format!(
-                "{SETTINGS_SECRET}: accounts.{name}.password: there is no such account, and a later one of that name would have this \
-                 password: remove the key"
+                "{SETTINGS_SECRET}: accounts.{name}.password belongs to no account. Remove the key, or a future \
+                 account with that name will inherit this password"
             ));
         }
         for (name, account) in &mut accounts {
@@ -178,7 +181,7 @@ impl<'a> Reader<'a> {
                 None | Some("true" | "t" | "1") => false,
                 Some("false" | "f" | "0") => true,
                 Some(_) => {
-                    self.problems.push(format!("argocd-cm: {key}: write true or false; the account is disabled"));
+                    self.problems.push(format!("argocd-cm: {key} must be true or false; the account is disabled until this is fixed"));
                     true
                 }
             };
@@ -201,7 +204,7 @@ impl<'a> Reader<'a> {
             let (secret, key) = reference.split_once(':').unwrap_or((SETTINGS_SECRET, reference));
             self.secret(secret).remove(key)
         })?;
-        let wrong = || OidcError::Settings("argocd-rbac-cm: scopes: write a list, such as [groups, email]".to_owned());
+        let wrong = || OidcError::Settings("argocd-rbac-cm: scopes must be a list, such as [groups, email]".to_owned());
         let group_claims = match self.config_map("argocd-rbac-cm").get("scopes").filter(|text| !text.trim().is_empty())
         {
             Some(text) => list(text).ok_or_else(wrong)?,

@@ -1,6 +1,7 @@
-//! The leader deletes sessions that are over, and the tokens of accounts and roles that are gone.
+//! The leader's cleanup of ended sessions, and of the tokens of deleted accounts and project roles.
 //!
-//! Neither counts any more before that: this frees the room, and keeps a later role of the same name from inheriting tokens, and a password that is put back from reviving its sessions.
+//! These credentials are already invalid. Deleting them frees space, keeps a new role with the same name from
+//! inheriting tokens, and keeps a restored password from reviving its old sessions.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,10 +22,12 @@ use super::{
     vault::{Vault, VaultError, secret_key, unchanged},
 };
 
-/// A pass that finds nothing changed compares revisions and labels, and opens nothing.
+/// The interval between cleanup passes. If nothing has changed, a pass only compares revisions and labels and decrypts
+/// nothing.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Runs until `shutdown`.
+/// Deletes ended sessions and orphaned tokens periodically while this hub is the leader. Runs until `shutdown` is
+/// cancelled.
 pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: CancellationToken) {
     let (vault, mut swept) = (Vault { replica, sealer }, Swept::default());
     let passes = async {
@@ -33,14 +36,14 @@ pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: Cancellation
             if vault.replica.leads()
                 && let Err(error) = pass(&vault, &mut swept).await
             {
-                tracing::debug!(%error, "credentials that have ended stay for the next pass");
+                tracing::debug!(%error, "failed to delete expired sessions or orphaned tokens; retrying in the next pass");
             }
         }
     };
     shutdown.run_until_cancelled(passes).await;
 }
 
-/// Revisions of what the last pass has seen.
+/// The object revisions that the last cleanup pass saw, so that unchanged objects are not checked again.
 #[derive(Default)]
 struct Swept {
     holders: Vec<StateRevision>,
@@ -82,7 +85,7 @@ async fn pass(vault: &Vault, swept: &mut Swept) -> Result<(), VaultError> {
     Ok(())
 }
 
-/// Revisions of all that may name an account or a role.
+/// Returns the revisions of all objects that can define an account or a project role.
 fn holders(state: &State) -> Vec<StateRevision> {
     let kinds = [Kind::AppProject, Kind::ConfigMap].into_iter();
     let records = kinds.flat_map(|kind| state.objects(kind, Some(CONTROL_NAMESPACE))).map(|(_, record)| record);

@@ -1,6 +1,8 @@
-//! Tokens of accounts and of project roles: `wlt_<place>_<secret>`, of which a hash is kept.
+//! API tokens of accounts and project roles. A token has the form `wlt_<holder digest>_<secret>`, and only its hash is
+//! stored.
 //!
-//! Whose a token is stands beside its hash in the [`Vault`], never in an AppProject: editing one makes no token and moves none.
+//! The token's holder is stored with the hash in the [`Vault`], never in an AppProject. Editing an AppProject therefore
+//! cannot create a token or move one to another role.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
@@ -20,17 +22,17 @@ use super::{
     vault::{Author, Vault, VaultError, short_digest},
 };
 
-/// Names of their Secrets begin so.
+/// The name prefix of the Secrets that store token hashes.
 pub(super) const SECRET_PREFIX: &str = "windlass-tokens-";
 const PREFIX: &str = "wlt_";
-/// Of one account or role: each request with one of them reads all.
+/// The maximum number of tokens per account or role. Authenticating with one token reads all tokens of its holder.
 pub(crate) const TOKENS_MAX: usize = 100;
 
-/// Who has tokens.
+/// The account or project role that a token belongs to.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Holder {
     Account(String),
-    /// With the uid of the project: a new one of the same name inherits nothing.
+    /// A project role. The project's UID is included, so a recreated project with the same name inherits no tokens.
     Role {
         project: String,
         uid: String,
@@ -39,7 +41,8 @@ pub(crate) enum Holder {
 }
 
 impl Holder {
-    /// A role that a project has. Colons would let two roles share a subject.
+    /// Returns the holder for a project role, or `None` if the role does not exist. Role names with colons are
+    /// rejected, because two roles could then share one RBAC subject.
     pub(crate) fn role(state: &State, project: &str, role: &str) -> Option<Self> {
         let record = state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project))?;
         let object = record.value();
@@ -81,14 +84,14 @@ impl Holder {
     }
 }
 
-/// All tokens of a holder.
+/// All tokens of one account or project role.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Tokens {
     pub(crate) holder: Holder,
     pub(crate) tokens: Vec<Token>,
 }
 
-/// Times are seconds since 1970.
+/// The stored record of an API token. Times are Unix seconds.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Token {
     pub(crate) id: String,
@@ -109,7 +112,7 @@ impl Tokens {
         kept.unwrap_or(Self { holder, tokens: Vec::new() })
     }
 
-    /// Adds a token, and gives its only copy.
+    /// Adds a new token and returns it in plain text. Only its hash is stored, so it cannot be retrieved again.
     pub(crate) fn issue(&mut self, id: String, now: u64, expires_at: Option<u64>, random: [u8; 32]) -> String {
         let text = format!("{PREFIX}{}_{}", self.holder.place(), URL_SAFE_NO_PAD.encode(random));
         self.tokens.push(Token { id, issued_at: now, expires_at, hash: TokenHash::of(&text).hash });
@@ -125,10 +128,10 @@ impl Tokens {
     }
 }
 
-/// Enough to find a token again, and not to use it.
+/// A reference to a token that is enough to verify it again later, but cannot be used as a credential.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct TokenHash {
-    /// `None` for a primary token.
+    /// The digest that identifies the Secret of the token's holder. `None` for an account's primary token.
     place: Option<String>,
     hash: String,
 }
@@ -139,12 +142,12 @@ impl TokenHash {
         Self { place, hash: blake3::hash(text.as_bytes()).to_string() }
     }
 
-    /// Whether it looks like one that [`Tokens::issue`] makes.
+    /// Returns whether the token has the format that [`Tokens::issue`] produces.
     pub(crate) const fn is_issued(&self) -> bool {
         self.place.is_some()
     }
 
-    /// Whose it is and when it expires, if it is valid now.
+    /// Returns the token's identity and expiry time, or `None` if the token is not currently valid.
     pub(crate) fn check(&self, vault: &Vault, state: &State, settings: &Settings) -> Option<(Identity, Option<u64>)> {
         let hash = blake3::Hash::from_hex(&self.hash).ok()?;
         if let Some(account) = settings.account_of(&hash) {

@@ -1,7 +1,7 @@
-//! Where tokens and sessions are kept: Secrets of the control namespace, so that every hub knows them.
+//! Stores tokens and sessions as Secrets in the control namespace, so that they are replicated to every hub.
 //!
-//! Each carries a proof that a hub wrote it under that name. Whoever gets to write such a Secret by another way can end credentials,
-//! and make none.
+//! Each Secret carries a MAC that proves that a hub wrote it under that name. A user who can write these Secrets
+//! through the API can invalidate credentials but cannot create any.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,17 +21,17 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
-/// `type` of these Secrets.
+/// The `type` of the Secrets that store tokens and sessions.
 const TYPE: &str = "windlass.io/credentials";
 
-/// Reads and writes credentials.
+/// The store for tokens and sessions, backed by Secrets in the replicated state.
 #[derive(Clone)]
 pub(crate) struct Vault {
     pub(crate) replica: Replica,
     pub(crate) sealer: Arc<Sealer>,
 }
 
-/// In whose name something is written.
+/// The user and source address to which a write is attributed.
 #[derive(Clone, Copy)]
 pub(crate) struct Author<'a> {
     pub(crate) subject: &'a str,
@@ -39,7 +39,7 @@ pub(crate) struct Author<'a> {
 }
 
 impl Author<'_> {
-    /// For bookkeeping that nobody has asked for by name.
+    /// The author of writes that the hub makes on its own, such as storing and deleting sessions.
     pub(crate) const HUB: Self = Self { subject: "hub", source: "sign-in" };
 }
 
@@ -52,7 +52,7 @@ pub(crate) enum VaultError {
 }
 
 impl VaultError {
-    /// Whether another writer came between.
+    /// Returns whether the write failed because of a concurrent write to the same Secret.
     pub(crate) const fn is_lost(&self) -> bool {
         matches!(
             self,
@@ -64,12 +64,13 @@ impl VaultError {
 }
 
 impl Vault {
-    /// Seconds since 1970, as the group sees them.
+    /// Returns the hub cluster's current time as Unix seconds.
     pub(crate) fn now(&self) -> u64 {
         self.replica.time_of_day().as_secs()
     }
 
-    /// What only hubs of this group can compute; `blake3::Hash` compares in constant time.
+    /// Returns a MAC of `content` for `purpose`, which only the hubs of this hub cluster can compute. `blake3::Hash`
+    /// compares in constant time.
     pub(crate) fn proof(&self, purpose: &str, content: &str) -> Result<blake3::Hash, SealError> {
         let key = blake3::keyed_hash(&self.sealer.credentials()?, purpose.as_bytes());
         Ok(blake3::keyed_hash(key.as_bytes(), content.as_bytes()))
@@ -79,19 +80,19 @@ impl Vault {
         self.proof(purpose, content).is_ok_and(|right| blake3::Hash::from_hex(proof).is_ok_and(|given| given == right))
     }
 
-    /// 128 fresh bits in hexadecimal digits.
+    /// Returns a random 128-bit ID in hexadecimal.
     pub(crate) fn new_id(&self) -> Result<String, SealError> {
         Ok(short_digest(&self.sealer.random()?))
     }
 
-    /// What [`Self::put`] has kept under a name.
+    /// Returns the value that [`Self::put`] stored under `name`, or `None` if it is missing or its MAC is invalid.
     pub(crate) fn get<T: DeserializeOwned>(&self, state: &State, name: &str) -> Option<T> {
         let data = texts(&self.sealer, state.object(&secret_key(name))?).ok()?;
         let content = data.get("content")?;
         self.is_proven(name, content, data.get("proof")?).then(|| serde_json::from_str(content).ok())?
     }
 
-    /// Keeps a value, unless the Secret has changed since `state`.
+    /// Stores a value and its MAC in the Secret `name`. Fails if the Secret has changed since `state`.
     pub(crate) async fn put(
         &self,
         author: Author<'_>,
@@ -105,7 +106,7 @@ impl Vault {
         self.write(author, state, name, json!({"type": TYPE, "metadata": metadata, "stringData": data})).await
     }
 
-    /// Sets or removes keys of an ordinary Secret, unless it has changed since `state`.
+    /// Sets or removes keys of an ordinary Secret, without a MAC. Fails if the Secret has changed since `state`.
     pub(crate) async fn edit(
         &self,
         author: Author<'_>,
@@ -142,7 +143,7 @@ impl Vault {
         Ok(())
     }
 
-    /// Deletes a Secret; one that is gone already is no error.
+    /// Deletes a Secret. Succeeds if it does not exist.
     pub(crate) async fn remove(&self, key: ObjectKey, preconditions: Vec<Precondition>) -> Result<(), VaultError> {
         let command = Command::Write { writes: vec![Write::Delete { key }] };
         match self.replica.propose(Author::HUB.subject, Author::HUB.source, preconditions, command).await {
@@ -160,12 +161,12 @@ pub(super) fn unchanged(key: &ObjectKey, record: &ObjectRecord) -> Precondition 
     Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) }
 }
 
-/// 32 hexadecimal digits: fits into names and labels.
+/// Returns a hash of 32 hexadecimal digits, which is short enough for object names and label values.
 pub(super) fn short_digest(content: &[u8]) -> String {
     blake3::hash(content).to_hex().chars().take(32).collect()
 }
 
-/// The data of a Secret, as far as it is text.
+/// Returns the decrypted data of a Secret, without the values that are not valid UTF-8.
 pub(super) fn texts(sealer: &Sealer, record: &ObjectRecord) -> Result<BTreeMap<String, String>, SealError> {
     let secret = opened(sealer, record)?;
     let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok();

@@ -1,6 +1,8 @@
-//! An OpenAPI 2 document as protobuf: `openapi.v2.Document` of google/gnostic, the form in which kubectl and client-go ask for it.
+//! Encodes an OpenAPI 2 document as the protobuf message `openapi.v2.Document` of google/gnostic, which kubectl and
+//! client-go request.
 //!
-//! Field numbers are those of gnostic's `OpenAPIv2.proto`. Only what [`super`] writes is encoded; nothing is read here.
+//! The field numbers come from gnostic's `OpenAPIv2.proto`. Only the fields that [`super`] produces are encoded, and
+//! there is no decoder.
 
 use serde_json::{Map, Value};
 
@@ -75,14 +77,14 @@ impl Message {
         }
     }
 
-    /// `Any`, as YAML: JSON is YAML.
+    /// Appends a gnostic `Any` field. Its content must be YAML, so the value is written as JSON, which is valid YAML.
     fn any(&mut self, field: u64, value: &Value) {
         let mut any = Self::default();
         any.bytes(2, format!("{value}\n").as_bytes());
         self.message(field, &any);
     }
 
-    /// One entry of a map: name and value.
+    /// Appends one map entry, which gnostic encodes as a message with a name and a value.
     fn named(&mut self, field: u64, name: &str, value: &Self) {
         let mut entry = Self::default();
         entry.bytes(1, name.as_bytes());

@@ -1,4 +1,4 @@
-//! Every operation of every served kind: its path, its parameters, what it takes and what it answers.
+//! The OpenAPI operations of every served kind: paths, parameters, request bodies and responses.
 
 use serde_json::{Map, Value, json};
 use windlass_protocol::resource::{KINDS, KindInfo};
@@ -10,7 +10,7 @@ const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
 const STREAM: &str = "application/json;stream=watch";
 
-/// Operations of a collection, of an object and of its status: method, action, word in the operation's id.
+/// The operations on a collection, each as HTTP method, Kubernetes action and prefix of the operation ID.
 const OF_COLLECTION: &[(&str, &str, &str)] =
     &[("get", "list", "list"), ("post", "post", "create"), ("delete", "deletecollection", "deleteCollection")];
 const OF_OBJECT: &[(&str, &str, &str)] =
@@ -207,28 +207,28 @@ const WATCHES: &[&str] = &["list"];
 const WRITES: &[&str] = &["post", "put", "patch"];
 const DELETES: &[&str] = &["delete", "deletecollection"];
 
-/// Query parameters: name, type, actions that take it, meaning.
+/// The query parameters, each as name, type, the actions that accept it, and description.
 const QUERY: &[(&str, &str, &[&str], &str)] = &[
-    ("allowWatchBookmarks", "boolean", WATCHES, "asks a watch for events of type BOOKMARK, which name a revision"),
-    ("continue", "string", LISTS, "token of the page before; lists go on where that page ended"),
+    ("allowWatchBookmarks", "boolean", WATCHES, "requests watch events of type BOOKMARK, which carry the current resourceVersion"),
+    ("continue", "string", LISTS, "the continue token from the previous page of the list"),
     ("fieldSelector", "string", LISTS, "restricts the list by fields, such as metadata.name=a"),
     ("labelSelector", "string", LISTS, "restricts the list by labels"),
-    ("limit", "integer", LISTS, "most items of one answer"),
+    ("limit", "integer", LISTS, "the maximum number of items in one response"),
     (
         "resourceVersion",
         "string",
         &["list", "deletecollection", "get"],
-        "revision that the answer is at least as new as",
+        "the response reflects at least this resourceVersion",
     ),
     ("resourceVersionMatch", "string", LISTS, "NotOlderThan or Exact"),
-    ("sendInitialEvents", "boolean", WATCHES, "asks a watch to begin with the objects that there are"),
+    ("sendInitialEvents", "boolean", WATCHES, "makes a watch start with an event for each existing object"),
     ("timeoutSeconds", "integer", LISTS, "limits the duration of the call"),
-    ("watch", "boolean", WATCHES, "watch for changes instead of one answer"),
-    ("dryRun", "string", &["post", "put", "patch", "delete", "deletecollection"], "All: everything but the writing"),
-    ("fieldManager", "string", WRITES, "name of who makes the change, at most 128 characters"),
+    ("watch", "boolean", WATCHES, "streams changes instead of returning a list"),
+    ("dryRun", "string", &["post", "put", "patch", "delete", "deletecollection"], "if set to All, the request is processed but nothing is stored"),
+    ("fieldManager", "string", WRITES, "the name of the actor that makes the change, at most 128 characters"),
     ("fieldValidation", "string", WRITES, "Ignore, Warn or Strict: what to do about unknown and duplicate fields"),
-    ("force", "boolean", &["patch"], "takes fields over from other managers; for apply patches only"),
-    ("gracePeriodSeconds", "integer", DELETES, "always taken as 0"),
+    ("force", "boolean", &["patch"], "takes ownership of fields from other managers; only for apply patches"),
+    ("ignored: the grace period is always 0", "integer", DELETES, "always taken as 0"),
     ("orphanDependents", "boolean", DELETES, "deprecated: use propagationPolicy"),
     ("propagationPolicy", "string", DELETES, "Orphan, Background or Foreground"),
 ];

@@ -1,4 +1,4 @@
-//! The schemas of `windlass_protocol::schema` as OpenAPI writes them, with every type that they refer to.
+//! Converts the schemas of `windlass_protocol::schema`, and every type that they refer to, into OpenAPI.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use windlass_protocol::{
 
 use crate::server::response::put;
 
-/// A version of OpenAPI: they differ in how a type is referred to.
+/// An OpenAPI version. The versions differ in how they refer to types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
     V2,
@@ -21,13 +21,13 @@ pub(super) fn name(info: &KindInfo) -> String {
     schema::definition_name(info.kind)
 }
 
-/// Name of one of the shared types of Kubernetes.
+/// Returns the definition name of a Kubernetes `meta/v1` type, such as `Status`.
 pub(super) fn meta(name: &str) -> String {
     format!("{META}.{name}")
 }
 
 impl Dialect {
-    /// A bare reference to a named type.
+    /// Returns a `$ref` to a named type.
     pub(super) fn reference(self, name: &str) -> Value {
         match self {
             Self::V2 => json!({"$ref": format!("#/definitions/{name}")}),
@@ -35,12 +35,13 @@ impl Dialect {
         }
     }
 
-    /// One use of a schema.
+    /// Returns the OpenAPI schema of a field or list item: a reference if its type has a name, and the inline schema
+    /// otherwise.
     fn node(self, schema: &Schema) -> Value {
         let Some(name) = schema.name() else { return self.body(schema) };
         let described = schema.description() != schema.type_description();
         match self {
-            // What stands beside a reference counts only in a list of one.
+            // OpenAPI 3 ignores fields next to `$ref`, so wrap the reference in `allOf`.
             Self::V3 if described => {
                 json!({"allOf": [self.reference(name)], "description": schema.description(), "default": {}})
             }
@@ -53,7 +54,7 @@ impl Dialect {
         }
     }
 
-    /// The schema itself, not a reference to it.
+    /// Returns the full OpenAPI definition of a schema, never a reference to it.
     fn body(self, schema: &Schema) -> Value {
         let mut body = json!({});
         let mut set = |field: &str, value: Value| put(&mut body, field, value);
@@ -106,7 +107,8 @@ impl Dialect {
         body
     }
 
-    /// Every named type that the given types need, and they themselves.
+    /// Returns the definitions of the types in `roots` and of all named types that they refer to, directly or
+    /// indirectly.
     pub(super) fn closure(self, roots: impl IntoIterator<Item = String>) -> Map<String, Value> {
         let mut done = BTreeMap::new();
         let mut rest: Vec<String> = roots.into_iter().collect();
@@ -127,7 +129,7 @@ impl Dialect {
         done.into_iter().collect()
     }
 
-    /// The types of a group: its kinds, their lists, and what requests and answers are made of.
+    /// Returns the definitions for an API group: its kinds, their lists, and the shared request and response types.
     pub(super) fn of_group(self, group: &str) -> Map<String, Value> {
         let shared = ["Status", "DeleteOptions", "Patch", "WatchEvent", "ListMeta"].map(meta);
         let kinds = || KINDS.iter().filter(|info| info.group == group);
@@ -165,7 +167,7 @@ fn children(schema: &Schema) -> Vec<&Schema> {
     schema.fields().map(|(_, field)| field).chain(schema.items()).chain(schema.values()).collect()
 }
 
-/// Kubernetes' extensions: how a node merges, and whether it keeps what is not named.
+/// Adds the `x-kubernetes-*` extensions, which describe how a field is merged and whether unknown fields are preserved.
 fn extend(body: &mut Value, schema: &Schema) {
     if schema.kind() == SchemaKind::IntOrString {
         put(body, "x-kubernetes-int-or-string", json!(true));

@@ -1,4 +1,5 @@
-//! The documents are whole: every reference leads somewhere, every kind is there with its fields.
+//! Checks that the OpenAPI documents are complete: every reference resolves, and every kind is described with its
+//! fields.
 
 use serde_json::Value;
 use windlass_protocol::{json, resource::KINDS};

@@ -37,12 +37,13 @@ use crate::{
     },
 };
 
-/// A log without new lines notices a change of its project within this time.
+/// The interval at which an idle log stream checks whether its Application's project has changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Log lines that are passed on after one check of the project; a check parses four objects.
+/// The maximum number of log lines that are forwarded per check of the project. Lines are batched because each check
+/// parses four objects.
 const LINES_PER_CHECK: usize = 1_024;
 
-/// The place where an Application runs, and the project's limits there.
+/// The cluster that an Application is deployed to, and its project's restrictions on that cluster.
 #[derive(Debug, PartialEq, Eq)]
 struct Placement {
     uid: String,
@@ -97,7 +98,7 @@ impl ApiServer {
         let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
         let must_be_enforced = placement.access.needs_enforcing_agent(&request, &reported);
         let (cluster, asking) = (&placement.cluster, request.name());
-        tracing::info!(subject = asked.subject, source = asked.source, %application, cluster, asking, %object, "agent asked");
+        tracing::info!(subject = asked.subject, source = asked.source, %application, cluster, asking, %object, "sending a request to the agent");
         let sent = self.context.backend.ask_agent(cluster, ScopedRequest { request, scope, must_be_enforced }).await;
         let parts = sent.map_err(|mut error| {
             if secrets::is_secret_key(object) {
@@ -108,7 +109,7 @@ impl ApiServer {
         Ok(AgentResponse { parts, application, placement, replica: self.context.replica.clone() })
     }
 
-    /// Returns the objects in an agent's status report.
+    /// Returns the keys of the resources in an agent's status report.
     async fn reported_objects(&self, detail: Option<Digest>) -> Result<Vec<ResourceKey>, ApiError> {
         let backend = std::sync::Arc::clone(&self.context.backend);
         off_thread(move || {
@@ -125,14 +126,16 @@ fn not_assigned(state: &State, application: &NamespacedName) -> ApiError {
     let Some(record) = state.object(&key).map(|record| record.value()) else { return ApiError::not_found(&key) };
     let conditions = ApplicationStatus::of(&record).conditions().map(ConditionView::message);
     let message = match conditions.collect::<Vec<_>>().join("; ").as_str() {
-        "" => format!("Application {application} is on no cluster, or all of it is the hub's own"),
-        reasons => format!("Application {application} is on no cluster: {reasons}"),
+        "" => format!("Application {application} is not assigned to a cluster, or it manages only objects in the hub's own \
+             API"),
+        reasons => format!("Application {application} is not assigned to a cluster: {reasons}"),
     };
     ApiError::new(StatusCode::NOT_FOUND, "NotFound", message)
 }
 
 impl AgentResponse {
-    /// Returns desired and live objects. Denied live objects are withheld, and Secrets are masked.
+    /// Returns the desired and live resources. The live state is omitted for resources that the project does not
+    /// permit, and Secrets are masked.
     pub(super) async fn live_objects(self) -> Result<Vec<LiveObject>, ApiError> {
         let annotations = masked_annotations(&self.replica.state());
         let tracking_name = self.placement.tracking_name.clone();
@@ -144,31 +147,32 @@ impl AgentResponse {
         Ok(shown.collect())
     }
 
-    /// Returns the Events about permitted objects.
+    /// Returns the Events about resources that the project permits.
     pub(super) async fn events(self) -> Result<Vec<Value>, ApiError> {
         let (mut events, permitted) = self.records::<Value>().await?;
         events.retain(|event| permitted.check_key(&involved_object(event)).is_ok());
         Ok(events)
     }
 
-    /// Returns the permitted nodes whose owners are permitted too.
+    /// Returns the resource tree nodes that the project permits, excluding the dependents of nodes that it does not
+    /// permit.
     pub(super) async fn tree(self) -> Result<Vec<TreeNode>, ApiError> {
         let (nodes, permitted) = self.records().await?;
         Ok(permitted_nodes(nodes, &permitted))
     }
 
-    /// Returns the actions of the object that the request named.
+    /// Returns the actions that are available for the requested resource.
     pub(super) async fn actions(self) -> Result<Vec<ActionOffer>, ApiError> {
         Ok(self.records().await?.0)
     }
 
-    /// Waits for the end of a response without content.
+    /// Waits for a request that returns no data to complete.
     pub(super) async fn done(self) -> Result<(), ApiError> {
         self.records::<Value>().await.map(drop)
     }
 
-    /// Returns log lines for as long as the Application keeps its project, its cluster and the project's limits. No line that arrives
-    /// after a change is passed on.
+    /// Returns the log lines. The stream ends with an error as soon as the Application's project, its cluster or the
+    /// project's restrictions change.
     pub(super) fn log_lines(self) -> BoxStream<'static, Result<LogLine, AskError>> {
         let Self { parts, application, placement, replica } = self;
         let message = format!(
@@ -183,7 +187,7 @@ impl AgentResponse {
     }
 }
 
-/// Returns an object as readers see it: without its live state if there is a `denial`, and masked if it is a Secret.
+/// Prepares a resource for a response: removes its live state if there is a `denial`, and masks it if it is a Secret.
 pub(super) fn shown_object(
     object: LiveObject,
     denial: Option<String>,
@@ -199,7 +203,8 @@ pub(super) fn shown_object(
     Some(object)
 }
 
-/// Filters a tree in which every owner comes before its dependents.
+/// Removes the nodes that the project does not permit, and their dependents. Every owner must precede its dependents in
+/// `nodes`.
 fn permitted_nodes(mut nodes: Vec<TreeNode>, permitted: &Permitted) -> Vec<TreeNode> {
     let mut shown = BTreeSet::new();
     nodes.retain(|node| {
@@ -211,7 +216,8 @@ fn permitted_nodes(mut nodes: Vec<TreeNode>, permitted: &Permitted) -> Vec<TreeN
     nodes
 }
 
-/// Passes lines on while `is_valid` returns true after their arrival, then ends with `error`.
+/// Forwards log lines while `is_valid` returns true, then ends with `error`. `is_valid` is called after each batch has
+/// arrived.
 fn while_valid(
     lines: BoxStream<'static, Result<LogLine, AskError>>,
     is_valid: impl Fn() -> bool + Send + 'static,

@@ -1,4 +1,5 @@
-//! What an Application has in the hub's own API, as an agent shows what is in its cluster.
+//! The desired and live state of the objects that an Application manages in the hub's own API (app-of-apps), in the
+//! format that agents use.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,14 +24,15 @@ use windlass_protocol::{ask::LiveObject, ids::NamespacedName, json};
 use super::access::shown_object;
 use crate::server::{entry::ApiServer, error::ApiError};
 
-/// Objects whose apply is tried in one answer; the rest is shown without.
+/// The maximum number of dry-run applies for one response. Further objects are shown without a predicted state.
 const PREDICTIONS_MAX: usize = 200;
 
-/// Right after a commit its cluster may not have compared it yet: so long somebody who asks for the differences waits.
+/// How long a diff request waits for the agent to compare the latest manifests, which it may not have done right after
+/// a commit.
 const COMPARED_WITHIN: Duration = Duration::from_secs(10);
 
 impl ApiServer {
-    /// Waits until the newest manifests of an Application were compared, for a moment.
+    /// Waits up to `COMPARED_WITHIN` until the Application's latest manifests have been compared with the live state.
     pub(super) async fn compared(&self, application: &NamespacedName) {
         let until = Instant::now() + COMPARED_WITHIN;
         let mut effects = self.context.replica.live().effects();
@@ -42,8 +44,8 @@ impl ApiServer {
         }
     }
 
-    /// Returns desired and live objects. A live object is withheld if the project does not permit it, or if the Application could not
-    /// take it over.
+    /// Returns the desired and live state of an Application's objects in the hub's own API. The live state is omitted
+    /// if the project does not permit the object, or if the Application may not adopt it.
     pub(super) async fn hub_resources(&self, application: &NamespacedName) -> Result<Vec<LiveObject>, ApiError> {
         let compared = self.context.backend.hub_objects(application).await?;
         let state = self.context.replica.state();
@@ -68,7 +70,8 @@ impl ApiServer {
         Ok(objects)
     }
 
-    /// What would become of an object; `None` where that is refused, which the sync says.
+    /// Returns the result of a dry-run apply of an object. Returns `None` if the apply fails, since the sync reports
+    /// that error.
     async fn predicted(&self, application: &NamespacedName, key: &ObjectKey, managed: &Managed) -> Option<Value> {
         let apply = Apply {
             key: managed.key.clone(),
@@ -81,16 +84,18 @@ impl ApiServer {
             takes_over: false,
         };
         let tried = self.apply_for(application, key, &apply).await;
-        tried.inspect_err(|error| tracing::debug!(%key, ?error, "no prediction")).ok()
+                tried.inspect_err(|error| tracing::debug!(%key, error = error.message, "the dry-run apply for a diff failed")).ok()
     }
 }
 
-/// Whether there is nothing to wait for: the comparison is there, or will not come by itself.
+/// Returns whether waiting for a comparison can stop: the latest manifests have been compared, or no comparison is
+/// expected.
 fn is_compared(state: &State, application: &NamespacedName) -> bool {
     let key = ObjectKey::application(application);
     let Some(object) = state.object(&key).filter(|object| !rules::is_skipped(object)) else { return true };
     let Some(record) = state.assignment(application) else {
-        // New, and not planned yet; or it cannot be, and says why.
+        // The Application is either new and not yet planned, or it cannot be planned and has a condition that explains
+        // why.
         let conditions = json::at(&object.value(), &["status", "conditions"]).and_then(Value::as_array).cloned();
         return conditions.is_some_and(|conditions| !conditions.is_empty());
     };

@@ -1,4 +1,4 @@
-//! An agent's answer as records: one JSON value a line, over parts that end anywhere.
+//! Parses an agent's response as newline-delimited JSON. A chunk of the response may end in the middle of a line.
 
 use std::collections::VecDeque;
 
@@ -9,12 +9,12 @@ use windlass_protocol::ask::{AskError, AskFailure, Lines};
 use super::failure;
 use crate::{Answer, server::error::ApiError};
 
-/// Lines of an answer that is collected; more are refused.
+/// The maximum number of lines in a buffered agent response. A longer response fails the request.
 pub(super) const LINES_MAX: usize = 10_000;
-/// Bytes of an answer that is collected: of an agent that keeps to its own bound, never reached.
+/// The maximum size of a buffered agent response. An agent that respects its own limit never reaches it.
 const BYTES_MAX: usize = 4 * windlass_protocol::ask::ANSWER_BYTES_MAX;
 
-/// The lines of an answer, read as JSON.
+/// A reader that parses each line of an agent's response as a JSON value.
 pub(super) struct Records {
     parts: Answer,
     lines: Lines,
@@ -31,7 +31,7 @@ impl Records {
         loop {
             if let Some(line) = self.waiting.pop_front() {
                 let unreadable = |error: serde_json::Error| {
-                    AskError::new(AskFailure::Unavailable, format!("the agent's answer cannot be read: {error}"))
+                    AskError::new(AskFailure::Unavailable, format!("failed to parse the agent's response: {error}"))
                 };
                 return Some(serde_json::from_slice(&line).map_err(unreadable));
             }

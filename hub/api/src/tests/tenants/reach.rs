@@ -1,4 +1,4 @@
-//! A tenant that names what is not its own, in each field that takes a name.
+//! Checks that a tenant cannot reach another tenant's objects through any field that refers to an object by name.
 
 use super::*;
 

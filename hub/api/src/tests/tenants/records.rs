@@ -1,4 +1,4 @@
-//! What the audit says afterwards.
+//! Tests of the audit records that requests produce.
 
 use windlass_hub_core::audit::input;
 use windlass_protocol::audit::{Link, Verifier};

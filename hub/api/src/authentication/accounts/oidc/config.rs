@@ -1,11 +1,11 @@
-//! `oidc.config` of `argocd-cm`. Errors name fields and never values.
+//! Parses `oidc.config` in `argocd-cm`. Error messages contain field names but never values.
 
 use serde_json::Value;
 use windlass_protocol::yaml;
 
 use super::OidcError;
 
-/// As in Argo CD.
+/// The scopes that are requested by default, as in Argo CD.
 const SCOPES: [&str; 4] = ["openid", "profile", "email", "groups"];
 
 pub(crate) struct OidcConfig {
@@ -15,27 +15,28 @@ pub(crate) struct OidcConfig {
     pub(super) client_secret: Option<String>,
     pub(crate) cli_client_id: Option<String>,
     pub(crate) scopes: Vec<String>,
-    /// `requestedIDTokenClaims`
+    /// The value of `requestedIDTokenClaims`.
     pub(super) claims: Option<Value>,
-    /// Of ID tokens that come as bearer tokens.
+    /// The audiences that are accepted in ID tokens used as bearer tokens.
     pub(super) audiences: Vec<String>,
     pub(super) root_ca: Option<String>,
     pub(super) logout_url: Option<String>,
 }
 
 impl OidcConfig {
-    /// `secret` gives what `$KEY` and `$SECRET:KEY` stand for.
+    /// Parses the YAML of `oidc.config`. `secret` resolves references of the form `$KEY` and `$SECRET:KEY`.
     pub(crate) fn parse(text: &str, secret: impl FnMut(&str) -> Option<String>) -> Result<Self, OidcError> {
-        let unreadable = || OidcError::Settings("argocd-cm: oidc.config: write a map in YAML".to_owned());
+        let unreadable = || OidcError::Settings("argocd-cm: oidc.config must be a YAML map".to_owned());
         let map = yaml::value(text).ok().filter(Value::is_object).ok_or_else(unreadable)?;
         let mut fields = Fields { map: &map, secret };
-        // Without these groups, a policy that denies one of them would not hold.
+        // Reject this option instead of ignoring it: without those groups, a policy that denies one of them would not
+        // apply.
         if map.get("enableUserInfoGroups") == Some(&Value::Bool(true)) {
-            return Err(wrong("enableUserInfoGroups", "is not supported: have the provider put groups into ID tokens"));
+            return Err(wrong("enableUserInfoGroups", "is not supported: configure the identity provider to include groups in its ID tokens"));
         }
         let issuer = fields.text("issuer")?.ok_or_else(|| wrong("issuer", "is required"))?;
         if !reqwest::Url::parse(&issuer).is_ok_and(|url| super::http::is_protected(&url)) {
-            return Err(wrong("issuer", "must be a URL with https"));
+            return Err(wrong("issuer", "must be an https:// URL"));
         }
         let client_id = fields.text("clientID")?.ok_or_else(|| wrong("clientID", "is required"))?;
         let cli_client_id = fields.text("cliClientID")?;
@@ -74,9 +75,10 @@ impl<F: FnMut(&str) -> Option<String>> Fields<'_, F> {
     }
 
     fn resolve(&mut self, field: &str, value: &Value) -> Result<String, OidcError> {
-        let text = value.as_str().ok_or_else(|| wrong(field, "must be a text: put it in quotes"))?;
+        let text = value.as_str().ok_or_else(|| wrong(field, "must be a string: put the value in quotes"))?;
         let Some(reference) = text.strip_prefix('$') else { return Ok(text.to_owned()) };
-        let absent = "names no key of argocd-secret, or of a Secret with the label app.kubernetes.io/part-of: argocd";
+        let absent = "refers to a key that is not in argocd-secret or in a Secret with the label \
+             app.kubernetes.io/part-of: argocd";
         (self.secret)(reference).map(|text| text.trim().to_owned()).ok_or_else(|| wrong(field, absent))
     }
 }

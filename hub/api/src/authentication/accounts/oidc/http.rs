@@ -1,4 +1,4 @@
-//! Requests to the provider, by the hub's one HTTP stack and within its rules for what goes out.
+//! The HTTP client for requests to the identity provider. It enforces the hub's restrictions on outbound connections.
 
 use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
 
@@ -10,9 +10,10 @@ use windlass_transport::servers::{self, Others};
 
 use super::{OidcError, config::wrong};
 
-/// Somebody waits for each of them.
+/// The timeout of a request to the identity provider. It is short because a user is waiting.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
-/// Many times a set of keys, or a token with hundreds of groups; a session has to fit into an entry of the log.
+/// The maximum size of a response from the identity provider. It is ample for a key set or a token with hundreds of
+/// groups, and keeps a session within one Raft log entry.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Http {
@@ -24,7 +25,7 @@ pub(super) struct Http {
 pub(super) enum HttpError {
     #[error("{0}")]
     Address(String),
-    #[error("its answer has more than {ANSWER_BYTES_MAX} bytes")]
+    #[error("the response is larger than {ANSWER_BYTES_MAX} bytes")]
     TooLarge,
     #[error(transparent)]
     Request(#[from] reqwest::Error),
@@ -40,7 +41,7 @@ impl Http {
         if let Some(pem) = root_ca {
             let tls = servers::client(pem, Others::Nobody, None);
             builder =
-                builder.tls_backend_preconfigured(tls.map_err(|_| wrong("rootCA", "must be certificates in PEM"))?);
+                builder.tls_backend_preconfigured(tls.map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?);
         }
         Ok(Self { client: builder.build().map_err(|error| unavailable(&error))?, addresses })
     }
@@ -48,7 +49,7 @@ impl Http {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let request = reqwest::Request::try_from(request)?;
         if !is_protected(request.url()) {
-            return Err(HttpError::Address(format!("{} is not https", request.url())));
+            return Err(HttpError::Address(format!("{} does not use HTTPS", request.url())));
         }
         self.addresses.check_host(request.url()).map_err(HttpError::Address)?;
         let mut answer = self.client.execute(request).await?;
@@ -74,14 +75,15 @@ impl<'c> AsyncHttpClient<'c> for Http {
     }
 }
 
-/// Whether nobody is in between: TLS, or this machine.
+/// Returns whether a URL is safe from interception: it uses HTTPS, or HTTP to a loopback address.
 pub(super) fn is_protected(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     url.scheme() == "https" || (url.scheme() == "http" && is_local)
 }
 
-/// The outer layers only say that a request failed.
+/// Returns an `Unavailable` error with the innermost cause of `error`. The outer causes only report that a request
+/// failed.
 pub(super) fn unavailable(error: &(dyn Error + 'static)) -> OidcError {
     let innermost = std::iter::successors(Some(error), |error| (*error).source()).last();
     OidcError::Unavailable(innermost.map(ToString::to_string).unwrap_or_default())
