@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_of_kubernetes_stay_its_own() {
+    fn kubernetes_paths_are_not_routed_to_the_gateway() {
         let found = |text: &str| path(text);
         assert_eq!(found("/api/v1/namespaces/a/secrets"), None);
         assert_eq!(found("/api/v1/events"), None);

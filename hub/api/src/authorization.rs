@@ -44,52 +44,52 @@ pub(super) struct ForArgo;
 impl ApiServer {
     /// Authorizes a request against the caller's current permissions and audits it if necessary. Returns the body for
     /// the handler.
-    pub(super) async fn admit(&self, route: &Route, asked: &mut Asked, mut body: Body) -> Result<Body, ApiError> {
+    pub(super) async fn admit(&self, route: &Route, request: &mut Asked, mut body: Body) -> Result<Body, ApiError> {
         let mut content = Value::Null;
-        if asked.method == Method::POST && route.is_judged_by_body() {
+        if request.method == Method::POST && route.is_judged_by_body() {
             let bytes = self.read_body(body).await?;
-            content = body::optional_object(&asked.headers, &bytes)?;
+            content = body::optional_object(&request.headers, &bytes)?;
             body = Body::from(bytes);
         }
-        if !asked.rights.are_unlimited() {
-            self.check(route, asked, &content).await?;
+        if !request.rights.are_unlimited() {
+            self.check(route, request, &content).await?;
         }
-        impersonate(route, asked)?;
-        if is_recorded(route, asked) {
-            self.recorder.record(deed(route, asked, &content, None)).await;
+        impersonate(route, request)?;
+        if is_recorded(route, request) {
+            self.recorder.record(deed(route, request, &content, None)).await;
         }
         Ok(body)
     }
 
-    async fn check(&self, route: &Route, asked: &mut Asked, content: &Value) -> Result<(), ApiError> {
+    async fn check(&self, route: &Route, request: &mut Asked, content: &Value) -> Result<(), ApiError> {
         // Use the latest state, so that a policy change made through another hub takes effect immediately.
         let (state, _) = self.read_state(None).await?;
-        asked.rights = self.policies.rights(&state, &asked.identity);
-        let question = Question { method: &asked.method, query: &asked.query, body: content, who: &asked.identity };
-        let (rights, key) = (&asked.rights, route.object());
-        let is_list = matches!(route, Route::Resource(Target { name: None, .. })) && asked.method == Method::GET;
-        let (lack, is_seen) = self.view_of(asked, Arc::clone(&state)).guarded(|objects| {
-            let lack = rights.lack(&route.permission(&question, objects));
+        request.rights = self.policies.rights(&state, &request.identity);
+        let input = Question { method: &request.method, query: &request.query, body: content, who: &request.identity };
+        let (rights, key) = (&request.rights, route.object());
+        let is_list = matches!(route, Route::Resource(Target { name: None, .. })) && request.method == Method::GET;
+        let (lack, is_seen) = self.view_of(request, Arc::clone(&state)).guarded(|objects| {
+            let lack = rights.lack(&route.permission(&input, objects));
             let is_seen =
                 lack.is_none() || key.as_ref().is_none_or(|key| rights.have(&objects.on_name(Verb::Get, key)));
             (lack, is_seen)
         });
-        let is_excused =
-            is_list && asked.is_for_argo && !rights.are_none() || is_seen && may_only_ask(route, &asked.method);
-        if let Some(lack) = lack.filter(|_| !is_excused) {
-            if !is_incidental(route, asked) {
-                self.recorder.note(deed(route, asked, content, Some(&lack)));
+        let is_exempt =
+            is_list && request.is_for_argo && !rights.are_none() || is_seen && may_only_ask(route, &request.method);
+        if let Some(lack) = lack.filter(|_| !is_exempt) {
+            if !is_incidental(route, request) {
+                self.recorder.note(deed(route, request, content, Some(&lack)));
             }
             // The missing permission contains the object's project, so show it only to a caller who may read the
             // object.
-            return Err(refusal(route, asked, is_seen.then_some(&lack)));
+            return Err(refusal(route, request, is_seen.then_some(&lack)));
         }
         // Fail now if the object does not exist: an object created after this check would not have been authorized.
         let may_be_new = match route {
             Route::Resource(_) => {
-                asked.method == Method::PATCH || asked.query.flag("watch") && asked.method == Method::GET
+                request.method == Method::PATCH || request.query.flag("watch") && request.method == Method::GET
             }
-            Route::Manifests { .. } => asked.method == Method::POST,
+            Route::Manifests { .. } => request.method == Method::POST,
             _ => false,
         };
         key.filter(|key| !may_be_new && state.object(key).is_none())
@@ -97,11 +97,11 @@ impl ApiServer {
     }
 
     /// Audits an authorized request to change a password or a token that failed in its handler.
-    pub(super) fn note_failure(&self, asked: &Asked, error: &ApiError) {
-        if asked.method != Method::GET {
-            self.recorder.note(asked.deed(
-                &asked.method.as_str().to_lowercase(),
-                asked.path.clone(),
+    pub(super) fn note_failure(&self, request: &Asked, error: &ApiError) {
+        if request.method != Method::GET {
+            self.recorder.note(request.deed(
+                &request.method.as_str().to_lowercase(),
+                request.path.clone(),
                 Some(&error.message),
             ));
         }
@@ -111,16 +111,16 @@ impl ApiServer {
     /// before the commit.
     pub(super) fn admit_writes(
         &self,
-        asked: &Asked,
+        request: &Asked,
         writes: &[Write],
         mode: Mode,
         preconditions: &mut Vec<Precondition>,
     ) -> Result<(), Rejection> {
-        if asked.rights.are_unlimited() {
+        if request.rights.are_unlimited() {
             return Ok(());
         }
         let state = self.context.replica.state();
-        let view = self.view_of(asked, Arc::clone(&state));
+        let view = self.view_of(request, Arc::clone(&state));
         for write in writes {
             let key = write.key();
             let (kind, name) = (error::resource(key.kind.info()), key.name.name.clone());
@@ -140,11 +140,11 @@ impl ApiServer {
                 let revision = (verb == Verb::Update).then_some(record.revision);
                 preconditions.push(Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision });
             }
-            if let Some(lack) = view.guarded(|objects| asked.rights.lack(&objects.on_write(write))) {
+            if let Some(lack) = view.guarded(|objects| request.rights.lack(&objects.on_write(write))) {
                 if mode == Mode::Commit {
-                    self.recorder.note(asked.deed(verb.action(), key.to_string(), Some(&lack)));
+                    self.recorder.note(request.deed(verb.action(), key.to_string(), Some(&lack)));
                 }
-                let user = &asked.account;
+                let user = &request.account;
                 return Err(Rejection::Forbidden(format!(
                     "{kind} {name:?} is forbidden: User {user:?}: permission denied: {lack}"
                 )));
@@ -188,25 +188,25 @@ fn may_only_ask(route: &Route, method: &Method) -> bool {
 
 /// Returns whether a request is an optional background read by a client or by the Argo CD gateway. Denials of such
 /// reads are not audited.
-fn is_incidental(route: &Route, asked: &Asked) -> bool {
+fn is_incidental(route: &Route, request: &Asked) -> bool {
     let Route::Resource(Target { kind, name, .. }) = route else { return matches!(route, Route::HubStatus) };
-    let is_setting = asked.is_for_argo && matches!(kind, Kind::ConfigMap | Kind::Secret);
+    let is_setting = request.is_for_argo && matches!(kind, Kind::ConfigMap | Kind::Secret);
     let is_overview =
-        *kind == Kind::Cluster || asked.query.get("includeObject") == Some("Summary") && *kind != Kind::Secret;
-    asked.method == Method::GET && (is_setting || is_overview && name.is_none())
+        *kind == Kind::Cluster || request.query.get("includeObject") == Some("Summary") && *kind != Kind::Secret;
+    request.method == Method::GET && (is_setting || is_overview && name.is_none())
 }
 
 /// Applies `kubectl --as`, which is supported only for reviews by administrators. Discovery ignores it. Other requests
 /// are rejected, so that they never run under the caller's own identity by mistake.
-fn impersonate(route: &Route, asked: &mut Asked) -> Result<(), ApiError> {
+fn impersonate(route: &Route, request: &mut Asked) -> Result<(), ApiError> {
     let named = |header| {
-        asked.headers.get_all(header).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+        request.headers.get_all(header).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
     let Some(user) = named("impersonate-user").next() else { return Ok(()) };
     match route {
         Route::CoreVersions | Route::Groups | Route::Group(_) | Route::GroupVersion { .. } => {}
-        Route::Review(_) if asked.has(&Permission::administrators()) => {
-            asked.identity = Identity::named(&user, named("impersonate-group").collect());
+        Route::Review(_) if request.has(&Permission::administrators()) => {
+            request.identity = Identity::named(&user, named("impersonate-group").collect());
         }
         _ => {
             let message = "impersonation (--as) is supported only for `kubectl auth` commands run by an administrator";
@@ -218,64 +218,70 @@ fn impersonate(route: &Route, asked: &mut Asked) -> Result<(), ApiError> {
 
 /// Returns whether a request is audited even if it does not change the state. This includes patches of a Secret,
 /// because the response contains the whole Secret.
-fn is_recorded(route: &Route, asked: &Asked) -> bool {
+fn is_recorded(route: &Route, request: &Asked) -> bool {
     match route {
-        Route::Resource(target) => target.kind == Kind::Secret && asked.method != Method::POST && !asked.is_for_argo,
-        Route::Ask { .. } | Route::Credential(_) => asked.method != Method::GET,
+        Route::Resource(target) => {
+            target.kind == Kind::Secret && request.method != Method::POST && !request.is_for_argo
+        }
+        Route::Ask { .. } | Route::Credential(_) => request.method != Method::GET,
         Route::HubBackup | Route::HubAction { action: HubAction::Lead, .. } => true,
         _ => false,
     }
 }
 
-fn deed(route: &Route, asked: &Asked, content: &Value, lack: Option<&str>) -> Deed {
-    let object = route.object().as_ref().map_or_else(|| asked.path.clone(), ObjectKey::to_string);
+fn deed(route: &Route, request: &Asked, content: &Value, lack: Option<&str>) -> Deed {
+    let object = route.object().as_ref().map_or_else(|| request.path.clone(), ObjectKey::to_string);
     match route {
         Route::Resource(target @ Target { kind, namespace, name: None, .. }) => {
             let namespace = namespace.as_deref().or_else(|| kind.info().namespaced.then_some("*"));
             let place = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
             let selectors = ["labelSelector", "fieldSelector"]
                 .into_iter()
-                .filter_map(|name| Some(format!(" {}", asked.query.get(name)?)));
-            asked.deed(
-                verb(asked, target),
+                .filter_map(|name| Some(format!(" {}", request.query.get(name)?)));
+            request.deed(
+                verb(request, target),
                 format!("{} {place}*{}", kind.info().name, selectors.collect::<String>()),
                 lack,
             )
         }
         // Record only the read. The changes of a write get their own audit record.
-        Route::Resource(_) if lack.is_none() => asked.deed("get", object, lack),
-        Route::Resource(target) => asked.deed(verb(asked, target), object, lack),
-        Route::Ask { part: AskPart::Actions, .. } if asked.method == Method::POST => {
+        Route::Resource(_) if lack.is_none() => request.deed("get", object, lack),
+        Route::Resource(target) => request.deed(verb(request, target), object, lack),
+        Route::Ask { part: AskPart::Actions, .. } if request.method == Method::POST => {
             let (target, action) = live::action_of(content);
-            asked.deed(&format!("action/{action}"), format!("{object}: {target}"), lack)
+            request.deed(&format!("action/{action}"), format!("{object}: {target}"), lack)
         }
-        Route::Ask { part: AskPart::ManagedResources, .. } if asked.method != Method::GET => {
-            let target = live::object_of(&asked.query, "namespace");
-            asked.deed(&asked.method.as_str().to_lowercase(), format!("{object}: {target}"), lack)
+        Route::Ask { part: AskPart::ManagedResources, .. } if request.method != Method::GET => {
+            let target = live::object_of(&request.query, "namespace");
+            request.deed(&request.method.as_str().to_lowercase(), format!("{object}: {target}"), lack)
         }
-        Route::HubBackup => asked.deed("backup", "hubs".to_owned(), lack),
-        _ => asked.deed(&asked.method.as_str().to_lowercase(), object, lack),
+        Route::HubBackup => request.deed("backup", "hubs".to_owned(), lack),
+        _ => request.deed(&request.method.as_str().to_lowercase(), object, lack),
     }
 }
 
-fn refusal(route: &Route, asked: &Asked, lack: Option<&str>) -> ApiError {
-    let user = &asked.account;
+fn refusal(route: &Route, request: &Asked, lack: Option<&str>) -> ApiError {
+    let user = &request.account;
     let mut error = if let Route::Resource(target) = route {
         let name = target.name.as_deref().unwrap_or_default();
-        ApiError::forbidden(user, verb(asked, target), target.kind.info(), target.namespace.as_deref(), name)
+        ApiError::forbidden(user, verb(request, target), target.kind.info(), target.namespace.as_deref(), name)
     } else {
-        ApiError::new(StatusCode::FORBIDDEN, "Forbidden", format!("{} is forbidden: User {user:?}", asked.path))
+        ApiError::new(StatusCode::FORBIDDEN, "Forbidden", format!("{} is forbidden: User {user:?}", request.path))
     };
     error.message.push_str(": permission denied");
-    let why = if asked.rights.are_none() { Some("the RBAC policy grants no role to this user or its groups") } else { lack };
+    let why = if request.rights.are_none() {
+        Some("the RBAC policy grants no role to this user or its groups")
+    } else {
+        lack
+    };
     error.message.extend(why.map(|why| format!(": {why}")));
     error
 }
 
 /// Returns the Kubernetes RBAC verb of a request, such as `list` or `patch`.
-fn verb(asked: &Asked, target: &Target) -> &'static str {
-    match (&asked.method, &target.name) {
-        (&Method::GET, _) if asked.query.flag("watch") => "watch",
+fn verb(request: &Asked, target: &Target) -> &'static str {
+    match (&request.method, &target.name) {
+        (&Method::GET, _) if request.query.flag("watch") => "watch",
         (&Method::GET, Some(_)) => "get",
         (&Method::GET, None) => "list",
         (&Method::POST, _) => "create",

@@ -10,14 +10,14 @@ use crate::server::{
 
 impl ApiServer {
     /// Streams a backup. Handles `GET /apis/windlass.io/v1alpha1/hubbackup`.
-    pub(crate) async fn hub_backup(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::GET)?;
+    pub(crate) async fn hub_backup(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
         // The backup contains every write acknowledged before this request. If that cannot be confirmed, a response
         // header says so.
         let (_, freshness) = self.read_state(None).await?;
         self.read_key_file();
         let backup = self.context.backend.backup().await?;
-        tracing::info!(account = asked.account, source = asked.source, name = backup.name, "backup taken");
+        tracing::info!(account = request.account, source = request.source, name = backup.name, "backup taken");
         let mut response = Response::new(Body::from_stream(backup.pieces));
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

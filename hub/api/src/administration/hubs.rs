@@ -28,8 +28,8 @@ use crate::{
 
 impl ApiServer {
     /// Returns the status of the hub cluster and its members. Handles `GET .../hubstatus`.
-    pub(crate) async fn hub_status(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::GET)?;
+    pub(crate) async fn hub_status(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
         self.read_key_file();
         let status = self.context.replica.raft().status().borrow().clone();
         let hubs = self.hubs(&status).await;
@@ -67,9 +67,9 @@ impl ApiServer {
         let asking = nodes.keys().filter(|node| **node != status.node).copied();
         let asking: FuturesUnordered<_> =
             asking.map(|node| async move { (node, membership::status_of(replica, node).await) }).collect();
-        let mut said: BTreeMap<u64, MemberStatus> =
-            asking.filter_map(|(node, said)| async move { Some((node, said?)) }).collect().await;
-        said.insert(status.node, membership::own_status(replica, self.context.backend.sessions()));
+        let mut reported: BTreeMap<u64, MemberStatus> =
+            asking.filter_map(|(node, reported)| async move { Some((node, reported?)) }).collect().await;
+        reported.insert(status.node, membership::own_status(replica, self.context.backend.sessions()));
         let peers = replica.peers().map(windlass_raft::peers::Peers::status).unwrap_or_default();
         let entry = |(node, kind): (u64, &str)| {
             let link = peers.iter().find(|peer| peer.node == node);
@@ -83,22 +83,22 @@ impl ApiServer {
                 "agents": record.map(|hub| hub.agents.clone()), "stateVersion": record.map(|hub| hub.state_version),
                 "joinedAt": record.map(|hub| hub.joined_at.rfc3339()),
             });
-            describe(&mut value, said.get(&node), link);
+            describe(&mut value, reported.get(&node), link);
             value
         };
         nodes.into_iter().map(entry).collect()
     }
 
     /// Creates a token with which a new hub can join. Handles `POST .../hubtokens`.
-    pub(crate) async fn hub_token(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
+    pub(crate) async fn hub_token(&self, request: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
-        let seconds = token_seconds(&body::optional_object(&asked.headers, &bytes)?)?;
+        let seconds = token_seconds(&body::optional_object(&request.headers, &bytes)?)?;
         let replica = &self.context.replica;
         let (token, hash) = new_token(replica, self.context.backend.root_pin())?;
         let expires_at = replica.time_of_day().plus(Millis::from_secs(seconds));
         let command = Command::AddHubToken { hash, expires_at };
-        replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
+        replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
         let state = replica.state();
         let addresses: Vec<&str> = state.hubs().map(|(_, hub)| hub.address.as_str()).collect();
         let answer = json!({
@@ -111,17 +111,21 @@ impl ApiServer {
     /// Removes a hub or makes it the leader. Handles `POST .../hubs/NODE/remove` and `POST .../hubs/NODE/lead`.
     pub(crate) async fn hub_action(
         &self,
-        asked: &Asked,
+        request: &Asked,
         node: &str,
         action: HubAction,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
-        let node: u64 = node.parse().map_err(|_| ApiError::bad_request(format!("invalid hub node ID {node:?}: expected a number; `windlass hub members` lists the IDs")))?;
+        require_method(request, &Method::POST)?;
+        let node: u64 = node.parse().map_err(|_| {
+            ApiError::bad_request(format!(
+                "invalid hub node ID {node:?}: expected a number; `windlass hub members` lists the IDs"
+            ))
+        })?;
         let replica = &self.context.replica;
         match action {
             HubAction::Remove => {
                 let command = Command::RemoveHub { node };
-                replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
+                replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
             }
             HubAction::Lead => {
                 membership::transfer(replica, Some(node)).await.map_err(ApiError::unavailable)?;
@@ -132,17 +136,17 @@ impl ApiServer {
     }
 }
 
-fn describe(value: &mut Value, said: Option<&MemberStatus>, link: Option<&PeerStatus>) {
+fn describe(value: &mut Value, reported: Option<&MemberStatus>, link: Option<&PeerStatus>) {
     let Some(entry) = value.as_object_mut() else { return };
-    entry.insert("up".to_owned(), json!(said.is_some()));
-    if let Some(said) = said {
-        let hash = said.hash.map(|(applied, hash)| json!({"applied": applied, "hash": hash.to_string()}));
+    entry.insert("up".to_owned(), json!(reported.is_some()));
+    if let Some(reported) = reported {
+        let hash = reported.hash.map(|(applied, hash)| json!({"applied": applied, "hash": hash.to_string()}));
         entry.extend([
-            ("version".to_owned(), json!(said.software)),
-            ("applied".to_owned(), json!(said.applied)),
-            ("lastLog".to_owned(), json!(said.last_log)),
-            ("snapshot".to_owned(), json!(said.snapshot)),
-            ("sessions".to_owned(), json!(said.sessions)),
+            ("version".to_owned(), json!(reported.software)),
+            ("applied".to_owned(), json!(reported.applied)),
+            ("lastLog".to_owned(), json!(reported.last_log)),
+            ("snapshot".to_owned(), json!(reported.snapshot)),
+            ("sessions".to_owned(), json!(reported.sessions)),
             ("stateHash".to_owned(), json!(hash)),
         ]);
     }

@@ -28,19 +28,19 @@ const LOOK: Duration = Duration::from_millis(200);
 
 impl ApiServer {
     /// Returns the current operator key's ID and the keys that each hub has. Handles `GET .../hubkeys`.
-    pub(crate) async fn hub_keys(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::GET)?;
+    pub(crate) async fn hub_keys(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
         self.read_key_file();
         self.keys_as_of_now().await
     }
 
     /// Makes the newest key in this hub's key file the current operator key. Handles `POST .../hubkeys/rotate`. If that
     /// key is already current, the request succeeds unless `afterTheft` is set.
-    pub(crate) async fn rotate_hub_key(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
+    pub(crate) async fn rotate_hub_key(&self, request: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
-        let question = body::optional_object(&asked.headers, &bytes)?;
-        let is_set = |flag: &str| json::at(&question, &["spec", flag]).and_then(Value::as_bool).unwrap_or_default();
+        let input = body::optional_object(&request.headers, &bytes)?;
+        let is_set = |flag: &str| json::at(&input, &["spec", flag]).and_then(Value::as_bool).unwrap_or_default();
         let names = if is_set("afterTheft") { Names::Renewed } else { Names::Stay };
         let (replica, sealer) = (&self.context.replica, &self.context.sealer);
         self.read_key_file();
@@ -55,8 +55,9 @@ impl ApiServer {
         let change = trust::change_key(state.trust(), sealer, (newest, names), away);
         if let Some(change) = change.map_err(|error| ApiError::internal(error.to_string()))? {
             let command = Command::ChangeKey { change: Box::new(change) };
-            replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
-                        tracing::info!(from = %present, to = %newest, after_theft = is_set("afterTheft"), "rotated the operator key");
+            replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
+            let after_theft = is_set("afterTheft");
+            tracing::info!(from = %present, to = %newest, after_theft, "rotated the operator key");
         } else if matches!(names, Names::Renewed) {
             return Err(ApiError::bad_request(format!(
                 "the operator key was not rotated: {newest}, the newest key in this hub's key file, is already in \

@@ -22,13 +22,13 @@ impl ApiServer {
     /// .../hubtrust/finish`.
     pub(crate) async fn hub_trust(
         &self,
-        asked: &Asked,
+        request: &Asked,
         step: Rotation,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
+        require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
-        let question = body::optional_object(&asked.headers, &bytes)?;
+        let input = body::optional_object(&request.headers, &bytes)?;
         let replica = &self.context.replica;
         replica.read_barrier().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
         let state = replica.state();
@@ -40,7 +40,7 @@ impl ApiServer {
                 trust::begin(state.trust(), &self.context.sealer, now, || serials.next().unwrap_or(1))
             }
             Rotation::Finish => {
-                let forced = json::at(&question, &["spec", "force"]).and_then(Value::as_bool).unwrap_or_default();
+                let forced = json::at(&input, &["spec", "force"]).and_then(Value::as_bool).unwrap_or_default();
                 let (names, count) = trust::unready(&state).map_err(refused)?;
                 if count > 0 && !forced && trust::is_rotating(state.trust()) {
                     return Err(conflict(format!(
@@ -55,7 +55,7 @@ impl ApiServer {
         };
         let record = record.map_err(refused)?;
         let command = Command::SetTrust { trust: record.clone() };
-        replica.propose(&asked.subject, &asked.source, Vec::new(), command).await?;
+        replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
         Ok(response::json(StatusCode::OK, &describe(&record)))
     }
 }

@@ -295,10 +295,10 @@ async fn update_spec(gate: &Gate<'_>, name: &str, spec: &Value) -> Answered {
 }
 
 /// Patches an Application. The body is `{"patch": "<text>", "patchType": "json" | "merge"}`.
-async fn patch(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
+async fn patch(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
     let path = object(Kind::Application, gate.namespace(), name);
-    let text = json::text(question, &["patch"]);
-    let patched = match json::text(question, &["patchType"]) {
+    let text = json::text(input, &["patch"]);
+    let patched = match json::text(input, &["patchType"]) {
         "" | "json" => gate.json_patch(&path, text.to_owned()).await?,
         "merge" => {
             let patch: Value = serde_json::from_str(text)

@@ -39,7 +39,8 @@ impl ApiServer {
         let words = match (query.get("name"), query.get("project")) {
             (Some(name), _) if is_enabled => of_application(&view, name, &query),
             (None, Some(_)) if is_enabled => {
-                let busy = |_| ApiError::too_many_requests("too many concurrent requests for project badges, try again later");
+                let busy =
+                    |_| ApiError::too_many_requests("too many concurrent requests for project badges, try again later");
                 let place = PROJECT_BADGES.try_acquire().map_err(busy)?;
                 off_thread(move || Ok((of_projects(&view, &query), place))).await?.0
             }

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_is_the_one_that_the_agent_tells() {
+    fn the_server_version_comes_from_the_agent() {
         let cluster = json!({"metadata": {"name": "east"}, "status": {"facts": {"kubernetesVersion": "v1.34.1"}}});
         let shown = shown(&cluster);
         assert_eq!((&shown["serverVersion"], &shown["info"]["serverVersion"]), (&json!("v1.34.1"), &json!("v1.34.1")));

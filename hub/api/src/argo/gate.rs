@@ -142,8 +142,9 @@ impl<'a> Gate<'a> {
         let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, media);
         let request = request.header(header::ACCEPT, JSON).body(Body::from(body));
         Box::pin(async move {
-            let request =
-                request.map_err(|error| ArgoError::invalid(format!("failed to translate the request into a Kubernetes API request: {error}")))?;
+            let request = request.map_err(|error| {
+                ArgoError::invalid(format!("failed to translate the request into a Kubernetes API request: {error}"))
+            })?;
             let (mut parts, body) = request.into_parts();
             parts.extensions = self.extensions.clone();
             parts.extensions.insert(self.identity().await?.clone());
@@ -244,8 +245,11 @@ pub(super) fn name(object: &Value) -> &str {
 async fn read(response: Response<Body>) -> Result<Value, ArgoError> {
     let unreadable = |message: String| ArgoError::new(super::Code::Internal, message);
     let collected = response.into_body().collect().await;
-    let bytes = collected.map_err(|error| unreadable(format!("failed to read the response of the hub's Kubernetes API: {error}")))?.to_bytes();
-    serde_json::from_slice(&bytes).map_err(|error| unreadable(format!("failed to parse the response of the hub's Kubernetes API: {error}")))
+    let bytes = collected
+        .map_err(|error| unreadable(format!("failed to read the response of the hub's Kubernetes API: {error}")))?
+        .to_bytes();
+    serde_json::from_slice(&bytes)
+        .map_err(|error| unreadable(format!("failed to parse the response of the hub's Kubernetes API: {error}")))
 }
 
 async fn failure(response: Response<Body>) -> ArgoError {

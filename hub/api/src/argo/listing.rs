@@ -38,7 +38,8 @@ pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
     let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
     let (body, fields) = (response.into_body().into_data_stream(), Fields::parse(gate.query("fields"), &[]));
     let mut listing = Listing { body, buffer: BytesMut::new(), filter: Filter::of(gate), fields, is_first: true };
-    let unreadable = |message: String| ArgoError::new(Code::Internal, format!("failed to read the list of Applications: {message}"));
+    let unreadable =
+        |message: String| ArgoError::new(Code::Internal, format!("failed to read the list of Applications: {message}"));
     let version = listing.head().await.map_err(unreadable)?;
     let head = listing.fields.apply(json!({"metadata": {"resourceVersion": version}, "items": []}));
     if head.get("items").is_none() {

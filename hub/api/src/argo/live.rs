@@ -57,8 +57,8 @@ pub(super) async fn answer(gate: &Gate<'_>, name: &str, path: &[&str], body: Bod
         }
         ("POST", ["resource", "actions"]) => run_old_action(gate, name, body).await,
         ("POST", ["resource", "actions", "v2"]) => {
-            let question = gate.body(body).await?;
-            run_action(gate, name, &question).await
+            let input = gate.body(body).await?;
+            run_action(gate, name, &input).await
         }
         ("GET", ["links"] | ["resource", "links"]) => {
             applications::fetch(gate, name).await?;
@@ -118,9 +118,9 @@ async fn managed_resources(gate: &Gate<'_>, name: &str) -> Answered {
 async fn manifests(gate: &Gate<'_>, name: &str) -> Answered {
     let application = applications::fetch(gate, name).await?;
     let known = ApplicationStatus::of(&application).sync().revision();
-    let asked = json!({"revisions": gate.all("revisions"), "sourcePositions": gate.all("sourcePositions")});
+    let requested = json!({"revisions": gate.all("revisions"), "sourcePositions": gate.all("sourcePositions")});
     let revisions =
-        sources::join_asked(&super::operations::by_position(&asked, sources::of_application(&application).len())?);
+        sources::join_asked(&super::operations::by_position(&requested, sources::of_application(&application).len())?);
     let mut list = part(gate, name, "manifests", &forward(gate, &["revision"], &[("revision", &revisions)])).await?;
     let texts: Vec<String> = gate::items(&mut list).iter().map(Value::to_string).collect();
     let destination = |field: &str| json::text(&application, &["spec", "destination", field]);
@@ -201,23 +201,23 @@ async fn run_old_action(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
     let body: Value = serde_json::from_slice(&bytes)
         .map_err(|error| ArgoError::invalid(format!("the body of the request is not JSON: {error}")))?;
     let action = body.as_str().unwrap_or_else(|| json::text(&body, &["action"]));
-    let mut question = json!({"action": action});
+    let mut input = json!({"action": action});
     for field in OBJECT {
-        json::set(&mut question, &[field], json!(gate.query(field)));
+        json::set(&mut input, &[field], json!(gate.query(field)));
     }
-    run_action(gate, name, &question).await
+    run_action(gate, name, &input).await
 }
 
-async fn run_action(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
-    let namespace = match json::text(question, &["appNamespace"]) {
+async fn run_action(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
+    let namespace = match json::text(input, &["appNamespace"]) {
         "" => gate.namespace(),
         namespace => namespace,
     };
     let mut forwarded = json!({});
     for field in OBJECT.iter().chain(&["action"]) {
-        json::set(&mut forwarded, &[field], json!(json::text(question, &[field])));
+        json::set(&mut forwarded, &[field], json!(json::text(input, &[field])));
     }
-    if let Some(parameters) = question.get("resourceActionParameters").filter(|list| !list.is_null()) {
+    if let Some(parameters) = input.get("resourceActionParameters").filter(|list| !list.is_null()) {
         json::set(&mut forwarded, &["parameters"], parameters.clone());
     }
     gate.post(&format!("{}/actions", object(Kind::Application, namespace, name)), &forwarded).await?;

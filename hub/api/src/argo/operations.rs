@@ -24,18 +24,20 @@ const REVISION_MIN: usize = 7;
 const ATTEMPTS_MAX: usize = 100;
 
 /// Starts a sync of an Application. Handles `POST {name}/sync`.
-pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &Value) -> Answered {
-    let has = |field: &str| question.get(field).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
+pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, input: &Value) -> Answered {
+    let has = |field: &str| input.get(field).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
     if has("manifests") {
-        return Err(ArgoError::precondition("syncing local manifests is not supported: commit them to the repository and sync that revision"));
+        return Err(ArgoError::precondition(
+            "syncing local manifests is not supported: commit them to the repository and sync that revision",
+        ));
     }
-    operate(gate, account, name, question, |application| {
-        let (revision, own) = (json::text(question, &["revision"]), sources::of_application(application));
-        let revisions = by_position(question, own.len())?;
-        let asked = sources::asked(own.len().max(1), revision, &revisions)
+    operate(gate, account, name, input, |application| {
+        let (revision, own) = (json::text(input, &["revision"]), sources::of_application(application));
+        let revisions = by_position(input, own.len())?;
+        let requested = sources::asked(own.len().max(1), revision, &revisions)
             .map_err(|error| ArgoError::invalid(error.to_string()))?;
-        let dry = question.get("dryRun") == Some(&json!(true));
-        for (revision, source) in asked.into_iter().zip(own) {
+        let dry = input.get("dryRun") == Some(&json!(true));
+        for (revision, source) in requested.into_iter().zip(own) {
             let target = match json::text(source, &["targetRevision"]) {
                 "" => "HEAD",
                 target => target,
@@ -49,7 +51,7 @@ pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &
         for (theirs, ours) in
             [("dryRun", "dryRun"), ("prune", "prune"), ("strategy", "syncStrategy"), ("resources", "resources")]
         {
-            if let Some(value) = question.get(theirs).filter(|value| !value.is_null()) {
+            if let Some(value) = input.get(theirs).filter(|value| !value.is_null()) {
                 json::set(&mut sync, &[ours], value.clone());
             }
         }
@@ -60,9 +62,8 @@ pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &
             json::set(&mut sync, &["revisions"], json!(revisions));
         }
         // Argo CD's shape is `{"items": [...]}`. Some clients send the list itself.
-        let options = question.get("syncOptions").filter(|options| options.is_array());
-        let options =
-            options.or_else(|| json::at(question, &["syncOptions", "items"]).filter(|items| items.is_array()));
+        let options = input.get("syncOptions").filter(|options| options.is_array());
+        let options = options.or_else(|| json::at(input, &["syncOptions", "items"]).filter(|items| items.is_array()));
         if let Some(options) = options.or_else(|| json::at(application, &["spec", "syncPolicy", "syncOptions"])) {
             json::set(&mut sync, &["syncOptions"], options.clone());
         }
@@ -73,8 +74,8 @@ pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, question: &
 
 /// Returns one revision per source, built from the request's `revisions` and `sourcePositions`. Sources that are not
 /// listed get an empty string. The result is empty if the request lists no revision.
-pub(super) fn by_position(question: &Value, sources: usize) -> Result<Vec<String>, ArgoError> {
-    let list = |field: &str| question.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+pub(super) fn by_position(input: &Value, sources: usize) -> Result<Vec<String>, ArgoError> {
+    let list = |field: &str| input.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let (revisions, positions) = (list("revisions"), list("sourcePositions"));
     if revisions.len() != positions.len() {
         return Err(ArgoError::invalid("revisions and sourcePositions must have the same length"));
@@ -83,7 +84,9 @@ pub(super) fn by_position(question: &Value, sources: usize) -> Result<Vec<String
     for (revision, position) in revisions.iter().zip(positions) {
         let number = position.as_u64().or_else(|| position.as_str()?.parse().ok());
         let place = number.and_then(|number| all.get_mut(usize::try_from(number).ok()?.checked_sub(1)?));
-        let outside = || ArgoError::invalid(format!("source position {position} is out of range: it must be from 1 to {sources}"));
+        let outside = || {
+            ArgoError::invalid(format!("source position {position} is out of range: it must be from 1 to {sources}"))
+        };
         *place.ok_or_else(outside)? =
             revision.as_str().ok_or_else(|| ArgoError::invalid("each item of revisions must be a string"))?.to_owned();
     }
@@ -91,15 +94,15 @@ pub(super) fn by_position(question: &Value, sources: usize) -> Result<Vec<String
 }
 
 /// Starts a rollback to an entry of an Application's history. Handles `POST {name}/rollback`.
-pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, question: &Value) -> Answered {
+pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, input: &Value) -> Answered {
     // grpc-gateway writes 64-bit integers as strings, and accepts both strings and numbers.
-    let id = match question.get("id") {
+    let id = match input.get("id") {
         Some(Value::String(text)) => text.parse().ok(),
         Some(value) => value.as_u64(),
         None => Some(0),
     };
-    let revision = json::text(question, &["revision"]);
-    let mut request = question.clone();
+    let revision = json::text(input, &["revision"]);
+    let mut request = input.clone();
     if let Some(id) = id.filter(|_| revision.is_empty()) {
         json::set(&mut request, &["infos"], json!([{"name": HISTORY_ID_INFO, "value": id.to_string()}]));
     }
@@ -114,7 +117,7 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, questio
         };
         let Some(entry) = entry else {
             let what = match revision {
-                "" => format!("id {}", question.get("id").map(Value::to_string).unwrap_or_default()),
+                "" => format!("id {}", input.get("id").map(Value::to_string).unwrap_or_default()),
                 revision => format!("revision {revision}"),
             };
             return Err(ArgoError::invalid(format!("application {name} does not have deployment with {what}")));
@@ -126,7 +129,7 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, questio
             }
         }
         for field in ["dryRun", "prune"] {
-            if let Some(value) = question.get(field).filter(|value| value.is_boolean()) {
+            if let Some(value) = input.get(field).filter(|value| value.is_boolean()) {
                 json::set(&mut sync, &[field], value.clone());
             }
         }
@@ -144,7 +147,7 @@ async fn operate(
     gate: &Gate<'_>,
     account: &str,
     name: &str,
-    question: &Value,
+    input: &Value,
     sync: impl Fn(&Value) -> Result<Value, ArgoError>,
 ) -> Answered {
     let path = object(Kind::Application, gate.namespace(), name);
@@ -159,11 +162,11 @@ async fn operate(
             return Err(ArgoError::precondition("another operation is already in progress"));
         }
         let mut operation = json!({"sync": sync, "initiatedBy": {"username": account}});
-        if let Some(infos) = question.get("infos").filter(|infos| infos.is_array()) {
+        if let Some(infos) = input.get("infos").filter(|infos| infos.is_array()) {
             json::set(&mut operation, &["info"], infos.clone());
         }
         let own = json::at(&application, &["spec", "syncPolicy", "retry"]);
-        if let Some(retry) = question.get("retryStrategy").filter(|retry| retry.is_object()).or(own) {
+        if let Some(retry) = input.get("retryStrategy").filter(|retry| retry.is_object()).or(own) {
             json::set(&mut operation, &["retry"], retry.clone());
         }
         let revision = json::text(&application, &["metadata", "resourceVersion"]);

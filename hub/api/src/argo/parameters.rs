@@ -155,7 +155,8 @@ impl Checker {
         let hint = similar.map(|similar| format!("; did you mean `{similar}`?")).unwrap_or_default();
         let subject = format!("the {noun} `{}` is not supported on this route", shorten(name));
         if limits.is_some() {
-            let message = format!("{subject}. Ignoring it could change more than you intended, so nothing was written{hint}");
+            let message =
+                format!("{subject}. Ignoring it could change more than you intended, so nothing was written{hint}");
             return Err(ArgoError::invalid(message));
         }
         self.warnings.push(format!("{subject} and has no effect{hint}"));
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_refused_if_a_limit_would_be_missed() {
+    fn a_write_is_rejected_if_a_restriction_would_be_ignored() {
         for (pattern, query, mut body) in [
             ("DELETE applications/*", &[("cascde", "false")][..], Value::Null),
             ("DELETE applications/*", &[("cascade", "no")], Value::Null),

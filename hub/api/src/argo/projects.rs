@@ -57,8 +57,8 @@ async fn list(gate: &Gate<'_>) -> Answered {
 }
 
 /// Creates a project, or updates it if `upsert` is set. The body is `{"project": {...}, "upsert": true}`.
-async fn create(gate: &Gate<'_>, question: &Value) -> Answered {
-    let project = payload(question)?;
+async fn create(gate: &Gate<'_>, input: &Value) -> Answered {
+    let project = payload(input)?;
     match gate.post(&collection(Kind::AppProject, CONTROL_NAMESPACE), project).await {
         Err(error) if error.reason == "AlreadyExists" => {
             let name = gate::name(project);
@@ -67,7 +67,7 @@ async fn create(gate: &Gate<'_>, question: &Value) -> Answered {
             if existing.get("spec") == project.get("spec") {
                 return Ok(gate::json(&existing));
             }
-            if question.get("upsert") != Some(&json!(true)) {
+            if input.get("upsert") != Some(&json!(true)) {
                 let message = "existing project spec is different, use upsert flag to force update";
                 return Err(ArgoError::invalid(message));
             }
@@ -77,8 +77,8 @@ async fn create(gate: &Gate<'_>, question: &Value) -> Answered {
     }
 }
 
-async fn update(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
-    let project = payload(question)?;
+async fn update(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
+    let project = payload(input)?;
     let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
     let named = json::text(project, &["metadata", "resourceVersion"]);
     let existing = gate.get(&path).await?;
@@ -93,8 +93,8 @@ async fn update(gate: &Gate<'_>, name: &str, question: &Value) -> Answered {
     replace_spec(gate, &path, project).await
 }
 
-fn payload(question: &Value) -> Result<&Value, ArgoError> {
-    let project = question.get("project").filter(|project| project.is_object());
+fn payload(input: &Value) -> Result<&Value, ArgoError> {
+    let project = input.get("project").filter(|project| project.is_object());
     project.ok_or_else(|| ArgoError::invalid("missing payload 'project' in request"))
 }
 

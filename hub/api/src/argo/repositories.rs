@@ -32,10 +32,10 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
         ("PUT", [url]) => update(gate, "repository", url, &gate.body(body).await?).await,
         ("DELETE", [url]) => delete(gate, "repository", url).await,
         ("POST", [url, "validate"]) => validate(gate, url, body).await,
-        ("GET", [_, "apps" | "helmcharts" | "oci-tags" | "refs"]) | ("POST", [_, "appdetails"]) => {
-            Err(unimplemented("browsing a repository is not supported; to see the rendered manifests of an Application, run \
-                 `windlass app manifests`"))
-        }
+        ("GET", [_, "apps" | "helmcharts" | "oci-tags" | "refs"]) | ("POST", [_, "appdetails"]) => Err(unimplemented(
+            "browsing a repository is not supported; to see the rendered manifests of an Application, run \
+                 `windlass app manifests`",
+        )),
         _ => Err(ArgoError::no_such_path()),
     }
 }

@@ -28,17 +28,21 @@ pub(super) async fn metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Ans
     let found = applications::fetch(gate, name).await?;
     let status = ApplicationStatus::of(&found);
     let entries = status.history().iter().rev().chain(status.sync().as_json());
-    let (entry, place) = entries
-        .filter_map(|entry| Some((entry, place_of(revision, entry)?)))
-        .next()
-        .ok_or_else(|| ArgoError::new(Code::NotFound, format!("revision {revision} is not in the history or the sync status of Application {name}")))?;
+    let (entry, place) =
+        entries.filter_map(|entry| Some((entry, place_of(revision, entry)?))).next().ok_or_else(|| {
+            ArgoError::new(
+                Code::NotFound,
+                format!("revision {revision} is not in the history or the sync status of Application {name}"),
+            )
+        })?;
     let source = sources::of(entry.get("comparedTo").unwrap_or(entry)).get(place).unwrap_or(&Value::Null);
-    let (said, warning) = match authorship(gate, application::project(&found), source, revision).await {
-        Ok(said) => (said.unwrap_or_default(), None),
+    let (commit, warning) = match authorship(gate, application::project(&found), source, revision).await {
+        Ok(commit) => (commit.unwrap_or_default(), None),
         Err(reason) => (Authorship::default(), Some(format!("failed to read the commit: {reason}"))),
     };
-    let date = said.at.map(|at| json!(at.rfc3339())).or_else(|| entry.get("deployedAt").cloned());
-    let mut response = gate::json(&json!({"author": said.author, "date": date, "message": said.message, "tags": []}));
+    let date = commit.at.map(|at| json!(at.rfc3339())).or_else(|| entry.get("deployedAt").cloned());
+    let mut response =
+        gate::json(&json!({"author": commit.author, "date": date, "message": commit.message, "tags": []}));
     response::warn(&mut response, warning.as_slice());
     Ok(response)
 }

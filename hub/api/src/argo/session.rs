@@ -26,8 +26,8 @@ const COOKIE_ATTRIBUTES: &str = "path=/; SameSite=lax; httpOnly; Secure";
 /// Signs in with a user name and password and returns a token. Handles `POST /api/v1/session`.
 pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
     require_same_site(&gate.headers)?;
-    let question = gate.body(body).await?;
-    let (user, password) = (json::text(&question, &["username"]), json::text(&question, &["password"]));
+    let input = gate.body(body).await?;
+    let (user, password) = (json::text(&input, &["username"]), json::text(&input, &["password"]));
     if user.is_empty() || password.is_empty() {
         return Err(ArgoError::new(Code::Unauthenticated, "no credentials supplied"));
     }
@@ -152,11 +152,15 @@ pub(super) async fn accounts(gate: &Gate<'_>, path: &[&str], body: Body) -> Answ
         },
         ("GET", [name]) => gate.get(&at(name, "")).await?,
         ("PUT", ["password"]) => {
-            let question = gate.body(body).await?;
-            let name = Some(json::text(&question, &["name"])).filter(|name| !name.is_empty()).or(own);
-            let name = name.ok_or_else(|| ArgoError::invalid("the field name is required: you are not signed in with a local account, and only local accounts \
-                 have passwords"))?;
-            gate.put(&at(name, "/password"), &question).await?
+            let input = gate.body(body).await?;
+            let name = Some(json::text(&input, &["name"])).filter(|name| !name.is_empty()).or(own);
+            let name = name.ok_or_else(|| {
+                ArgoError::invalid(
+                    "the field name is required: you are not signed in with a local account, and only local accounts \
+                 have passwords",
+                )
+            })?;
+            gate.put(&at(name, "/password"), &input).await?
         }
         ("POST", [name, "token"]) => gate.post(&at(name, "/tokens"), &gate.body(body).await?).await?,
         ("DELETE", [name, "token", id]) => {

@@ -78,8 +78,8 @@ async fn create(gate: &Gate<'_>, set: &Value) -> Answered {
 }
 
 /// Returns the Applications that an ApplicationSet would generate. The body is `{"applicationSet": {...}}`.
-async fn generate(gate: &Gate<'_>, question: &Value) -> Answered {
-    let mut set = question.get("applicationSet").cloned().unwrap_or_default();
+async fn generate(gate: &Gate<'_>, input: &Value) -> Answered {
+    let mut set = input.get("applicationSet").cloned().unwrap_or_default();
     if !set.is_object() {
         return Err(ArgoError::invalid("applicationSet: required"));
     }

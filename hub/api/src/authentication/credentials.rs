@@ -95,29 +95,29 @@ impl CredentialRoute {
 impl ApiServer {
     pub(crate) async fn credentials(
         &self,
-        asked: &Asked,
+        request: &Asked,
         route: &CredentialRoute,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
-        if asked.method == Method::GET {
+        if request.method == Method::GET {
             return self.show_credentials(route).await;
         }
-        if asked.query.mode()? == Mode::DryRun {
+        if request.query.mode()? == Mode::DryRun {
             return Err(ApiError::bad_request("dryRun is not supported for tokens and passwords: nothing was changed"));
         }
-        let question = self.small_body(body).await?;
+        let input = self.small_body(body).await?;
         let mut attempt = 1;
         loop {
             let state = self.newest_state().await?;
-            let done = match (route, &asked.method) {
+            let done = match (route, &request.method) {
                 (CredentialRoute::Password(name), &Method::PUT) => {
-                    self.set_password(asked, &state, name, &question).await
+                    self.set_password(request, &state, name, &input).await
                 }
                 (CredentialRoute::Tokens(whose, None), &Method::POST) => {
-                    self.issue_token(asked, &state, whose, &question).await
+                    self.issue_token(request, &state, whose, &input).await
                 }
                 (CredentialRoute::Tokens(whose, Some(id)), &Method::DELETE) => {
-                    self.revoke_token(asked, &state, whose, id).await
+                    self.revoke_token(request, &state, whose, id).await
                 }
                 _ => Err(ApiError::method_not_allowed()),
             };
@@ -155,29 +155,25 @@ impl ApiServer {
     }
 
     /// Sets an account's password. The body is `{"currentPassword", "newPassword"}`.
-    async fn set_password(
-        &self,
-        asked: &Asked,
-        state: &State,
-        name: &str,
-        question: &Value,
-    ) -> Result<Value, ApiError> {
+    async fn set_password(&self, request: &Asked, state: &State, name: &str, input: &Value) -> Result<Value, ApiError> {
         let settings = self.sign_in_settings(state)?;
         if !account(&settings, name)?.has_login {
             return Err(ApiError::bad_request(format!(
                 "account '{name}' does not have login capability: see argocd-cm"
             )));
         }
-        let current = json::text(question, &["currentPassword"]);
+        let current = json::text(input, &["currentPassword"]);
         // The primary token may replace the current password. Other tokens may not, because they expire and a password
         // does not.
-        if is_own(&asked.identity, name) && settings.account_of(&blake3::hash(current.as_bytes())) != Some(name) {
-            self.prove_password(name, current, asked.source.parse().ok()).await.map_err(|error| match error.code {
-                StatusCode::UNAUTHORIZED => ApiError::bad_request("current password does not match"),
-                _ => error,
+        if is_own(&request.identity, name) && settings.account_of(&blake3::hash(current.as_bytes())) != Some(name) {
+            self.prove_password(name, current, request.source.parse().ok()).await.map_err(|error| {
+                match error.code {
+                    StatusCode::UNAUTHORIZED => ApiError::bad_request("current password does not match"),
+                    _ => error,
+                }
             })?;
         }
-        let (new, salt) = (json::text(question, &["newPassword"]).to_owned(), self.context.replica.random_bytes()?);
+        let (new, salt) = (json::text(input, &["newPassword"]).to_owned(), self.context.replica.random_bytes()?);
         let turn = self.authenticator.guesses.turn().await?;
         let hash = off_thread(move || {
             let hash = PasswordHash::new(&new, settings.password_pattern.as_deref(), salt);
@@ -188,7 +184,7 @@ impl ApiServer {
             (account_key(name, "password"), Some(hash.await?.expose().to_owned())),
             (account_key(name, "passwordMtime"), Some(self.context.replica.time_of_day().rfc3339())),
         ];
-        self.vault()?.edit(author(asked), state, SETTINGS_SECRET, &changes).await?;
+        self.vault()?.edit(author(request), state, SETTINGS_SECRET, &changes).await?;
         Ok(json!({}))
     }
 
@@ -196,10 +192,10 @@ impl ApiServer {
     /// optional.
     async fn issue_token(
         &self,
-        asked: &Asked,
+        request: &Asked,
         state: &State,
         whose: &Whose,
-        question: &Value,
+        input: &Value,
     ) -> Result<Value, ApiError> {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(state)?);
         let mut all = Tokens::of(vault, state, holder(state, &settings, whose)?);
@@ -209,7 +205,7 @@ impl ApiServer {
                 "account '{name}' is disabled or does not have apiKey capability: see argocd-cm"
             )));
         }
-        let id = match json::text(question, &["id"]) {
+        let id = match json::text(input, &["id"]) {
             "" => self.context.replica.new_uid()?,
             id => id.to_owned(),
         };
@@ -225,17 +221,19 @@ impl ApiServer {
             return Err(ApiError::bad_request(format!("'{name}' already has a token with id '{id}'")));
         }
         if all.tokens.len() >= TOKENS_MAX {
-            return Err(ApiError::bad_request(format!("'{name}' already has the maximum of {TOKENS_MAX} tokens: delete one first")));
+            return Err(ApiError::bad_request(format!(
+                "'{name}' already has the maximum of {TOKENS_MAX} tokens: delete one first"
+            )));
         }
-        let expires_at = life(question)?.map(|seconds| now + seconds);
+        let expires_at = life(input)?.map(|seconds| now + seconds);
         let token = all.issue(id.clone(), now, expires_at, vault.sealer.random()?);
-        all.keep(vault, author(asked), state).await?;
+        all.keep(vault, author(request), state).await?;
         Ok(json!({"token": token, "id": id, "issuedAt": now, "expiresAt": expires_at}))
     }
 
     /// Revokes a token. `id` is its ID or its issue time in Unix seconds, by which Argo CD identifies project role
     /// tokens.
-    async fn revoke_token(&self, asked: &Asked, state: &State, whose: &Whose, id: &str) -> Result<Value, ApiError> {
+    async fn revoke_token(&self, request: &Asked, state: &State, whose: &Whose, id: &str) -> Result<Value, ApiError> {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(state)?);
         let mut all = Tokens::of(vault, state, holder(state, &settings, whose)?);
         let mut named: Vec<_> = all.tokens.extract_if(.., |token| token.id == id).collect();
@@ -245,14 +243,17 @@ impl ApiServer {
         match (named.len(), primary_id(&settings, &all.holder).filter(|primary| *primary == id)) {
             (0, None) => return Err(absent(format!("token with id '{id}' does not exist"))),
             (0, Some(ADMIN_ACCOUNT)) => {
-                let message =
-                    "the primary token of admin cannot be deleted; to replace it, run `windlass account \
+                let message = "the primary token of admin cannot be deleted; to replace it, run `windlass account \
                      generate-token -a admin`";
                 return Err(ApiError::bad_request(message));
             }
-            (0, Some(name)) => vault.edit(author(asked), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,
-            (1, _) => all.keep(vault, author(asked), state).await?,
-            _ => return Err(ApiError::bad_request(format!("several tokens were issued at the time {id}: specify the token by its id instead"))),
+            (0, Some(name)) => vault.edit(author(request), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,
+            (1, _) => all.keep(vault, author(request), state).await?,
+            _ => {
+                return Err(ApiError::bad_request(format!(
+                    "several tokens were issued at the time {id}: specify the token by its id instead"
+                )));
+            }
         }
         Ok(json!({}))
     }
@@ -262,8 +263,8 @@ fn is_own(who: &Identity, account: &str) -> bool {
     who.origin == Origin::Account && who.subject == account
 }
 
-fn author(asked: &Asked) -> Author<'_> {
-    Author { subject: &asked.subject, source: &asked.source }
+fn author(request: &Asked) -> Author<'_> {
+    Author { subject: &request.subject, source: &request.source }
 }
 
 fn absent(message: String) -> ApiError {
@@ -297,14 +298,14 @@ fn show_tokens(settings: &Settings, all: &Tokens) -> Vec<Value> {
 
 /// Returns a token's lifetime in seconds from `expiresIn`, or `None` if it never expires. gRPC clients send the number
 /// as a string.
-fn life(question: &Value) -> Result<Option<u64>, ApiError> {
-    let Some(given) = question.get("expiresIn").filter(|given| !given.is_null()) else { return Ok(None) };
+fn life(input: &Value) -> Result<Option<u64>, ApiError> {
+    let Some(given) = input.get("expiresIn").filter(|given| !given.is_null()) else { return Ok(None) };
     match given.as_u64().or_else(|| given.as_str()?.parse().ok()) {
         Some(0) => Ok(None),
         Some(seconds @ ..=LIFE_SECONDS_MAX) => Ok(Some(seconds)),
-        _ => {
-            Err(ApiError::bad_request(format!("expiresIn must be a number of seconds up to {LIFE_SECONDS_MAX}, or 0 for a token that never \
-                 expires")))
-        }
+        _ => Err(ApiError::bad_request(format!(
+            "expiresIn must be a number of seconds up to {LIFE_SECONDS_MAX}, or 0 for a token that never \
+                 expires"
+        ))),
     }
 }

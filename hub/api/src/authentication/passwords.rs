@@ -62,7 +62,9 @@ impl Guesses {
     /// the client disconnects.
     pub(super) async fn turn(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         let turn = tokio::time::timeout(QUEUE_TIME_MAX, Arc::clone(&self.hashing).acquire_owned()).await;
-        turn.ok().and_then(Result::ok).ok_or_else(|| ApiError::too_many_requests("too many concurrent sign-ins, try again later"))
+        turn.ok()
+            .and_then(Result::ok)
+            .ok_or_else(|| ApiError::too_many_requests("too many concurrent sign-ins, try again later"))
     }
 }
 

@@ -66,23 +66,23 @@ impl ApiServer {
             // Otherwise another site could sign the browser in to an account that the attacker controls.
             browser::require_same_site(&parts.headers)?;
         }
-        let question = self.small_body(body).await?;
+        let input = self.small_body(body).await?;
         let mut response = match (route, &parts.method) {
             (SignInRoute::Session, &Method::GET) => match browser::ticket(vault, &parts.headers) {
                 Some(ticket) => self.show_session(&parts, self.renew(&ticket, Purpose::Cookie, address).await?),
                 None => self.show_session(&parts, None),
             },
             (SignInRoute::Session, &Method::POST) => {
-                let proven = self.prove(&question, address).await?;
+                let proven = self.prove(&input, address).await?;
                 let (session, identity) = self.begin_session(proven, address).await?;
                 self.show_session(&parts, Some((session.short_ticket(Purpose::Cookie, vault.now()), identity)))
             }
             (SignInRoute::Session, &Method::DELETE) => self.leave(&parts, address).await,
-            (SignInRoute::Token, &Method::POST) => self.give_token(&question, address).await,
+            (SignInRoute::Token, &Method::POST) => self.give_token(&input, address).await,
             (SignInRoute::Login, &Method::GET) => {
                 self.send_browser(&parts).await.or_else(|error| back_to_page(&parts, error))
             }
-            (SignInRoute::Login, &Method::POST) => self.send_command_line(&question).await,
+            (SignInRoute::Login, &Method::POST) => self.send_command_line(&input).await,
             (SignInRoute::Callback, &Method::GET) => {
                 self.receive_browser(&parts, address).await.or_else(|error| back_to_page(&parts, error))
             }
@@ -95,8 +95,8 @@ impl ApiServer {
     /// Reads a JSON object of at most `BODY_BYTES_MAX` from a request body. An empty body is treated as `{}`.
     pub(super) async fn small_body(&self, body: Body) -> Result<Value, ApiError> {
         let bytes = body::read(body, BODY_BYTES_MAX, self.context.limits.body_timeout).await?;
-        let question = if bytes.is_empty() { Some(json!({})) } else { serde_json::from_slice(&bytes).ok() };
-        question.filter(Value::is_object).ok_or_else(|| ApiError::bad_request("the request body must be a JSON object"))
+        let input = if bytes.is_empty() { Some(json!({})) } else { serde_json::from_slice(&bytes).ok() };
+        input.filter(Value::is_object).ok_or_else(|| ApiError::bad_request("the request body must be a JSON object"))
     }
 
     /// Signs in and returns a bearer token that needs no renewal, for Argo CD's clients. If `secret` is already a valid
@@ -172,8 +172,8 @@ impl ApiServer {
 
     /// Verifies the `username` and `password`, or the `token`, in a sign-in request. Session tickets are not accepted,
     /// because the new session would outlive the ticket's session.
-    async fn prove(&self, question: &Value, address: Option<IpAddr>) -> Result<Proven, ApiError> {
-        match ["username", "password", "token"].map(|field| json::text(question, &[field])) {
+    async fn prove(&self, input: &Value, address: Option<IpAddr>) -> Result<Proven, ApiError> {
+        match ["username", "password", "token"].map(|field| json::text(input, &[field])) {
             ["", _, ""] | [_, "", ""] => Err(ApiError::bad_request("specify either username and password, or token")),
             [name, password, ""] => self.prove_name(name, password, address).await,
             [_, _, token] => {
@@ -200,8 +200,11 @@ impl ApiServer {
         address: Option<IpAddr>,
     ) -> Result<(Session, Identity), ApiError> {
         let (settings, identity) = (self.sign_in_settings(&self.context.replica.state())?, proven.identity.clone());
-        let full =
-            || ApiError::too_many_requests(format!("the limit of {SESSIONS_MAX} sessions is reached: use an API token, or try again later"));
+        let full = || {
+            ApiError::too_many_requests(format!(
+                "the limit of {SESSIONS_MAX} sessions is reached: use an API token, or try again later"
+            ))
+        };
         let session = Session::begin(self.vault()?, &settings, proven).await?.ok_or_else(full)?;
         self.note_sign_in(&identity.label(), address, SignInOutcome::SignedIn);
         Ok((session, identity))
@@ -243,10 +246,10 @@ impl ApiServer {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(&self.context.replica.state())?);
         let sso = settings.provider.as_ref().ok().map(|provider| json!({"name": provider.config.name}));
         let Some((ticket, identity)) = found else {
-            let mut nobody = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
-            let Some(refusal) = left_refusal(parts) else { return Ok(response::json(StatusCode::OK, &nobody)) };
-            response::put(&mut nobody, "refusal", refusal.into());
-            let mut response = response::json(StatusCode::OK, &nobody);
+            let mut anonymous = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
+            let Some(refusal) = left_refusal(parts) else { return Ok(response::json(StatusCode::OK, &anonymous)) };
+            response::put(&mut anonymous, "refusal", refusal.into());
+            let mut response = response::json(StatusCode::OK, &anonymous);
             browser::set_cookie(&mut response, browser::REFUSAL, "", 0);
             return Ok(response);
         };
@@ -261,13 +264,12 @@ impl ApiServer {
 
     /// Returns a short-lived bearer token and a `refreshToken`. The request must contain a refresh token, a password or
     /// API token, or the result of a single sign-on flow.
-    async fn give_token(&self, question: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
+    async fn give_token(&self, input: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
         let vault = self.vault()?;
-        let [renewal, flow, state, code] =
-            ["refreshToken", "flow", "state", "code"].map(|it| json::text(question, &[it]));
+        let [renewal, flow, state, code] = ["refreshToken", "flow", "state", "code"].map(|it| json::text(input, &[it]));
         let (renewal, (ticket, identity)) = if renewal.is_empty() {
             let proven = match flow {
-                "" => self.prove(question, address).await?,
+                "" => self.prove(input, address).await?,
                 flow => self.come_back(Frontend::CommandLine, flow, state, code, address).await?.0,
             };
             let (session, identity) = self.begin_session(proven, address).await?;

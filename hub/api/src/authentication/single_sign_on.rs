@@ -56,9 +56,11 @@ impl ApiServer {
 
     /// Starts single sign-on for the CLI. Handles `POST /auth/login`, whose body contains the local `port` on which the
     /// CLI awaits the callback.
-    pub(super) async fn send_command_line(&self, question: &Value) -> Result<Response<Body>, ApiError> {
-        let port = question.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
-        let port = port.ok_or_else(|| ApiError::bad_request("port is required: specify the local port that receives the single sign-on callback"))?;
+    pub(super) async fn send_command_line(&self, input: &Value) -> Result<Response<Body>, ApiError> {
+        let port = input.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
+        let port = port.ok_or_else(|| {
+            ApiError::bad_request("port is required: specify the local port that receives the single sign-on callback")
+        })?;
         let provider = self.sign_in_settings(&self.context.replica.state())?.provider.clone()?;
         let (url, flow) =
             provider.begin(Frontend::CommandLine, format!("http://localhost:{port}/auth/callback")).await?;
@@ -76,7 +78,8 @@ impl ApiServer {
         if let Some(error) = query.get("error") {
             // An attacker can craft this URL, so accept only a short error code and no free text for the login page.
             let code: String = error.chars().take_while(|it| it.is_ascii_lowercase() || *it == '_').take(40).collect();
-            return Err(self.turn_away(address, refusal(format!("single sign-on failed: the identity provider returned {code}"))));
+            return Err(self
+                .turn_away(address, refusal(format!("single sign-on failed: the identity provider returned {code}"))));
         }
         let sealed = browser::cookie(&parts.headers, browser::FLOW).unwrap_or_default();
         let [state, code] = ["state", "code"].map(|name| query.get(name).unwrap_or_default());
@@ -106,15 +109,22 @@ impl ApiServer {
                 && blake3::hash(flow.state.as_bytes()) == blake3::hash(state.as_bytes())
         };
         let Some(Pending { flow, return_url, .. }) = self.open_flow(sealed).filter(is_ours) else {
-            let message =
-                "this sign-in attempt has expired, or was started in another browser or at another hub URL: sign \
+            let message = "this sign-in attempt has expired, or was started in another browser or at another hub URL: sign \
                  in again";
             return Err(self.turn_away(address, refusal(message)));
         };
         let provider = self.sign_in_settings(&self.context.replica.state())?.provider.clone()?;
         let grant = Box::pin(provider.finish(flow, code, now)).await;
         let proven = Proven::by_provider(&provider, grant.map_err(|error| self.turn_away(address, error.into()))?);
-        Ok((proven.ok_or_else(|| self.turn_away(address, refusal("the ID token has no subject, or its issuer differs from the one in oidc.config")))?, return_url))
+        Ok((
+            proven.ok_or_else(|| {
+                self.turn_away(
+                    address,
+                    refusal("the ID token has no subject, or its issuer differs from the one in oidc.config"),
+                )
+            })?,
+            return_url,
+        ))
     }
 
     fn seal_flow(&self, flow: Flow, return_url: &str) -> Result<String, ApiError> {
@@ -150,8 +160,8 @@ pub(super) fn left_refusal(parts: &Parts) -> Option<String> {
 /// URLs.
 pub(super) fn home(settings: &Settings, parts: &Parts) -> String {
     let host = parts.uri.authority().map(Authority::as_str).or_else(|| parts.headers.get(header::HOST)?.to_str().ok());
-    let asked = format!("https://{}", host.unwrap_or_default());
-    settings.urls.first().filter(|_| !settings.urls.contains(&asked)).cloned().unwrap_or(asked)
+    let requested = format!("https://{}", host.unwrap_or_default());
+    settings.urls.first().filter(|_| !settings.urls.contains(&requested)).cloned().unwrap_or(requested)
 }
 
 /// Returns whether a URL is a path on this hub. Backslashes and tabs are rejected, because browsers read `\` as `/` and
@@ -162,7 +172,8 @@ fn is_local(url: &str) -> bool {
 }
 
 fn redirect(url: &str) -> Result<Response<Body>, ApiError> {
-    let location = HeaderValue::from_str(url).map_err(|_| ApiError::internal("the redirect URL is not a valid header value"))?;
+    let location =
+        HeaderValue::from_str(url).map_err(|_| ApiError::internal("the redirect URL is not a valid header value"))?;
     let mut response = response::plain(StatusCode::SEE_OTHER, "");
     response.headers_mut().insert(header::LOCATION, location);
     Ok(response)

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_others_frees_nobody() {
+    fn a_flood_of_new_keys_does_not_evict_a_blocked_key() {
         let (throttle, now) = (Throttle::new(2, WINDOW), Instant::now());
         for key in std::iter::once(0).chain(0..KEYS_MAX + 5) {
             throttle.count(key, now).unwrap();

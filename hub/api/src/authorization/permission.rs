@@ -27,8 +27,8 @@ pub(crate) struct Question<'a> {
 impl Route {
     /// Returns the permission that a request to this route requires. The match is exhaustive, so a new route does not
     /// compile until it has a permission.
-    pub(crate) fn permission(&self, question: &Question<'_>, objects: &Guarded<'_>) -> Permission {
-        let is_read = question.method == Method::GET;
+    pub(crate) fn permission(&self, input: &Question<'_>, objects: &Guarded<'_>) -> Permission {
+        let is_read = input.method == Method::GET;
         let named =
             |verb, kind, namespace: &str, name: &str| objects.on_name(verb, &ObjectKey::new(kind, namespace, name));
         let some_application = || objects.on_some(Verb::Get, Kind::Application, None);
@@ -52,23 +52,19 @@ impl Route {
             // Clients read the hub status to find another hub when theirs is down, so read access to any Application is
             // enough.
             Self::HubStatus => Permission::to(Resource::Hubs, "get", "*").or(some_application()),
-            Self::Credential(route) => {
-                route.need(question.method, question.who).map_or(Permission::NONE, Permission::Need)
-            }
+            Self::Credential(route) => route.need(input.method, input.who).map_or(Permission::NONE, Permission::Need),
             Self::AuditRecords => whole_audit(),
             Self::RolloutDecisions => whole_audit().or(some_application()),
-            Self::Resource(target) => resource(target, question.method, objects),
+            Self::Resource(target) => resource(target, input.method, objects),
             Self::JoinToken { cluster } => objects.on_join_token(cluster),
             Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } => {
-                objects.on_preview(&ObjectKey::new(Kind::Application, namespace, name), question.body)
+                objects.on_preview(&ObjectKey::new(Kind::Application, namespace, name), input.body)
             }
-            Self::Ask { namespace, name, part } => {
-                asked(&NamespacedName::new(namespace, name), *part, question, objects)
-            }
+            Self::Ask { namespace, name, part } => asked(&NamespacedName::new(namespace, name), *part, input, objects),
             Self::Generate { namespace } => {
                 // Check the ApplicationSet with the project restrictions that the handler will apply, as for a write.
-                let mut set = question.body.clone();
+                let mut set = input.body.clone();
                 sets::MARKS.iter().for_each(|mark| json::set(&mut set, mark, "true".into()));
                 objects.on_preview(&ObjectKey::new(Kind::ApplicationSet, namespace, manifest::name(&set)), &set)
             }
@@ -76,9 +72,8 @@ impl Route {
             Self::Undelete { namespace, name } => {
                 named(if is_read { Verb::Get } else { Verb::Update }, Kind::ApplicationSet, namespace, name)
             }
-            Self::RepositoryCheck => objects.on_repository_check(
-                question.body.get("spec").filter(|spec| spec.is_object()).unwrap_or(question.body),
-            ),
+            Self::RepositoryCheck => objects
+                .on_repository_check(input.body.get("spec").filter(|spec| spec.is_object()).unwrap_or(input.body)),
         }
     }
 
@@ -131,19 +126,19 @@ fn resource(target: &Target, method: &Method, objects: &Guarded<'_>) -> Permissi
     objects.on_name(verb, &key)
 }
 
-fn asked(application: &NamespacedName, part: AskPart, question: &Question<'_>, objects: &Guarded<'_>) -> Permission {
+fn asked(application: &NamespacedName, part: AskPart, input: &Question<'_>, objects: &Guarded<'_>) -> Permission {
     let to = |resource, action: &str| objects.on_application(resource, action, application);
     let more = match part {
         AskPart::Logs => to(Resource::Logs, "get"),
         AskPart::Events | AskPart::ResourceTree => Permission::NONE,
-        AskPart::Actions | AskPart::ManagedResources if question.method == Method::GET => Permission::NONE,
+        AskPart::Actions | AskPart::ManagedResources if input.method == Method::GET => Permission::NONE,
         AskPart::Actions => {
-            let (object, action) = live::action_of(question.body);
+            let (object, action) = live::action_of(input.body);
             to(Resource::Applications, &format!("action/{}/{}/{action}", object.group, object.kind))
         }
         AskPart::ManagedResources => {
-            let verb = if question.method == Method::DELETE { Verb::Delete } else { Verb::Update };
-            objects.on_deployed(verb, application, &live::object_of(question.query, "namespace"))
+            let verb = if input.method == Method::DELETE { Verb::Delete } else { Verb::Update };
+            objects.on_deployed(verb, application, &live::object_of(input.query, "namespace"))
         }
     };
     to(Resource::Applications, "get").and(more).and(objects.on_its_cluster(application))

@@ -59,7 +59,7 @@ pub(crate) fn place(kind: Kind, namespace: &str, value: &mut Value) -> Result<()
 }
 
 /// Sets the defaults of Secrets and Namespaces, and records the caller as the initiator of an operation that has none.
-pub(crate) fn complete(asked: &Asked, key: &ObjectKey, value: &mut Value) {
+pub(crate) fn complete(request: &Asked, key: &ObjectKey, value: &mut Value) {
     match key.kind {
         Kind::Secret if json::text(value, &["type"]).is_empty() => json::set(value, &["type"], json!("Opaque")),
         Kind::Namespace => {
@@ -69,7 +69,7 @@ pub(crate) fn complete(asked: &Asked, key: &ObjectKey, value: &mut Value) {
             if value.get("operation").is_some_and(Value::is_object)
                 && json::text(value, &["operation", "initiatedBy", "username"]).is_empty() =>
         {
-            json::set(value, &["operation", "initiatedBy", "username"], json!(asked.account));
+            json::set(value, &["operation", "initiatedBy", "username"], json!(request.account));
         }
         _ => {}
     }
@@ -77,32 +77,32 @@ pub(crate) fn complete(asked: &Asked, key: &ObjectKey, value: &mut Value) {
 
 /// Sets the fields that depend on the caller: the initiator of an Application's operation, and the project restrictions
 /// of an ApplicationSet.
-fn sign(asked: &Asked, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
+fn sign(request: &Asked, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
     let is_new =
         |field| value.get(field).is_some_and(|new| new.is_object() && old.and_then(|old| old.get(field)) != Some(new));
-    if key.kind == Kind::Application && is_new("operation") && !asked.rights.are_unlimited() {
-        json::set(value, &["operation", "initiatedBy"], json!({"username": asked.account}));
+    if key.kind == Kind::Application && is_new("operation") && !request.rights.are_unlimited() {
+        json::set(value, &["operation", "initiatedBy"], json!({"username": request.account}));
     } else if key.kind == Kind::ApplicationSet
         && (is_new("spec") || old.is_some_and(|old| sets::marks(old) != sets::marks(value)))
     {
-        confine(asked, value);
+        confine(request, value);
     }
 }
 
 /// Annotates an ApplicationSet so that its generators use only its project's repositories and clusters, unless the
 /// caller has wider access.
-pub(crate) fn confine(asked: &Asked, set: &mut Value) {
-    if !asked.has(&Permission::administrators()) && sets::has_generator(set, "git") {
+pub(crate) fn confine(request: &Asked, set: &mut Value) {
+    if !request.has(&Permission::administrators()) && sets::has_generator(set, "git") {
         json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
     }
-    if asked.sees_part(Kind::Cluster) && sets::has_generator(set, "clusters") {
+    if request.sees_part(Kind::Cluster) && sets::has_generator(set, "clusters") {
         json::set(set, &sets::OWN_CLUSTERS, json!("true"));
     }
 }
 
 /// Validates an object and removes its unknown fields. Returns the warnings, or an error if the object is invalid.
 pub(crate) fn check(
-    (asked, state): (&Asked, &State),
+    (request, state): (&Asked, &State),
     key: &ObjectKey,
     part: TargetPart,
     value: &mut Value,
@@ -113,12 +113,12 @@ pub(crate) fn check(
         TargetPart::Whole => Scope::Main,
         TargetPart::Status => Scope::Status,
     };
-    let policy = asked.query.field_validation()?;
+    let policy = request.query.field_validation()?;
     if let Some(old) = old {
         wording::restore_status(key.kind, old, value);
     }
     let unknown = prune(key.kind, scope, value);
-    sign(asked, key, value, old);
+    sign(request, key, value, old);
     let mut errors = validate(key, scope, value).err().unwrap_or_default();
     if let Some(old) = old.filter(|_| !errors.is_empty()) {
         // Ignore errors that the stored object already has. Otherwise an invalid object could not even have its
@@ -133,7 +133,7 @@ pub(crate) fn check(
         return Err(ApiError::invalid(key, &errors));
     }
     // `kubectl --validate=false` turns off schema checks, not the warnings about settings.
-    let ineffective = ineffective_settings(asked, state, key, value, old);
+    let ineffective = ineffective_settings(request, state, key, value, old);
     if policy == FieldValidation::Ignore {
         return Ok(ineffective);
     }
@@ -147,7 +147,7 @@ pub(crate) fn check(
         return Ok(found
             .into_iter()
             .chain(ineffective)
-            .chain(asked.rights.policy().problems_of(key, value))
+            .chain(request.rights.policy().problems_of(key, value))
             .chain(unusable_windows(key, value, old))
             .chain(unusable_schedules(key, value, old))
             .collect());
@@ -163,7 +163,7 @@ pub(crate) fn check(
 /// Returns the warnings about settings that have no effect. A ConfigMap or a Secret gets all of them on every write,
 /// because it has no status that could show them. Other kinds get only the new warnings.
 fn ineffective_settings(
-    asked: &Asked,
+    request: &Asked,
     state: &State,
     key: &ObjectKey,
     new: &Value,
@@ -177,7 +177,7 @@ fn ineffective_settings(
     let link = match (key.kind, old) {
         (Kind::Secret, _) => cluster_secrets::secret_warning(state, key, new),
         // Argo CD's gateway updates the Secret too.
-        (Kind::Cluster, Some(old)) if !asked.is_for_argo => cluster_secrets::cluster_warning(state, key, old, new),
+        (Kind::Cluster, Some(old)) if !request.is_for_argo => cluster_secrets::cluster_warning(state, key, old, new),
         _ => None,
     };
     link.into_iter().chain(warnings.iter().map(|warning| wording::translate(warning).into_owned())).collect()
@@ -204,7 +204,9 @@ fn unusable_windows(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<St
     let added = of(new).into_iter().filter(|window| !before.contains(window));
     let problems =
         added.filter_map(|window| windows::is_open(&windows::read(&window), calendar::at(wall_clock())).err());
-    problems.map(|problem| format!("{problem}; until this sync window is fixed, it blocks every sync that it applies to")).collect()
+    problems
+        .map(|problem| format!("{problem}; until this sync window is fixed, it blocks every sync that it applies to"))
+        .collect()
 }
 
 /// Returns warnings for the new windows of a RolloutPolicy that never open, because steps with such a window would

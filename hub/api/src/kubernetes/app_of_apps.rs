@@ -40,14 +40,14 @@ impl ApiServer {
         let bytes = Bytes::from(apply.manifest.to_string());
         let written = match apply.mode {
             ApplyMode::ServerSide | ApplyMode::ClientSide => {
-                let asked = asked(application, Method::PATCH, &format!("{query}&force=true"), "")?;
-                self.server_side_apply(&asked, key, TargetPart::Whole, &bytes).await
+                let request = asked(application, Method::PATCH, &format!("{query}&force=true"), "")?;
+                self.server_side_apply(&request, key, TargetPart::Whole, &bytes).await
             }
             ApplyMode::Create => self.create_for(application, key, &query, &bytes).await,
             ApplyMode::Replace | ApplyMode::Recreate => match self.create_for(application, key, &query, &bytes).await {
                 Err(error) if error.reason == "AlreadyExists" => {
-                    let asked = asked(application, Method::PUT, &query, "")?;
-                    self.replace(&asked, key, TargetPart::Whole, &bytes).await
+                    let request = asked(application, Method::PUT, &query, "")?;
+                    self.replace(&request, key, TargetPart::Whole, &bytes).await
                 }
                 created => created,
             },
@@ -62,8 +62,8 @@ impl ApiServer {
         query: &str,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let asked = asked(application, Method::POST, query, "")?;
-        self.create(&asked, key.kind, &key.name.namespace, bytes).await
+        let request = asked(application, Method::POST, query, "")?;
+        self.create(&request, key.kind, &key.name.namespace, bytes).await
     }
 
     /// Applies a JSON merge patch to one object on behalf of an Application.
@@ -74,8 +74,8 @@ impl ApiServer {
         patch: &Value,
     ) -> Result<Value, Failure> {
         let query = format!("fieldManager={FIELD_MANAGER}");
-        let asked = asked(application, Method::PATCH, &query, "application/merge-patch+json")?;
-        let patched = self.patch(&asked, key, TargetPart::Whole, &Bytes::from(patch.to_string())).await;
+        let request = asked(application, Method::PATCH, &query, "application/merge-patch+json")?;
+        let patched = self.patch(&request, key, TargetPart::Whole, &Bytes::from(patch.to_string())).await;
         self.object_of(patched).await
     }
 
@@ -96,8 +96,8 @@ impl ApiServer {
         if let Some(uid) = uid {
             fields::set(&mut options, &["preconditions", "uid"], json!(uid));
         }
-        let asked = asked(application, Method::DELETE, "", "")?;
-        self.delete(&asked, key, &Bytes::from(options.to_string())).await.map(drop).map_err(failure)
+        let request = asked(application, Method::DELETE, "", "")?;
+        self.delete(&request, key, &Bytes::from(options.to_string())).await.map(drop).map_err(failure)
     }
 
     async fn object_of(&self, written: Result<Response<Body>, ApiError>) -> Result<Value, Failure> {
@@ -108,7 +108,9 @@ impl ApiServer {
 
 /// Builds an internal request with unrestricted permissions that is attributed to an Application.
 fn asked(application: &NamespacedName, method: Method, query: &str, content: &'static str) -> Result<Asked, ApiError> {
-    let uri: Uri = format!("/?{query}").parse().map_err(|_| ApiError::internal("failed to build the query of an internal request"))?;
+    let uri: Uri = format!("/?{query}")
+        .parse()
+        .map_err(|_| ApiError::internal("failed to build the query of an internal request"))?;
     let mut headers = HeaderMap::new();
     if !content.is_empty() {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content));

@@ -44,25 +44,25 @@ impl ApiServer {
     /// exist.
     pub(crate) async fn server_side_apply(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         part: TargetPart,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let configuration = read(asked, key, bytes)?;
-        self.retry(key, |state| self.try_apply(asked, key, part, &configuration, state)).await
+        let configuration = read(request, key, bytes)?;
+        self.retry(key, |state| self.try_apply(request, key, part, &configuration, state)).await
     }
 
     async fn try_apply(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         part: TargetPart,
         configuration: &Configuration,
         state: Arc<State>,
     ) -> Result<Response<Body>, Attempt> {
         let record = state.object(key);
-        let old = record.map(|record| self.view_of(asked, Arc::clone(&state)).stored(key, record)).transpose()?;
+        let old = record.map(|record| self.view_of(request, Arc::clone(&state)).stored(key, record)).transpose()?;
         let config = &configuration.value;
         let named = given_revision(config)?;
         match record {
@@ -79,10 +79,10 @@ impl ApiServer {
         let applied =
             windlass_fields::applied(schema::of(key.kind), old.as_ref(), config, &author, configuration.force);
         let mut new = applied.map_err(|conflicts| contested(key, &conflicts))?;
-        complete(asked, key, &mut new);
-        let warnings = check((asked, &state), key, part, &mut new, old.as_ref(), &configuration.duplicates)?;
+        complete(request, key, &mut new);
+        let warnings = check((request, &state), key, part, &mut new, old.as_ref(), &configuration.duplicates)?;
         let (Some(record), Some(old)) = (record, old) else {
-            return match self.create_at(asked, key, new, &warnings).await? {
+            return match self.create_at(request, key, new, &warnings).await? {
                 Err(error @ CommandError::Rejected(Rejection::AlreadyExists { .. })) => {
                     Err(Attempt::Lost(ApiError::of_command(error, key)))
                 }
@@ -91,17 +91,17 @@ impl ApiServer {
         };
         unchanged_identity(key, &old, &new)?;
         if windlass_fields::equal_but_times(&old, &new) {
-            return Ok(self.shown(asked, StatusCode::OK, key, record, &warnings).await?);
+            return Ok(self.shown(request, StatusCode::OK, key, record, &warnings).await?);
         }
-        self.replace_at(asked, key, part, record, (&old, new), &warnings).await
+        self.replace_at(request, key, part, record, (&old, new), &warnings).await
     }
 }
 
-fn read(asked: &Asked, key: &ObjectKey, bytes: &Bytes) -> Result<Configuration, ApiError> {
-    let document = body::object(&asked.headers, bytes)?;
+fn read(request: &Asked, key: &ObjectKey, bytes: &Bytes) -> Result<Configuration, ApiError> {
+    let document = body::object(&request.headers, bytes)?;
     let mut value = document.value;
     place(key.kind, &key.name.namespace, &mut value)?;
-    let Some(manager) = asked.query.get("fieldManager") else {
+    let Some(manager) = request.query.get("fieldManager") else {
         return Err(ApiError::invalid(
             key,
             &[FieldError::new("fieldManager", "Required value: is required for apply patch")],
@@ -124,7 +124,7 @@ fn read(asked: &Asked, key: &ObjectKey, bytes: &Bytes) -> Result<Configuration, 
         // Kubernetes stores `stringData` as `data`, so field ownership is tracked on `data`.
         merge_clear(&mut value);
     }
-    Ok(Configuration { value, duplicates: document.duplicates, manager, force: asked.query.flag("force") })
+    Ok(Configuration { value, duplicates: document.duplicates, manager, force: request.query.flag("force") })
 }
 
 /// Moves a Secret's `stringData` into `data`, encoded as base64.
@@ -141,7 +141,7 @@ fn merge_clear(secret: &mut Value) {
 /// Records the request's field manager as the owner of the changed fields, in `metadata.managedFields` of the new
 /// object.
 pub(crate) fn manage(
-    asked: &Asked,
+    request: &Asked,
     key: &ObjectKey,
     part: TargetPart,
     old: Option<&Value>,
@@ -155,7 +155,7 @@ pub(crate) fn manage(
     if key.kind == Kind::Secret {
         merge_clear(new);
     }
-    let manager = checked(key, &manager(&asked.query, &asked.headers))?;
+    let manager = checked(key, &manager(&request.query, &request.headers))?;
     let (api_version, time) = (key.kind.info().api_version(), wall_clock().rfc3339());
     let author = Author { manager: &manager, api_version: &api_version, half: half(key.kind, part), time: &time };
     windlass_fields::updated(schema::of(key.kind), old, new, &author);

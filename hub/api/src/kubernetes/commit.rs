@@ -90,22 +90,22 @@ impl ApiServer {
     /// Authorizes writes and proposes them as one Raft command. A dry run applies them to a copy of the state instead.
     pub(crate) async fn commit(
         &self,
-        asked: &Asked,
+        request: &Asked,
         mut preconditions: Vec<Precondition>,
         writes: Vec<Write>,
         mode: Mode,
     ) -> Result<Reply, CommandError> {
         let replica = &self.context.replica;
-        self.admit_writes(asked, &writes, mode, &mut preconditions)?;
+        self.admit_writes(request, &writes, mode, &mut preconditions)?;
         let keys: Vec<ObjectKey> = writes.iter().map(|write| write.key().clone()).collect();
         let command = Command::Write { writes };
         if mode == Mode::Commit {
-            return replica.propose(&asked.subject, &asked.source, preconditions, command).await;
+            return replica.propose(&request.subject, &request.source, preconditions, command).await;
         }
         let envelope = Envelope {
             request: RequestId(replica.random_bytes()?),
-            subject: asked.subject.clone(),
-            source: asked.source.clone(),
+            subject: request.subject.clone(),
+            source: request.source.clone(),
             proposed_at: wall_clock(),
             preconditions,
             command,
@@ -130,7 +130,7 @@ impl ApiServer {
     /// Builds the response to a write, which contains the object after the write.
     pub(crate) async fn written(
         &self,
-        asked: &Asked,
+        request: &Asked,
         code: StatusCode,
         key: &ObjectKey,
         reply: &Reply,
@@ -141,7 +141,7 @@ impl ApiServer {
         let Some(body) = body else {
             // The reply has no body if the write removed the last finalizer, or if the object was too large to include.
             return match self.context.replica.state().object(key).cloned() {
-                Some(record) => self.shown(asked, code, key, &record, warnings).await,
+                Some(record) => self.shown(request, code, key, &record, warnings).await,
                 None => Ok(response::json(code, &deleted(key, ""))),
             };
         };
@@ -157,21 +157,21 @@ impl ApiServer {
             sealed,
             known: Known::default(),
         };
-        self.shown(asked, code, key, &record, warnings).await
+        self.shown(request, code, key, &record, warnings).await
     }
 
     pub(crate) async fn shown(
         &self,
-        asked: &Asked,
+        request: &Asked,
         code: StatusCode,
         key: &ObjectKey,
         record: &ObjectRecord,
         warnings: &[String],
     ) -> Result<Response<Body>, ApiError> {
-        let form = media::form(&asked.headers)?;
-        let presentation = Presentation::new(key.kind, form, &asked.query, wall_clock())?;
+        let form = media::form(&request.headers)?;
+        let presentation = Presentation::new(key.kind, form, &request.query, wall_clock())?;
         let (view, owned_key, record) =
-            (self.view_of(asked, self.context.replica.state()), key.clone(), record.clone());
+            (self.view_of(request, self.context.replica.state()), key.clone(), record.clone());
         let text = blocking(key.kind, move || presentation.object(&view, &owned_key, &record, Header::Present));
         let mut response = response::json_text(code, text.await?);
         response::warn(&mut response, warnings);

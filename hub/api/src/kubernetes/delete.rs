@@ -67,15 +67,15 @@ struct Options {
 }
 
 impl Options {
-    fn read(asked: &Asked, bytes: &Bytes) -> Result<Self, ApiError> {
-        let options = body::optional_object(&asked.headers, bytes)?;
+    fn read(request: &Asked, bytes: &Bytes) -> Result<Self, ApiError> {
+        let options = body::optional_object(&request.headers, bytes)?;
         let text = |path: &[&str]| json::text(&options, path).to_owned();
         let policy = match text(&["propagationPolicy"]) {
-            policy if policy.is_empty() => asked.query.get("propagationPolicy").unwrap_or_default().to_owned(),
+            policy if policy.is_empty() => request.query.get("propagationPolicy").unwrap_or_default().to_owned(),
             policy => policy,
         };
         let deprecated = match options.get("orphanDependents").and_then(Value::as_bool) {
-            None => asked.query.get("orphanDependents").map(|_| asked.query.flag("orphanDependents")),
+            None => request.query.get("orphanDependents").map(|_| request.query.flag("orphanDependents")),
             given => given,
         };
         let invalid = |field: &str, message: String| {
@@ -103,7 +103,7 @@ impl Options {
             revision => Some(parse_revision(&revision)?),
         };
         let mode = match options.get("dryRun").and_then(Value::as_array).map(Vec::as_slice) {
-            None | Some([]) => asked.query.mode()?,
+            None | Some([]) => request.query.mode()?,
             Some(list) if list.iter().all(|one| *one == "All") => Mode::DryRun,
             Some(list) => {
                 let list = Value::Array(list.to_vec());
@@ -140,11 +140,11 @@ impl Options {
 impl ApiServer {
     pub(crate) async fn delete(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let options = Options::read(asked, bytes)?;
+        let options = Options::read(request, bytes)?;
         let fits = |record: &ObjectRecord| precondition(key, record, &options);
         let mut state = self.context.replica.state();
         if state.object(key).is_none_or(|record| fits(record).is_err()) {
@@ -152,7 +152,7 @@ impl ApiServer {
         }
         let record = state.object(key).cloned().ok_or_else(|| ApiError::not_found(key))?;
         fits(&record)?;
-        self.delete_one(asked, key, &options).await?;
+        self.delete_one(request, key, &options).await?;
         if options.mode == Mode::DryRun {
             return Ok(response::json(StatusCode::OK, &deleted(key, &record.uid)));
         }
@@ -161,12 +161,12 @@ impl ApiServer {
         }
         let left = self.context.replica.state().object(key).filter(|left| left.uid == record.uid).cloned();
         match left {
-            Some(left) if left.deleting => self.shown(asked, StatusCode::OK, key, &left, &[]).await,
+            Some(left) if left.deleting => self.shown(request, StatusCode::OK, key, &left, &[]).await,
             _ => Ok(response::json(StatusCode::OK, &deleted(key, &record.uid))),
         }
     }
 
-    async fn delete_one(&self, asked: &Asked, key: &ObjectKey, options: &Options) -> Result<(), ApiError> {
+    async fn delete_one(&self, request: &Asked, key: &ObjectKey, options: &Options) -> Result<(), ApiError> {
         let mut attempt = 1;
         loop {
             let known = self.context.replica.state().object(key).cloned().filter(|_| attempt == 1);
@@ -188,7 +188,7 @@ impl ApiServer {
                 writes.push(Write::Delete { key: key.clone() });
             }
             let precondition = Precondition::Object { key: key.clone(), uid: options.uid.clone(), revision };
-            match self.commit(asked, vec![precondition], writes, options.mode).await {
+            match self.commit(request, vec![precondition], writes, options.mode).await {
                 Ok(_) => return Ok(()),
                 Err(CommandError::Rejected(Rejection::Conflict { .. }))
                     if options.revision.is_none() && attempt < ATTEMPTS_MAX =>
@@ -210,22 +210,22 @@ impl ApiServer {
 
     pub(crate) async fn delete_collection(
         &self,
-        asked: &Asked,
+        request: &Asked,
         target: &Target,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let options = Options::read(asked, bytes)?;
-        let (keys, page) = self.collection(asked, target).await?;
+        let options = Options::read(request, bytes)?;
+        let (keys, page) = self.collection(request, target).await?;
         for batch in keys.chunks(BATCH_OBJECTS) {
             let plain = matches!(options.propagation, Propagation::Default | Propagation::Background);
             let writes: Vec<Write> = batch.iter().map(|key| Write::Delete { key: key.clone() }).collect();
             let together = plain && options.uid.is_empty() && options.revision.is_none();
-            if together && self.commit(asked, Vec::new(), writes, options.mode).await.is_ok() {
+            if together && self.commit(request, Vec::new(), writes, options.mode).await.is_ok() {
                 continue;
             }
             // One object can make the whole batch fail, so delete the objects one by one and report the first error.
             for key in batch {
-                match self.delete_one(asked, key, &options).await {
+                match self.delete_one(request, key, &options).await {
                     Err(error) if error.code != StatusCode::NOT_FOUND => return Err(error),
                     _ => {}
                 }
@@ -246,10 +246,10 @@ impl ApiServer {
 
     /// Returns the keys of the objects that a `deletecollection` request selects, limited to one page if it is
     /// paginated.
-    async fn collection(&self, asked: &Asked, target: &Target) -> Result<(Vec<ObjectKey>, Page), ApiError> {
-        let paging = Paging::of(&asked.query)?;
+    async fn collection(&self, request: &Asked, target: &Target) -> Result<(Vec<ObjectKey>, Page), ApiError> {
+        let paging = Paging::of(&request.query)?;
         let (state, _) = self.listed_state(&paging).await?;
-        let selector = self.selector(asked, target.kind, &state)?;
+        let selector = self.selector(request, target.kind, &state)?;
         let (kind, namespace, pinned) = (target.kind, target.namespace.clone(), Arc::clone(&state));
         let found = off_thread(move || {
             let page = paging::page(&state, kind, namespace.as_deref(), &selector, &paging);
@@ -265,18 +265,18 @@ impl ApiServer {
 
 fn precondition(key: &ObjectKey, record: &ObjectRecord, options: &Options) -> Result<(), ApiError> {
     if !options.uid.is_empty() && options.uid != record.uid {
-        let (asked, found) = (&options.uid, &record.uid);
+        let (expected, found) = (&options.uid, &record.uid);
         return Err(ApiError::conflict(
             key,
-            &format!("Precondition failed: UID in precondition: {asked}, UID in object meta: {found}"),
+            &format!("Precondition failed: UID in precondition: {expected}, UID in object meta: {found}"),
         ));
     }
-    if let Some(asked) = options.revision.filter(|asked| *asked != record.revision) {
+    if let Some(expected) = options.revision.filter(|expected| *expected != record.revision) {
         let found = record.revision;
         return Err(ApiError::conflict(
             key,
             &format!(
-                "Precondition failed: ResourceVersion in precondition: {asked}, ResourceVersion in object meta: {found}"
+                "Precondition failed: ResourceVersion in precondition: {expected}, ResourceVersion in object meta: {found}"
             ),
         ));
     }

@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn details_stand_beside_the_hubs_own_conditions() {
+    fn reported_conditions_are_merged_with_the_hubs() {
         let own = json!({"type": "A", "message": "m", "lastTransitionTime": "t"});
         let mut value = json!({"status": {
             "conditions": [own], "operationState": {"syncResult": {"revision": "r"}}, "summary": {"images": ["web:2"]},

@@ -26,7 +26,7 @@ impl Pace {
     pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
         let (least, most) = GATHER_MILLISECONDS.into_inner();
         let milliseconds = query.get("gatherMilliseconds").map_or(Ok(least), |text| {
-            text.parse().ok().filter(|asked| GATHER_MILLISECONDS.contains(asked)).ok_or_else(|| {
+            text.parse().ok().filter(|requested| GATHER_MILLISECONDS.contains(requested)).ok_or_else(|| {
                 ApiError::bad_request(format!("gatherMilliseconds: {text:?} is not a number from {least} to {most}"))
             })
         })?;
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_piece_waits_for_the_end_of_the_interval_of_the_one_before() {
+    async fn a_batch_waits_until_the_previous_interval_ends() {
         for (query, is_behind, now, waited) in [
             ("", false, 1_005, 15),
             ("gatherMilliseconds=250", false, 1_000, 250),

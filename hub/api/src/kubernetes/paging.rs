@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_read_as_they_were_written() {
+    fn continue_tokens_round_trip() {
         for revision in [None, Some(StateRevision(7))] {
             let token = Token { revision, after: NamespacedName::new("a", "b") };
             assert_eq!(Token::parse(&token.text()).unwrap(), token);
@@ -276,6 +276,9 @@ mod tests {
         pins.pin(&state, start);
         assert!(pins.find(StateRevision::ZERO, start + PIN_TIME / 2).is_some());
         pins.pin(&state, start + PIN_TIME / 2);
-        assert!(pins.find(StateRevision::ZERO, start + PIN_TIME).is_none(), "a later page must not extend the retention");
+        assert!(
+            pins.find(StateRevision::ZERO, start + PIN_TIME).is_none(),
+            "a later page must not extend the retention"
+        );
     }
 }

@@ -118,8 +118,8 @@ fn apply_json(value: &mut Value, operations: &[PatchOperation]) -> Result<(), Ap
             PatchOperation::Remove(_) | PatchOperation::Test(_) => 0,
         };
         if levels > DEPTH_MAX || copied > COPIED_BYTES_MAX {
-                        return Err(ApiError::bad_request(format!(
-            "the JSON patch nests the object deeper than {DEPTH_MAX} levels or copies more than {COPIED_BYTES_MAX} bytes"
+            return Err(ApiError::bad_request(format!(
+                "the JSON patch nests the object deeper than {DEPTH_MAX} levels or copies more than {COPIED_BYTES_MAX} bytes"
             )));
         }
         if let PatchOperation::Test(test) = operation

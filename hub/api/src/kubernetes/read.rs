@@ -65,22 +65,23 @@ impl ApiServer {
     }
 
     /// Returns a view of `state` with the caller's permissions.
-    pub(crate) fn view_of(&self, asked: &Asked, state: Arc<State>) -> View {
-        self.view(state, Arc::clone(&asked.rights))
+    pub(crate) fn view_of(&self, request: &Asked, state: Arc<State>) -> View {
+        self.view(state, Arc::clone(&request.rights))
     }
 
     /// Returns the request's label and field selectors, restricted to the objects that the caller may read.
-    pub(crate) fn selector(&self, asked: &Asked, kind: Kind, state: &Arc<State>) -> Result<Selector, ApiError> {
-        let mut selector = Selector::parse(kind, asked.query.get("labelSelector"), asked.query.get("fieldSelector"))?;
-        selector.within = asked.sees_part(kind).then(|| self.view_of(asked, Arc::clone(state)));
+    pub(crate) fn selector(&self, request: &Asked, kind: Kind, state: &Arc<State>) -> Result<Selector, ApiError> {
+        let mut selector =
+            Selector::parse(kind, request.query.get("labelSelector"), request.query.get("fieldSelector"))?;
+        selector.within = request.sees_part(kind).then(|| self.view_of(request, Arc::clone(state)));
         Ok(selector)
     }
 
-    pub(crate) async fn get(&self, asked: &Asked, key: &ObjectKey) -> Result<Response<Body>, ApiError> {
-        let form = media::form(&asked.headers)?;
-        let presentation = Presentation::new(key.kind, form, &asked.query, wall_clock())?;
-        let (state, freshness) = self.read_state(asked.query.revision()?).await?;
-        let view = self.view_of(asked, state).stale_if(freshness == Freshness::Stale);
+    pub(crate) async fn get(&self, request: &Asked, key: &ObjectKey) -> Result<Response<Body>, ApiError> {
+        let form = media::form(&request.headers)?;
+        let presentation = Presentation::new(key.kind, form, &request.query, wall_clock())?;
+        let (state, freshness) = self.read_state(request.query.revision()?).await?;
+        let view = self.view_of(request, state).stale_if(freshness == Freshness::Stale);
         let key = key.clone();
         let text = blocking(key.kind, move || {
             let record = view.state.object(&key).filter(|record| view.shows(&key, record));
@@ -97,12 +98,12 @@ impl ApiServer {
     }
 
     /// Handles `list`: returns the objects of a kind that match the selectors, or one page of them.
-    pub(crate) async fn list(&self, asked: &Asked, target: &Target) -> Result<Response<Body>, ApiError> {
-        let form = media::form(&asked.headers)?;
-        let presentation = Presentation::new(target.kind, form, &asked.query, wall_clock())?;
-        let paging = Paging::of(&asked.query)?;
+    pub(crate) async fn list(&self, request: &Asked, target: &Target) -> Result<Response<Body>, ApiError> {
+        let form = media::form(&request.headers)?;
+        let presentation = Presentation::new(target.kind, form, &request.query, wall_clock())?;
+        let paging = Paging::of(&request.query)?;
         let (state, freshness) = self.listed_state(&paging).await?;
-        let selector = self.selector(asked, target.kind, &state)?;
+        let selector = self.selector(request, target.kind, &state)?;
         let (kind, namespace) = (target.kind, target.namespace.clone());
         let (selector, page) = {
             let (state, namespace) = (Arc::clone(&state), namespace.clone());
@@ -114,14 +115,14 @@ impl ApiServer {
         };
         self.pin(&page, &state);
         let lister = ListStream {
-            view: self.view_of(asked, state).stale_if(freshness == Freshness::Stale),
+            view: self.view_of(request, state).stale_if(freshness == Freshness::Stale),
             presentation,
             selector,
             namespace,
             page,
-            _permit: asked.permit.clone(),
+            _permit: request.permit.clone(),
         };
-        let mut response = lister.response(&asked.headers).await?;
+        let mut response = lister.response(&request.headers).await?;
         freshness.label(&mut response);
         Ok(response)
     }
@@ -164,11 +165,14 @@ impl ApiServer {
 
     /// Returns a state that satisfies the requested `resourceVersion`, and how up to date it is. Without a version, it
     /// waits for a Raft read barrier and falls back to the local state.
-    pub(crate) async fn read_state(&self, asked: Option<StateRevision>) -> Result<(Arc<State>, Freshness), ApiError> {
+    pub(crate) async fn read_state(
+        &self,
+        requested: Option<StateRevision>,
+    ) -> Result<(Arc<State>, Freshness), ApiError> {
         let replica = &self.context.replica;
         let is_lost = replica.raft().majority() == Majority::Lost;
         let barrier_time = if is_lost { LOST_BARRIER_TIME_MAX } else { BARRIER_TIME_MAX };
-        let freshness = match asked {
+        let freshness = match requested {
             Some(StateRevision::ZERO) => Freshness::AsAsked,
             Some(revision) => {
                 self.wait_for(revision).await?;
@@ -226,5 +230,7 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|_| Err(ApiError::internal("failed to build the response: the worker task panicked or was cancelled")))
+    done.unwrap_or_else(|_| {
+        Err(ApiError::internal("failed to build the response: the worker task panicked or was cancelled"))
+    })
 }

@@ -51,14 +51,14 @@ const OPEN_PATHS: [&str; 9] =
     ["/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi/*", "/readyz", "/version"];
 
 impl ApiServer {
-    pub(crate) fn review(&self, review: Review, asked: &Asked, bytes: &Bytes) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
-        let spec = body::optional_object(&asked.headers, bytes)?.get("spec").cloned().unwrap_or_else(|| json!({}));
+    pub(crate) fn review(&self, review: Review, request: &Asked, bytes: &Bytes) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::POST)?;
+        let spec = body::optional_object(&request.headers, bytes)?.get("spec").cloned().unwrap_or_else(|| json!({}));
         let who = if matches!(review, Review::AccessOf | Review::LocalAccessOf) {
             let groups = serde_json::from_value(spec.get("groups").cloned().unwrap_or_default()).unwrap_or_default();
             &Identity::named(json::text(&spec, &["user"]), groups)
         } else {
-            &asked.identity
+            &request.identity
         };
         let state = self.context.replica.state();
         let rights = self.policies.rights(&state, who);
@@ -161,8 +161,8 @@ impl Reviewed<'_> {
     fn on_path(&self, verb: &str, path: &str) -> Option<Permission> {
         let known =
             VERBS.into_iter().chain([("post", Method::POST), ("put", Method::PUT)]).find(|(known, _)| *known == verb);
-        let question = Question { method: &known?.1, query: &Query::default(), body: &Value::Null, who: self.who };
-        Some(Route::of(path)?.permission(&question, self.objects))
+        let input = Question { method: &known?.1, query: &Query::default(), body: &Value::Null, who: self.who };
+        Some(Route::of(path)?.permission(&input, self.objects))
     }
 
     fn rules(&self, namespace: &str) -> Value {

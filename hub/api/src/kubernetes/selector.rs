@@ -136,7 +136,9 @@ fn parse_labels(text: &str) -> Result<Vec<Requirement>, ApiError> {
             continue;
         }
         let requirement = parse_requirement(part).ok_or_else(|| {
-            ApiError::bad_request(format!("unable to parse requirement: {part:?} is not a valid label selector requirement"))
+            ApiError::bad_request(format!(
+                "unable to parse requirement: {part:?} is not a valid label selector requirement"
+            ))
         })?;
         requirements.push(requirement);
         if requirements.len() > REQUIREMENTS_MAX {
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn only_known_fields_are_selected_by() {
+    fn field_selectors_accept_only_supported_fields() {
         let name = Selector::parse(Kind::Cluster, None, Some("metadata.name=a")).unwrap();
         assert_eq!(name.fields.len(), 1);
         let error = Selector::parse(Kind::Cluster, None, Some("spec.x=a")).unwrap_err();

@@ -25,7 +25,10 @@ pub(crate) fn columns(kind: Kind) -> Vec<(&'static str, &'static str)> {
 /// Appends an object's summary row to `text`.
 pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
     if !summary::exists_for(key.kind) {
-        return Err(ApiError::bad_request(format!("includeObject=Summary is not supported for {}", key.kind.info().plural)));
+        return Err(ApiError::bad_request(format!(
+            "includeObject=Summary is not supported for {}",
+            key.kind.info().plural
+        )));
     }
     // Part of a Rollout's status is computed on read, so the stored summary is not enough.
     let found = if key.kind == Kind::Rollout {

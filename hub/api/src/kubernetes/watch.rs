@@ -65,11 +65,11 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const DEFAULT_SECONDS: std::ops::Range<u64> = 1_800..3_600;
 
 impl ApiServer {
-    pub(crate) async fn watch(&self, asked: Asked, target: &Target) -> Result<Response<Body>, ApiError> {
-        let query = &asked.query;
-        let presentation = Presentation::new(target.kind, media::form(&asked.headers)?, query, wall_clock())?;
+    pub(crate) async fn watch(&self, request: Asked, target: &Target) -> Result<Response<Body>, ApiError> {
+        let query = &request.query;
+        let presentation = Presentation::new(target.kind, media::form(&request.headers)?, query, wall_clock())?;
         let revision = query.revision()?.filter(|revision| *revision != StateRevision::ZERO);
-        let initial = initial(&asked, revision)?;
+        let initial = initial(&request, revision)?;
         let pace = Pace::of(query)?;
         if let Some(revision) = revision {
             self.wait_for(revision).await?;
@@ -80,14 +80,15 @@ impl ApiServer {
         let time = time.unwrap_or_else(|| Duration::from_secs(seconds)).min(limits.watch_time_max);
         let changes = self.context.replica.live().changes_of(target.kind);
         // A missing `resourceVersion` requires the latest state, while zero accepts any state.
-        let from = if asked.query.get("resourceVersion").is_none() { None } else { Some(revision.unwrap_or_default()) };
+        let from =
+            if request.query.get("resourceVersion").is_none() { None } else { Some(revision.unwrap_or_default()) };
         let (state, freshness) = self.read_state(from).await?;
-        let mut selector = self.selector(&asked, target.kind, &state)?;
+        let mut selector = self.selector(&request, target.kind, &state)?;
         target.name.iter().for_each(|name| selector.require_name(name));
         let mut watch = Watch {
             policies: Arc::clone(&self.policies),
-            who: asked.identity.clone(),
-            rights: Arc::clone(&asked.rights),
+            who: request.identity.clone(),
+            rights: Arc::clone(&request.rights),
             context: self.context.clone(),
             presentation,
             selector,
@@ -100,11 +101,11 @@ impl ApiServer {
             bookmarked_at: Instant::now(),
             changes,
             deadline: Instant::now() + time,
-            stopping: asked.stopping.clone(),
+            stopping: request.stopping.clone(),
             finished: false,
             encoded_events: Arc::clone(&self.encoded_events),
             pace,
-            _permit: asked.permit.clone(),
+            _permit: request.permit.clone(),
         };
         match initial {
             Initial::None => {}
@@ -144,8 +145,8 @@ enum Initial {
     ObjectsAndBookmark,
 }
 
-fn initial(asked: &Asked, revision: Option<StateRevision>) -> Result<Initial, ApiError> {
-    let query = &asked.query;
+fn initial(request: &Asked, revision: Option<StateRevision>) -> Result<Initial, ApiError> {
+    let query = &request.query;
     let (matching, sending) = (query.get("resourceVersionMatch"), query.get("sendInitialEvents"));
     let mut errors = Vec::new();
     let mut wrong = |message: &str| errors.push(FieldError::new("resourceVersionMatch", message));
@@ -309,7 +310,9 @@ impl Watch {
         }
         let rights = self.policies.rights(&self.context.replica.state(), &self.who);
         if !Arc::ptr_eq(&rights, &self.rights) && !rights.are_same(&self.rights) {
-            return Err(ApiError::expired("your permissions have changed: list the objects again and start a new watch"));
+            return Err(ApiError::expired(
+                "your permissions have changed: list the objects again and start a new watch",
+            ));
         }
         self.rights = rights;
         self.selector.within = self.selector.within.as_ref().map(|_| self.view());

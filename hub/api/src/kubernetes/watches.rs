@@ -37,29 +37,31 @@ impl ApiServer {
     /// Handles a multiplexed watch request. Returns the response and the caller's user name.
     pub(crate) async fn answer_watches(&self, parts: Parts) -> (Result<Response<Body>, ApiError>, String) {
         match self.asked(parts.clone()).await {
-            Ok(asked) => (self.watch_several(&asked, parts).await, asked.account),
+            Ok(request) => (self.watch_several(&request, parts).await, request.account),
             Err(error) => (Err(error), String::new()),
         }
     }
 
     /// Acquires a slot in `limits.watches`, or reuses the slot that the request already has.
-    pub(crate) fn place_of_watch(&self, asked: &Asked) -> Result<Arc<Permit>, ApiError> {
+    pub(crate) fn place_of_watch(&self, request: &Asked) -> Result<Arc<Permit>, ApiError> {
         let (all, own) = (self.context.limits.watches, self.context.limits.watches_per_account);
-        asked.permit.clone().or_else(|| self.watches.take(&asked.account)).ok_or_else(|| {
+        request.permit.clone().or_else(|| self.watches.take(&request.account)).ok_or_else(|| {
             ApiError::too_many_requests(format!(
                 "too many watches (limits.watches = {all}, at most {own} per account), try again later"
             ))
         })
     }
 
-    async fn watch_several(&self, asked: &Asked, mut parts: Parts) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::GET)?;
-        let addresses = asked.query.all("path").map(address).collect::<Result<Vec<_>, _>>()?;
-        let (paths, with_problems) = (addresses.len(), asked.query.flag("hubProblems"));
+    async fn watch_several(&self, request: &Asked, mut parts: Parts) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
+        let addresses = request.query.all("path").map(address).collect::<Result<Vec<_>, _>>()?;
+        let (paths, with_problems) = (addresses.len(), request.query.flag("hubProblems"));
         if paths > PATHS_MAX || paths == 0 && !with_problems {
-            return Err(ApiError::bad_request(format!("specify the query parameter path 1 to {PATHS_MAX} times, once for each collection to watch")));
+            return Err(ApiError::bad_request(format!(
+                "specify the query parameter path 1 to {PATHS_MAX} times, once for each collection to watch"
+            )));
         }
-        let place = self.place_of_watch(asked)?;
+        let place = self.place_of_watch(request)?;
         parts.extensions.insert(Arc::clone(&place));
         let mut watches: Vec<Pieces> = Vec::new();
         for (number, uri) in addresses.into_iter().enumerate() {
@@ -78,7 +80,7 @@ impl ApiServer {
         }
         if with_problems {
             // This stream ends on shutdown. It keeps the slot occupied even if there is no other watch.
-            let events = self.context.clone().follow_problems().take_until(asked.stopping.clone().cancelled_owned());
+            let events = self.context.clone().follow_problems().take_until(request.stopping.clone().cancelled_owned());
             let events = events.map(move |event| {
                 let _place = &place;
                 Some((paths, event))
@@ -97,8 +99,10 @@ fn address(given: &str) -> Result<Uri, ApiError> {
     let (path, query) = given.split_once('?').unwrap_or((given, ""));
     let uri = format!("{path}?watch=1&{query}").parse::<Uri>().ok();
     uri.filter(|uri| uri.path() == path && matches!(Route::of(path), Some(Route::Resource(_)))).ok_or_else(|| {
-        ApiError::bad_request(format!("cannot watch path {given:?}: expected the path of a collection or an object, such as \
-             /api/v1/configmaps"))
+        ApiError::bad_request(format!(
+            "cannot watch path {given:?}: expected the path of a collection or an object, such as \
+             /api/v1/configmaps"
+        ))
     })
 }
 

@@ -42,12 +42,12 @@ impl ApiServer {
     /// Creates an object. Handles `POST` to a collection.
     pub(crate) async fn create(
         &self,
-        asked: &Asked,
+        request: &Asked,
         kind: Kind,
         namespace: &str,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let document = body::object(&asked.headers, bytes)?;
+        let document = body::object(&request.headers, bytes)?;
         let mut value = document.value;
         place(kind, namespace, &mut value)?;
         let prefix = json::text(&value, &["metadata", "generateName"]).to_owned();
@@ -61,11 +61,11 @@ impl ApiServer {
                 let error = FieldError::new("metadata.name", "Required value: name or generateName is required");
                 return Err(ApiError::invalid(&key, &[error]));
             }
-            complete(asked, &key, &mut value);
+            complete(request, &key, &mut value);
             let state = self.context.replica.state();
-            let warnings = check((asked, &state), &key, TargetPart::Whole, &mut value, None, &document.duplicates)?;
-            manage(asked, &key, TargetPart::Whole, None, &mut value)?;
-            match self.create_at(asked, &key, value.clone(), &warnings).await? {
+            let warnings = check((request, &state), &key, TargetPart::Whole, &mut value, None, &document.duplicates)?;
+            manage(request, &key, TargetPart::Whole, None, &mut value)?;
+            match self.create_at(request, &key, value.clone(), &warnings).await? {
                 Ok(response) => return Ok(response),
                 Err(CommandError::Rejected(Rejection::AlreadyExists { .. })) if generate && attempt < ATTEMPTS_MAX => {}
                 Err(error) => return Err(ApiError::of_command(error, &key)),
@@ -78,7 +78,7 @@ impl ApiServer {
     /// that the caller can retry.
     pub(crate) async fn create_at(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         value: Value,
         warnings: &[String],
@@ -87,8 +87,8 @@ impl ApiServer {
         let sealed = prepared.sealed.clone();
         let uid = self.context.replica.new_uid().map_err(|error| ApiError::of_command(error, key))?;
         let write = Write::Create { key: key.clone(), uid, body: prepared.body, sealed: prepared.sealed };
-        match self.commit(asked, Vec::new(), vec![write], asked.query.mode()?).await {
-            Ok(reply) => self.written(asked, StatusCode::CREATED, key, &reply, sealed, warnings).await.map(Ok),
+        match self.commit(request, Vec::new(), vec![write], request.query.mode()?).await {
+            Ok(reply) => self.written(request, StatusCode::CREATED, key, &reply, sealed, warnings).await.map(Ok),
             Err(error) => Ok(Err(error)),
         }
     }
@@ -96,12 +96,12 @@ impl ApiServer {
     /// Replaces an object or its status. Handles `PUT`.
     pub(crate) async fn replace(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         part: TargetPart,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let Document { mut value, duplicates } = body::object(&asked.headers, bytes)?;
+        let Document { mut value, duplicates } = body::object(&request.headers, bytes)?;
         place(key.kind, &key.name.namespace, &mut value)?;
         let name = json::text(&value, &["metadata", "name"]);
         if name != key.name.name {
@@ -116,13 +116,13 @@ impl ApiServer {
             state = self.newest_state().await?;
         }
         let record = state.object(key).ok_or_else(|| ApiError::not_found(key))?;
-        complete(asked, key, &mut value);
-        let old = self.view_of(asked, Arc::clone(&state)).stored(key, record)?;
+        complete(request, key, &mut value);
+        let old = self.view_of(request, Arc::clone(&state)).stored(key, record)?;
         if key.kind == Kind::Secret {
             cluster_secrets::keep_link(&old, &mut value);
         }
-        let warnings = check((asked, &state), key, part, &mut value, Some(&old), &duplicates)?;
-        manage(asked, key, part, Some(&old), &mut value)?;
+        let warnings = check((request, &state), key, part, &mut value, Some(&old), &duplicates)?;
+        manage(request, key, part, Some(&old), &mut value)?;
         // Without a `resourceVersion`, a concurrent write may change a Secret's data, so always send the encrypted
         // data.
         let prepared = self.prepare(key, value.clone(), revision.map(|_| &old))?;
@@ -134,31 +134,31 @@ impl ApiServer {
         };
         let sealed = prepared.sealed.clone().or_else(|| record.sealed.clone());
         let write = replacement(key, part, prepared);
-        let reply = self.commit(asked, preconditions, vec![write], asked.query.mode()?).await;
+        let reply = self.commit(request, preconditions, vec![write], request.query.mode()?).await;
         let reply = reply.map_err(|error| ApiError::of_command(error, key))?;
-        self.written(asked, StatusCode::OK, key, &reply, sealed, &warnings).await
+        self.written(request, StatusCode::OK, key, &reply, sealed, &warnings).await
     }
 
     /// Patches an object or its status. Handles `PATCH`, and applies the patch again if a concurrent write causes a
     /// conflict.
     pub(crate) async fn patch(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         part: TargetPart,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        if media::content_type(&asked.headers) == "application/apply-patch+yaml" {
-            return self.server_side_apply(asked, key, part, bytes).await;
+        if media::content_type(&request.headers) == "application/apply-patch+yaml" {
+            return self.server_side_apply(request, key, part, bytes).await;
         }
-        if asked.query.get("force").is_some() {
+        if request.query.get("force").is_some() {
             return Err(ApiError::invalid(
                 key,
                 &[FieldError::new("force", "Forbidden: may not be specified for non-apply patch")],
             ));
         }
-        let (patch, duplicates) = Patch::read(key.kind.info(), &asked.headers, bytes)?;
-        self.retry(key, |state| self.try_patch(asked, key, part, &patch, &duplicates, state)).await
+        let (patch, duplicates) = Patch::read(key.kind.info(), &request.headers, bytes)?;
+        self.retry(key, |state| self.try_patch(request, key, part, &patch, &duplicates, state)).await
     }
 
     /// Runs `write`, and retries it on the latest state after each conflict, up to `ATTEMPTS_MAX` attempts.
@@ -184,7 +184,7 @@ impl ApiServer {
 
     async fn try_patch(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         part: TargetPart,
         patch: &Patch,
@@ -192,27 +192,27 @@ impl ApiServer {
         state: Arc<State>,
     ) -> Result<Response<Body>, Attempt> {
         let record = state.object(key).ok_or_else(|| ApiError::not_found(key))?;
-        let old = self.view_of(asked, Arc::clone(&state)).stored(key, record)?;
+        let old = self.view_of(request, Arc::clone(&state)).stored(key, record)?;
         let mut new = patch.apply(old.clone())?;
         let named = json::text(&new, &["metadata", "resourceVersion"]).to_owned();
         if !named.is_empty() && named != record.revision.to_string() {
             return Err(Attempt::Lost(ApiError::conflict(key, MODIFIED)));
         }
         unchanged_identity(key, &old, &new)?;
-        complete(asked, key, &mut new);
-        let warnings = check((asked, &state), key, part, &mut new, Some(&old), duplicates)
+        complete(request, key, &mut new);
+        let warnings = check((request, &state), key, part, &mut new, Some(&old), duplicates)
             .map_err(|error| as_patch_error(key, patch, error))?;
         if new == old {
-            return Ok(self.shown(asked, StatusCode::OK, key, record, &warnings).await?);
+            return Ok(self.shown(request, StatusCode::OK, key, record, &warnings).await?);
         }
-        manage(asked, key, part, Some(&old), &mut new)?;
-        self.replace_at(asked, key, part, record, (&old, new), &warnings).await
+        manage(request, key, part, Some(&old), &mut new)?;
+        self.replace_at(request, key, part, record, (&old, new), &warnings).await
     }
 
     /// Replaces an object, on condition that it is still at the revision of `record`.
     pub(crate) async fn replace_at(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         part: TargetPart,
         record: &ObjectRecord,
@@ -224,8 +224,8 @@ impl ApiServer {
         let precondition =
             Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) };
         let write = replacement(key, part, prepared);
-        match self.commit(asked, vec![precondition], vec![write], asked.query.mode()?).await {
-            Ok(reply) => Ok(self.written(asked, StatusCode::OK, key, &reply, sealed, warnings).await?),
+        match self.commit(request, vec![precondition], vec![write], request.query.mode()?).await {
+            Ok(reply) => Ok(self.written(request, StatusCode::OK, key, &reply, sealed, warnings).await?),
             Err(error @ CommandError::Rejected(Rejection::Conflict { .. })) => {
                 Err(Attempt::Lost(ApiError::of_command(error, key)))
             }

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_stand_twice_are_found() {
+    fn duplicate_keys_are_found() {
         let text = br#"{"a": 1, "b": [{"c": 1, "c": 2}], "a": {"d": null, "d": true}}"#;
         let document = from_json(text).unwrap();
         assert_eq!(document.duplicates, ["b[0].c", "a", "a.d"]);

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_account_leaves_places_to_others() {
+    fn one_account_cannot_use_all_slots() {
         let limit = ConcurrencyLimit::new(3, 2);
         let held: Vec<_> = (0..2).map(|_| limit.take("a").unwrap()).collect();
         assert!(limit.take("a").is_none());

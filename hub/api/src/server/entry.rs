@@ -112,12 +112,12 @@ impl ApiServer {
         if let Route::Public(route) = route {
             return (self.answer_public(route, parts, body).await, String::new());
         }
-        let asked = match self.asked(parts).await {
-            Ok(asked) => asked,
+        let request = match self.asked(parts).await {
+            Ok(request) => request,
             Err(error) => return (Err(error), String::new()),
         };
-        let account = asked.account.clone();
-        (self.answer_account(&route, asked, body).await, account)
+        let account = request.account.clone();
+        (self.answer_account(&route, request, body).await, account)
     }
 
     async fn answer_public(&self, route: Public, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {
@@ -156,9 +156,12 @@ impl ApiServer {
             Majority::Pending => {
                 Some("this hub has just started, and no majority of the voting hubs has confirmed it yet")
             }
-            Majority::Confirmed => {
-                self.context.sealer.key_id().err().map(|_| "this hub does not have the hub cluster's current operator key")
-            }
+            Majority::Confirmed => self
+                .context
+                .sealer
+                .key_id()
+                .err()
+                .map(|_| "this hub does not have the hub cluster's current operator key"),
         }
     }
 
@@ -192,102 +195,102 @@ impl ApiServer {
         })
     }
 
-    async fn answer_account(&self, route: &Route, mut asked: Asked, body: Body) -> Result<Response<Body>, ApiError> {
+    async fn answer_account(&self, route: &Route, mut request: Asked, body: Body) -> Result<Response<Body>, ApiError> {
         if let Route::Resource(target) = route
-            && asked.method == Method::GET
-            && asked.query.flag("watch")
+            && request.method == Method::GET
+            && request.query.flag("watch")
         {
-            asked.permit = Some(self.place_of_watch(&asked)?);
-            drop(self.admit(route, &mut asked, body).await?);
-            return self.watch(asked, target).await;
+            request.permit = Some(self.place_of_watch(&request)?);
+            drop(self.admit(route, &mut request, body).await?);
+            return self.watch(request, target).await;
         }
-        let place = self.in_flight.take(&asked.account).ok_or_else(|| {
+        let place = self.in_flight.take(&request.account).ok_or_else(|| {
             let (all, own) = (self.context.limits.in_flight, self.context.limits.in_flight_per_account);
             ApiError::too_many_requests(format!(
                 "too many requests in flight (limits.requests = {all}, at most {own} per account), please try \
                  again later"
             ))
         })?;
-        asked.permit = Some(Arc::clone(&place));
-        refuse_unsupported_dry_run(route, &asked)?;
-        let body = self.admit(route, &mut asked, body).await?;
-        let Route::Resource(target) = route else { return self.answer_other(route, asked, body).await };
+        request.permit = Some(Arc::clone(&place));
+        refuse_unsupported_dry_run(route, &request)?;
+        let body = self.admit(route, &mut request, body).await?;
+        let Route::Resource(target) = route else { return self.answer_other(route, request, body).await };
         let limit = self.context.limits.request_timeout;
-        let limit = asked.query.timeout()?.map_or(limit, |asked| asked.min(limit));
-        match tokio::time::timeout(limit, self.resource(&asked, target, body)).await {
+        let limit = request.query.timeout()?.map_or(limit, |requested| requested.min(limit));
+        match tokio::time::timeout(limit, self.resource(&request, target, body)).await {
             Ok(answer) => answer,
             Err(_) => {
                 let words = "Timeout: request did not complete within requested timeout - context deadline exceeded";
                 let error = ApiError::timeout(words);
-                Err(if asked.method == Method::GET { error } else { error.once() })
+                Err(if request.method == Method::GET { error } else { error.once() })
             }
         }
     }
 
-    async fn answer_other(&self, route: &Route, asked: Asked, body: Body) -> Result<Response<Body>, ApiError> {
+    async fn answer_other(&self, route: &Route, request: Asked, body: Body) -> Result<Response<Body>, ApiError> {
         match route {
             Route::Review(review) => {
                 let bytes = self.read_body(body).await?;
-                self.review(*review, &asked, &bytes)
+                self.review(*review, &request, &bytes)
             }
-            Route::Credential(route) => Box::pin(self.credentials(&asked, route, body))
+            Route::Credential(route) => Box::pin(self.credentials(&request, route, body))
                 .await
-                .inspect_err(|error| self.note_failure(&asked, error)),
-            Route::HubBackup => self.hub_backup(&asked).await,
-            Route::HubStatus => self.hub_status(&asked).await,
-            Route::HubToken => self.hub_token(&asked, body).await,
-            Route::RepositoryCheck => self.repository_check(&asked, body).await,
-            Route::RolloutDecisions => self.rollout_decisions(&asked).await,
-            Route::AuditRecords => self.audit_records(&asked).await,
-            Route::HubTrust(step) => self.hub_trust(&asked, *step, body).await,
-            Route::HubKeys => self.hub_keys(&asked).await,
-            Route::RotateHubKey => self.rotate_hub_key(&asked, body).await,
-            Route::HubAction { node, action } => self.hub_action(&asked, node, *action).await,
-            Route::JoinToken { cluster } => self.join_token(&asked, cluster, body).await,
-            Route::Manifests { namespace, name } => self.manifests(&asked, namespace, name, body).await,
-            Route::Ask { namespace, name, part } => self.ask(&asked, namespace, name, *part, body).await,
-            Route::Generate { namespace } => self.generate(&asked, namespace, body).await,
-            Route::Explanation { namespace, name } => self.explanation(&asked, namespace, name).await,
-            Route::Undelete { namespace, name } => self.undelete(&asked, namespace, name, body).await,
-            _ if asked.method != Method::GET => Err(ApiError::method_not_allowed()),
-            Route::CoreVersions => Ok(discovery::core_versions(&asked.headers)),
-            Route::Groups => Ok(discovery::groups(&asked.headers)),
+                .inspect_err(|error| self.note_failure(&request, error)),
+            Route::HubBackup => self.hub_backup(&request).await,
+            Route::HubStatus => self.hub_status(&request).await,
+            Route::HubToken => self.hub_token(&request, body).await,
+            Route::RepositoryCheck => self.repository_check(&request, body).await,
+            Route::RolloutDecisions => self.rollout_decisions(&request).await,
+            Route::AuditRecords => self.audit_records(&request).await,
+            Route::HubTrust(step) => self.hub_trust(&request, *step, body).await,
+            Route::HubKeys => self.hub_keys(&request).await,
+            Route::RotateHubKey => self.rotate_hub_key(&request, body).await,
+            Route::HubAction { node, action } => self.hub_action(&request, node, *action).await,
+            Route::JoinToken { cluster } => self.join_token(&request, cluster, body).await,
+            Route::Manifests { namespace, name } => self.manifests(&request, namespace, name, body).await,
+            Route::Ask { namespace, name, part } => self.ask(&request, namespace, name, *part, body).await,
+            Route::Generate { namespace } => self.generate(&request, namespace, body).await,
+            Route::Explanation { namespace, name } => self.explanation(&request, namespace, name).await,
+            Route::Undelete { namespace, name } => self.undelete(&request, namespace, name, body).await,
+            _ if request.method != Method::GET => Err(ApiError::method_not_allowed()),
+            Route::CoreVersions => Ok(discovery::core_versions(&request.headers)),
+            Route::Groups => Ok(discovery::groups(&request.headers)),
             Route::Group(group) => discovery::group(group),
             Route::GroupVersion { group, version } => discovery::group_version(group, version),
-            Route::OpenApiV2 => openapi::v2(&asked.headers),
+            Route::OpenApiV2 => openapi::v2(&request.headers),
             Route::OpenApiV3 => Ok(openapi::v3()),
             Route::OpenApiV3Of { group, version } => {
-                openapi::v3_of(group, version, asked.query.get("hash"), &asked.headers)
+                openapi::v3_of(group, version, request.query.get("hash"), &request.headers)
             }
             Route::Resource(_) | Route::Public(_) => Err(ApiError::no_such_path()),
         }
     }
 
-    async fn resource(&self, asked: &Asked, target: &Target, body: Body) -> Result<Response<Body>, ApiError> {
+    async fn resource(&self, request: &Asked, target: &Target, body: Body) -> Result<Response<Body>, ApiError> {
         let namespace = target.namespace.as_deref().unwrap_or_default();
         let key = target.name.as_deref().map(|name| ObjectKey::new(target.kind, namespace, name));
-        match (&asked.method, key) {
-            (&Method::GET, None) => self.list(asked, target).await,
-            (&Method::GET, Some(key)) => self.get(asked, &key).await,
+        match (&request.method, key) {
+            (&Method::GET, None) => self.list(request, target).await,
+            (&Method::GET, Some(key)) => self.get(request, &key).await,
             (&Method::POST, None) if !target.spans_namespaces() => {
                 let bytes = self.read_body(body).await?;
-                self.create(asked, target.kind, namespace, &bytes).await
+                self.create(request, target.kind, namespace, &bytes).await
             }
             (&Method::PUT, Some(key)) => {
                 let bytes = self.read_body(body).await?;
-                self.replace(asked, &key, target.part, &bytes).await
+                self.replace(request, &key, target.part, &bytes).await
             }
             (&Method::PATCH, Some(key)) => {
                 let bytes = self.read_body(body).await?;
-                self.patch(asked, &key, target.part, &bytes).await
+                self.patch(request, &key, target.part, &bytes).await
             }
             (&Method::DELETE, Some(key)) if target.part == TargetPart::Whole => {
                 let bytes = self.read_body(body).await?;
-                self.delete(asked, &key, &bytes).await
+                self.delete(request, &key, &bytes).await
             }
             (&Method::DELETE, None) if !target.spans_namespaces() => {
                 let bytes = self.read_body(body).await?;
-                self.delete_collection(asked, target, &bytes).await
+                self.delete_collection(request, target, &bytes).await
             }
             _ => Err(ApiError::method_not_allowed()),
         }
@@ -329,7 +332,7 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
 }
 
 /// Rejects `dryRun` on routes that do not implement it and would make the change anyway.
-fn refuse_unsupported_dry_run(route: &Route, asked: &Asked) -> Result<(), ApiError> {
+fn refuse_unsupported_dry_run(route: &Route, request: &Asked) -> Result<(), ApiError> {
     let is_safe = matches!(
         route,
         Route::Resource(_)
@@ -338,15 +341,15 @@ fn refuse_unsupported_dry_run(route: &Route, asked: &Asked) -> Result<(), ApiErr
             | Route::Manifests { .. }
             | Route::RepositoryCheck
     );
-    if is_safe || asked.method == Method::GET || asked.query.get("dryRun").is_none() {
+    if is_safe || request.method == Method::GET || request.query.get("dryRun").is_none() {
         return Ok(());
     }
-    Err(ApiError::bad_request(format!("dryRun is not supported for {}: nothing was changed", asked.path)))
+    Err(ApiError::bad_request(format!("dryRun is not supported for {}: nothing was changed", request.path)))
 }
 
 /// Fails with HTTP 405 unless the request uses `method`.
-pub(crate) fn require_method(asked: &Asked, method: &Method) -> Result<(), ApiError> {
-    if asked.method == *method { Ok(()) } else { Err(ApiError::method_not_allowed()) }
+pub(crate) fn require_method(request: &Asked, method: &Method) -> Result<(), ApiError> {
+    if request.method == *method { Ok(()) } else { Err(ApiError::method_not_allowed()) }
 }
 
 fn source(address: SocketAddr) -> String {

@@ -166,12 +166,19 @@ impl Queue {
                 self.refusals.extract_if(.., |_, (since, _)| now.duration_since(*since) >= RATION_TIME)
             {
                 let more = count.saturating_sub(ration(&subject));
-                self.waiting
-                    .extend((more > 0).then(|| sum(&subject, Verdict::Denied, format!("{more} more denied requests were not recorded individually"))));
+                self.waiting.extend((more > 0).then(|| {
+                    sum(
+                        &subject,
+                        Verdict::Denied,
+                        format!("{more} more denied requests were not recorded individually"),
+                    )
+                }));
             }
             let lost = std::mem::take(&mut self.lost);
-            let detail = format!("{lost} requests were not recorded because the hubs had no majority; see the log of the hub that \
-                 served them");
+            let detail = format!(
+                "{lost} requests were not recorded because the hubs had no majority; see the log of the hub that \
+                 served them"
+            );
             self.waiting.extend((lost > 0).then(|| sum("hub", Verdict::Allowed, detail)));
         }
         self.is_tended = !self.waiting.is_empty() || !self.refusals.is_empty();
@@ -188,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_beyond_a_ration_are_counted() {
+    fn denials_beyond_the_quota_are_only_counted() {
         let (mut queue, start) = (Queue::default(), Instant::now());
         let refusal = |subject: String, verb: &str| Deed {
             subject,
@@ -205,11 +212,11 @@ mod tests {
         queue.offer(refusal("bob".to_owned(), "get"), start);
         assert_eq!(queue.waiting.drain(..).count(), 121);
         assert!(queue.sum_up(start + RATION_TIME));
-                let sums: Vec<String> = queue
-        .waiting
-        .drain(..)
-        .map(|(_, event)| format!("{}: {}", event.subject, event.detail.split(' ').next().unwrap()))
-        .collect();
+        let sums: Vec<String> = queue
+            .waiting
+            .drain(..)
+            .map(|(_, event)| format!("{}: {}", event.subject, event.detail.split(' ').next().unwrap()))
+            .collect();
         assert_eq!(sums, [": 480", "ann: 400"]);
         assert!(!queue.sum_up(start + RATION_TIME));
     }

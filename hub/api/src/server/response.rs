@@ -46,7 +46,10 @@ pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
     response.extensions_mut().insert(Warnings(warnings.to_vec()));
     let shown = if warnings.len() > WARNINGS_MAX { WARNINGS_MAX - 1 } else { warnings.len() };
     let omitted = (shown < warnings.len()).then(|| {
-        format!("{} more warnings are not shown; run `windlass lint` on the manifest to see all of them", warnings.len() - shown)
+        format!(
+            "{} more warnings are not shown; run `windlass lint` on the manifest to see all of them",
+            warnings.len() - shown
+        )
     });
     for warning in warnings.iter().take(shown).chain(&omitted) {
         let text: String =

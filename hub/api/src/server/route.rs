@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_name_objects() {
+    fn resource_paths_are_parsed() {
         let whole = TargetPart::Whole;
         check("/api/v1/namespaces", Kind::Namespace, None, None, whole);
         check("/api/v1/namespaces/a", Kind::Namespace, None, Some("a"), whole);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_name_nothing() {
+    fn other_paths_are_not_resource_routes() {
         for path in [
             "/api/v1/secrets/b",
             "/api/v1/namespaces/a/secrets/b/status",

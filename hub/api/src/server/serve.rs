@@ -83,10 +83,10 @@ async fn converse(stream: HttpsStream, router: Router, remote: Remote) {
         .keep_alive_timeout(PING_TIME_MAX);
     let (address, stopping) = (remote.address, remote.stopping.clone());
     let router = TowerToHyperService::new(router);
-    let asked = Arc::new(Notify::new());
-    let tell = Arc::clone(&asked);
+    let activity = Arc::new(Notify::new());
+    let notifier = Arc::clone(&activity);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
-        tell.notify_one();
+        notifier.notify_one();
         request.extensions_mut().insert(remote.clone());
         router.call(request)
     });
@@ -94,8 +94,8 @@ async fn converse(stream: HttpsStream, router: Router, remote: Remote) {
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        has_asked = stopping.run_until_cancelled(idle(&asked)) => {
-            if has_asked == Some(false) {
+        had_request = stopping.run_until_cancelled(idle(&activity)) => {
+            if had_request == Some(false) {
                 return;
             }
             connection.as_mut().graceful_shutdown();
@@ -108,10 +108,10 @@ async fn converse(stream: HttpsStream, router: Router, remote: Remote) {
 }
 
 /// Waits until a connection is idle. Returns whether it received any request.
-async fn idle(asked: &Notify) -> bool {
-    let has_asked = tokio::time::timeout(HEAD_TIME_MAX, asked.notified()).await.is_ok();
-    if has_asked {
-        while tokio::time::timeout(IDLE_TIME_MAX, asked.notified()).await.is_ok() {}
+async fn idle(activity: &Notify) -> bool {
+    let had_request = tokio::time::timeout(HEAD_TIME_MAX, activity.notified()).await.is_ok();
+    if had_request {
+        while tokio::time::timeout(IDLE_TIME_MAX, activity.notified()).await.is_ok() {}
     }
-    has_asked
+    had_request
 }

@@ -40,12 +40,12 @@ pub(crate) enum SignInOutcome {
 impl ApiServer {
     /// Lists audit records. Handles `GET .../auditrecords`. The parameters `subject` and `object` filter by substring,
     /// `verdict` by result, and `since` by time.
-    pub(crate) async fn audit_records(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn audit_records(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
         self.recorder.settle().await;
         let [subject, object, verdict] =
-            ["subject", "object", "verdict"].map(|name| asked.query.get(name).map(str::to_owned));
-        let since = number(asked, "since")?.unwrap_or_default();
-        self.records(asked, "AuditRecordList", move |_, decision| {
+            ["subject", "object", "verdict"].map(|name| request.query.get(name).map(str::to_owned));
+        let since = number(request, "since")?.unwrap_or_default();
+        self.records(request, "AuditRecordList", move |_, decision| {
             decision.at.0 >= since
                 && subject.as_ref().is_none_or(|subject| decision.by.contains(subject))
                 && verdict.as_ref().is_none_or(|verdict| decision.verdict.eq_ignore_ascii_case(verdict))
@@ -56,10 +56,10 @@ impl ApiServer {
 
     /// Lists the decisions about Rollouts that the caller may read, optionally for one `owner`. Handles `GET
     /// .../rolloutdecisions`.
-    pub(crate) async fn rollout_decisions(&self, asked: &Asked) -> Result<Response<Body>, ApiError> {
-        let owner = asked.query.get("owner").map(|owner| format!("/{owner}"));
-        let sees_all = !asked.sees_part(Kind::Rollout) || asked.has(&whole_audit());
-        self.records(asked, "RolloutDecisionList", move |view, decision| {
+    pub(crate) async fn rollout_decisions(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+        let owner = request.query.get("owner").map(|owner| format!("/{owner}"));
+        let sees_all = !request.sees_part(Kind::Rollout) || request.has(&whole_audit());
+        self.records(request, "RolloutDecisionList", move |view, decision| {
             let is_seen = || {
                 let key = ObjectKey { kind: Kind::Rollout, name: decision.rollout.clone() };
                 view.state.object(&key).is_some_and(|record| view.shows(&key, record))
@@ -75,18 +75,18 @@ impl ApiServer {
     /// numbers, and `last` selects the newest N records.
     async fn records(
         &self,
-        asked: &Asked,
+        request: &Asked,
         kind: &'static str,
-        is_asked: impl Fn(&View, &Decision) -> bool + Send + 'static,
+        is_selected: impl Fn(&View, &Decision) -> bool + Send + 'static,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::GET)?;
-        let (after, before, last) = (number(asked, "after")?, number(asked, "before")?, number(asked, "last")?);
+        require_method(request, &Method::GET)?;
+        let (after, before, last) = (number(request, "after")?, number(request, "before")?, number(request, "last")?);
         let (state, freshness) = self.read_state(None).await?;
-        let view = self.view_of(asked, state);
+        let view = self.view_of(request, state);
         let found = off_thread(move || {
             let links = view.state.decisions_after(after.unwrap_or_default());
             let links = links
-                .filter(|link| before.is_none_or(|before| link.number < before) && is_asked(&view, &link.decision));
+                .filter(|link| before.is_none_or(|before| link.number < before) && is_selected(&view, &link.decision));
             let mut links: Vec<&Link> = match last {
                 Some(last) => links.rev().take(usize::try_from(last).unwrap_or(PAGE).min(PAGE)).collect(),
                 None => links.take(PAGE).collect(),
@@ -133,8 +133,11 @@ impl ApiServer {
     }
 }
 
-fn number(asked: &Asked, name: &str) -> Result<Option<u64>, ApiError> {
-    let parse =
-        |text: &str| text.parse().map_err(|_| ApiError::bad_request(format!("the query parameter {name} must be a non-negative integer, not {text:?}")));
-    asked.query.get(name).map(parse).transpose()
+fn number(request: &Asked, name: &str) -> Result<Option<u64>, ApiError> {
+    let parse = |text: &str| {
+        text.parse().map_err(|_| {
+            ApiError::bad_request(format!("the query parameter {name} must be a non-negative integer, not {text:?}"))
+        })
+    };
+    request.query.get(name).map(parse).transpose()
 }

@@ -20,11 +20,11 @@ use crate::{
 impl ApiServer {
     pub(crate) async fn explanation(
         &self,
-        asked: &Asked,
+        request: &Asked,
         namespace: &str,
         name: &str,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::GET)?;
+        require_method(request, &Method::GET)?;
         let key = ObjectKey::new(Kind::Rollout, namespace, name);
         let (state, freshness) = self.read_state(None).await?;
         let found = off_thread(move || {

@@ -23,19 +23,19 @@ impl ApiServer {
     /// .../applicationsets/generate`.
     pub(crate) async fn generate(
         &self,
-        asked: &Asked,
+        request: &Asked,
         namespace: &str,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
+        require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
-        let mut set = body::object(&asked.headers, &bytes)?.value;
+        let mut set = body::object(&request.headers, &bytes)?.value;
         let info: &KindInfo = Kind::ApplicationSet.info();
         if json::text(&set, &["kind"]) != info.name {
             return Err(ApiError::bad_request("the body of the request is not an ApplicationSet"));
         }
         json::set(&mut set, &["metadata", "namespace"], json!(namespace));
-        confine(asked, &mut set);
+        confine(request, &mut set);
         let made = self.context.backend.generate(namespace, set).await?;
         let mut response = response::json_text(StatusCode::OK, made.list);
         response::warn(&mut response, &made.warnings);

@@ -24,20 +24,20 @@ impl ApiServer {
     /// Creates a join token for a Cluster's agent. Handles `POST .../clusters/NAME/token`.
     pub(crate) async fn join_token(
         &self,
-        asked: &Asked,
+        request: &Asked,
         cluster: &str,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
+        require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
-        let question = body::optional_object(&asked.headers, &bytes)?;
-        let seconds = token_seconds(&question)?;
+        let input = body::optional_object(&request.headers, &bytes)?;
+        let seconds = token_seconds(&input)?;
         let key = ObjectKey::new(Kind::Cluster, "", cluster);
         if self.context.replica.state().object(&key).is_none() {
             return Err(ApiError::not_found(&key));
         }
         let lifetime = Duration::from_secs(seconds);
-        let token = self.context.backend.join_token((&asked.subject, &asked.source), cluster, lifetime).await?;
+        let token = self.context.backend.join_token((&request.subject, &request.source), cluster, lifetime).await?;
         let answer = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "JoinToken", "metadata": {"name": cluster},
             "status": {
@@ -50,8 +50,8 @@ impl ApiServer {
 }
 
 /// Returns the token lifetime that the request sets in `spec.expirationSeconds`, or the default.
-pub(crate) fn token_seconds(question: &Value) -> Result<u64, ApiError> {
-    match json::at(question, &["spec", "expirationSeconds"]) {
+pub(crate) fn token_seconds(input: &Value) -> Result<u64, ApiError> {
+    match json::at(input, &["spec", "expirationSeconds"]) {
         None | Some(Value::Null) => Ok(TOKEN_SECONDS),
         Some(value) => value.as_u64().filter(|seconds| (60..=TOKEN_SECONDS_MAX).contains(seconds)).ok_or_else(|| {
             let message = format!("spec.expirationSeconds: must be from 60 to {TOKEN_SECONDS_MAX}");

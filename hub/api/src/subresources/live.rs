@@ -49,38 +49,38 @@ impl ApiServer {
     /// Handles `.../applications/NAME/{logs,events,managedresources,actions,resourcetree}`.
     pub(crate) async fn ask(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         part: AskPart,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
         let changes = match part {
-            AskPart::Actions => asked.method == Method::POST,
-            AskPart::ManagedResources => matches!(asked.method, Method::DELETE | Method::PATCH),
+            AskPart::Actions => api_request.method == Method::POST,
+            AskPart::ManagedResources => matches!(api_request.method, Method::DELETE | Method::PATCH),
             AskPart::Logs | AskPart::Events | AskPart::ResourceTree => false,
         };
         if !changes {
-            require_method(asked, &Method::GET)?;
+            require_method(api_request, &Method::GET)?;
         }
-        let query = &asked.query;
+        let query = &api_request.query;
         match part {
-            AskPart::Logs => self.logs(asked, namespace, name).await,
+            AskPart::Logs => self.logs(api_request, namespace, name).await,
             AskPart::Events => {
                 let (object, uid) = (object_of(query, "resourceNamespace"), query.get("resourceUID"));
                 let object = (!object.name.is_empty() || uid.is_some()).then_some(object);
-                let items = self.events(asked, namespace, name, object, uid.unwrap_or_default()).await?;
+                let items = self.events(api_request, namespace, name, object, uid.unwrap_or_default()).await?;
                 let list = json!({"apiVersion": "v1", "kind": "EventList", "metadata": {"resourceVersion": ""}, "items": items});
                 Ok(response::json(StatusCode::OK, &list))
             }
             AskPart::ManagedResources if changes => {
                 let object = object_of(query, "namespace");
-                let change = match asked.method {
+                let change = match api_request.method {
                     Method::DELETE => ObjectChange::Delete { orphan: query.flag("orphan"), force: query.flag("force") },
-                    _ => patch(&asked.headers, &self.read_body(body).await?)?,
+                    _ => patch(&api_request.headers, &self.read_body(body).await?)?,
                 };
                 refuse_secret_reads(&object, &change)?;
-                self.change_object(asked, namespace, name, object, change).await?;
+                self.change_object(api_request, namespace, name, object, change).await?;
                 Ok(response::json(StatusCode::OK, &json!({})))
             }
             AskPart::ManagedResources => {
@@ -88,22 +88,22 @@ impl ApiServer {
                     name: query.get("name").unwrap_or_default().to_owned(),
                     ..object_of(query, "namespace")
                 };
-                let items = self.managed_resources(asked, namespace, name, &only).await?;
+                let items = self.managed_resources(api_request, namespace, name, &only).await?;
                 Ok(response::json(StatusCode::OK, &json!({"items": items})))
             }
-            AskPart::Actions if asked.method == Method::POST => {
+            AskPart::Actions if api_request.method == Method::POST => {
                 let bytes = self.read_body(body).await?;
-                let question = body::optional_object(&asked.headers, &bytes)?;
-                let (object, action) = action_of(&question);
-                self.run_action(asked, namespace, name, object, &action, parameters(&question)?).await?;
+                let input = body::optional_object(&api_request.headers, &bytes)?;
+                let (object, action) = action_of(&input);
+                self.run_action(api_request, namespace, name, object, &action, parameters(&input)?).await?;
                 Ok(response::json(StatusCode::OK, &json!({})))
             }
             AskPart::Actions => {
-                let actions = self.actions(asked, namespace, name, object_of(query, "namespace")).await?;
+                let actions = self.actions(api_request, namespace, name, object_of(query, "namespace")).await?;
                 Ok(response::json(StatusCode::OK, &json!({"actions": actions})))
             }
             AskPart::ResourceTree => {
-                let tree = self.resource_tree(asked, namespace, name).await?;
+                let tree = self.resource_tree(api_request, namespace, name).await?;
                 Ok(response::json(StatusCode::OK, &tree))
             }
         }
@@ -111,8 +111,8 @@ impl ApiServer {
 
     /// Streams pod logs as one `LogEntry` per line, for `GET .../logs`. A failure is sent as a final line with the
     /// field `error`.
-    async fn logs(&self, asked: &Asked, namespace: &str, name: &str) -> Result<Response<Body>, ApiError> {
-        let entries = self.log_entries(asked, namespace, name, log_query(&asked.query)?).await?;
+    async fn logs(&self, api_request: &Asked, namespace: &str, name: &str) -> Result<Response<Body>, ApiError> {
+        let entries = self.log_entries(api_request, namespace, name, log_query(&api_request.query)?).await?;
         let lines = entries.map(|entry| {
             let value = entry.unwrap_or_else(|error| json!({"error": failure(error).status()}));
             Ok::<_, std::io::Error>(Bytes::from(format!("{value}\n")))
@@ -127,21 +127,25 @@ impl ApiServer {
     /// Returns the logs of an Application's pods. A followed log counts toward the limit on watches.
     pub(crate) async fn log_entries(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         query: LogQuery,
     ) -> Result<LogEntries, ApiError> {
         let place = if query.follow {
-            let place = self.watches.take(&asked.account);
-            let full = || ApiError::too_many_requests("too many concurrent watches and followed logs (limits.watches), try again later");
+            let place = self.watches.take(&api_request.account);
+            let full = || {
+                ApiError::too_many_requests(
+                    "too many concurrent watches and followed logs (limits.watches), try again later",
+                )
+            };
             Some(place.ok_or_else(full)?)
         } else {
             None
         };
         let object = query.object.clone();
         let response =
-            self.request_from_agent(asked, namespace, name, &object, |of| AskRequest::Logs { of, query }).await?;
+            self.request_from_agent(api_request, namespace, name, &object, |of| AskRequest::Logs { of, query }).await?;
         let entries = response.log_lines().map(|line| line.map(|line| log_entry(&line)));
         let last = json!({"content": "", "timeStamp": null, "timeStampStr": "", "last": true, "podName": ""});
         let ended = entries.chain(futures::stream::iter([Ok(last)]));
@@ -151,13 +155,13 @@ impl ApiServer {
             *failed |= now.as_ref().is_some_and(Result::is_err);
             std::future::ready(now)
         });
-        Ok(until_error.take_until(asked.stopping.clone().cancelled_owned()).boxed())
+        Ok(until_error.take_until(api_request.stopping.clone().cancelled_owned()).boxed())
     }
 
     /// Returns the Events of a resource in the cluster, or of the Application itself if `object` is `None`.
     pub(crate) async fn events(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         object: Option<ResourceKey>,
@@ -165,8 +169,11 @@ impl ApiServer {
     ) -> Result<Vec<Value>, ApiError> {
         let Some(object) = object else { return self.own_events(namespace, name).await };
         let (key, uid) = (object.clone(), uid.to_owned());
-        let asking =
-            self.request_from_agent(asked, namespace, name, &object, |of| AskRequest::Events { of, object: key, uid });
+        let asking = self.request_from_agent(api_request, namespace, name, &object, |of| AskRequest::Events {
+            of,
+            object: key,
+            uid,
+        });
         asking.await?.events().await
     }
 
@@ -192,7 +199,7 @@ impl ApiServer {
     /// them, and its empty fields match everything.
     pub(crate) async fn managed_resources(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         only: &ResourceKey,
@@ -209,7 +216,7 @@ impl ApiServer {
         if !has_all {
             let keys = if exact { vec![only.clone()] } else { Vec::new() };
             let response =
-                self.request_from_agent(asked, namespace, name, only, |of| AskRequest::Live { of, keys }).await?;
+                self.request_from_agent(api_request, namespace, name, only, |of| AskRequest::Live { of, keys }).await?;
             objects.extend(response.live_objects().await?);
             objects.sort_by(|a, b| a.key.cmp(&b.key));
         }
@@ -227,15 +234,15 @@ impl ApiServer {
     /// Returns the actions that are available for a resource, each as `{name, disabled, params}`.
     pub(crate) async fn actions(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         object: ResourceKey,
     ) -> Result<Vec<Value>, ApiError> {
         named(&object)?;
         let key = object.clone();
-        let asking =
-            self.request_from_agent(asked, namespace, name, &object, |of| AskRequest::Actions { of, object: key });
+        let asking = self
+            .request_from_agent(api_request, namespace, name, &object, |of| AskRequest::Actions { of, object: key });
         let offers = asking.await?.actions().await?;
         let offer = |offer: ActionOffer| {
             let mut value = json!({"name": offer.name, "disabled": offer.disabled});
@@ -251,7 +258,7 @@ impl ApiServer {
     /// Runs a resource action, such as `restart`, on a resource of an Application.
     pub(crate) async fn run_action(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         object: ResourceKey,
@@ -260,41 +267,49 @@ impl ApiServer {
     ) -> Result<(), ApiError> {
         named(&object)?;
         if action.is_empty() {
-            return Err(ApiError::bad_request("the field action is required; a GET request to the same path lists the available actions"));
+            return Err(ApiError::bad_request(
+                "the field action is required; a GET request to the same path lists the available actions",
+            ));
         }
-        tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, action, "resource action requested");
-        let (key, action, subject) = (object.clone(), action.to_owned(), asked.subject.clone());
+        tracing::info!(subject = api_request.subject, application = %NamespacedName::new(namespace, name), %object, action, "resource action requested");
+        let (key, action, subject) = (object.clone(), action.to_owned(), api_request.subject.clone());
         let request = |of| AskRequest::Act { of, object: key, action, parameters, subject };
-        self.request_from_agent(asked, namespace, name, &object, request).await?.done().await
+        self.request_from_agent(api_request, namespace, name, &object, request).await?.done().await
     }
 
     /// Deletes or patches a live resource at a user's request.
     async fn change_object(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         object: ResourceKey,
         change: ObjectChange,
     ) -> Result<(), ApiError> {
         named(&object)?;
-        tracing::info!(subject = asked.subject, application = %NamespacedName::new(namespace, name), %object, "deletion or patch of a live resource requested");
-        let (key, subject) = (object.clone(), asked.subject.clone());
+        tracing::info!(subject = api_request.subject, application = %NamespacedName::new(namespace, name), %object, "deletion or patch of a live resource requested");
+        let (key, subject) = (object.clone(), api_request.subject.clone());
         let request = |of| AskRequest::Change { of, object: key, change, subject };
-        self.request_from_agent(asked, namespace, name, &object, request).await?.done().await
+        self.request_from_agent(api_request, namespace, name, &object, request).await?.done().await
     }
 
     /// Returns an Application's resources as Argo CD's `ApplicationTree`. Dependents such as Pods are included only if
     /// the agent responds.
-    pub(crate) async fn resource_tree(&self, asked: &Asked, namespace: &str, name: &str) -> Result<Value, ApiError> {
+    pub(crate) async fn resource_tree(
+        &self,
+        api_request: &Asked,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Value, ApiError> {
         let any = ResourceKey::default();
-        let owned = match self.request_from_agent(asked, namespace, name, &any, |of| AskRequest::Tree { of }).await {
-            Ok(response) => response.tree().await.unwrap_or_default(),
-            // Without the agent, the tree still shows the resources from its last status report.
-            Err(_) => Vec::new(),
-        };
+        let owned =
+            match self.request_from_agent(api_request, namespace, name, &any, |of| AskRequest::Tree { of }).await {
+                Ok(response) => response.tree().await.unwrap_or_default(),
+                // Without the agent, the tree still shows the resources from its last status report.
+                Err(_) => Vec::new(),
+            };
         let (state, _) = self.read_state(None).await?;
-        let view = self.view_of(asked, state);
+        let view = self.view_of(api_request, state);
         let key = ObjectKey::new(Kind::Application, namespace, name);
         blocking(Kind::Application, move || {
             let record = view.state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
@@ -373,8 +388,8 @@ pub(crate) fn object_of(query: &Query, namespace: &str) -> ResourceKey {
 }
 
 /// Returns the resource and the action name from the body of a resource action request.
-pub(crate) fn action_of(question: &Value) -> (ResourceKey, String) {
-    let text = |field: &str| json::text(question, &[field]).to_owned();
+pub(crate) fn action_of(input: &Value) -> (ResourceKey, String) {
+    let text = |field: &str| json::text(input, &[field]).to_owned();
     (
         ResourceKey {
             group: text("group"),
@@ -400,7 +415,9 @@ pub(crate) fn log_query(query: &Query) -> Result<LogQuery, ApiError> {
     let number = |field: &str| match query.get(field).map(str::parse::<u64>) {
         None | Some(Ok(0)) => Ok(None),
         Some(Ok(number)) => Ok(Some(number)),
-        Some(Err(_)) => Err(ApiError::bad_request(format!("the query parameter {field} must be a non-negative integer"))),
+        Some(Err(_)) => {
+            Err(ApiError::bad_request(format!("the query parameter {field} must be a non-negative integer")))
+        }
     };
     Ok(LogQuery {
         object: object_of(query, "namespace"),
@@ -417,8 +434,8 @@ pub(crate) fn log_query(query: &Query) -> Result<LogQuery, ApiError> {
 
 /// Returns the parameters of a resource action from `parameters` or Argo CD's `resourceActionParameters`. Both a map
 /// and a list of names and values are accepted.
-fn parameters(question: &Value) -> Result<Vec<(String, String)>, ApiError> {
-    let given = ["parameters", "resourceActionParameters"].iter().find_map(|field| question.get(*field));
+fn parameters(input: &Value) -> Result<Vec<(String, String)>, ApiError> {
+    let given = ["parameters", "resourceActionParameters"].iter().find_map(|field| input.get(*field));
     let value = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let all: Vec<(String, String)> = match given {
         None | Some(Value::Null) => Vec::new(),
@@ -430,7 +447,9 @@ fn parameters(question: &Value) -> Result<Vec<(String, String)>, ApiError> {
         Some(_) => return Err(ApiError::bad_request("parameters: must be a list of names and values")),
     };
     if all.len() > PARAMETERS_MAX {
-        return Err(ApiError::bad_request(format!("parameters: an action accepts at most {PARAMETERS_MAX} parameters")));
+        return Err(ApiError::bad_request(format!(
+            "parameters: an action accepts at most {PARAMETERS_MAX} parameters"
+        )));
     }
     Ok(all)
 }
@@ -467,16 +486,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_come_in_two_shapes() {
+    fn action_parameters_can_be_a_map_or_a_list() {
         let expected = Ok(vec![("replicas".to_owned(), "3".to_owned())]);
-        let read = |question: &Value| parameters(question).map_err(|error| error.message);
+        let read = |input: &Value| parameters(input).map_err(|error| error.message);
         assert_eq!(read(&json!({"parameters": {"replicas": 3}})), expected);
         assert_eq!(read(&json!({"resourceActionParameters": [{"name": "replicas", "value": "3"}]})), expected);
         assert!(read(&json!({"parameters": "x"})).is_err());
     }
 
     #[test]
-    fn states_are_texts() {
+    fn resource_states_are_json_strings() {
         let key = ResourceKey { kind: "ConfigMap".to_owned(), name: "a".to_owned(), ..ResourceKey::default() };
         let live = Some(json!({"metadata": {"resourceVersion": "7"}}));
         let diff = resource_diff(LiveObject { key, live, modified: true, ..LiveObject::default() });

@@ -19,20 +19,20 @@ impl ApiServer {
     /// renders the Application in the body. `?revision=` selects another revision.
     pub(crate) async fn manifests(
         &self,
-        asked: &Asked,
+        request: &Asked,
         namespace: &str,
         name: &str,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
         let backend = &self.context.backend;
         let (key, name) = (ObjectKey::new(Kind::Application, namespace, name), NamespacedName::new(namespace, name));
-        let revision = asked.query.get("revision").unwrap_or_default();
-        let mut items = if asked.method == Method::POST {
+        let revision = request.query.get("revision").unwrap_or_default();
+        let mut items = if request.method == Method::POST {
             let bytes = self.read_body(body).await?;
-            let application = body::object(&asked.headers, &bytes)?.value;
+            let application = body::object(&request.headers, &bytes)?.value;
             backend.preview(&name, application, revision).await?
         } else {
-            require_method(asked, &Method::GET)?;
+            require_method(request, &Method::GET)?;
             let state = self.context.replica.state();
             let record = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
             let application = record.value();

@@ -23,11 +23,11 @@ use crate::server::{
 
 impl ApiServer {
     /// Tests the connection to a repository. Handles `POST .../repositorychecks`.
-    pub(crate) async fn repository_check(&self, asked: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
-        require_method(asked, &Method::POST)?;
+    pub(crate) async fn repository_check(&self, request: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
-        let question = body::object(&asked.headers, &bytes)?.value;
-        let spec = question.get("spec").filter(|spec| spec.is_object()).unwrap_or(&question);
+        let input = body::object(&request.headers, &bytes)?.value;
+        let spec = input.get("spec").filter(|spec| spec.is_object()).unwrap_or(&input);
         let url = json::text(spec, &["url"]).trim();
         if url.is_empty() {
             return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", "spec.url: Required value"));
@@ -52,8 +52,8 @@ fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
         Value::Bool(flag) => flag.to_string(),
         _ => String::new(),
     };
-    let said = OPTIONS.iter().filter_map(|key| Some(((*key).to_owned(), written(spec.get(*key)?))));
-    let mut fields: BTreeMap<String, String> = said.filter(|(_, value)| !value.is_empty()).collect();
+    let options = OPTIONS.iter().filter_map(|key| Some(((*key).to_owned(), written(spec.get(*key)?))));
+    let mut fields: BTreeMap<String, String> = options.filter(|(_, value)| !value.is_empty()).collect();
     let given = match spec.get("credentials") {
         None | Some(Value::Null) => return Ok(RepositoryFields { fields, has_credentials: false }),
         Some(Value::Object(given)) => given,

@@ -27,7 +27,7 @@ impl ApiServer {
     /// `applications` field.
     pub(crate) async fn undelete(
         &self,
-        asked: &Asked,
+        request: &Asked,
         namespace: &str,
         name: &str,
         body: Body,
@@ -35,14 +35,14 @@ impl ApiServer {
         let key = ObjectKey::new(Kind::ApplicationSet, namespace, name);
         let (state, _) = self.read_state(None).await?;
         let uid = state.object(&key).map(|set| set.uid.clone()).ok_or_else(|| ApiError::not_found(&key))?;
-        let items = match asked.method {
+        let items = match request.method {
             Method::GET => {
                 state.withdrawals(&uid).map(|(application, record)| withdrawn(&state, application, record)).collect()
             }
             Method::POST => {
                 let bytes = self.read_body(body).await?;
-                let names = names(&key, &body::object(&asked.headers, &bytes)?.value)?;
-                self.bring_back(asked, &key, &uid, &names).await?
+                let names = names(&key, &body::object(&request.headers, &bytes)?.value)?;
+                self.bring_back(request, &key, &uid, &names).await?
             }
             _ => return Err(ApiError::method_not_allowed()),
         };
@@ -55,7 +55,7 @@ impl ApiServer {
 
     async fn bring_back(
         &self,
-        asked: &Asked,
+        request: &Asked,
         key: &ObjectKey,
         uid: &str,
         names: &[String],
@@ -77,7 +77,7 @@ impl ApiServer {
         };
         let precondition = Precondition::Object { key: key.clone(), uid: uid.to_owned(), revision: None };
         let reply =
-            replica.propose(&asked.subject, &asked.source, vec![precondition], command).await.map_err(failed)?;
+            replica.propose(&request.subject, &request.source, vec![precondition], command).await.map_err(failed)?;
         let outcomes = applications.iter().zip(&reply.bodies).map(|(one, body)| {
             let object: Value = serde_json::from_str(body).unwrap_or_default();
             let outcome = if object.is_null() {
@@ -98,11 +98,11 @@ impl ApiServer {
 /// Returns the list item for a deleted Application. If its resources are still being kept, `heldUntil` is the time at
 /// which that ends.
 fn withdrawn(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> Value {
-    let mut said = item(application, standing(state, application, record));
+    let mut entry = item(application, standing(state, application, record));
     if let Some((until, now)) = record.held_until.zip(state.time_of_day()) {
-        response::put(&mut said, "heldUntil", json!(now.plus(until.since(state.meta().now)).rfc3339()));
+        response::put(&mut entry, "heldUntil", json!(now.plus(until.since(state.meta().now)).rfc3339()));
     }
-    said
+    entry
 }
 
 /// Returns the state of an Application that its ApplicationSet deleted: `Deleted`, `Replaced`, `Held` or `Deleting`.
@@ -120,8 +120,8 @@ fn item(application: &NamespacedName, state: &str) -> Value {
     json!({"application": application.name, "state": state})
 }
 
-fn names(key: &ObjectKey, question: &Value) -> Result<Vec<String>, ApiError> {
-    let list = question.get("applications").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+fn names(key: &ObjectKey, input: &Value) -> Result<Vec<String>, ApiError> {
+    let list = input.get("applications").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let names: Vec<String> = list.iter().filter_map(Value::as_str).map(str::to_owned).collect();
     if names.is_empty() || names.len() != list.len() || names.len() > ENVELOPE_OBJECTS_MAX {
         let message = format!("Invalid value: must be a list of 1 to {ENVELOPE_OBJECTS_MAX} Application names");

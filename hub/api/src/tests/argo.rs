@@ -11,7 +11,7 @@ fn application(path: &str) -> Value {
 }
 
 #[tokio::test]
-async fn integrations_find_what_argo_cd_serves() {
+async fn responses_match_argo_cd() {
     let hub = Hub::start().await;
     let cluster =
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}, "spec": {}});
@@ -63,7 +63,7 @@ async fn integrations_find_what_argo_cd_serves() {
 }
 
 #[tokio::test]
-async fn what_people_ask_for_takes_over_from_an_automatic_sync_alone() {
+async fn a_manual_operation_replaces_only_an_automated_sync() {
     let hub = Hub::start().await;
     let cluster =
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}, "spec": {}});
@@ -79,8 +79,8 @@ async fn what_people_ask_for_takes_over_from_an_automatic_sync_alone() {
         let written = hub.ask("PATCH", &format!("{object}/status"), "application/merge-patch+json", patch).await;
         assert_eq!(written.code, 200, "{}", written.body);
         for (verb, body) in [("sync", json!({})), ("rollback", json!({"id": 0}))] {
-            let asked = hub.ask("POST", &format!("{app}/{verb}"), "application/json", body.to_string()).await;
-            assert_eq!(asked.code, code, "{verb}: {}", asked.body);
+            let response = hub.ask("POST", &format!("{app}/{verb}"), "application/json", body.to_string()).await;
+            assert_eq!(response.code, code, "{verb}: {}", response.body);
             let taken_back = json!({"operation": null}).to_string();
             let taken_back = hub.ask("PATCH", object, "application/merge-patch+json", taken_back).await;
             assert_eq!(taken_back.code, 200, "{}", taken_back.body);
@@ -89,7 +89,7 @@ async fn what_people_ask_for_takes_over_from_an_automatic_sync_alone() {
 }
 
 #[tokio::test]
-async fn of_two_syncs_at_one_moment_one_is_refused() {
+async fn one_of_two_concurrent_syncs_is_rejected() {
     let hub = Hub::start().await;
     let cluster =
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}, "spec": {}});
@@ -106,7 +106,7 @@ async fn of_two_syncs_at_one_moment_one_is_refused() {
 }
 
 #[tokio::test]
-async fn strangers_learn_nothing() {
+async fn unauthenticated_requests_get_401() {
     let hub = Hub::start().await;
     for path in ["/api/v1/applications", "/api/v1/clusters", "/api/v1/stream/applications", "/api/v1/repositories"] {
         let request = http::Request::get(path).body(axum::body::Body::empty()).unwrap();

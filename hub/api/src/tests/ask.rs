@@ -5,7 +5,7 @@ use serde_json::json;
 use super::fixture::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn questions_without_an_agent_say_what_is_missing() {
+async fn live_requests_without_an_agent_report_the_cause() {
     let hub = Hub::start().await;
     let path = format!("{APPLICATIONS}/web");
     for part in ["logs", "managedresources", "events", "resourcetree", "actions?kind=Pod&resourceName=p"] {
@@ -27,7 +27,7 @@ async fn questions_without_an_agent_say_what_is_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_of_the_application_itself_are_the_hubs() {
+async fn application_events_come_from_the_hub() {
     let hub = Hub::start().await;
     let made = hub.make(APPLICATIONS, &application("web")).await;
     let event = |name: &str, about: &str, uid: &serde_json::Value| {

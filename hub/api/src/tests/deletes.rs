@@ -11,7 +11,7 @@ fn orphan() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn finalizers_hold_and_preconditions_count() {
+async fn deletion_respects_finalizers_and_preconditions() {
     let hub = Hub::start().await;
     let mut body = config_map("a");
     body["metadata"]["finalizers"] = json!(["example.io/hold"]);
@@ -37,7 +37,7 @@ async fn finalizers_hold_and_preconditions_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn orphans_are_let_go() {
+async fn the_orphan_policy_keeps_dependents() {
     let hub = Hub::start().await;
     let mut body = application("web");
     body["metadata"]["finalizers"] = json!([FINALIZER]);
@@ -70,7 +70,7 @@ async fn orphans_are_let_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn collections_go_by_selector_and_past_what_stands_in_the_way() {
+async fn deletecollection_uses_selectors_and_keeps_protected_objects() {
     let hub = Hub::start().await;
     for index in 0..5 {
         let mut body = config_map(&format!("m{index}"));
@@ -99,7 +99,7 @@ fn owned(name: &str, owner: &Value, blocks: bool) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_owned_goes_after_or_before_its_owner() {
+async fn dependents_follow_the_propagation_policy() {
     let hub = Hub::start().await;
     let policy = |policy: &str| json!({"propagationPolicy": policy});
     let a = hub.make(CONFIG_MAPS, &config_map("a")).await;
@@ -142,7 +142,7 @@ async fn what_is_owned_goes_after_or_before_its_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_takes_along_what_is_in_it() {
+async fn deleting_a_namespace_deletes_its_contents() {
     let hub = Hub::start().await;
     let namespaces = "/api/v1/namespaces";
     hub.make(namespaces, &json!({"metadata": {"name": "team"}})).await;

@@ -11,7 +11,7 @@ use super::fixture::*;
 use crate::ApiLimits;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn objects_are_made_read_changed_and_listed() {
+async fn objects_are_created_read_updated_and_listed() {
     let hub = Hub::start().await;
     let made = hub.make(APPLICATIONS, &application("web")).await;
     assert_eq!(made["metadata"]["namespace"], "argocd");
@@ -60,19 +60,19 @@ async fn objects_are_made_read_changed_and_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operation_says_who_asks_for_it() {
+async fn an_operation_records_its_initiator() {
     let hub = Hub::start().await;
     hub.make(APPLICATIONS, &application("web")).await;
     let path = format!("{APPLICATIONS}/web");
-    let asked = hub.merge(&path, &json!({"operation": {"sync": {}}})).await;
-    assert_eq!(asked.body["operation"]["initiatedBy"], json!({"username": "admin"}));
+    let response = hub.merge(&path, &json!({"operation": {"sync": {}}})).await;
+    assert_eq!(response.body["operation"]["initiatedBy"], json!({"username": "admin"}));
     // An administrator may name another user as the initiator.
     let named = json!({"operation": {"sync": {}, "initiatedBy": {"username": "ci"}}});
     assert_eq!(hub.merge(&path, &named).await.body["operation"]["initiatedBy"], json!({"username": "ci"}));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failures_are_worded_as_kubernetes_words_them() {
+async fn error_messages_match_kubernetes() {
     let hub = Hub::start().await;
     let made = hub.make(APPLICATIONS, &application("web")).await;
     let path = format!("{APPLICATIONS}/web");
@@ -117,7 +117,7 @@ async fn failures_are_worded_as_kubernetes_words_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unknown_and_doubled_fields_are_refused_or_told() {
+async fn unknown_and_duplicate_fields_cause_errors_or_warnings() {
     let hub = Hub::start().await;
     let mut body = application("web");
     body["spec"]["sorce"] = json!(1);
@@ -147,7 +147,7 @@ async fn unknown_and_doubled_fields_are_refused_or_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secrets_are_sealed_in_the_state_and_open_to_clients() {
+async fn secrets_are_encrypted_at_rest_and_decrypted_for_clients() {
     let hub = Hub::start().await;
     let secret = json!({"metadata": {"name": "s"}, "data": {"a": "eA=="}, "stringData": {"b": "y"}});
     let made = hub.make(SECRETS, &secret).await;
@@ -174,7 +174,7 @@ async fn secrets_are_sealed_in_the_state_and_open_to_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dry_run_answers_and_changes_nothing() {
+async fn a_dry_run_returns_the_result_and_changes_nothing() {
     let hub = Hub::start().await;
     let before = hub.replica.state().meta().revision;
     let made = hub.post(&format!("{CONFIG_MAPS}?dryRun=All"), &config_map("a")).await;
@@ -191,7 +191,7 @@ async fn a_dry_run_answers_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_are_generated_and_lost_races_are_run_again() {
+async fn names_are_generated_and_conflicting_patches_are_retried() {
     let hub = Hub::start().await;
     let mut body = config_map("");
     body["metadata"] = json!({"generateName": "x-"});
@@ -212,7 +212,7 @@ async fn names_are_generated_and_lost_races_are_run_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_and_metadata_are_for_the_asking() {
+async fn the_accept_header_selects_tables_or_metadata() {
     let hub = Hub::start().await;
     hub.make(APPLICATIONS, &application("web")).await;
     let table = hub.get_as(APPLICATIONS, "application/json;as=Table;v=v1;g=meta.k8s.io,application/json").await.body;
@@ -228,7 +228,7 @@ async fn tables_and_metadata_are_for_the_asking() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_accounts_get_in_and_only_the_admin_does_anything() {
+async fn requests_need_a_valid_token_and_a_role() {
     let hub = Hub::with_limits(ApiLimits { body_bytes: 2_000, ..ApiLimits::default() }).await;
     let ask = async |path: &str, token: &str| {
         let request = Request::get(path).header(header::AUTHORIZATION, token);
@@ -259,7 +259,7 @@ async fn objects_too_large_for_an_entry_are_refused_by_size() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn discovery_and_openapi_name_every_kind() {
+async fn discovery_and_openapi_list_every_kind() {
     let hub = Hub::start().await;
     let aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
     for (path, group) in [("/api", ""), ("/apis", "argoproj.io")] {

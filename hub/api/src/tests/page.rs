@@ -29,7 +29,7 @@ fn all_files_are_embedded_and_within_the_budget() {
 }
 
 #[tokio::test]
-async fn strangers_get_the_page_and_nothing_else() {
+async fn unauthenticated_clients_get_only_the_web_ui_files() {
     let hub = Hub::start().await;
     for path in ["/", "/applications/shop", "/applications/argocd/shop?view=tree"] {
         let page = as_stranger(&hub, path).await;
@@ -47,7 +47,7 @@ async fn strangers_get_the_page_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_summary_has_names_and_states_and_little_else() {
+async fn a_summary_contains_only_overview_fields() {
     let hub = Hub::start().await;
     hub.make(APPLICATIONS, &application("a")).await;
     let table = "application/json;as=Table;g=meta.k8s.io;v=v1";
@@ -69,7 +69,7 @@ async fn a_summary_has_names_and_states_and_little_else() {
 }
 
 #[tokio::test]
-async fn a_watch_that_gathers_loses_nothing() {
+async fn a_batching_watch_loses_no_events() {
     let hub = Hub::start().await;
     let mut lines = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&gatherMilliseconds=250")).await;
     let names: Vec<String> = (0..120).map(|number| format!("m-{number}")).collect();
@@ -85,7 +85,7 @@ async fn a_watch_that_gathers_loses_nothing() {
 }
 
 #[tokio::test]
-async fn several_watches_take_one_place() {
+async fn multiplexed_watches_share_one_slot() {
     let hub = Hub::with_limits(ApiLimits { watches: 1, ..ApiLimits::default() }).await;
     let both = format!("{PATH}?path={APPLICATIONS}&path={CONFIG_MAPS}");
     let mut lines = Lines::open(&hub, &both).await;
@@ -98,7 +98,7 @@ async fn several_watches_take_one_place() {
 }
 
 #[tokio::test]
-async fn several_watches_end_together_and_are_forbidden_one_by_one() {
+async fn multiplexed_watches_end_together_and_are_authorized_separately() {
     let hub = Hub::start().await;
     let brief = format!("{PATH}?path={APPLICATIONS}&path={CONFIG_MAPS}%3FtimeoutSeconds=1");
     assert_eq!(Lines::open(&hub, &brief).await.next().await, None);
@@ -112,7 +112,7 @@ async fn several_watches_end_together_and_are_forbidden_one_by_one() {
 }
 
 #[tokio::test]
-async fn badges_say_nothing_until_they_are_enabled() {
+async fn badges_show_unknown_until_they_are_enabled() {
     let hub = Hub::start().await;
     hub.make(APPLICATIONS, &application("a")).await;
     let title = async |query: &str| {
@@ -157,7 +157,7 @@ async fn a_revision_is_looked_up_in_the_source_that_had_it() {
     }
     let unread = ask("r1").await;
     assert_eq!((&unread.body["message"], &unread.body["date"]), (&json!(""), &json!(at)));
-        let warning = unread.headers[header::WARNING].to_str().unwrap();
+    let warning = unread.headers[header::WARNING].to_str().unwrap();
     assert!(warning.contains("commit") && warning.contains("away"), "{warning}");
     assert_eq!(ask("r5").await.code, 404);
 }

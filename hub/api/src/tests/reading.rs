@@ -17,7 +17,7 @@ fn names(list: &Value) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_show_one_snapshot_and_expire_in_kubernetes_words() {
+async fn pages_share_one_snapshot_and_expire_as_in_kubernetes() {
     let hub = Hub::start().await;
     for index in 0..5 {
         hub.make(CONFIG_MAPS, &config_map(&format!("m{index}"))).await;
@@ -125,7 +125,7 @@ async fn long_lists_are_streamed_and_compressed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_account_cannot_take_all_places() {
+async fn one_account_cannot_use_all_watch_slots() {
     let limits = ApiLimits { watches: 2, watches_per_account: 1, ..ApiLimits::default() };
     let hub = Hub::with_limits(limits).await;
     let path = format!("{CONFIG_MAPS}?watch=1");
@@ -135,7 +135,7 @@ async fn one_account_cannot_take_all_places() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_happens_is_told_in_events() {
+async fn creating_an_application_emits_an_event() {
     let hub = Hub::start().await;
     let made = hub.make(APPLICATIONS, &application("web")).await;
     let events = "/api/v1/namespaces/argocd/events";
@@ -155,7 +155,7 @@ async fn what_happens_is_told_in_events() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn accounts_are_told_what_they_may_do() {
+async fn access_reviews_report_an_accounts_permissions() {
     let hub = Hub::start().await;
     let ask = async |token: &str, path: &str, spec: Value| {
         let request = Request::post(format!("/apis/authorization.k8s.io/v1/{path}"))

@@ -38,7 +38,7 @@ fn tls() -> (ServerTls, TrustBundle) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn https_speaks_both_versions_and_drains() {
+async fn https_serves_both_http_versions_and_shuts_down_gracefully() {
     windlass_transport::install_crypto_provider();
     let hub = Hub::start().await;
     let (tls, bundle) = tls();
@@ -70,12 +70,12 @@ async fn https_speaks_both_versions_and_drains() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn providers_are_asked() {
+async fn endpoints_call_the_backend() {
     let hub = Hub::start().await;
     hub.make(CLUSTERS, &json!({"metadata": {"name": "eu-1"}})).await;
-    let asked = hub.post(&format!("{CLUSTERS}/eu-1/token"), &json!({"spec": {"expirationSeconds": 600}})).await;
-    assert_eq!((asked.code, &asked.body["status"]["token"]), (CREATED, &json!("eu-1 for user:admin in 600 s")));
-    assert_eq!(asked.body["status"]["hubs"], json!(["hub:7443"]));
+    let response = hub.post(&format!("{CLUSTERS}/eu-1/token"), &json!({"spec": {"expirationSeconds": 600}})).await;
+    assert_eq!((response.code, &response.body["status"]["token"]), (CREATED, &json!("eu-1 for user:admin in 600 s")));
+    assert_eq!(response.body["status"]["hubs"], json!(["hub:7443"]));
     let without_body = hub.ask("POST", &format!("{CLUSTERS}/eu-1/token"), "", "").await;
     assert_eq!(without_body.body["status"]["token"], "eu-1 for user:admin in 3600 s");
     assert_eq!(hub.post(&format!("{CLUSTERS}/none/token"), &json!({})).await.code, 404);
@@ -112,7 +112,7 @@ async fn webhooks_need_no_account() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn accounts_may_ask_who_they_are() {
+async fn accounts_can_review_their_own_identity_and_access() {
     let hub = Hub::start().await;
     let review = async |token: &str, path: &str| -> Value {
         let request = Request::post(path).header(header::AUTHORIZATION, format!("Bearer {token}"));
@@ -126,7 +126,7 @@ async fn accounts_may_ask_who_they_are() {
 }
 
 #[tokio::test]
-async fn a_repository_check_says_what_is_wrong_and_never_the_password() {
+async fn a_repository_check_reports_the_problem_without_the_password() {
     let hub = Hub::start().await;
     let place = "/apis/windlass.io/v1alpha1/repositorychecks";
     let ask = |password: &str| json!({"spec": {"url": "https://git.example/r", "credentials": {"username": "u", "password": password}}});

@@ -110,7 +110,7 @@ async fn a_password_needs_an_enabled_account_that_may_log_in() {
 }
 
 #[tokio::test]
-async fn the_audit_names_tokens_by_id_and_tells_when_a_dead_one_is_used() {
+async fn the_audit_log_records_token_ids_and_uses_of_revoked_tokens() {
     let hub = hub().await;
     hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
     let tokens = "/apis/windlass.io/v1alpha1/accounts/ci/tokens";
@@ -125,15 +125,15 @@ async fn the_audit_names_tokens_by_id_and_tells_when_a_dead_one_is_used() {
 }
 
 #[tokio::test]
-async fn a_password_without_its_account_is_warned_of() {
+async fn a_password_without_an_account_causes_a_warning() {
     let hub = hub().await;
     hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {"accounts.alice": null}})).await;
     let listed = hub.get("/apis/windlass.io/v1alpha1/accounts").await;
-    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("accounts.alice.password"));
+    assert!(listed.headers[header::WARNING].to_str().unwrap().contains("alice.password belongs to no account"));
 }
 
 #[tokio::test]
-async fn a_repository_with_the_name_of_the_settings_sets_no_password() {
+async fn a_repository_secret_named_argocd_secret_sets_no_password() {
     let hub = hub().await;
     let label = json!({"metadata": {"labels": {"argocd.argoproj.io/secret-type": "repository"}}});
     assert_eq!(hub.merge(&format!("{SECRETS}/argocd-secret"), &label).await.code, 200);
@@ -149,7 +149,10 @@ async fn guesses_are_bounded_by_name_and_address_and_tokens_still_pass() {
         assert_eq!(log_in(&hub, name, PASSWORD).await.code, 429);
     }
     let answers = futures::future::join_all((0..8).map(|_| log_in(&hub, "alice", PASSWORD))).await;
-    assert!(answers.iter().all(|answer| answer.code == 200), "successful sign-ins must not count toward the limit: {answers:?}");
+    assert!(
+        answers.iter().all(|answer| answer.code == 200),
+        "successful sign-ins must not count toward the limit: {answers:?}"
+    );
     for number in 0..30 {
         log_in(&hub, &format!("user{number}"), "wrong").await;
     }
@@ -161,7 +164,7 @@ async fn guesses_are_bounded_by_name_and_address_and_tokens_still_pass() {
 }
 
 #[tokio::test]
-async fn a_new_password_takes_the_old_one_and_ends_its_sessions() {
+async fn a_password_change_needs_the_old_password_and_ends_sessions() {
     let hub = hub().await;
     set(&hub, "passwordPattern", " ").await;
     let session = token(log_in(&hub, "alice", PASSWORD).await);
@@ -173,8 +176,8 @@ async fn a_new_password_takes_the_old_one_and_ends_its_sessions() {
         ("", PASSWORD, "batterystaple", 400),
         ("", PASSWORD, "battery staple", 200),
     ] {
-        let question = json!({"name": name, "currentPassword": current, "newPassword": new});
-        let answer = with_token(&hub, &session, "PUT /api/v1/account/password", question).await;
+        let input = json!({"name": name, "currentPassword": current, "newPassword": new});
+        let answer = with_token(&hub, &session, "PUT /api/v1/account/password", input).await;
         assert_eq!(answer.code, code, "{new}: {answer:?}");
     }
     assert_eq!((whose(&hub, &session).await.as_str(), log_in(&hub, "alice", PASSWORD).await.code), ("401", 401));
@@ -206,7 +209,7 @@ async fn a_cookie_writes_only_with_its_csrf_token_and_ends_at_logout() {
 }
 
 #[tokio::test]
-async fn argos_cookie_serves_scripts_and_no_other_site() {
+async fn the_argo_cd_cookie_works_for_scripts_but_not_cross_site() {
     let hub = hub().await;
     let session = log_in(&hub, "admin", PASSWORD).await;
     let (own, write) = (("cookie", cookie(&session)), "POST /api/v1/account/ci/token");
@@ -220,7 +223,7 @@ async fn argos_cookie_serves_scripts_and_no_other_site() {
 }
 
 #[tokio::test]
-async fn a_ticket_is_good_for_one_thing_and_cannot_be_prolonged() {
+async fn a_ticket_has_one_purpose_and_cannot_be_extended() {
     let hub = hub().await;
     let given = call(&hub, "POST /auth/token", &[], json!({"username": "alice", "password": PASSWORD})).await.body;
     let [short, renewal] = ["token", "refreshToken"].map(|field| given[field].as_str().unwrap());
@@ -302,12 +305,12 @@ async fn one_account_cannot_take_all_sessions() {
 }
 
 #[tokio::test]
-async fn single_sign_on_says_what_is_wrong_and_leads_nowhere_else() {
+async fn single_sign_on_reports_bad_settings_and_rejects_external_redirects() {
     let hub = hub().await;
     for (config, words) in [
         ("", "has no oidc.config"),
         ("[", "YAML map"),
-        ("{issuer: 'ftp://127.0.0.1', clientID: a}", "issuer must be"),
+        ("{issuer: 'ftp://127.0.0.1', clientID: a}", "issuer must be an https"),
         ("{issuer: 'https://127.0.0.1:1'}", "clientID is required"),
         ("{issuer: 'https://127.0.0.1:1', clientID: '$windlass-accounts:admin'}", "clientID refers to a key"),
     ] {

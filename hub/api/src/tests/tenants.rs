@@ -103,7 +103,7 @@ fn repository(name: &str, project: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_sees_its_own_and_nothing_else() {
+async fn a_tenant_sees_only_its_own_objects() {
     let hub = Hub::shared(OWNER).await;
     assert_eq!(hub.sees(&format!("{ARGO}/applications")).await, ["argocd/shop", "shop/web"]);
     assert_eq!(hub.sees("/api/v1/applications").await, ["argocd/shop", "shop/web"]);
@@ -134,7 +134,11 @@ async fn a_tenant_sees_its_own_and_nothing_else() {
     }
     assert_eq!(hub.guest("GET", &format!("{SHOP}2"), &Value::Null).await.code, 404);
     hub.allows("DELETE", APPLICATIONS, &Value::Null).await;
-    assert_eq!(hub.get(APPLICATIONS).await.body["items"].as_array().unwrap().len(), 1, "the Application of the tenant bank must remain");
+    assert_eq!(
+        hub.get(APPLICATIONS).await.body["items"].as_array().unwrap().len(),
+        1,
+        "the Application of the tenant bank must remain"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,8 +185,8 @@ async fn each_change_of_an_application_needs_its_own_action() {
     for (line, verb, is_allowed) in [("sync", "sync", false), ("{get,sync}", "rollback", true)] {
         hub.grant(&[&format!("applications, \"{line}\", shop/*")]).await;
         let attributes = json!({"verb": verb, "resource": "applications", "namespace": "shop", "name": "web"});
-        let question = json!({"spec": {"resourceAttributes": attributes}});
-        let review = hub.allows("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &question).await;
+        let input = json!({"spec": {"resourceAttributes": attributes}});
+        let review = hub.allows("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &input).await;
         let path = format!("/api/v1/account/can-i/applications/{verb}/shop%2Fshop%2Fweb");
         let said = hub.allows("GET", &path, &Value::Null).await;
         assert_eq!((review["status"]["allowed"] == true, said["value"] == "yes"), (is_allowed, is_allowed), "{verb}");
@@ -204,7 +208,7 @@ async fn each_change_of_an_application_needs_its_own_action() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_asked_of_a_cluster_has_permissions_of_its_own() {
+async fn logs_actions_and_live_deletions_need_their_own_permissions() {
     let hub = Hub::shared(&[]).await;
     let restart = json!({"group": "apps", "kind": "Deployment", "resourceName": "d", "action": "restart"});
     for (method, part, body, line) in [
@@ -228,7 +232,7 @@ async fn what_is_asked_of_a_cluster_has_permissions_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_follows_what_its_caller_may_get_and_ends_with_that() {
+async fn a_watch_is_filtered_by_permissions_and_ends_when_they_change() {
     let hub = Hub::shared(OWNER).await;
     let mut watch = Lines::open_as(&hub, "guest", &format!("{APPLICATIONS}?watch=1")).await;
     watch.expect("ADDED", "shop", "").await;
@@ -249,7 +253,7 @@ async fn a_watch_follows_what_its_caller_may_get_and_ends_with_that() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_may_only_look_gets_no_secret_value() {
+async fn a_read_only_user_gets_no_secret_values() {
     let hub = Hub::shared(&[]).await;
     hub.set_policy("policy.default", "role:readonly").await;
     let listed = hub.allows("GET", "/api/v1/secrets", &Value::Null).await;

@@ -10,7 +10,7 @@ use super::fixture::*;
 const POLICIES: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpolicies";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_problem_is_told_at_once() {
+async fn all_validation_errors_are_reported_at_once() {
     let hub = Hub::start().await;
     let mut body = application("web");
     body["spec"]["source"] = json!({"repoURL": 5, "kustomize": {"replicas": [{"count": 1}]}});
@@ -64,7 +64,7 @@ async fn unknown_fields_of_any_depth_are_named_and_pruned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_that_makes_no_sense_is_taken_and_says_so() {
+async fn a_misconfigured_policy_is_accepted_with_warnings() {
     let hub = Hub::start().await;
     let policy = |spec: Value| json!({"metadata": {"name": "p"}, "spec": spec});
     let hours = |schedule: &str, zone: &str| json!({"schedule": schedule, "duration": "8h", "timeZone": zone});
@@ -104,7 +104,7 @@ async fn a_policy_that_makes_no_sense_is_taken_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_stored_already_is_not_held_against_anybody() {
+async fn existing_errors_do_not_block_other_changes() {
     let hub = Hub::start().await;
     let mut body = application("old");
     body["spec"]["sorce"] = json!({});
@@ -118,6 +118,6 @@ async fn what_is_stored_already_is_not_held_against_anybody() {
     assert_eq!((labelled.code, &labelled.body["spec"]["source"]["path"]), (200, &json!(7)), "{}", labelled.body);
     let worse = hub.merge(&path, &json!({"spec": {"source": {"path": true}}})).await;
     assert_eq!(worse.code, 422, "{}", worse.body);
-    let mended = hub.merge(&path, &json!({"spec": {"source": {"path": "p"}}})).await;
-    assert_eq!((mended.code, &mended.body["spec"]["source"]["path"]), (200, &json!("p")), "{}", mended.body);
+    let fixed = hub.merge(&path, &json!({"spec": {"source": {"path": "p"}}})).await;
+    assert_eq!((fixed.code, &fixed.body["spec"]["source"]["path"]), (200, &json!("p")), "{}", fixed.body);
 }

@@ -55,7 +55,7 @@ impl Lines {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn objects_come_into_view_and_leave_it() {
+async fn objects_start_and_stop_matching_a_watch() {
     let hub = Hub::start().await;
     hub.make(CONFIG_MAPS, &config_map("old")).await;
     let label = async |name: &str, label: Value| {
@@ -89,7 +89,7 @@ async fn objects_come_into_view_and_leave_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_goes_on_where_a_list_ended() {
+async fn a_watch_resumes_from_the_revision_of_a_list() {
     let hub = Hub::start().await;
     hub.make(CONFIG_MAPS, &config_map("old")).await;
     let list = hub.get(CONFIG_MAPS).await.body;
@@ -119,7 +119,7 @@ async fn a_watch_goes_on_where_a_list_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_has_left_the_ring_is_gone() {
+async fn a_watch_from_an_expired_revision_gets_410() {
     let hub = Hub::start().await;
     hub.make(CONFIG_MAPS, &config_map("old")).await;
     // After restoring a snapshot, a hub has no record of earlier changes.
@@ -140,7 +140,7 @@ async fn what_has_left_the_ring_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watches_are_counted_and_end_in_time() {
+async fn watches_are_limited_in_number_and_duration() {
     let limits = ApiLimits { watches: 1, bookmark_every: Duration::from_millis(10), ..ApiLimits::default() };
     let hub = Hub::with_limits(limits).await;
     let path = format!("{CONFIG_MAPS}?watch=1&allowWatchBookmarks=true&timeoutSeconds=1");
@@ -159,7 +159,7 @@ async fn watches_are_counted_and_end_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_of_a_table_says_its_columns_once() {
+async fn a_table_watch_sends_its_columns_once() {
     let hub = Hub::start().await;
     hub.make(CONFIG_MAPS, &config_map("a")).await;
     let request = Request::get(format!("{CONFIG_MAPS}?watch=1"))

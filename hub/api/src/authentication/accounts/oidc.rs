@@ -157,7 +157,8 @@ impl Provider {
     /// Starts an authorization code flow. Returns the provider URL to send the user to, and the state for finishing the
     /// flow. The provider sends the user back to `redirect`.
     pub(crate) async fn begin(&self, frontend: Frontend, redirect: String) -> Result<(String, Flow), OidcError> {
-        let wrong = |_| OidcError::Settings("argocd-cm: url must be the hub's address, starting with https://".to_owned());
+        let wrong =
+            |_| OidcError::Settings("argocd-cm: url must be the hub's address, starting with https://".to_owned());
         let redirect = RedirectUrl::new(redirect).map_err(wrong)?;
         let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
         let client = self.client(&discovered, frontend).set_redirect_uri(redirect.clone());
@@ -191,7 +192,8 @@ impl Provider {
         let request = request.map_err(|error| unavailable(&error))?;
         let request = request.set_pkce_verifier(PkceCodeVerifier::new(flow.verifier));
         let answer = request.request_async(&discovered.http).await.map_err(of_token_request)?;
-        let id_token = answer.id_token().ok_or_else(|| refused("the identity provider returned no ID token"))?.to_string();
+        let id_token =
+            answer.id_token().ok_or_else(|| refused("the identity provider returned no ID token"))?.to_string();
         let claims = self.verify(&id_token, &[client.client_id().to_string()], now).await?;
         if json::text(&claims, &["nonce"]) != flow.nonce {
             return Err(refused("the nonce of the ID token does not match this sign-in attempt"));
@@ -249,12 +251,16 @@ impl Provider {
     async fn verify(&self, text: &str, audiences: &[String], now: u64) -> Result<Value, OidcError> {
         let payload = text.split('.').nth(1).and_then(|payload| URL_SAFE_NO_PAD.decode(payload).ok());
         let claims: Option<Value> = payload.and_then(|payload| serde_json::from_slice(&payload).ok());
-        let (claims, token) = claims.zip(text.parse::<CoreIdToken>().ok()).ok_or_else(|| refused("the token is not a well-formed ID token"))?;
+        let (claims, token) = claims
+            .zip(text.parse::<CoreIdToken>().ok())
+            .ok_or_else(|| refused("the token is not a well-formed ID token"))?;
         if !claims.get("aud").into_iter().flat_map(texts).any(|one| audiences.iter().any(|ours| ours == one)) {
             return Err(refused("the audience (aud) of the ID token is not an allowed audience"));
         }
         if time(&claims, "nbf") > now + SKEW_SECONDS {
-            return Err(refused("the ID token is not valid yet: check the clocks of the hub and the identity provider"));
+            return Err(refused(
+                "the ID token is not valid yet: check the clocks of the hub and the identity provider",
+            ));
         }
         let mut checked = self.discovered(DISCOVERY_AGE_MAX).await?.check(&token);
         if matches!(checked, Err(ClaimsVerificationError::SignatureVerification(_))) {
@@ -334,8 +340,12 @@ fn refused(why: &str) -> OidcError {
 fn of_token_request(error: RequestTokenError<HttpError, StandardErrorResponse<CoreErrorResponseType>>) -> OidcError {
     match error {
         RequestTokenError::ServerResponse(answer) => match answer.error().as_ref() {
-            code @ ("invalid_grant" | "access_denied") => OidcError::Refused(format!("the identity provider returned {code}")),
-            code => OidcError::Unavailable(format!("it returned {code}; check clientID and clientSecret in oidc.config")),
+            code @ ("invalid_grant" | "access_denied") => {
+                OidcError::Refused(format!("the identity provider returned {code}"))
+            }
+            code => {
+                OidcError::Unavailable(format!("it returned {code}; check clientID and clientSecret in oidc.config"))
+            }
         },
         RequestTokenError::Request(error) => unavailable(&error),
         RequestTokenError::Parse(..) | RequestTokenError::Other(_) => {

@@ -84,14 +84,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_costs_the_same_rounds() {
+    fn verification_costs_the_same_for_every_account() {
         for own in [None, Some(4), Some(10), Some(12)] {
             assert_eq!(padding(own, 12).chain(own).map(|cost| 1_u32 << cost).sum::<u32>(), 1 << 12, "{own:?}");
         }
     }
 
     #[test]
-    fn what_is_no_hash_or_takes_days_is_refused() {
+    fn invalid_and_too_expensive_hashes_are_rejected() {
         for text in ["hunter2".to_owned(), format!("$2a$31${}", "a".repeat(53))] {
             assert_eq!(PasswordHash::parse(&text).err(), Some(PasswordError::Hash));
         }

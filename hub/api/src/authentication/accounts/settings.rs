@@ -66,8 +66,11 @@ impl Settings {
             None => SESSION_SECONDS,
             Some(Some(seconds @ 1..=SESSION_SECONDS_MAX)) => seconds,
             Some(_) => {
-                reader.problems.push("argocd-cm: users.session.duration must be a duration from 1s to one year, such as 8h; using \
-                     24h".to_owned());
+                reader.problems.push(
+                    "argocd-cm: users.session.duration must be a duration from 1s to one year, such as 8h; using \
+                     24h"
+                    .to_owned(),
+                );
                 SESSION_SECONDS
             }
         };
@@ -181,7 +184,9 @@ impl<'a> Reader<'a> {
                 None | Some("true" | "t" | "1") => false,
                 Some("false" | "f" | "0") => true,
                 Some(_) => {
-                    self.problems.push(format!("argocd-cm: {key} must be true or false; the account is disabled until this is fixed"));
+                    self.problems.push(format!(
+                        "argocd-cm: {key} must be true or false; the account is disabled until this is fixed"
+                    ));
                     true
                 }
             };

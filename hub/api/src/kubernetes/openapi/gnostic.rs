@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn documents_are_encoded_by_gnostics_numbers() {
+    fn documents_use_the_gnostic_field_numbers() {
         let long = "x".repeat(200);
         let document = json!({
             "swagger": "2.0", "info": {"title": "T", "version": "1"},

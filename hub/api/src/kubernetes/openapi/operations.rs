@@ -209,7 +209,12 @@ const DELETES: &[&str] = &["delete", "deletecollection"];
 
 /// The query parameters, each as name, type, the actions that accept it, and description.
 const QUERY: &[(&str, &str, &[&str], &str)] = &[
-    ("allowWatchBookmarks", "boolean", WATCHES, "requests watch events of type BOOKMARK, which carry the current resourceVersion"),
+    (
+        "allowWatchBookmarks",
+        "boolean",
+        WATCHES,
+        "requests watch events of type BOOKMARK, which carry the current resourceVersion",
+    ),
     ("continue", "string", LISTS, "the continue token from the previous page of the list"),
     ("fieldSelector", "string", LISTS, "restricts the list by fields, such as metadata.name=a"),
     ("labelSelector", "string", LISTS, "restricts the list by labels"),
@@ -224,7 +229,12 @@ const QUERY: &[(&str, &str, &[&str], &str)] = &[
     ("sendInitialEvents", "boolean", WATCHES, "makes a watch start with an event for each existing object"),
     ("timeoutSeconds", "integer", LISTS, "limits the duration of the call"),
     ("watch", "boolean", WATCHES, "streams changes instead of returning a list"),
-    ("dryRun", "string", &["post", "put", "patch", "delete", "deletecollection"], "if set to All, the request is processed but nothing is stored"),
+    (
+        "dryRun",
+        "string",
+        &["post", "put", "patch", "delete", "deletecollection"],
+        "if set to All, the request is processed but nothing is stored",
+    ),
     ("fieldManager", "string", WRITES, "the name of the actor that makes the change, at most 128 characters"),
     ("fieldValidation", "string", WRITES, "Ignore, Warn or Strict: what to do about unknown and duplicate fields"),
     ("force", "boolean", &["patch"], "takes ownership of fields from other managers; only for apply patches"),

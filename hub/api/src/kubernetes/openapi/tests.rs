@@ -28,7 +28,7 @@ fn check_references(document: &Value) {
 }
 
 #[test]
-fn references_lead_somewhere() {
+fn every_reference_resolves() {
     for (group, version) in discovery::served() {
         let text = &V3.get(&(group, version)).unwrap().text;
         let document: Value = serde_json::from_slice(text).unwrap();
@@ -42,7 +42,7 @@ fn references_lead_somewhere() {
 }
 
 #[test]
-fn kinds_are_described_to_the_last_field() {
+fn every_kind_is_described_with_its_fields() {
     let v2: Value = serde_json::from_slice(&V2.0.text).unwrap();
     for info in KINDS {
         let document: Value = serde_json::from_slice(&V3.get(&(info.group, info.version)).unwrap().text).unwrap();
@@ -65,7 +65,7 @@ fn kinds_are_described_to_the_last_field() {
 }
 
 #[test]
-fn clients_keep_what_they_have() {
+fn documents_can_be_cached_by_hash_and_etag() {
     let document = V3.get(&("argoproj.io", "v1alpha1")).unwrap();
     let ask = |hash: Option<&str>, headers: &HeaderMap| v3_of("argoproj.io", "v1alpha1", hash, headers).unwrap();
     let mut headers = HeaderMap::new();

@@ -77,7 +77,7 @@ impl ApiServer {
     /// Sends a request to the agent of an Application's cluster, if the project permits it, and logs the request.
     pub(super) async fn request_from_agent(
         &self,
-        asked: &Asked,
+        api_request: &Asked,
         namespace: &str,
         name: &str,
         object: &ResourceKey,
@@ -88,8 +88,10 @@ impl ApiServer {
         let placement = Placement::of(&state, &application).ok_or_else(|| not_assigned(&state, &application))?;
         let detail = state.on_agent(&application).and_then(|assignment| assignment.receipt.as_ref()?.detail);
         // The Application may have moved to another project since the route was authorized.
-        let view = self.view_of(asked, state);
-        if !asked.has(&view.guarded(|objects| objects.on_application(Resource::Applications, "get", &application))) {
+        let view = self.view_of(api_request, state);
+        if !api_request
+            .has(&view.guarded(|objects| objects.on_application(Resource::Applications, "get", &application)))
+        {
             return Err(ApiError::not_found(&ObjectKey::application(&application)));
         }
         let request = request(AskedAssignment { application: application.clone(), uid: placement.uid.clone() });
@@ -98,7 +100,7 @@ impl ApiServer {
         let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
         let must_be_enforced = placement.access.needs_enforcing_agent(&request, &reported);
         let (cluster, asking) = (&placement.cluster, request.name());
-        tracing::info!(subject = asked.subject, source = asked.source, %application, cluster, asking, %object, "sending a request to the agent");
+        tracing::info!(subject = api_request.subject, source = api_request.source, %application, cluster, asking, %object, "sending a request to the agent");
         let sent = self.context.backend.ask_agent(cluster, ScopedRequest { request, scope, must_be_enforced }).await;
         let parts = sent.map_err(|mut error| {
             if secrets::is_secret_key(object) {
@@ -126,8 +128,10 @@ fn not_assigned(state: &State, application: &NamespacedName) -> ApiError {
     let Some(record) = state.object(&key).map(|record| record.value()) else { return ApiError::not_found(&key) };
     let conditions = ApplicationStatus::of(&record).conditions().map(ConditionView::message);
     let message = match conditions.collect::<Vec<_>>().join("; ").as_str() {
-        "" => format!("Application {application} is not assigned to a cluster, or it manages only objects in the hub's own \
-             API"),
+        "" => format!(
+            "Application {application} is not assigned to a cluster, or it manages only objects in the hub's own \
+             API"
+        ),
         reasons => format!("Application {application} is not assigned to a cluster: {reasons}"),
     };
     ApiError::new(StatusCode::NOT_FOUND, "NotFound", message)
@@ -244,7 +248,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_log_passes_no_line_after_it_became_invalid() {
+    async fn a_log_forwards_no_line_after_access_is_lost() {
         let error = AskError::new(AskFailure::Forbidden, "moved");
         for later_lines in [0, 1] {
             let (sender, mut receiver) = tokio::sync::mpsc::channel(4);

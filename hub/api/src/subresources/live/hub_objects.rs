@@ -84,7 +84,9 @@ impl ApiServer {
             takes_over: false,
         };
         let tried = self.apply_for(application, key, &apply).await;
-                tried.inspect_err(|error| tracing::debug!(%key, error = error.message, "the dry-run apply for a diff failed")).ok()
+        tried
+            .inspect_err(|error| tracing::debug!(%key, error = error.message, "the dry-run apply for a diff failed"))
+            .ok()
     }
 }
 

@@ -75,7 +75,7 @@ mod tests {
     use crate::subresources::live::log_entry;
 
     #[tokio::test]
-    async fn records_go_on_over_parts_and_end_with_an_error() {
+    async fn records_span_chunks_and_end_with_an_error() {
         let parts = [
             Ok(Bytes::from_static(b"{\"pod\":\"w\",\"time\":\"2026-01-02T03:04:05.5Z\",")),
             Ok(Bytes::from_static(b"\"content\":\"one\"}\n{\"pod\":\"w\",")),

@@ -8,7 +8,7 @@ fn set(project: &str, generator: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_role_does_not_raise_itself() {
+async fn a_tenant_cannot_escalate_its_permissions() {
     let hub = Hub::shared(OWNER).await;
     let project = format!("{PROJECTS}/shop");
     hub.refuses(
@@ -51,7 +51,7 @@ async fn a_role_does_not_raise_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_made_in_or_moved_to_another_tenant() {
+async fn objects_cannot_be_created_in_or_moved_to_another_tenant() {
     let hub = Hub::shared(OWNER).await;
     let (own, to_bank) = (format!("{APPLICATIONS}/shop"), json!({"spec": {"project": "bank"}}));
     hub.refuses("PATCH", &own, &to_bank, "applications, create, bank/shop").await;
@@ -136,7 +136,7 @@ async fn generators_read_only_what_their_author_could() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_url_of_another_cluster_is_taken_in_any_spelling() {
+async fn another_clusters_url_is_rejected_in_any_spelling() {
     let hub = Hub::shared(OWNER).await;
     hub.merge(&format!("{CLUSTERS}/bank"), &json!({"spec": {"servers": ["https://bank"]}})).await;
     hub.refuses(
@@ -149,7 +149,7 @@ async fn the_url_of_another_cluster_is_taken_in_any_spelling() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn owners_masks_and_other_names_destroy_nothing() {
+async fn dangling_owners_masked_values_and_impersonation_are_rejected() {
     let hub = Hub::shared(&["applications, get, bank/*", "applications, update, bank/*"]).await;
     let path = format!("{APPLICATIONS}/bank");
     let gone = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "name": "old", "uid": "gone"});

@@ -42,7 +42,7 @@ async fn writes_refusals_and_reads_of_secrets_are_chained_records_without_secret
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_say_who_was_given_what() {
+async fn audit_records_show_changes_to_access() {
     let hub = Hub::shared(&[]).await;
     hub.make(SETTINGS, &json!({"metadata": {"name": "argocd-cm"}, "data": {"accounts.bob.enabled": "false"}})).await;
     let all = hub.get(RECORDS).await.body.to_string().replace('\\', "");

@@ -32,7 +32,10 @@ impl OidcConfig {
         // Reject this option instead of ignoring it: without those groups, a policy that denies one of them would not
         // apply.
         if map.get("enableUserInfoGroups") == Some(&Value::Bool(true)) {
-            return Err(wrong("enableUserInfoGroups", "is not supported: configure the identity provider to include groups in its ID tokens"));
+            return Err(wrong(
+                "enableUserInfoGroups",
+                "is not supported: configure the identity provider to include groups in its ID tokens",
+            ));
         }
         let issuer = fields.text("issuer")?.ok_or_else(|| wrong("issuer", "is required"))?;
         if !reqwest::Url::parse(&issuer).is_ok_and(|url| super::http::is_protected(&url)) {

@@ -40,8 +40,8 @@ impl Http {
             .dns_resolver(Arc::new(addresses.clone()));
         if let Some(pem) = root_ca {
             let tls = servers::client(pem, Others::Nobody, None);
-            builder =
-                builder.tls_backend_preconfigured(tls.map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?);
+            builder = builder
+                .tls_backend_preconfigured(tls.map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?);
         }
         Ok(Self { client: builder.build().map_err(|error| unavailable(&error))?, addresses })
     }
