@@ -271,7 +271,13 @@ impl ApiServer {
                 "the field action is required; a GET request to the same path lists the available actions",
             ));
         }
-        tracing::info!(subject = api_request.subject, application = %NamespacedName::new(namespace, name), %object, action, "resource action requested");
+        tracing::info!(
+            subject = api_request.subject,
+            application = %NamespacedName::new(namespace, name),
+            %object,
+            action,
+            "resource action requested"
+        );
         let (key, action, subject) = (object.clone(), action.to_owned(), api_request.subject.clone());
         let request = |of| AskRequest::Act { of, object: key, action, parameters, subject };
         self.request_from_agent(api_request, namespace, name, &object, request).await?.done().await
@@ -287,7 +293,12 @@ impl ApiServer {
         change: ObjectChange,
     ) -> Result<(), ApiError> {
         named(&object)?;
-        tracing::info!(subject = api_request.subject, application = %NamespacedName::new(namespace, name), %object, "deletion or patch of a live resource requested");
+        tracing::info!(
+            subject = api_request.subject,
+            application = %NamespacedName::new(namespace, name),
+            %object,
+            "deletion or patch of a live resource requested"
+        );
         let (key, subject) = (object.clone(), api_request.subject.clone());
         let request = |of| AskRequest::Change { of, object: key, change, subject };
         self.request_from_agent(api_request, namespace, name, &object, request).await?.done().await

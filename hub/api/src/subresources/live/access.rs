@@ -100,7 +100,15 @@ impl ApiServer {
         let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
         let must_be_enforced = placement.access.needs_enforcing_agent(&request, &reported);
         let (cluster, asking) = (&placement.cluster, request.name());
-        tracing::info!(subject = api_request.subject, source = api_request.source, %application, cluster, asking, %object, "sending a request to the agent");
+        tracing::info!(
+            subject = api_request.subject,
+            source = api_request.source,
+            %application,
+            cluster,
+            asking,
+            %object,
+            "sending a request to the agent"
+        );
         let sent = self.context.backend.ask_agent(cluster, ScopedRequest { request, scope, must_be_enforced }).await;
         let parts = sent.map_err(|mut error| {
             if secrets::is_secret_key(object) {
