@@ -129,8 +129,9 @@ fn and_more_length(text: &str) -> Option<usize> {
 
 /// Returns whether a clause ends immediately before `rest`.
 fn is_clause_end(rest: &str) -> bool {
-    matches!(
-        rest.as_bytes(),
-        [] | [b')' | b']', ..] | [b':' | b';' | b',' | b'.'] | [b':' | b';' | b',' | b'.', b' ', ..]
-    )
+    match rest.as_bytes() {
+        [] | [b')' | b']', ..] | [b' ', b'(', ..] => true,
+        [b':' | b';' | b',' | b'.', after @ ..] => matches!(after, [] | [b' ', ..]),
+        _ => false,
+    }
 }

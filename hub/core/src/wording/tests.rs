@@ -69,6 +69,10 @@ fn a_composed_message_is_translated_clause_by_clause() {
                  has manually synced the change to argocd/b and 12 more anyway: `windlass rollout retry argocd/r1` retries \
                  the change";
     assert_eq!(translate(stored), plain);
+    assert_eq!(
+        translate("it is tried again as another rollout (r2)"),
+        "the change is being retried in a new rollout (r2)"
+    );
 }
 
 #[test]

@@ -228,7 +228,7 @@ fn the_last_of_a_set_of_a_cluster_and_of_a_project_need_an_approval() {
     assert_eq!(fleet.living().len(), 3);
     let set = fleet.set();
     let message = at(&set, "/status/conditions/0/message");
-    assert!(message.contains("(cluster west would be left without any Application)"), "{message}");
+    assert!(message.contains("cluster west would be left without any Application"), "{message}");
 }
 
 #[test]

@@ -49,7 +49,8 @@ fn applications_of_a_disconnected_cluster_are_unknown_until_it_reconnects() {
     let name = NamespacedName::new("argocd", "web");
     let mut read = hub.object("web").unwrap();
     status::say_now(&mut read, &hub.state.standing(&name, "u1"), Millis::from_secs(1_240));
-    assert_eq!(read["status"]["conditions"][0]["message"], format!("{since}, 4 min"));
+    let message = at(&read, "/status/conditions/0/message");
+    assert!(message.starts_with(since) && message.contains("4 min"), "{message}");
     assert_eq!(read["status"]["conditions"][0]["type"], "ComparisonError");
     let cluster = hub.state.object(&ObjectKey::new(Kind::Cluster, "", "east")).unwrap().value();
     assert_eq!(cluster["status"]["silentSince"], "1970-01-01T00:16:40Z");

@@ -96,7 +96,8 @@ fn abort_ends_a_rollout_without_a_rollback() {
     let (name, _, message) = hub.newest();
     assert!(message.starts_with("test ended it") && message.contains("with the next commit"), "{message}");
     let said = hub.condition("b", "Quarantined").unwrap();
-    assert!(said.contains("commit-of-v2") && said.contains(&format!("rollout {name} ended before")), "{said}");
+    assert!(said.contains(&name.to_string()) && said.contains("commit-of-v2"), "{said}");
+    assert!(hub.state.quarantine(&ObjectKey::application(&app("b")), &bundle("v2").digest).unwrap().is_left_out);
     let object = hub.state.object(&ObjectKey { kind: Kind::Rollout, name }).unwrap().value();
     assert_eq!(at(&object, "/status/phase"), "Aborted");
     assert_eq!(

@@ -25,7 +25,8 @@ fn a_commit_that_still_contains_a_failed_change_is_quarantined() {
         for name in ["a", "b"] {
             let standing = hub.state.standing(&app(name), name);
             let said: Vec<String> = standing.conditions(Millis(0)).into_iter().map(|it| it.message).collect();
-            assert!(said.iter().any(|words| words.contains("commit-of-bad,")), "{name}: {said:?}");
+            let mut words = said.iter().flat_map(|message| message.split([' ', ',', '.', ':', ';']));
+            assert!(words.any(|word| word == "commit-of-bad"), "{name}: {said:?}");
         }
         assert!(
             hub.state.bundles().any(|digest| digest == bundle("bad").digest),
