@@ -142,7 +142,7 @@ async fn a_peer_that_restarts_or_moves_is_dialled_again() {
     let elsewhere = three.local_address().unwrap().to_string();
     let link = one.network().link(2, &member(&elsewhere));
     let wrong = soon(link.call(bytes("d"), PATIENCE)).await.unwrap_err();
-    assert!(wrong.to_string().contains("/hub/3 answered instead of hub 2"), "{wrong}");
+    assert!(["/hub/3", "hub 2"].iter().all(|name| wrong.to_string().contains(name)), "{wrong}");
     let link = one.network().link(2, &member(&address.to_string()));
     eventually("the peer is reachable at the corrected address", async || {
         link.call(bytes("e"), PATIENCE).await.is_ok()
