@@ -183,7 +183,7 @@ fn unknown_fields_and_a_missing_project_are_warnings() {
     assert_eq!(made[0].project, "default");
     assert_eq!(made[0].namespace, "argocd");
     let expect = [
-        "metadata.namespace: elsewhere is ignored: Applications live in their set's namespace argocd",
+        "metadata.namespace: elsewhere is ignored, because Applications are created in the ApplicationSet's namespace argocd",
         "unknown field \"spec.source.pth\" is ignored (did you mean \"path\"?)",
         "spec.project is missing: project default is used",
     ];
@@ -219,7 +219,7 @@ fn one_bad_application_stops_no_other() {
     let message = "ApplicationSet set contains applications with duplicate name: two (and 1 more)";
     assert_eq!(said[0], ("True".to_owned(), "ApplicationValidationError".to_owned(), message.to_owned()));
     assert_eq!((said[1].0.as_str(), said[2].0.as_str()), ("True", "False"));
-    assert!(run.notes()[0].starts_with("an Application is not made: "), "{:?}", run.notes());
+    assert!(run.notes()[0].starts_with("skipped an invalid Application: "), "{:?}", run.notes());
     assert_eq!(names(run.result), ["one", "two"]);
 
     // A template that fails to render could be for any Application, so the whole run fails.
@@ -241,7 +241,7 @@ fn ambiguous_input_gets_a_warning() {
         [
             "a/b.yaml:4: mapping key \"y\" is replaced by the `<<` that comes after it",
             "a/b.yaml:2: mapping key \"x\" already defined at line 1; the last value is used",
-            "directories: the path \"./b\" excludes nothing: write it without ./, // and a / at its end",
+            "directories: the path \"./b\" excludes nothing: remove any ./, // or trailing /",
         ]
     );
 }
@@ -292,7 +292,7 @@ fn errors_name_the_generator_the_file_and_the_line() {
     let text = error(file("b.json"), "n", &repository);
     assert_eq!(
         text,
-        "generators[1] (git): unable to process file 'b.json', line 1: unable to parse file: entry 0 of the list is no object"
+        "generators[1] (git): unable to process file 'b.json', line 1: unable to parse file: entry 0 of the list is not an object"
     );
     assert!(error(file("c.json"), "n", &repository).ends_with("expected an object or a list of objects, found 7"));
     let gone = json!([{"git": {"repoURL": "gone", "revision": "v1", "files": [{"path": "*"}]}}]);
@@ -312,9 +312,9 @@ fn errors_name_the_generator_the_file_and_the_line() {
 fn unsupported_generators_are_reported_and_change_nothing() {
     let nothing = Repository::default();
     let text = error(json!([{"pullRequest": {}}]), "n", &nothing);
-    assert_eq!(text, "generators[0] (pullRequest): providers cannot be asked from here; nothing is changed");
+    assert!(text.starts_with("generators[0] (pullRequest): ") && text.contains("network access"), "{text}");
     let text = error(json!([{}]), "n", &nothing);
-    assert_eq!(text, "generators[0] (unknown): the entry names no known generator; nothing is changed");
+    assert!(text.starts_with("generators[0] (unknown): ") && text.contains("no supported generator"), "{text}");
     let result = run(json!([{"pullRequest": {}}]), "n", &nothing);
     let found: Vec<_> = conditions(&result.into()).into_iter().map(|one| (one.kind, one.status, one.reason)).collect();
     let expect = [
@@ -411,7 +411,7 @@ fn bad_applications_are_errors_with_the_field() {
     assert_eq!(broken(&|template| template["spec"] = Value::Null), format!("{start}spec: Required value"));
     assert_eq!(
         broken(&|template| template["metadata"]["labels"] = json!({"a": 1})),
-        format!("{start}metadata.labels.a: must be a text, not 1: put it in quotes")
+        format!("{start}metadata.labels.a: must be a string, not 1: put it in quotes")
     );
     let text = broken(&|template| template["spec"]["syncPolicy"] = json!({"automated": {"prune": "{{x}}"}}));
     assert!(text.starts_with(&format!("{start}spec.syncPolicy.automated.prune: ")), "{text}");

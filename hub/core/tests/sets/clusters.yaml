@@ -50,7 +50,7 @@ spec:
   generators: [{list: {elements: [{x: "1"}]}}]
   ignoreApplicationDifferences: [{jqPathExpressions: ['.spec | length']}]
 name: a
-expect: 'ignoreApplicationDifferences: ".spec | length" cannot be read'
+expect: 'ignoreApplicationDifferences: unsupported expression ".spec | length"'
 ---
 # If two selected clusters have the same name, the last one is used.
 spec: {generators: [{clusters: {selector: {matchLabels: {env: prod}}}}]}

@@ -38,7 +38,7 @@ expect: the hub has no kind "ducks" of "mallard.io/v1"; it has v1 namespaces
 spec:
   generators: [{clusterDecisionResource: {configMapRef: placement, name: a}}]
 name: a
-expect: there is no ConfigMap "placement" in the namespace argocd
+expect: ConfigMap "placement" not found in namespace argocd
 ---
 spec:
   generators: [{clusterDecisionResource: {configMapRef: placement}}]

@@ -38,7 +38,7 @@ expect: 'the glob "/a" leads out of the repository'
 ---
 spec: {generators: [{git: {repoURL: r, files: [{path: ':!a'}]}}]}
 name: a
-expect: 'the glob ":!a" begins with git''s `:`, of which only `:/` can be read'
+expect: 'the glob ":!a" uses unsupported Git pathspec magic'
 ---
 # Directory paths are not normalized.
 spec:

@@ -117,7 +117,7 @@ spec:
           - list: {elements: [{b: x}]}
       - list: {elements: [{c: "1"}]}
 name: a
-expect: generators that combine others can be nested only once
+expect: matrix and merge generators can be nested only once
 ---
 # An error names the generator that failed.
 spec:
