@@ -16,7 +16,8 @@ pub enum LocalAccess {
 /// The configuration of [`Sources`](super::Sources).
 #[derive(Debug, Clone)]
 pub struct SourceConfig {
-    /// The directory for cached sources. Git mirrors are in `<data_dir>/git`, and chart archives in `<data_dir>/charts`.
+    /// The directory for cached sources. Git mirrors are in `<data_dir>/git`, and chart archives in
+    /// `<data_dir>/charts`.
     pub data_dir: PathBuf,
     /// The interval between two polls of a Git reference or chart version.
     pub poll_period: Duration,

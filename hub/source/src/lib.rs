@@ -16,8 +16,8 @@
 //! It never renders manifests, changes the hub's replicated state, pushes to a repository, checks files out to disk,
 //! runs `git` or `ssh`, or reads the user's Git configuration.
 //!
-//! Only this crate uses gix. gix's protocol code runs on top of this crate's own HTTP and SSH clients, so every read has
-//! time and size limits, and credentials never reach gix, its error messages or the disk.
+//! Only this crate uses gix. gix's protocol code runs on top of this crate's own HTTP and SSH clients, so every read
+//! has time and size limits, and credentials never reach gix, its error messages or the disk.
 
 mod charts;
 mod config;

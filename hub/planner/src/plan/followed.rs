@@ -227,7 +227,7 @@ impl Planner {
         match self.sources.changes(&repository, old, new).await {
             Ok(changes) => Some(changes?.iter().map(|path| hash(path)).collect()),
             Err(error) => {
-                tracing::debug!(%error, "failed to compare two commits; all Applications that track the reference are planned again");
+                tracing::debug!(%error, "failed to compare two commits; planning all Applications on the reference");
                 None
             }
         }

@@ -42,8 +42,10 @@ impl Planner {
         }
         drop(rendering);
         for (application, revision, reason) in unrendered {
-            tracing::info!(%application, revision, reason, "failed to render the last rolled-out revision for a new Application; it waits for the newest \
-                 commit");
+            tracing::info!(
+                %application, revision, reason,
+                "failed to render the last rolled-out revision for a new Application; it waits for the newest commit"
+            );
             events::tell(&self.replica, &ObjectKey::application(&application), Note::left_behind(&revision, &reason))
                 .await;
             self.unrendered.insert(application, revision);

@@ -171,7 +171,7 @@ pub(super) async fn release(replica: &Replica, renderer: &Renderer, unplanned: &
 async fn secure(renderer: &Renderer, leases: &[BlobLease]) -> bool {
     let secured = renderer.secure(leases).await;
     if let Err(error) = &secured {
-        tracing::warn!(%error, "failed to store rendered manifests on a majority of hubs; the next planning pass will retry");
+        tracing::warn!(%error, "failed to store rendered manifests on a majority of hubs; will retry");
     }
     secured.is_ok()
 }

@@ -254,7 +254,7 @@ impl Planner {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%set, %error, "failed to write generated Applications; the next planning pass will retry");
+                    tracing::warn!(%set, %error, "failed to write generated Applications; will retry");
                     *taken = false;
                 }
             }

@@ -120,7 +120,7 @@ async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Know
             Ok(answer) => (failures, entries) = (0, answer.len()),
             Err(error) => {
                 failures += 1;
-                tracing::warn!(namespace = request.namespace, %error, "an ApplicationSet generator's query to its SCM provider or plugin failed");
+                tracing::warn!(namespace = request.namespace, %error, "failed to query an SCM provider or plugin");
             }
         }
         let mut pause = pause(&answer, failures, &request);

@@ -460,7 +460,7 @@ fn remove_leftovers(edition: &Path) {
         let name = name.to_string_lossy();
         let named = name.starts_with("pack-") || name == "multi-pack-index";
         if !named && let Err(error) = fs::remove_file(entry.path()) {
-            tracing::debug!(file = %entry.path().display(), %error, "failed to remove a temporary file of an interrupted fetch");
+            tracing::debug!(file = %entry.path().display(), %error, "failed to remove an unfinished pack file");
         }
     }
 }
