@@ -1,4 +1,4 @@
-//! Two tenants on one real hub with kubectl, a Git host that wants a password, and a real cluster.
+//! Tests tenant isolation with a real hub, kubectl, a password-protected Git server and a real cluster.
 
 mod casbin;
 
@@ -10,7 +10,7 @@ use crate::fleet::{Fleet, Hub, automated, same};
 
 const MAP: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: web}\n";
 
-/// An account with the role `owner` of the project of its name.
+/// An account that has the role `owner` in the AppProject of the same name.
 struct Tenant<'a> {
     hub: &'a Hub,
     name: &'static str,
@@ -64,7 +64,7 @@ impl<'a> Tenant<'a> {
 }
 
 #[test]
-fn tenants_share_a_hub_and_nothing_on_it() -> Result<()> {
+fn tenants_on_one_hub_are_isolated() -> Result<()> {
     scenario(async {
         let (fleet, dir) = (Fleet::start(["east"]).await?, Workdir::new("tenants")?);
         let git = GitServer::start_with(
@@ -84,12 +84,12 @@ fn tenants_share_a_hub_and_nothing_on_it() -> Result<()> {
         );
         shop.deploy("web", url, "main").await?;
         shop.until("web", "/status/sync/status", "Synced").await?;
-        // Neither the password nor what was fetched with it serves another project.
+        // Another project can use neither the password nor the commits that were fetched with it.
         for (name, revision) in [("branch", "main"), ("commit", commit.as_str())] {
             bank.deploy(name, url, revision).await?;
             bank.until(name, "/status/conditions/0/type", "ComparisonError").await?;
         }
-        // Nor does a repository of its own give a project the credentials of the hub.
+        // Registering a repository for a project does not give the project the hub's global credentials.
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret", "stringData": {"url": common.url(), "project": "shop"},
             "metadata": {"name": "claimed", "labels": {"argocd.argoproj.io/secret-type": "repository"}},
@@ -103,7 +103,7 @@ fn tenants_share_a_hub_and_nothing_on_it() -> Result<()> {
         ensure!(bank.kubectl(&format!("get rollouts,secrets {names}"), "").await?.is_empty());
         let rollout = shop.kubectl(&format!("get rollouts {names}"), "").await?;
         let refused = shop.kubectl(&format!("annotate rollout {rollout} windlass.io/decision=approve"), "").await;
-        ensure!(refused.err().context("approved")?.to_string().contains("applications, override, shop/shop/web"));
+        ensure!(refused.err().context("a tenant approved a rollout without the override permission")?.to_string().contains("applications, override, shop/shop/web"));
         for (question, may) in
             [("delete app/web", true), ("list app -n bank", false), ("get secrets", false), ("* *", false)]
         {

@@ -1,4 +1,4 @@
-//! The agent: its cluster port against a real API server, and whole agents against a hub that only speaks the protocol.
+//! Tests the agent's Kubernetes client against a real API server, and complete agents against a fake hub.
 
 mod differences;
 mod embedded;

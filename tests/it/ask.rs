@@ -1,5 +1,6 @@
-//! Questions through the hubs to an agent: logs, Events, live objects and actions, asked at any hub, of a simulated and of a real
-//! cluster; what becomes of them when nobody reads, and when the agent dies.
+//! Tests live queries that hubs forward to an agent: logs, Events, live objects and resource actions.
+//!
+//! Covers simulated and real clusters, clients that stop reading, and agents that exit during a request.
 
 mod group;
 mod projects;

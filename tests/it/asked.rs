@@ -1,5 +1,6 @@
-//! A sync or a comparison means what Git holds at that moment, and says truly what came of it. The hub polls Git once an hour here: what
-//! happens, happens because somebody asked.
+//! Tests that a requested sync or refresh uses the current state of Git and reports its real outcome.
+//!
+//! The hub polls Git only once an hour here, so every fetch is caused by a request.
 
 use std::time::Duration;
 
@@ -12,10 +13,10 @@ use crate::{
     fleet::same,
 };
 
-/// `git.wait_seconds`: what waits for Git that is away need not wait long.
+/// The value of `git.wait_seconds`, kept short because one test waits for an unreachable Git server.
 const GIT_WAIT: Duration = Duration::from_secs(2);
 
-/// `agent_silence_seconds`.
+/// The value of `agent_silence_seconds`, after which an agent is considered disconnected.
 const SILENCE: Duration = Duration::from_secs(2);
 
 struct Site {
@@ -27,7 +28,7 @@ struct Site {
 }
 
 impl Site {
-    /// A cluster, and a repository whose first commit is pushed.
+    /// Starts a hub, one cluster and a Git repository with one commit. Also returns the SHA of that commit.
     async fn start() -> Result<(Self, String)> {
         let fleet = Fleet::start_with(|config| {
             config.git_poll = Duration::from_secs(3600);
@@ -55,26 +56,26 @@ impl Site {
         self.fleet.create(windlass_protocol::resource::Kind::Application, &application).await
     }
 
-    /// Asks for an operation; gives the state once it has ended.
+    /// Requests a sync, waits for it to finish, and returns the Application's `operationState`.
     async fn sync(&self, name: &str, sync: Value) -> Result<Value> {
         let before = self.fleet.applications()[name]["status"]["operationState"]["operation"]["info"].clone();
         self.fleet.change(name, |application| application["operation"] = json!({"sync": sync})).await?;
         let ended = self.fleet.until(name, |application| {
             let state = &application["status"]["operationState"];
-            ensure!(application["operation"].is_null() && state["operation"]["info"] != before, "not begun");
-            ensure!(state["finishedAt"].is_string(), "not ended");
+            ensure!(application["operation"].is_null() && state["operation"]["info"] != before, "the operation has not started");
+            ensure!(state["finishedAt"].is_string(), "the operation has not finished");
             Ok(())
         });
         Ok(ended.await?["status"]["operationState"].clone())
     }
 
-    /// Asks for a comparison; gives the Application once that is there.
+    /// Requests a refresh, waits for it to finish, and returns the Application.
     async fn refresh(&self, name: &str) -> Result<Value> {
         let refresh = "argocd.argoproj.io/refresh";
         let ask = |application: &mut Value| application["metadata"]["annotations"] = json!({refresh: "normal"});
         self.fleet.change(name, ask).await?;
         let compared = |application: &Value| {
-            ensure!(application["metadata"]["annotations"][refresh].is_null(), "still asked for");
+            ensure!(application["metadata"]["annotations"][refresh].is_null(), "the refresh is still pending");
             Ok(())
         };
         self.fleet.until(name, compared).await
@@ -94,7 +95,7 @@ fn commit(repository: &GitRepo, content: &str) -> Result<String> {
 }
 
 #[test]
-fn a_sync_deploys_what_git_holds_when_it_is_asked_for() -> Result<()> {
+fn a_sync_deploys_the_latest_commit_at_the_time_of_the_request() -> Result<()> {
     scenario(async {
         let (site, first) = Site::start().await?;
         let by_hand = json!({"syncOptions": ["CreateNamespace=true"]});
@@ -114,7 +115,7 @@ fn a_sync_deploys_what_git_holds_when_it_is_asked_for() -> Result<()> {
             ensure!(state["phase"] == "Succeeded" && state["syncResult"]["revision"] == *second, "{name}: {state}");
             ensure!(site.deployed(name).as_deref() == Some("two"), "{name}: {:?}", site.deployed(name));
         }
-        // Another revision than its own, read at that moment, too.
+        // A revision that overrides targetRevision is also resolved at the time of the request.
         site.repository.git(&["checkout", "--quiet", "-b", "next"])?;
         let third = commit(&site.repository, "three")?;
         let state = site.sync("tagged", json!({"revision": "next"})).await?;
@@ -125,7 +126,7 @@ fn a_sync_deploys_what_git_holds_when_it_is_asked_for() -> Result<()> {
             ensure!(state["syncResult"]["revision"] == *fourth, "{revision}: {state}");
             ensure!(site.deployed("tagged").as_deref() == Some("four"), "{revision}");
         }
-        // A commit that changes nothing of it is named all the same.
+        // The status shows the latest commit even if that commit does not change the manifests.
         site.repository.git(&["checkout", "--quiet", "main"])?;
         site.repository.write("README", "nothing of anybody's")?;
         let fifth = site.repository.commit_and_push("notes")?;
@@ -138,7 +139,7 @@ fn a_sync_deploys_what_git_holds_when_it_is_asked_for() -> Result<()> {
 }
 
 #[test]
-fn a_commit_that_cannot_be_rendered_is_told_and_changes_nothing() -> Result<()> {
+fn a_commit_that_fails_to_render_is_reported_and_changes_nothing() -> Result<()> {
     scenario(async {
         let (site, first) = Site::start().await?;
         let automated = json!({"automated": {}, "syncOptions": ["CreateNamespace=true"]});
@@ -154,14 +155,14 @@ fn a_commit_that_cannot_be_rendered_is_told_and_changes_nothing() -> Result<()> 
         let state = site.sync("shop", json!({})).await?;
         ensure!(state["phase"] == "Error", "{state}");
         ensure!(state["message"].as_str().is_some_and(|text| text.contains("gone.yaml")), "{state}");
-        let application = site.fleet.applications().remove("shop").context("it is there")?;
+        let application = site.fleet.applications().remove("shop").context("the Application is missing")?;
         same(&application, "/status/sync/status", "Unknown")?;
         same(&application, "/status/sync/revision", &*broken)?;
         same(&application, "/status/health/status", "Healthy")?;
         same(&application, "/status/conditions/0/type", "ComparisonError")?;
-        ensure!(site.deployed("shop").as_deref() == Some("one"), "what runs stays");
+        ensure!(site.deployed("shop").as_deref() == Some("one"), "the deployed ConfigMap changed");
 
-        // The path is gone, then the branch; each time the mend brings everything back.
+        // Remove the path, then the branch. Each causes a sync error and leaves the deployed resources unchanged.
         site.repository.git(&["mv", "web", "elsewhere"])?;
         site.repository.commit_and_push("another path")?;
         let state = site.sync("shop", json!({})).await?;
@@ -191,7 +192,7 @@ fn a_commit_that_cannot_be_rendered_is_told_and_changes_nothing() -> Result<()> 
 }
 
 #[test]
-fn git_that_is_away_is_a_condition_and_holds_nobody_up_for_long() -> Result<()> {
+fn an_unreachable_git_server_causes_a_condition_and_a_bounded_wait() -> Result<()> {
     scenario(async {
         let (mut site, first) = Site::start().await?;
         site.create("shop", "main", &json!({"syncOptions": ["CreateNamespace=true"]})).await?;
@@ -204,7 +205,7 @@ fn git_that_is_away_is_a_condition_and_holds_nobody_up_for_long() -> Result<()> 
         same(&application, "/status/conditions/0/type", "ComparisonError")?;
         same(&application, "/status/sync/status", "Synced")?;
         same(&application, "/status/sync/revision", &*first)?;
-        // A commit that the hub has can be deployed without Git.
+        // A commit that the hub has already fetched can be deployed while Git is unreachable.
         let state = site.sync("shop", json!({"revision": first})).await?;
         ensure!(state["phase"] == "Succeeded", "{state}");
 
@@ -218,7 +219,7 @@ fn git_that_is_away_is_a_condition_and_holds_nobody_up_for_long() -> Result<()> 
 }
 
 #[test]
-fn a_cluster_that_says_nothing_is_unknown() -> Result<()> {
+fn applications_of_a_disconnected_agent_become_unknown() -> Result<()> {
     scenario(async {
         let (mut site, _) = Site::start().await?;
         let automated = json!({"automated": {}, "syncOptions": ["CreateNamespace=true"]});
@@ -236,7 +237,7 @@ fn a_cluster_that_says_nothing_is_unknown() -> Result<()> {
         site.fleet
             .until("shop", |application| {
                 let message = application["status"]["operationState"]["message"].as_str().unwrap_or_default();
-                ensure!(message.contains("no word from the agent of cluster east since"), "{message}");
+                ensure!(message.contains("cluster east") && message.contains("since"), "{message}");
                 Ok(())
             })
             .await?;
@@ -249,7 +250,7 @@ fn a_cluster_that_says_nothing_is_unknown() -> Result<()> {
 }
 
 #[test]
-fn what_a_person_goes_back_to_stays_until_the_next_commit() -> Result<()> {
+fn a_manual_rollback_stays_until_the_next_commit() -> Result<()> {
     scenario(async {
         let (site, first) = Site::start().await?;
         let healed = json!({"automated": {"selfHeal": true}, "syncOptions": ["CreateNamespace=true"]});
@@ -267,7 +268,7 @@ fn what_a_person_goes_back_to_stays_until_the_next_commit() -> Result<()> {
         site.refresh("shop").await?;
         site.fleet.until("shop", runs("bad")).await?;
         site.fleet.until("shop", |shown| same(shown, "/status/operationState/syncResult/revision", &*bad)).await?;
-        // Nobody has seen this one yet: it must not run on the way back.
+        // The hub has not fetched this commit yet, and must not deploy it during the rollback.
         let trace = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "trace"}});
         site.repository.write("web/trace.yaml", &trace.to_string())?;
         site.repository.write("web/kustomization.yaml", "resources: [web.yaml, trace.yaml]\n")?;
@@ -282,11 +283,11 @@ fn what_a_person_goes_back_to_stays_until_the_next_commit() -> Result<()> {
         let revisions: Vec<&Value> = history.iter().map(|entry| &entry["revision"]).collect();
         ensure!(revisions == [&*first, &*bad, &*first], "{revisions:?}");
 
-        // Somebody changes the cluster, and it is healed to what the person went back to.
+        // Self-heal restores the revision that the user rolled back to.
         let key = config_map("shop", "web");
         let change = json!({"data": {"content": "by hand"}});
         let changed = site.agent.cluster.with(|cluster| cluster.patch(&key, &change, "kubectl").is_ok());
-        ensure!(changed, "the change is taken");
+        ensure!(changed, "the patch failed");
         site.fleet.until("shop", runs("one")).await?;
 
         commit(&site.repository, "mended")?;

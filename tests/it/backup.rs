@@ -1,4 +1,4 @@
-//! Backups of a real group and what a new group makes of them; scheduled ones in a directory and in S3.
+//! Tests backup and restore with real hubs, including scheduled backups to a directory and to S3.
 
 mod lost;
 mod scheduled;
@@ -15,13 +15,13 @@ use windlass_chaos::cluster::{
 };
 use windlass_tests::Binaries;
 
-/// A group of real hubs.
+/// Starts a hub cluster of `size` real hub processes.
 pub(crate) async fn group(size: usize) -> Result<Group> {
     let programs = Programs::within(Binaries::locate()?.dir().to_owned());
     Group::start(GroupOptions { programs, size, seed: 1, network: Network::Direct, environment: Vec::new() }).await
 }
 
-/// What a program said, and its exit code.
+/// The exit code, stdout and stderr of a command.
 #[derive(Debug)]
 pub(crate) struct Said {
     code: i32,
@@ -29,7 +29,7 @@ pub(crate) struct Said {
     pub(crate) err: String,
 }
 
-/// Runs `windlass` or `windlass-hub` to its end, with a kubeconfig for the former.
+/// Runs `windlass` or `windlass-hub` to completion. Only `windlass` uses the kubeconfig.
 pub(crate) fn run(program: &str, kubeconfig: &Path, arguments: &[&str]) -> Result<Said> {
     let mut command = Command::new(Binaries::locate()?.path(program)?);
     command.args(arguments).env("WINDLASS_KUBECONFIG", kubeconfig).stdin(Stdio::null());
@@ -43,23 +43,25 @@ pub(crate) fn run(program: &str, kubeconfig: &Path, arguments: &[&str]) -> Resul
 }
 
 impl Said {
+    /// Returns stdout, or an error if the command failed.
     pub(crate) fn well(self) -> Result<String> {
         anyhow::ensure!(self.code == 0, "exit code {}: {}{}", self.code, self.out, self.err);
         Ok(self.out)
     }
 
+    /// Checks that the command failed with exactly one `error:` line, and that stderr contains all of `parts`.
     pub(crate) fn badly(self, parts: &[&str]) -> Result<()> {
-        anyhow::ensure!(self.code != 0, "it must fail: {}", self.out);
+        anyhow::ensure!(self.code != 0, "the command succeeded unexpectedly: {}", self.out);
         let lines = self.err.lines().filter(|line| line.starts_with("error: ")).count();
-        anyhow::ensure!(lines == 1, "one sentence: {}", self.err);
+        anyhow::ensure!(lines == 1, "expected exactly one error line: {}", self.err);
         for part in parts {
-            anyhow::ensure!(self.err.contains(part), "{:?} does not say {part:?}", self.err);
+            anyhow::ensure!(self.err.contains(part), "{:?} does not contain {part:?}", self.err);
         }
         Ok(())
     }
 }
 
-/// Bytes as a path in an argument list.
+/// Converts a path to a command-line argument.
 pub(crate) fn text(path: &Path) -> Result<&str> {
-    path.to_str().context("a path that is no text")
+    path.to_str().context("the path is not UTF-8")
 }

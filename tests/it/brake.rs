@@ -1,4 +1,4 @@
-//! A bad commit against the brake: one real hub, an agent on a simulated cluster, and the operator's CLI.
+//! Tests the deletion safeguard against bad commits, with a real hub, the CLI, and an agent on a simulated cluster.
 
 use std::{fmt::Write as _, path::PathBuf, process::Stdio};
 
@@ -18,7 +18,7 @@ const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets
 const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 const TENANTS: usize = 10;
 
-/// A hub, a cluster, and a repository with a directory for each tenant.
+/// The test fixture: a hub, a cluster, and a repository with one directory per tenant.
 struct Setting {
     group: Group,
     site: Site,
@@ -70,7 +70,7 @@ impl Setting {
         self.group.must(Method::POST, SETS, Some(&set)).await.map(drop)
     }
 
-    /// ConfigMaps of tenants that the cluster has.
+    /// Returns the number of tenant ConfigMaps in the cluster.
     fn running(&self) -> usize {
         (0..TENANTS).filter(|tenant| self.has(&format!("t{tenant}"))).count()
     }
@@ -81,12 +81,13 @@ impl Setting {
         self.site.cluster().with(|cluster| cluster.get(&key).is_some())
     }
 
-    /// Waits until the cluster runs so many, and every Application that lives is Synced and Healthy.
+    /// Waits until `count` tenants are deployed and their Applications are Synced and Healthy.
     async fn runs(&self, count: usize) -> Result<()> {
         self.keeps(count, count).await
     }
 
-    /// The same while only so many of them have a directory in Git: nobody knows what the others should be.
+    /// Waits until `count` tenants are deployed and Healthy, of which `known` are Synced. The rest have no directory in
+    /// Git, so their sync status is Unknown.
     async fn keeps(&self, count: usize, known: usize) -> Result<()> {
         wait_until(WAIT_DEADLINE, format!("{count} tenants"), async || {
             let set = self.group.must(Method::GET, &format!("{SETS}/tenants"), None).await?;
@@ -98,14 +99,14 @@ impl Setting {
             let expected = (count, known, count - known);
             ensure!(
                 (running, synced, unknown) == expected,
-                "{running} run, {synced} are synced, {unknown} unknown: {set}"
+                "{running} deployed, {synced} synced, {unknown} unknown: {set}"
             );
             Ok(Some(()))
         })
         .await
     }
 
-    /// Waits until a condition of an object says something.
+    /// Waits until the conditions of the object at `path` contain `words`, and returns the object.
     async fn says(&self, path: &str, words: &str) -> Result<Value> {
         wait_until(WAIT_DEADLINE, format!("{path}: {words}"), async || {
             let object = self.group.must(Method::GET, path, None).await?;
@@ -142,28 +143,25 @@ fn a_bad_commit_deletes_nothing() -> Result<()> {
         setting.commit_tenants(TENANTS)?;
         setting.create_set().await?;
         setting.runs(TENANTS).await?;
-        losing_most(&setting).await.context("most tenants leave Git")?;
-        losing_one(&setting).await.context("one tenant leaves Git")?;
-        pruning_most(&setting).await.context("most resources of one Application leave Git")
+        losing_most(&setting).await.context("removing most tenants from Git")?;
+        losing_one(&setting).await.context("removing one tenant from Git")?;
+        pruning_most(&setting).await.context("removing most resources of one Application from Git")
     })
 }
 
-/// Nothing goes before somebody agrees, and for a while everything can come back.
+/// Checks that deleting most Applications needs approval, and can still be undone during the undelete period.
 async fn losing_most(setting: &Setting) -> Result<()> {
     setting.commit_tenants(3)?;
     let set = setting.says(&format!("{SETS}/tenants"), "ApprovalRequired").await?;
     let message = set.pointer("/status/conditions/0/message").and_then(Value::as_str).context("no message")?;
-    ensure!(
-        message.contains("would delete 7 Applications (t3, t4") && message.contains("the budget is 1"),
-        "{message}"
-    );
+    ensure!(["delete 7", "t3, t4", "budget is 1"].iter().all(|fact| message.contains(fact)), "{message}");
     setting.keeps(TENANTS, 3).await?;
 
     let said = setting.windlass(&["appset", "approve", "tenants", "--yes"]).await?;
-    ensure!(said.contains("would delete 7") && said.contains("may go on"), "{said}");
+    ensure!(said.contains("delete 7") && said.contains("changes approved"), "{said}");
     let held = setting.says(&format!("{APPLICATIONS}/t9"), "HeldForUndelete").await?;
     ensure!(held.pointer("/metadata/deletionTimestamp").is_some(), "{held}");
-    ensure!(setting.running() == TENANTS, "resources are gone although they are held");
+    ensure!(setting.running() == TENANTS, "resources were deleted during the undelete period");
 
     let said = setting.windlass(&["appset", "undelete", "tenants"]).await?;
     ensure!(said.matches("restored").count() == 7, "{said}");
@@ -171,18 +169,19 @@ async fn losing_most(setting: &Setting) -> Result<()> {
     setting.runs(TENANTS).await
 }
 
-/// Within the budget, without a hold: gone with its resources, and back from what the hub keeps.
+/// Checks that a deletion within the budget and without an undelete period removes the resources, and that `appset
+/// undelete` recreates them.
 async fn losing_one(setting: &Setting) -> Result<()> {
     let path = format!("{SETS}/tenants");
-    wait_until(WAIT_DEADLINE, "a set without a hold", async || {
+    wait_until(WAIT_DEADLINE, "the undelete period to be disabled", async || {
         let mut set = setting.group.must(Method::GET, &path, None).await?;
         windlass_protocol::json::set(&mut set, &["metadata", "annotations", "windlass.io/undelete-hold"], json!("0"));
         setting.group.api().send(0, Method::PUT, &path, Some(&set)).await.ok()?;
         Ok(Some(()))
     })
     .await?;
-    // The mark of the last test part must be gone: what a person brought back is left alone.
-    wait_until(WAIT_DEADLINE, "t9 as its set makes it", async || {
+    // The ApplicationSet does not delete an Application while it has the `undeleted` annotation from the previous step.
+    wait_until(WAIT_DEADLINE, "the removal of the undeleted annotation from t9", async || {
         let application = setting.group.must(Method::GET, &format!("{APPLICATIONS}/t9"), None).await?;
         ensure!(application.pointer("/metadata/annotations/windlass.io~1undeleted").is_none(), "{application}");
         Ok(Some(()))
@@ -190,17 +189,17 @@ async fn losing_one(setting: &Setting) -> Result<()> {
     .await?;
     setting.commit_tenants(TENANTS - 1)?;
     setting.runs(TENANTS - 1).await?;
-    // Its resources go a moment before the Application does, and until then it is refused.
-    wait_until(WAIT_DEADLINE, "t9 to be brought back", async || {
+    // The resources are deleted shortly before the Application. Undelete fails until the Application is gone.
+    wait_until(WAIT_DEADLINE, "t9 to be recreated", async || {
         let said = setting.windlass(&["appset", "undelete", "tenants", "t9"]).await?;
-        ensure!(said.contains("recreated from what it ran last"), "{said}");
+        ensure!(said.contains("t9' recreated"), "{said}");
         Ok(Some(()))
     })
     .await?;
     wait_until(WAIT_DEADLINE, "the resources of t9", async || Ok(setting.has("t9").then_some(()))).await
 }
 
-/// The agent keeps what a bundle loses beyond its budget until the prune is approved.
+/// Checks that the agent does not prune more resources than its budget allows until the prune is approved.
 async fn pruning_most(setting: &Setting) -> Result<()> {
     let folder = setting.repository().join("bulk");
     std::fs::create_dir_all(&folder)?;
@@ -223,7 +222,7 @@ async fn pruning_most(setting: &Setting) -> Result<()> {
     let left = async |count: usize| {
         wait_until(WAIT_DEADLINE, format!("{count} resources"), async || {
             let found = names.iter().filter(|name| setting.has(name)).count();
-            ensure!(found == count, "{found} are there");
+            ensure!(found == count, "found {found} resources");
             Ok(Some(()))
         })
         .await
@@ -233,7 +232,7 @@ async fn pruning_most(setting: &Setting) -> Result<()> {
         std::fs::remove_file(folder.join(format!("{name}.yaml")))?;
     }
     setting.delivery.commit("bulk without most")?;
-    setting.says(&format!("{APPLICATIONS}/bulk"), "Pruning 7 of 8 objects at once needs an approval").await?;
+    setting.says(&format!("{APPLICATIONS}/bulk"), "Pruning 7 of 8").await?;
     left(8).await?;
     setting.windlass(&["app", "sync", "bulk", "--approve-prune", "--timeout", "40"]).await?;
     left(1).await

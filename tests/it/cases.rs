@@ -1,7 +1,7 @@
-//! Cases as data, on one real API server with one hub: commits, what people do in between, and what has to be seen afterwards.
+//! Runs the declarative test cases in `cases/` against one hub and one real API server.
 //!
-//! Each folder below `cases/` is one case with a repository and a namespace of its own, so that all of them play side by side.
-//! `tests/README.md` says how to write one. `WINDLASS_CASES=one,other` plays only these.
+//! Each case has its own repository and namespace, so the cases run concurrently. `tests/README.md` explains how to
+//! write one. Set `WINDLASS_CASES=one,other` to run only those cases.
 
 mod look;
 mod play;
@@ -16,11 +16,11 @@ use windlass_tests::{scenario, workspace_root};
 use self::{look::Look, play::Play, script::Script};
 use crate::fleet::Fleet;
 
-/// Cases that play at once: enough that their waiting falls together, few enough for two cores.
+/// The number of cases that run concurrently. Cases mostly wait, so two cores can handle this many.
 const AT_ONCE: usize = 24;
 
 #[test]
-fn cases_go_as_their_scripts_say() -> Result<()> {
+fn declarative_cases_pass() -> Result<()> {
     let scripts = scripts()?;
     scenario(async {
         let fleet = Fleet::start(["cases"]).await?;
@@ -45,7 +45,7 @@ fn cases_go_as_their_scripts_say() -> Result<()> {
     })
 }
 
-/// The cases that are asked for, in the order of their names.
+/// Returns the cases selected by `WINDLASS_CASES`, or all cases, sorted by name.
 fn scripts() -> Result<Vec<Script>> {
     let wanted = env::var("WINDLASS_CASES").unwrap_or_default();
     let wanted: Vec<&str> = wanted.split(',').filter(|name| !name.is_empty()).collect();

@@ -1,4 +1,4 @@
-//! Charts from a real OCI registry: as sources find them, and as people deploy them.
+//! Tests resolving and deploying Helm charts from a real OCI registry.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use windlass_transport::identity::{HubNames, IssuingAuthority, KeyMaterial, Trus
 
 use crate::backup::{group, run};
 
-/// The archive of a chart of this version.
+/// Returns a packaged chart named `web` with the given version.
 fn archive(folder: &Path, version: &str) -> Result<Vec<u8>> {
     let chart = folder.join("web");
     fs::create_dir_all(chart.join("templates"))?;
@@ -48,7 +48,7 @@ fn charts_come_from_a_registry_with_a_password() -> Result<()> {
         let repository = Repository::new(format!("{}/charts", registry.address())).with_chart(chart("web"));
         let refused = sources.resolve(&repository, "1.2.0").await;
         ensure!(matches!(refused, Err(SourceError::Unauthorized { .. })), "{refused:?}");
-        ensure!(sources.check(&repository).await.is_err(), "the registry wants a password");
+        ensure!(sources.check(&repository).await.is_err(), "the registry check passed without credentials");
 
         let (username, password) = registry.credentials();
         let (username, password) = (username.to_owned(), password.to_owned());
@@ -60,15 +60,15 @@ fn charts_come_from_a_registry_with_a_password() -> Result<()> {
             let version = sources.resolve(&repository, revision).await?;
             ensure!(version.as_str() == expect, "{revision}: {version}");
             let tree = sources.tree(&repository, &version).await?;
-            let metadata = tree.read("Chart.yaml")?.context("a chart has a Chart.yaml")?;
-            ensure!(String::from_utf8_lossy(&metadata).contains(expect), "{revision}: the files of another version");
+            let metadata = tree.read("Chart.yaml")?.context("the chart has no Chart.yaml")?;
+            ensure!(String::from_utf8_lossy(&metadata).contains(expect), "{revision}: got the files of another version");
         }
         let absent = sources.resolve(&repository, "3.x").await;
         ensure!(matches!(absent, Err(SourceError::UnknownVersion { .. })), "{absent:?}");
         let absent = sources.resolve(&repository.clone().with_chart(chart("other")), "1.x").await;
-        ensure!(absent.is_err(), "there is no such chart");
+        ensure!(absent.is_err(), "a chart that does not exist was resolved");
 
-        // With the scheme that Helm uses, it is the same place.
+        // A URL with Helm's `oci://` scheme refers to the same registry.
         let url = format!("oci://{}/charts/", registry.address());
         let same = Repository::new(url).with_chart(chart("web")).with_credentials(credentials);
         ensure!(sources.resolve(&same, "1.2.0").await.is_ok(), "{same:?}");
@@ -88,7 +88,7 @@ pub(crate) fn certified() -> Result<Certified> {
 }
 
 #[test]
-fn charts_come_from_a_registry_that_wants_a_certificate() -> Result<()> {
+fn charts_come_from_a_registry_that_requires_a_client_certificate() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("charts")?;
         let own = certified()?;
@@ -116,7 +116,7 @@ fn charts_come_from_a_registry_that_wants_a_certificate() -> Result<()> {
 }
 
 #[test]
-fn people_deploy_charts_and_what_they_depend_on() -> Result<()> {
+fn charts_and_their_dependencies_render_through_the_cli() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("charts")?;
         let registry = OciRegistry::start(&folder.path().join("registry")).await?;
@@ -150,7 +150,7 @@ fn people_deploy_charts_and_what_they_depend_on() -> Result<()> {
         let shown = windlass("app get web -o json")?.well()?;
         ensure!(shown.contains("\"revision\": \"1.2.0\""), "{shown}");
 
-        // The same chart below one of Git, by the name of its repository.
+        // Use the same chart as a dependency of a chart in Git, referring to the repository by name.
         let repository = folder.path().join("shop");
         fs::create_dir_all(repository.join("shop"))?;
         let chart = "apiVersion: v2\nname: shop\nversion: 0.1.0\ndependencies:\n- {name: web, version: 1.x, repository: '@own'}\n";
@@ -163,7 +163,7 @@ fn people_deploy_charts_and_what_they_depend_on() -> Result<()> {
         windlass(&format!("{} {source}", create("shop")))?.well()?;
         has("shop", "web-1.2.0").await?;
 
-        // And in a kustomization, once charts are allowed there.
+        // Use it in a kustomization, which requires `--enable-helm`.
         let kustomization =
             format!("namePrefix: x-\nhelmCharts:\n- {{name: web, repo: 'oci://{place}', version: 1.x}}\n");
         fs::create_dir_all(repository.join("kustomized"))?;

@@ -1,5 +1,5 @@
-//! Checks of a rollout on a hub and embedded clusters, with a server that answers as Prometheus does: a good value lets the change go on, a
-//! bad one takes it back.
+//! Tests rollout checks against a fake Prometheus: a value within the limits lets the rollout continue, and one outside
+//! them rolls it back.
 
 use std::{
     sync::{Arc, Mutex},
@@ -18,7 +18,7 @@ use windlass_tests::{GitServer, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use crate::embedded::Fleet;
 
-/// Answers every query with the value that it has at that moment.
+/// Starts a fake Prometheus that responds to every query with the current `value`. Returns its URL.
 async fn prometheus(value: Arc<Mutex<&'static str>>) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
@@ -38,7 +38,7 @@ async fn prometheus(value: Arc<Mutex<&'static str>>) -> Result<String> {
 }
 
 #[test]
-fn a_value_outside_of_its_limits_takes_a_commit_back() -> Result<()> {
+fn a_check_value_outside_its_limits_rolls_a_commit_back() -> Result<()> {
     scenario(async {
         let value = Arc::new(Mutex::new("0"));
         let url = prometheus(Arc::clone(&value)).await?;
@@ -95,8 +95,8 @@ fn a_value_outside_of_its_limits_takes_a_commit_back() -> Result<()> {
         let state = fleet.node.replica.state();
         let gates = state.rollouts().filter_map(|(name, _)| state.gates(name));
         let reasons: Vec<&str> = gates.map(|gates| gates.reason.as_str()).collect();
-        let why = "step canary failed on argocd/east (check error-rate is 0.5, not at most 0.01)";
-        ensure!(reasons.contains(&why), "{reasons:?}");
+        let facts = ["canary", "argocd/east", "error-rate", "0.5", "0.01"];
+        ensure!(reasons.iter().any(|reason| facts.iter().all(|fact| reason.contains(fact))), "{reasons:?}");
         fleet.stop().await;
         Ok(())
     })

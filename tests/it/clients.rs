@@ -1,5 +1,7 @@
-//! The clients that people have (client-go, kube-rs, Python) against three hubs whose leader is killed again and again: no event
-//! is invented, none goes back, and in the end every cache is what the store holds.
+//! Tests real Kubernetes clients (client-go, kube-rs, Python) against three hubs whose leader is killed repeatedly.
+//!
+//! Watches must deliver no spurious or out-of-order events, and every client's cache must end up equal to the hub's
+//! objects.
 
 mod followers;
 mod front;
@@ -32,24 +34,24 @@ use self::{
     front::Front,
 };
 
-/// Annotation that numbers the writes.
+/// The annotation that contains the sequence number of an object's last write.
 const COUNTER: &str = "tests.windlass.io/counter";
 const NAMESPACE: &str = "default";
 const OBJECTS: u64 = 7;
-/// Seconds of fuzzing for each group of the API.
+/// The fuzzing time for each API group, in seconds.
 const FUZZ_SECONDS: &str = "12";
 const WRITES_PER_ROUND: u64 = 60;
-/// One leader is killed in each.
+/// The number of write rounds. The leader is killed once in each.
 const ROUNDS: u64 = 3;
 
-/// What was written, whether or not an answer came.
+/// All attempted writes, including those that were never acknowledged.
 #[derive(Debug, Default)]
 struct Attempts {
     counters: BTreeMap<(String, String), BTreeSet<u64>>,
     acknowledged: u64,
 }
 
-/// A group of three, its front, and a client that speaks to whichever hub answers.
+/// Three hubs behind a TCP load balancer, with a client that connects through it.
 pub(crate) struct Place {
     pub(crate) group: Group,
     pub(crate) client: Client,
@@ -60,7 +62,7 @@ pub(crate) struct Place {
 impl Place {
     pub(crate) async fn start() -> Result<Self> {
         let program = Binaries::locate()?.path("windlass-hub")?;
-        let programs = Programs::within(program.parent().context("a program without a folder")?.to_path_buf());
+        let programs = Programs::within(program.parent().context("the hub binary has no parent directory")?.to_path_buf());
         let options = GroupOptions { programs, size: 3, seed: 1, network: Network::Direct, environment: Vec::new() };
         let group = Group::start(options).await?;
         let front = Front::start(group.agents()).await?;
@@ -109,7 +111,7 @@ fn caches_of_real_clients_equal_the_store_after_leaders_were_killed() -> Result<
         finalizing.removed(&place.client, NAMESPACE).await?;
         let store = store(&place.client).await?;
         let attempts = attempts.into_inner().unwrap_or_else(PoisonError::into_inner);
-        ensure!(store.values().map(BTreeMap::len).sum::<usize>() > 0, "nothing was left to compare");
+        ensure!(store.values().map(BTreeMap::len).sum::<usize>() > 0, "no objects are left to compare");
         for program in &mut programs {
             program.equals(&store).await?;
             check(&program.log(), &attempts)?;
@@ -123,14 +125,14 @@ fn caches_of_real_clients_equal_the_store_after_leaders_were_killed() -> Result<
     })
 }
 
-/// Requests made from the hub's own OpenAPI documents, valid and broken, for a bounded time.
+/// Sends valid and invalid requests, generated from the hub's OpenAPI documents, for a fixed time.
 #[test]
 fn fuzzing_by_schema_finds_no_server_error() -> Result<()> {
     scenario(async {
         let Some(schemathesis) = followers::python("st")? else { return Ok(()) };
         let mut place = Place::start().await?;
         let read = windlass_protocol::yaml::value(&std::fs::read_to_string(&place.kubeconfig)?)?;
-        let text = |pointer: &str| read.pointer(pointer).and_then(Value::as_str).context("a kubeconfig without it");
+        let text = |pointer: &str| read.pointer(pointer).and_then(Value::as_str).context("the kubeconfig lacks a required field");
         let roots = base64::engine::general_purpose::STANDARD
             .decode(text("/clusters/0/cluster/certificate-authority-data")?)
             .context("no base64")?;
@@ -147,7 +149,7 @@ fn fuzzing_by_schema_finds_no_server_error() -> Result<()> {
             command.args(["--request-timeout", "20", "--suppress-health-check", "all", "--warnings", "off"]);
             let output = tokio::time::timeout(4 * WAIT_DEADLINE, command.kill_on_drop(true).output()).await??;
             let said = String::from_utf8_lossy(&output.stdout).into_owned();
-            // What the generator sends must not end a connection either: that is an error in its summary, not a failure.
+            // Schemathesis counts a dropped connection as an error in its summary, not as a failed check.
             ensure!(!said.contains("Server error") && said.contains("Test cases"), "{group}: {said}");
             place.group.all_ready().await.with_context(|| format!("after {group}"))?;
             for hub in 0..place.group.size() {
@@ -163,7 +165,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Writes until as many as planned were acknowledged: sets the counter of one object after the other, deletes some.
+/// Updates, creates and deletes objects until `WRITES_PER_ROUND` more writes have been acknowledged.
 async fn write(client: &Client, round: u64, attempts: &Mutex<Attempts>) -> Result<()> {
     let params = PatchParams::default();
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
@@ -172,7 +174,7 @@ async fn write(client: &Client, round: u64, attempts: &Mutex<Attempts>) -> Resul
     let until = lock(attempts).acknowledged + WRITES_PER_ROUND;
     let deadline = tokio::time::Instant::now() + 4 * START_DEADLINE;
     while lock(attempts).acknowledged < until {
-        ensure!(tokio::time::Instant::now() < deadline, "the writes do not come to an end");
+        ensure!(tokio::time::Instant::now() < deadline, "timed out waiting for the writes to be acknowledged");
         counter += 1;
         let name = format!("object-{}", counter % OBJECTS);
         let resource = if counter.is_multiple_of(2) { "configmaps" } else { "applications" };
@@ -194,7 +196,7 @@ async fn write(client: &Client, round: u64, attempts: &Mutex<Attempts>) -> Resul
     Ok(())
 }
 
-/// Whether the write was acknowledged.
+/// Deletes, patches or creates an object. Returns whether the hub acknowledged the write.
 async fn put<K>(
     api: &Api<K>,
     name: &str,
@@ -229,7 +231,7 @@ pub(crate) fn applications() -> ApiResource {
     }
 }
 
-/// An Application that nothing is deployed for: its cluster does not exist.
+/// Returns an Application that never deploys, because its destination cluster does not exist.
 fn application(name: &str, annotations: &Value) -> Value {
     json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
@@ -241,7 +243,7 @@ fn application(name: &str, annotations: &Value) -> Value {
     })
 }
 
-/// Counters of all objects, by resource and name.
+/// The value of the counter annotation of every object, by resource and name.
 pub(crate) type Store = BTreeMap<String, BTreeMap<String, String>>;
 
 async fn store(client: &Client) -> Result<Store> {
@@ -255,20 +257,20 @@ async fn store(client: &Client) -> Result<Store> {
     Ok([("configmaps".to_owned(), maps.collect()), ("applications".to_owned(), applications.collect())].into())
 }
 
-/// Only what was written is seen, and of each object never anything older than before.
+/// Checks that a client saw only values that were written, and saw each object's values in order.
 fn check(log: &Log, attempts: &Attempts) -> Result<()> {
     let mut newest: BTreeMap<(String, String), u64> = BTreeMap::new();
-    ensure!(!log.seen.is_empty(), "{}: no event came", log.name);
+    ensure!(!log.seen.is_empty(), "{}: received no event", log.name);
     for (resource, name, counter) in &log.seen {
         let Ok(counter) = counter.parse::<u64>() else { continue };
         let key = (resource.clone(), name.clone());
         let known = attempts.counters.get(&key).is_some_and(|counters| counters.contains(&counter));
-        ensure!(known, "{}: {resource} {name} with {counter}, which nobody wrote", log.name);
+        ensure!(known, "{}: {resource} {name} has the counter {counter}, which was never written", log.name);
         let before = newest.insert(key, counter).unwrap_or_default();
-        ensure!(before <= counter, "{}: {resource} {name} went back from {before} to {counter}", log.name);
+        ensure!(before <= counter, "{}: the counter of {resource} {name} decreased from {before} to {counter}", log.name);
     }
     Ok(())
 }
 
-/// What a follower shares with its task.
+/// State that a watching client shares with its background task.
 pub(crate) type Shared<T> = Arc<Mutex<T>>;

@@ -1,6 +1,6 @@
-//! Three hubs as real processes, killed, paused and cut off under load: the quick ones of `windlass-chaos cluster`.
+//! Runs the fast scenarios of `windlass-chaos cluster`, which kill, pause and partition three hub processes under load.
 //!
-//! A failure prints the seed; the rest runs on demand (`windlass-chaos cluster --list`).
+//! A failure prints the seed. `windlass-chaos cluster --list` shows the other scenarios.
 
 use anyhow::{Context as _, Result};
 use windlass_chaos::cluster::{
@@ -26,17 +26,17 @@ fn nothing_acknowledged_is_lost_when_hubs_are_killed() -> Result<()> {
 }
 
 #[test]
-fn a_paused_leader_wakes_up_harmless() -> Result<()> {
+fn a_paused_leader_resumes_without_harm() -> Result<()> {
     run(Scenario::LeaderPaused)
 }
 
 #[test]
-fn a_leader_that_is_cut_off_stays_silent() -> Result<()> {
+fn a_partitioned_leader_serves_no_stale_data() -> Result<()> {
     run(Scenario::LeaderPartitioned)
 }
 
 #[test]
-fn a_slow_disk_of_a_follower_holds_nobody_up() -> Result<()> {
+fn a_followers_slow_disk_does_not_block_writes() -> Result<()> {
     run(Scenario::SlowDiskFollower)
 }
 

@@ -1,11 +1,12 @@
-//! An agent beside `kubectl apply --server-side`: the same manifests on one API server, in two namespaces, in turn.
+//! Benchmarks an agent against `kubectl apply --server-side`, applying the same manifests to two namespaces of one API
+//! server.
 //!
-//! `cargo bench -p windlass-tests --bench apply` needs what `tests/tools/build` makes. Times of the agent are from the commit's arrival
-//! at the API server to its last object; processor times are those of the processes, the API server's beside each.
-//! `WINDLASS_BENCH_OBJECTS` changes the size.
+//! Run `tests/tools/build`, then `cargo bench -p windlass-tests --bench apply`. The agent's wall time is that of
+//! `windlass app sync`. CPU time is reported for the client and for the API server. `WINDLASS_BENCH_OBJECTS` sets the
+//! number of objects.
 
-#![allow(clippy::print_stdout, reason = "a measurement prints")]
-#![allow(dead_code, unused_imports, reason = "the fleet of the end-to-end tests does more than this needs")]
+#![allow(clippy::print_stdout, reason = "benchmarks print their results")]
+#![allow(dead_code, unused_imports, reason = "this benchmark uses only part of the shared fleet module")]
 
 mod fleet;
 
@@ -20,15 +21,15 @@ use windlass_tests::{GitRepo, scenario};
 
 use self::fleet::{AgentOptions, Fleet};
 
-/// Changed objects of the third round.
+/// The number of objects that change in the third round.
 const CHANGED: usize = 10;
-/// Syncs that change nothing, of which the mean counts: one takes about as long as a tick of the processor's clock.
+/// The number of no-op syncs to average over. One takes only about one tick of the CPU time counter.
 const IDLE_SYNCS: u32 = 10;
 
-/// The round that makes the objects.
+/// The name of the first round, which creates the objects.
 const FIRST: &str = "first apply";
 
-/// What one way of applying has cost.
+/// The wall time of one apply, and the CPU time of its client and of the API server.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cost {
     wall: Duration,
@@ -49,7 +50,7 @@ fn main() -> Result<()> {
         let objects = std::env::var("WINDLASS_BENCH_OBJECTS").ok().and_then(|text| text.parse().ok()).unwrap_or(500);
         let mut fleet = Fleet::start_with(["bench"], AgentOptions::default()).await?;
         let repository = fleet.repository("bench")?;
-        println!("{objects} ConfigMaps; wall time, processor time of the client, of the API server");
+        println!("{objects} ConfigMaps; wall time, CPU time of the client and of the API server");
         for (round, changed, times) in [(FIRST, 0, 1), ("nothing changed", 0, IDLE_SYNCS), ("ten changed", CHANGED, 1)]
         {
             let theirs = kubectl(&mut fleet, objects, changed).await?;
@@ -69,7 +70,7 @@ fn manifests(namespace: &str, objects: usize, changed: usize) -> String {
     for index in 0..objects {
         let value = if index < changed { "new" } else { "old" };
         let notes = "x".repeat(500);
-        // A text takes whatever is written.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(
             text,
             "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {{name: map-{index}, namespace: {namespace}}}\ndata: {{value: {value}, notes: {notes}}}"
@@ -80,7 +81,7 @@ fn manifests(namespace: &str, objects: usize, changed: usize) -> String {
 
 async fn kubectl(fleet: &mut Fleet, objects: usize, changed: usize) -> Result<Cost> {
     let site = fleet.sites.first_mut().context("a cluster")?;
-    // It may be there already.
+    // The namespace may already exist.
     let _ = site.plane.kubectl(&["create", "namespace", "theirs"]).await;
     let (server, children) = (site.plane.api_server().processor_time()?, children()?);
     let begun = Instant::now();
@@ -93,7 +94,7 @@ async fn kubectl(fleet: &mut Fleet, objects: usize, changed: usize) -> Result<Co
     })
 }
 
-/// Processor time of the commands that this process has run.
+/// Returns the total CPU time of this process's finished child processes.
 fn children() -> Result<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").context("read the process's times")?;
     let fields = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default().split_whitespace();
@@ -103,7 +104,7 @@ fn children() -> Result<Duration> {
 
 async fn agent(fleet: &mut Fleet, repository: &GitRepo, subject: &str, objects: usize, changed: usize) -> Result<Cost> {
     repository.write("all.yaml", &manifests("ours", objects, changed))?;
-    // A commit that changes no object is one, too.
+    // Makes a new commit even in rounds that change no object.
     repository.write("README.md", subject)?;
     let commit = repository.commit_and_push(subject)?;
     if subject.starts_with(FIRST) {

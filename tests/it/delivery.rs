@@ -1,4 +1,4 @@
-//! From a commit to real clusters: what arrives, what is healed, what is pruned, what is refused, and what is deleted.
+//! Tests delivery from Git to real clusters: sync, self-heal, pruning, invalid input and deletion.
 
 mod bad_input;
 mod broken;
@@ -15,7 +15,7 @@ use windlass_tests::scenario;
 
 use crate::fleet::{Fleet, parts};
 
-/// One after the other where time is measured, side by side otherwise.
+/// Runs the parts that measure time sequentially, and the rest concurrently.
 #[test]
 fn a_commit_reaches_every_cluster() -> Result<()> {
     scenario(async {
@@ -38,6 +38,6 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
 }
 
 #[test]
-fn the_manifest_of_the_agent_grants_enough() -> Result<()> {
+fn the_agent_manifest_grants_enough_permissions() -> Result<()> {
     scenario(in_cluster::check())
 }

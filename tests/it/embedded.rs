@@ -1,4 +1,4 @@
-//! One hub in this process, and agents with embedded clusters: for what needs neither programs nor a real API server.
+//! An in-process hub and agents with simulated clusters, for tests that need neither binaries nor a real API server.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
@@ -26,17 +26,17 @@ use windlass_protocol::{
 };
 use windlass_tests::{WAIT_DEADLINE, free_port, wait_until};
 
-/// One hub in this process, and an agent with an embedded cluster for each name.
+/// An in-process hub and the agents that have joined it.
 pub(crate) struct Fleet {
     folder: TempDir,
     pub(crate) node: Node,
-    /// Of the agents that join from now on.
+    /// The rollout check endpoints to configure on agents that join from now on.
     pub(crate) endpoints: BTreeMap<String, EndpointConfig>,
     agents: TaskTracker,
     shutdown: CancellationToken,
 }
 
-/// An agent with its cluster, which goes on without it.
+/// An agent and its simulated cluster. The cluster keeps its state while the agent is stopped.
 pub(crate) struct Agent {
     pub(crate) cluster: EmbeddedCluster,
     config: AgentConfig,
@@ -44,12 +44,12 @@ pub(crate) struct Agent {
 }
 
 impl Fleet {
-    /// Polls Git so often.
+    /// Starts a hub that polls Git at the given interval.
     pub(crate) async fn start(polling: Duration) -> Result<Self> {
         Self::start_with(|config| config.git_poll = polling).await
     }
 
-    /// With a configuration of its own.
+    /// Starts a hub with a modified default configuration.
     pub(crate) async fn start_with(change: impl FnOnce(&mut Config)) -> Result<Self> {
         windlass_transport::install_crypto_provider();
         let folder = tempfile::tempdir()?;
@@ -76,7 +76,7 @@ impl Fleet {
         })
     }
 
-    /// A folder that lives as long as this.
+    /// Returns a temporary directory that is deleted with the fleet.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -119,14 +119,14 @@ impl Fleet {
         Ok(agent)
     }
 
-    /// Starts an agent, again if it was stopped.
+    /// Starts a new or stopped agent.
     pub(crate) fn restart(&self, agent: &mut Agent) {
         agent.running = self.shutdown.child_token();
         let (config, port, running) = (agent.config.clone(), Arc::new(agent.cluster.clone()), agent.running.clone());
         self.agents.spawn(async move { windlass_agent::run_with_cluster(config, port, running).await });
     }
 
-    /// Applications by name.
+    /// Returns all Applications by name, as stored. Their messages are not translated as they are in the API.
     pub(crate) fn applications(&self) -> BTreeMap<String, Value> {
         let state = self.node.replica.state();
         let applications = state.objects(Kind::Application, None);
@@ -140,7 +140,7 @@ impl Fleet {
         self.node.stop().await;
     }
 
-    /// Changes an Application as a client of the API would.
+    /// Modifies an Application and writes it to the hub's state.
     pub(crate) async fn change(&self, name: &str, change: impl Fn(&mut Value)) -> Result<()> {
         let key = ObjectKey::new(Kind::Application, "argocd", name);
         let mut value = self.node.replica.state().object(&key).context("the Application")?.value();
@@ -148,10 +148,10 @@ impl Fleet {
         self.write(Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None }).await
     }
 
-    /// Waits until an Application passes a check; says where it stood when it does not.
+    /// Waits until an Application passes `check`. The timeout error includes its last status.
     pub(crate) async fn until(&self, name: &str, check: impl Fn(&Value) -> Result<()>) -> Result<Value> {
         wait_until(WAIT_DEADLINE, format!("Application {name}"), async || {
-            let application = self.applications().remove(name).context("it is not there")?;
+            let application = self.applications().remove(name).context("the Application does not exist")?;
             check(&application).with_context(|| application["status"].to_string())?;
             Ok(Some(application))
         })
@@ -164,7 +164,7 @@ impl Agent {
         self.running.cancel();
     }
 
-    /// A ConfigMap of its cluster.
+    /// Returns a ConfigMap from the agent's cluster.
     pub(crate) fn config_map(&self, namespace: &str, name: &str) -> Option<Value> {
         let key = config_map(namespace, name);
         self.cluster.with(|cluster| cluster.get(&key).map(|map| (**map).clone()))

@@ -1,6 +1,7 @@
-//! A whole installation of real parts: one hub, a Git host with a password, and control planes with an agent each.
+//! A test installation of real processes: one hub, a password-protected Git server, and control planes with one agent
+//! each.
 //!
-//! Nothing here knows what a test checks; it only starts, stops and looks.
+//! This module only starts, stops and inspects them. Assertions belong in the tests.
 
 mod hub;
 mod look;
@@ -20,7 +21,7 @@ pub(crate) use self::{
 const USER: &str = "deploy";
 const PASSWORD: &str = "let me:in%";
 
-/// One hub, one Git host, and some clusters. Dropping it ends all of it.
+/// One hub, one Git server and some clusters. Dropping it stops all their processes.
 pub(crate) struct Fleet {
     pub(crate) sites: Vec<Site>,
     pub(crate) hub: Hub,
@@ -29,7 +30,7 @@ pub(crate) struct Fleet {
 }
 
 impl Fleet {
-    /// Starts everything; each cluster has the labels `env: test` and `site: NAME`, and a connected agent.
+    /// Starts the fleet and waits for its agents to connect. Each cluster has the labels `env: test` and `site: NAME`.
     pub(crate) async fn start<const N: usize>(names: [&str; N]) -> Result<Self> {
         Self::start_with(names, AgentOptions::default()).await
     }
@@ -59,17 +60,17 @@ impl Fleet {
         Ok(Self { sites, hub, git, _repositories: repositories })
     }
 
-    /// An empty repository; its pushes carry the password.
+    /// Creates an empty repository on the Git server, and returns a work tree that can push to it.
     pub(crate) fn repository(&self, name: &str) -> Result<GitRepo> {
         self.git.create(name)
     }
 
-    /// The first cluster.
+    /// Returns the first cluster.
     pub(crate) fn first(&self) -> Result<&Site> {
-        self.sites.first().context("a fleet has a cluster")
+        self.sites.first().context("the fleet has no cluster")
     }
 
-    /// An Application of a directory of a repository to a cluster, into a namespace of the same name.
+    /// Returns an Application that deploys `path` to the namespace `name` of the first cluster.
     pub(crate) fn application(&self, name: &str, repository: &GitRepo, path: &str, policy: Value) -> Result<Value> {
         Ok(json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
@@ -84,7 +85,7 @@ impl Fleet {
     }
 }
 
-/// A part of a test with a name: several share one fleet, and each says for itself how it went.
+/// Runs named parts of a test concurrently, prints the result of each, and fails if any part failed.
 pub(crate) async fn parts<'a>(parts: Vec<(&str, LocalBoxFuture<'a, Result<()>>)>) -> Result<()> {
     let results = join_all(parts.into_iter().map(|(name, part)| async move { (name, part.await) })).await;
     let mut failed = Vec::new();
@@ -103,7 +104,7 @@ pub(crate) async fn parts<'a>(parts: Vec<(&str, LocalBoxFuture<'a, Result<()>>)>
     bail!("failed: {}", failed.join(", "))
 }
 
-/// Credentials for every repository of the Git host.
+/// Returns a `repo-creds` Secret for all repositories of the Git server.
 fn credentials(url: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Secret",

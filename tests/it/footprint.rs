@@ -1,11 +1,11 @@
-//! The peak memory of an agent on a real API server, with few large objects and with many small ones.
+//! Benchmarks an agent's peak memory on a real API server, with a few large objects and with many small ones.
 //!
-//! `cargo bench -p windlass-tests --bench memory` needs what `tests/tools/build` makes. Each workload gets a new agent, which syncs
-//! it, syncs a change to every object, and restarts from its checkpoint. The budget is 40 MiB plus four times the manifest bytes.
-//! A debug build maps several times as much code, so it reports its figures without being held to the budget.
+//! Run `tests/tools/build`, then `cargo bench -p windlass-tests --bench memory`. For each workload, a new agent syncs
+//! it, syncs a change to every object, and restarts from its checkpoint. The budget is 40 MiB plus four times the size
+//! of the manifests. It is not enforced for debug builds, which map several times as much code.
 
-#![allow(clippy::print_stdout, reason = "a measurement prints")]
-#![allow(dead_code, unused_imports, reason = "the fleet of the end-to-end tests does more than this needs")]
+#![allow(clippy::print_stdout, reason = "benchmarks print their results")]
+#![allow(dead_code, unused_imports, reason = "this benchmark uses only part of the shared fleet module")]
 
 mod fleet;
 
@@ -19,11 +19,11 @@ use self::fleet::Fleet;
 
 const BASE_BUDGET_KIB: u64 = 40 * 1024;
 const BUDGET_PER_MANIFEST_BYTE: u64 = 4;
-/// The kernel keeps no peak of anonymous memory, so it is sampled.
+/// The sampling interval for anonymous memory, whose peak the kernel does not record.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 const RESTART_DEADLINE: Duration = Duration::from_secs(300);
 
-/// A number of objects, and the function that makes each from its index and the revision.
+/// A set of objects to deploy: their number, and a function that builds one from its index and the revision.
 struct Workload {
     name: &'static str,
     count: usize,
@@ -105,7 +105,7 @@ async fn sync(fleet: &Fleet, repository: &GitRepo) -> Result<()> {
     fleet.hub.settled("bench", &repository.head()?).await.map(drop)
 }
 
-/// Commits one revision of the workload. Returns the bytes of its manifests.
+/// Commits one revision of the workload. Returns the total size of its manifests in bytes.
 fn commit(repository: &GitRepo, workload: &Workload, revision: usize) -> Result<u64> {
     let mut bytes = 0;
     for index in 0..workload.count {

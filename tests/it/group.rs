@@ -1,4 +1,4 @@
-//! A group of real hubs as its operators meet it: joins that cannot be, a hub that leaves and comes back as a new one.
+//! Tests the errors of real hub processes for failed joins and for the wrong data directory.
 
 use std::{
     path::Path,
@@ -15,7 +15,7 @@ use windlass_chaos::{
 };
 use windlass_tests::Binaries;
 
-/// One attempt to join, and the words of its refusal.
+/// A join attempt that must fail, with the strings that its error must contain.
 struct Attempt<'a> {
     name: &'a str,
     arguments: &'a [(&'a str, String)],
@@ -41,14 +41,14 @@ fn join(program: &Path, dir: &Workdir, attempt: &Attempt<'_>) -> Result<()> {
     for words in attempt.refusal {
         ensure!(said.contains(words), "{}: {words:?} is not in:\n{said}", attempt.name);
     }
-    ensure!(!data.exists(), "{}: something was written:\n{said}", attempt.name);
+    ensure!(!data.exists(), "{}: the data directory was created:\n{said}", attempt.name);
     Ok(())
 }
 
 #[tokio::test]
-async fn a_join_that_cannot_be_says_why_and_writes_nothing() -> Result<()> {
+async fn a_failed_join_reports_the_cause_and_writes_nothing() -> Result<()> {
     let program = Binaries::locate()?.path("windlass-hub")?;
-    let programs = Programs::within(program.parent().context("a program without a folder")?.to_path_buf());
+    let programs = Programs::within(program.parent().context("the hub binary has no parent directory")?.to_path_buf());
     let options = GroupOptions { programs, size: 1, seed: 1, network: Network::Direct, environment: Vec::new() };
     let group = Group::start(options).await?;
     let status = group.api().status(0).await?;
@@ -57,7 +57,7 @@ async fn a_join_that_cannot_be_says_why_and_writes_nothing() -> Result<()> {
     let token = |seconds: u64| {
         let mut command = Command::new(&program);
         command.args(["token", "--expires", &seconds.to_string(), "--data"]).arg(group.data(0));
-        let output = command.output().context("ask for a token")?;
+        let output = command.output().context("create a hub token")?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
@@ -68,7 +68,7 @@ async fn a_join_that_cannot_be_says_why_and_writes_nothing() -> Result<()> {
     std::fs::set_permissions(&other, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     let key = group.folder().join("operator.key").display().to_string();
     let other = other.display().to_string();
-    let (secret, pin) = good.split_once('.').context("a token without a pin")?;
+    let (secret, pin) = good.split_once('.').context("the token has no pin")?;
     let wrong_pin = format!("{secret}.{}", "0".repeat(pin.len()));
     let unknown = format!("wlh_{}.{pin}", "0".repeat(64));
     let nobody = format!("127.0.0.1:{}", free_port()?);
@@ -82,20 +82,20 @@ async fn a_join_that_cannot_be_says_why_and_writes_nothing() -> Result<()> {
         all
     };
     for (name, arguments, refusal) in [
-        ("nobody there", with(&nobody, &good, &key), &["cannot join through", "timed out"][..]),
-        ("the agents' port", with(&agents, &good, &key), &["speaks another protocol", "7444/udp"]),
-        ("a cut token", with(&peer, secret, &key), &["no hub token", "windlass hub token"]),
-        ("another group's token", with(&peer, &wrong_pin, &key), &["token of this group", "clocks"]),
+        ("no hub at the address", with(&nobody, &good, &key), &["cannot join through", "timed out"][..]),
+        ("the agents' port", with(&agents, &good, &key), &["protocol", "7444/udp"]),
+        ("a truncated token", with(&peer, secret, &key), &["invalid hub token", "windlass hub token"]),
+        ("another hub cluster's token", with(&peer, &wrong_pin, &key), &["certificate", "join token", "clocks"]),
         ("an unknown token", with(&peer, &unknown, &key), &["unknown, expired or used"]),
         ("no operator key", with(&peer, &good, "/nonexistent"), &["--operator-key-file"]),
-        ("another operator key", with(&peer, &good, &other), &["operator key", "copy the group's key"]),
+        ("another operator key", with(&peer, &good, &other), &["uses operator key", "--operator-key-file"]),
         ("a member's address", and(with(&peer, &good, &key), ("--advertise-peers", &peer)), &["windlass hub remove 1"]),
-        ("a taken port", and(with(&peer, &good, &key), ("--listen-peers", &taken)), &["another process has the port"]),
+        ("a port in use", and(with(&peer, &good, &key), ("--listen-peers", &taken)), &["another process has the port"]),
     ] {
         join(&program, &dir, &Attempt { name, arguments: &arguments, refusal })?;
     }
     let before = std::fs::read_dir(group.folder())?.count();
-    ensure!(before > 0, "the group's folder is gone");
+    ensure!(before > 0, "the hub cluster's directory is empty");
     Ok(())
 }
 
@@ -111,10 +111,10 @@ fn a_directory_of_another_node_is_refused() -> Result<()> {
     };
     let missing = run(&["serve"])?;
     let said = String::from_utf8_lossy(&missing.stderr).into_owned();
-    ensure!(!missing.status.success() && said.contains("holds no hub"), "an empty directory: {said}");
+    ensure!(!missing.status.success() && said.contains("no hub data"), "an empty directory: {said}");
     ensure!(run(&["init"])?.status.success(), "init failed");
     let again = run(&["init"])?;
-    ensure!(String::from_utf8_lossy(&again.stderr).contains("holds node 1 of the group"), "a second init: {again:?}");
+    ensure!(String::from_utf8_lossy(&again.stderr).contains("already contains node 1"), "a second init: {again:?}");
     let other = run(&["serve", "--node", "2"])?;
     let said = String::from_utf8_lossy(&other.stderr).into_owned();
     ensure!(!other.status.success() && said.contains("belongs to node 1, but node 2 was expected"), "{said}");

@@ -1,4 +1,4 @@
-//! Real hubs report what they cannot do: a lost majority, a lost operator key file, and ApplicationSets that are too large.
+//! Tests that real hubs report a lost majority, a missing operator key file, and ApplicationSets that are too large.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -13,7 +13,8 @@ use crate::backup::{group, run, text};
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 const ARGO: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd";
 
-/// The remaining follower still gets heartbeats from its leader, so it must not rely on them.
+/// Checks that both surviving hubs report the lost majority, although the follower still gets heartbeats from the
+/// leader.
 #[test]
 fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
     scenario(async {
@@ -23,7 +24,7 @@ fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
             json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "edge"}, "spec": {}});
         group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
         let leader = group.leader_other_than(None, WAIT_DEADLINE).await?;
-        // The kubeconfig names the first hub.
+        // Keep the first hub, because the kubeconfig points to it.
         let lost: Vec<usize> = (1..4).filter(|hub| *hub != leader).take(2).collect();
         for hub in &lost {
             group.kill(*hub)?;
@@ -84,7 +85,7 @@ fn a_hub_without_its_key_file_reports_it_and_takes_a_new_key() -> Result<()> {
     })
 }
 
-/// Returns a set of Applications that have 20 KB each.
+/// Returns an ApplicationSet that generates the given number of Applications, of 20 KB each.
 fn set(name: &str, applications: usize) -> Value {
     let elements: Vec<Value> = (0..applications).map(|index| json!({"index": index})).collect();
     let source = json!({"repoURL": "file:///nowhere", "path": ".", "helm": {"values": "{{ repeat 20000 \"x\" }}"}});
@@ -139,7 +140,7 @@ fn sets_beyond_the_byte_limits_get_a_condition_and_keep_their_applications() -> 
         let refused = format!("{:?}", preview(6).await);
         ensure!(refused.contains("limits.applicationset_bytes"), "{refused}");
 
-        // Room that another set frees is used without a change of the waiting set.
+        // When another ApplicationSet shrinks, the blocked one is generated without being modified.
         let mut shrunk = group.api().get(0, &format!("{sets}/b")).await?;
         shrunk["spec"]["template"]["spec"]["source"]["helm"]["values"] = json!("small");
         group.must(Method::PUT, &format!("{sets}/b"), Some(&shrunk)).await?;

@@ -1,4 +1,4 @@
-//! The real kubectl against three hubs: what its users do all day, on each kind that they apply.
+//! Tests common kubectl workflows against three hubs, for each kind that users apply.
 
 mod files;
 
@@ -8,12 +8,12 @@ use windlass_tests::{Kubectl, scenario};
 
 use super::clients::Place;
 
-/// One kind: an object of it, and a merge patch that changes it.
+/// A sample object of one kind, and a merge patch that changes it.
 struct Subject {
     resource: &'static str,
     object: Value,
     change: Value,
-    /// JSONPath of what changes, and its new value.
+    /// The JSONPath of the field that the patch changes, and its new value.
     changed: (&'static str, &'static str),
 }
 
@@ -80,7 +80,7 @@ fn subjects() -> Vec<Subject> {
 }
 
 #[test]
-fn kubectl_does_what_its_users_do() -> Result<()> {
+fn common_kubectl_workflows_work() -> Result<()> {
     scenario(async {
         let place = Place::start().await?;
         let kubectl = Kubectl::new("three hubs", &place.kubeconfig, &place.group.folder().join("cache"))?;
@@ -95,7 +95,7 @@ fn kubectl_does_what_its_users_do() -> Result<()> {
     })
 }
 
-/// From the first apply to the deletion.
+/// Applies, reads, patches and deletes one object with kubectl.
 async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
     let name = subject.object.pointer("/metadata/name").and_then(Value::as_str).context("a name")?;
     let (resource, path) = (subject.resource, format!("jsonpath={}", subject.changed.0));
@@ -116,7 +116,7 @@ async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
     let mut changed = subject.object.clone();
     merge(&mut changed, &subject.change);
     let diff = kubectl.run_with_input(&["diff", "-f", "-"], &changed.to_string()).await;
-    ensure!(diff.is_err(), "diff finds nothing");
+    ensure!(diff.is_err(), "kubectl diff found no difference");
     says(&kubectl.apply(&changed.to_string()).await?, "configured")?;
     let now = kubectl.run(&[&in_argocd("get")[..], &["-o", &path]].concat()).await?;
     ensure!(now == subject.changed.1, "{now:?} after the apply");
@@ -128,12 +128,12 @@ async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
     }
     says(&kubectl.run(&in_argocd("describe")).await?, name)?;
 
-    // Server-side, by the same person: kubectl moves what its client-side apply owned.
+    // On a switch to server-side apply, kubectl migrates the fields that its client-side apply owned.
     let server_side = ["apply", "--server-side", "-f", "-"];
     says(&kubectl.run_with_input(&server_side, &changed.to_string()).await?, "serverside-applied")?;
     let before = revision(kubectl, &in_argocd("get")).await?;
     kubectl.run_with_input(&server_side, &changed.to_string()).await?;
-    ensure!(before == revision(kubectl, &in_argocd("get")).await?, "an apply of the same is a change");
+    ensure!(before == revision(kubectl, &in_argocd("get")).await?, "an identical apply changed the resourceVersion");
     let shown = kubectl.run(&[&in_argocd("get")[..], &["-o", "yaml", "--show-managed-fields"]].concat()).await?;
     says(&shown, "operation: Apply")?;
 
@@ -144,7 +144,7 @@ async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
     let merge_patch = r#"{"metadata":{"labels":{"m":"x"}}}"#;
     kubectl.run(&[&in_argocd("patch")[..], &["--type=merge", "-p", merge_patch]].concat()).await?;
     let strategic = kubectl.run(&[&in_argocd("patch")[..], &["--type=strategic", "-p", merge_patch]].concat()).await;
-    ensure!(strategic.is_ok() != resource.contains(".io"), "strategic merge is for core kinds: {strategic:?}");
+    ensure!(strategic.is_ok() != resource.contains(".io"), "strategic merge patch must work only for core kinds: {strategic:?}");
     let both = ["-o", "jsonpath={.metadata.labels.l}{.metadata.labels.m}"];
     let labels = kubectl.run(&[&in_argocd("get")[..], &both].concat()).await?;
     ensure!(labels == "wx", "labels: {labels}");
@@ -152,7 +152,7 @@ async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
     let wait = format!("--for={}={}", path, subject.changed.1);
     kubectl.run(&[&in_argocd("wait")[..], &[&wait, "--timeout=10s"]].concat()).await?;
     says(&kubectl.run(&[&in_argocd("delete")[..], &["--wait", "--timeout=30s"]].concat()).await?, "deleted")?;
-    let gone = kubectl.run(&in_argocd("get")).await.err().context("it is still there")?.to_string();
+    let gone = kubectl.run(&in_argocd("get")).await.err().context("the object still exists")?.to_string();
     says(&gone, "NotFound")
 }
 
@@ -176,7 +176,7 @@ fn ensure_says(said: &str, word: &str) -> Result<()> {
     Ok(())
 }
 
-/// Questions: what there is, what it means, who may do what.
+/// Checks read-only commands (explain, discovery, auth) and strict field validation.
 async fn ask(kubectl: &Kubectl) -> Result<()> {
     for (arguments, answer) in [
         (&["explain", "application.spec.source.kustomize.images"][..], "DESCRIPTION"),
@@ -199,7 +199,8 @@ async fn ask(kubectl: &Kubectl) -> Result<()> {
     ensure_says(&refused, "unknown field \"spec.sourceRepo\"")
 }
 
-/// Two managers, one field.
+/// Checks that server-side apply reports a conflict between two field managers, and that `--force-conflicts` resolves
+/// it.
 async fn conflicts(kubectl: &Kubectl) -> Result<()> {
     let map = |value: &str| {
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "shared"}, "data": {"x": value}})
@@ -219,20 +220,20 @@ async fn conflicts(kubectl: &Kubectl) -> Result<()> {
     kubectl.run(&["delete", "configmap", "shared"]).await.map(drop)
 }
 
-/// An object with a finalizer stays until it is taken away.
+/// Checks that a deleted object remains until its finalizer is removed.
 async fn finalizers(kubectl: &Kubectl) -> Result<()> {
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "held", "finalizers": ["tests.windlass.io/hold"]}});
     kubectl.apply(&map.to_string()).await?;
     kubectl.run(&["delete", "configmap", "held", "--wait=false"]).await?;
     let since = kubectl.run(&["get", "configmap", "held", "-o", "jsonpath={.metadata.deletionTimestamp}"]).await?;
-    ensure!(!since.is_empty(), "it is not being deleted");
+    ensure!(!since.is_empty(), "the object has no deletionTimestamp");
     let free = r#"{"metadata":{"finalizers":null}}"#;
     kubectl.run(&["patch", "configmap", "held", "--type=merge", "-p", free]).await?;
     kubectl.run(&["wait", "--for=delete", "configmap/held", "--timeout=20s"]).await.map(drop)
 }
 
-/// What becomes of what an object owns.
+/// Checks garbage collection of owned objects for each `--cascade` mode.
 async fn cascades(kubectl: &Kubectl) -> Result<()> {
     for cascade in ["background", "foreground", "orphan"] {
         let map = |name: &str, owners: Value| {

@@ -1,10 +1,10 @@
-//! The one integration binary: a module for each behaviour, all on the harness.
+//! The integration test binary, with one module per feature.
 
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a test that panics fails where it stands, and what it measures it prints"
+    reason = "tests may panic on failure, and print their measurements"
 )]
 
 mod access;

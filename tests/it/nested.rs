@@ -1,5 +1,6 @@
-//! App-of-apps: Applications that are made by an Application, on three hubs with a simulated `in-cluster`. Waves wait for real health, also
-//! between what the hub makes and what the agent does, and across the loss of the leader.
+//! Tests app-of-apps on three hubs with a simulated `in-cluster`.
+//!
+//! Sync waves must wait for health across hub objects and cluster resources, also after a leader change.
 
 use std::{path::Path, time::Duration};
 
@@ -19,10 +20,10 @@ use windlass_tests::{Binaries, GitRepo, WAIT_DEADLINE, scenario, skip, wait_unti
 const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 const PROJECTS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
 const OWN: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd";
-/// Stands in the fixture for the repository.
+/// The placeholder repository URL in the fixture files.
 const URL: &str = "https://git.example.com/platform";
 
-/// Three hubs, the cluster that they are said to run in, and a repository.
+/// The test fixture: three hubs, their `in-cluster` cluster, and a repository.
 struct Setting {
     group: Group,
     site: Site,
@@ -42,7 +43,7 @@ impl Setting {
         format!("file://{}", self.repository.path().display())
     }
 
-    /// Copies files into the repository, which stands in for the one that they name.
+    /// Commits a copy of the directory `from`, with `url` replaced by the URL of the test repository.
     fn copy(&self, from: &Path, url: &str) -> Result<()> {
         self.repository.copy_from(from, ".")?;
         let mut folders = vec![self.repository.path().to_path_buf()];
@@ -69,7 +70,7 @@ impl Setting {
         }
     }
 
-    /// Changes the `spec` of an object, whoever else writes it.
+    /// Modifies the object at `path`, overwriting concurrent changes.
     async fn edit(&self, path: &str, edit: impl Fn(&mut Value)) -> Result<()> {
         let mut object = self.group.must(Method::GET, path, None).await?;
         edit(&mut object);
@@ -138,11 +139,11 @@ fn parent(url: &str) -> Value {
 }
 
 #[test]
-fn waves_wait_for_real_health_and_survive_the_leader() -> Result<()> {
+fn waves_wait_for_health_and_survive_a_leader_change() -> Result<()> {
     scenario(async {
         let mut setting = Setting::start(21).await?;
         setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
-        // No load balancer gets an address for now.
+        // Keep the load balancer pending, so that `database` does not become healthy.
         setting.site.cluster().with(|cluster| cluster.delays.provision = Millis::from_secs(100_000));
         setting.group.must(Method::POST, APPLICATIONS, Some(&parent(&setting.url()))).await?;
         let waits = |application: &Value| {
@@ -151,8 +152,8 @@ fn waves_wait_for_real_health_and_survive_the_leader() -> Result<()> {
             Ok(())
         };
         setting.until("platform", waits).await?;
-        ensure!(setting.in_cluster("ConfigMap", "notes").is_some(), "the agent's wave came first");
-        ensure!(setting.application("web").await?.is_none(), "the wave after must wait");
+        ensure!(setting.in_cluster("ConfigMap", "notes").is_some(), "the agent has not applied the earlier wave");
+        ensure!(setting.application("web").await?.is_none(), "a later wave started too early");
 
         let leader = setting.group.leader().await.context("a leader")?;
         setting.group.kill(leader)?;
@@ -160,8 +161,8 @@ fn waves_wait_for_real_health_and_survive_the_leader() -> Result<()> {
         setting.group.restart(leader)?;
         setting.group.all_ready().await?;
         setting.until("platform", waits).await?;
-        ensure!(setting.application("web").await?.is_none(), "the new leader waits, too");
-        ensure!(setting.in_cluster("ConfigMap", "after").is_none(), "and so does the agent");
+        ensure!(setting.application("web").await?.is_none(), "the new leader started a later wave too early");
+        ensure!(setting.in_cluster("ConfigMap", "after").is_none(), "the agent started a later wave too early");
 
         setting.site.cluster().with(|cluster| cluster.delays.provision = Millis(0));
         let platform = setting.settled("platform").await?;
@@ -174,7 +175,7 @@ fn waves_wait_for_real_health_and_survive_the_leader() -> Result<()> {
 }
 
 #[test]
-fn a_child_and_a_claim_that_left_git_stay_while_the_rollout_can_go_back() -> Result<()> {
+fn a_removed_child_and_claim_are_kept_while_a_rollback_is_possible() -> Result<()> {
     scenario(async {
         let setting = Setting::start(23).await?;
         setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
@@ -207,14 +208,14 @@ fn a_child_and_a_claim_that_left_git_stay_while_the_rollout_can_go_back() -> Res
         let rollout = all.find(|it| text(it, "/spec/revision") == commit).context("its rollout")?;
         let path = format!("{OWN}/rollouts/{}", text(rollout, "/metadata/name"));
         setting.edit(&path, annotate("windlass.io/decision", "promote")).await?;
-        wait_until(Duration::from_secs(120), "both to go", async || {
+        wait_until(Duration::from_secs(120), "the child and the claim to be pruned", async || {
             Ok((setting.application("web").await?.is_none() && !has_claim()).then_some(()))
         })
         .await
     })
 }
 
-/// The tree goes on below the Applications.
+/// Checks that the parent's resource tree includes the resources of its child Applications.
 async fn tree(setting: &Setting) -> Result<()> {
     wait_until(WAIT_DEADLINE, "the tree", async || {
         let tree = setting.group.must(Method::GET, &format!("{APPLICATIONS}/platform/resourcetree"), None).await?;
@@ -227,7 +228,7 @@ async fn tree(setting: &Setting) -> Result<()> {
     .await
 }
 
-/// A child that was edited is mended, and one that left Git goes with all that it deployed.
+/// Checks that an edited child Application is self-healed, and that one removed from Git is deleted with its resources.
 async fn changes(setting: &Setting) -> Result<()> {
     let elsewhere = |web: &mut Value| json::set(web, &["spec", "source", "path"], json!("elsewhere"));
     let heals = |value: bool| {
@@ -243,17 +244,17 @@ async fn changes(setting: &Setting) -> Result<()> {
     setting.repository.remove("apps/web.yaml")?;
     setting.repository.remove("apps/notes.yaml")?;
     setting.repository.commit("less")?;
-    wait_until(WAIT_DEADLINE, "the end of web", async || {
-        ensure!(setting.application("web").await?.is_none(), "the Application is there");
-        ensure!(setting.in_cluster("ConfigMap", "web").is_none(), "what it deployed is there");
-        ensure!(setting.in_cluster("ConfigMap", "notes").is_none(), "what the agent had to prune is there");
+    wait_until(WAIT_DEADLINE, "the deletion of web", async || {
+        ensure!(setting.application("web").await?.is_none(), "the Application still exists");
+        ensure!(setting.in_cluster("ConfigMap", "web").is_none(), "the child's ConfigMap still exists");
+        ensure!(setting.in_cluster("ConfigMap", "notes").is_none(), "the parent's ConfigMap was not pruned");
         Ok(Some(()))
     })
     .await?;
     setting.settled("platform").await.map(drop)
 }
 
-/// What the hub made is compared as what the agent did: the edit is the one difference.
+/// Checks that the parent's diff covers both hub objects and cluster resources, and shows only the edited field.
 async fn differences(setting: &Setting) -> Result<()> {
     let found = setting.group.must(Method::GET, &format!("{APPLICATIONS}/platform/managedresources"), None).await?;
     let items = found["items"].as_array().context("items")?;
@@ -269,21 +270,21 @@ async fn differences(setting: &Setting) -> Result<()> {
     Ok(())
 }
 
-/// The parent takes everything along.
+/// Checks that deleting the parent deletes its child Applications and all resources.
 async fn end(setting: &Setting) -> Result<()> {
     setting.group.must(Method::DELETE, &format!("{APPLICATIONS}/platform"), None).await?;
-    wait_until(WAIT_DEADLINE, "the end of all", async || {
+    wait_until(WAIT_DEADLINE, "the deletion of the parent and its children", async || {
         for name in ["platform", "database"] {
-            ensure!(setting.application(name).await?.is_none(), "Application {name} is there");
+            ensure!(setting.application(name).await?.is_none(), "Application {name} still exists");
         }
-        ensure!(setting.in_cluster("Service", "database").is_none(), "the Service is there");
-        ensure!(setting.in_cluster("ConfigMap", "after").is_none(), "the agent's part is there");
+        ensure!(setting.in_cluster("Service", "database").is_none(), "the Service still exists");
+        ensure!(setting.in_cluster("ConfigMap", "after").is_none(), "the parent's ConfigMap still exists");
         Ok(Some(()))
     })
     .await
 }
 
-/// The reference guide's own app-of-apps: denied as its projects say, deployed once they list what is missing.
+/// Checks that the showcase app-of-apps is denied by its project, and deploys once the project permits it.
 #[test]
 fn the_guides_platform_is_deployed() -> Result<()> {
     let Some(showcase) = skip::shared("showcase") else { return Ok(()) };
@@ -303,7 +304,7 @@ fn the_guides_platform_is_deployed() -> Result<()> {
         let denied = "do not match any of the allowed destinations in project 'chatgpt-apps'";
         let check = |application: &Value| {
             is(application, "/status/conditions/0/type", "InvalidSpecError")?;
-            ensure!(text(application, "/status/conditions/0/message").contains(denied), "another reason");
+            ensure!(text(application, "/status/conditions/0/message").contains(denied), "the condition has an unexpected message");
             Ok(())
         };
         setting.until("chatgpt-platform", check).await?;
@@ -315,7 +316,7 @@ fn the_guides_platform_is_deployed() -> Result<()> {
         };
         add("/spec/destinations", json!({"server": "https://kubernetes.default.svc", "namespace": "argocd"}))?;
         add("/spec/namespaceResourceWhitelist", json!({"group": "argoproj.io", "kind": "Application"}))?;
-        // The guide has it made by the second wave, for which the first is waited for.
+        // The showcase creates this namespace in the second wave, but the first wave needs it to become healthy.
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "chatgpt-production"}});
         setting.site.cluster().with(|cluster| cluster.apply(&namespace, "kubectl", DryRun::No))?;
         let spec = project.get("spec").cloned().unwrap_or_default();

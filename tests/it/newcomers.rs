@@ -1,4 +1,7 @@
-//! A cluster that joins while a commit waits for a person: it runs what the others have completed, and gets the commit with them.
+//! Tests clusters that join while a rollout is waiting for approval.
+//!
+//! A new cluster first gets the last fully rolled-out revision, and gets the new commit together with the other
+//! clusters.
 
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ fn commit(repository: &GitRepo, content: &str) -> Result<()> {
     repository.commit_and_push(content).map(drop)
 }
 
-/// An Application on every cluster with an agent.
+/// Returns an ApplicationSet that generates one Application for each test cluster.
 fn set(url: &str) -> Value {
     json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "web"},
@@ -45,7 +48,7 @@ async fn annotate(fleet: &Fleet, key: ObjectKey, annotation: &str, text: &str) -
     fleet.write(Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None }).await
 }
 
-/// Waits until the clusters run this.
+/// Waits until each agent's ConfigMap has the expected content.
 async fn run(agents: &[Agent], expected: &[&str]) -> Result<()> {
     wait_until(WAIT_DEADLINE, format!("{expected:?}"), async || {
         let content = |agent: &Agent| agent.config_map("web", "web")?["data"]["content"].as_str().map(str::to_owned);
@@ -56,18 +59,18 @@ async fn run(agents: &[Agent], expected: &[&str]) -> Result<()> {
     .await
 }
 
-/// Waits for a rollout that a person has to approve.
+/// Waits until a rollout is paused for approval, and returns its key.
 async fn waiting(fleet: &Fleet) -> Result<ObjectKey> {
-    wait_until(WAIT_DEADLINE, "a rollout that waits", async || {
+    wait_until(WAIT_DEADLINE, "a rollout that is waiting for approval", async || {
         let state = fleet.node.replica.state();
         let mut waiting = state.rollouts().filter(|(_, rollout)| rollout.phase == RolloutPhase::Paused);
-        let (name, _) = waiting.next().context("none waits")?;
+        let (name, _) = waiting.next().context("no rollout is paused")?;
         Ok(Some(ObjectKey { kind: Kind::Rollout, name: name.clone() }))
     })
     .await
 }
 
-/// Two clusters that are healthy on the first commit; the next one needs an approval.
+/// Deploys the first commit to two clusters, then attaches a RolloutPolicy that requires approval.
 async fn two_run_the_first(fleet: &Fleet, set: &Value) -> Result<Vec<Agent>> {
     let mut agents = vec![fleet.join(1, "east", "https://east.example.com").await?];
     agents.push(fleet.join(2, "west", "https://west.example.com").await?);
@@ -87,7 +90,7 @@ async fn two_run_the_first(fleet: &Fleet, set: &Value) -> Result<Vec<Agent>> {
 }
 
 #[test]
-fn a_cluster_that_cannot_run_what_the_others_run_says_why() -> Result<()> {
+fn a_new_cluster_reports_why_the_earlier_commit_fails_to_render() -> Result<()> {
     scenario(async {
         let fleet = Fleet::start(Duration::from_millis(200)).await?;
         let repositories = Workdir::new("repositories")?;
@@ -111,7 +114,7 @@ fn a_cluster_that_cannot_run_what_the_others_run_says_why() -> Result<()> {
             let state = fleet.node.replica.state();
             let events: Vec<Value> = state.objects(Kind::Event, None).map(|(_, record)| record.value()).collect();
             let told =
-                events.iter().find(|event| event["reason"] == "EarlierCommitFailed").context("it is not told")?;
+                events.iter().find(|event| event["reason"] == "EarlierCommitFailed").context("there is no EarlierCommitFailed Event")?;
             let message = json::text(told, &["message"]);
             ensure!(told["involvedObject"]["name"] == "north" && message.contains("no place in the north"), "{told}");
             Ok(Some(()))
@@ -125,7 +128,7 @@ fn a_cluster_that_cannot_run_what_the_others_run_says_why() -> Result<()> {
 }
 
 #[test]
-fn a_cluster_that_joins_runs_what_the_others_have_completed() -> Result<()> {
+fn a_new_cluster_gets_the_last_completed_revision() -> Result<()> {
     scenario(async {
         let fleet = Fleet::start(Duration::from_millis(200)).await?;
         let repositories = Workdir::new("repositories")?;
@@ -145,7 +148,7 @@ fn a_cluster_that_joins_runs_what_the_others_have_completed() -> Result<()> {
 }
 
 #[test]
-fn a_change_of_any_source_waits_and_who_joins_gets_all_as_they_were() -> Result<()> {
+fn a_new_cluster_gets_the_last_completed_revision_of_every_source() -> Result<()> {
     scenario(async {
         let fleet = Fleet::start(Duration::from_millis(200)).await?;
         let repositories = Workdir::new("repositories")?;

@@ -1,5 +1,6 @@
-//! The operator key of a real group is replaced while people write and one hub is away: nothing is released anew, and the old key
-//! opens nothing that is new.
+//! Tests rotating the operator key of three hubs during writes, while one hub is down.
+//!
+//! The rotation must not start a rollout, and the old key must not decrypt new backups.
 
 use std::{
     collections::BTreeSet,
@@ -29,7 +30,8 @@ const APPLICATION: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicat
 const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 const SECRETS: &str = "/api/v1/namespaces/argocd/secrets";
 const KEYS: &str = "/apis/windlass.io/v1alpha1/hubkeys";
-/// A disk is through when what was under way is settled, and after two snapshots.
+/// The timeout for a key rotation. Each hub must finish pending writes and take two snapshots before it no longer needs
+/// the old key.
 const ROTATION_TIME_MAX: Duration = Duration::from_secs(180);
 
 #[test]
@@ -57,7 +59,7 @@ fn the_operator_key_is_replaced_under_writes() -> Result<()> {
         said.well()?;
         keys.asked_for_by_a_hub_that_was_away(&mut group).await?;
 
-        wait_until(ROTATION_TIME_MAX, "disks that need no old key", async || {
+        wait_until(ROTATION_TIME_MAX, "all hubs to finish re-encrypting", async || {
             let keys = group.api().get(0, KEYS).await?;
             ensure!(keys.pointer("/status/done") == Some(&json!(true)), "{keys}");
             Ok(Some(()))
@@ -72,7 +74,7 @@ fn the_operator_key_is_replaced_under_writes() -> Result<()> {
         }
 
         every_hub_has(&group, &writer.end().await?).await?;
-        // A name that had changed would be a Rollout more.
+        // If the rotation had changed a bundle's digest, there would be an extra Rollout.
         delivery.commit("blue")?;
         delivery.settled(&group, &site, "blue").await?;
         let after = seen(&group).await?;
@@ -102,12 +104,12 @@ async fn every_hub_has(group: &Group, written: &[String]) -> Result<()> {
             .filter(|secret| json::text(secret, &["data", "password"]) == "aHVudGVyMg==")
             .map(|secret| json::text(secret, &["metadata", "name"]))
             .collect();
-        ensure!(written.iter().all(|name| read.contains(name.as_str())), "hub {} lost some", hub + 1);
+        ensure!(written.iter().all(|name| read.contains(name.as_str())), "hub {} is missing some Secrets", hub + 1);
     }
     Ok(())
 }
 
-/// The random value in an Application, and the number of Rollouts.
+/// Returns the Application's `random` annotation and the number of Rollouts.
 async fn seen(group: &Group) -> Result<(String, usize)> {
     let application = group.must(Method::GET, APPLICATION, None).await?;
     let random = json::text(&application, &["metadata", "annotations", "random"]).to_owned();
@@ -144,11 +146,11 @@ fn set(group: &Group) -> Value {
     })
 }
 
-/// Hubs 1 and 2 share a file of keys; hub 3 has its own.
+/// The operator key files of the test. Hubs 1 and 2 share one file, and hub 3 has its own.
 struct Keys {
     shared: PathBuf,
     own: PathBuf,
-    /// The old one, as a file.
+    /// A file that contains only the old key.
     old: PathBuf,
     new: String,
 }
@@ -157,7 +159,7 @@ impl Keys {
     async fn new(group: &mut Group) -> Result<Self> {
         let (shared, own, old) =
             (group.folder().join("operator.key"), group.folder().join("own.key"), group.folder().join("old.key"));
-        // A copy keeps the mode.
+        // `fs::copy` preserves the mode 600 that key files need.
         fs::copy(&shared, &own)?;
         fs::copy(&shared, &old)?;
         group.set_environment(2, vec![("WINDLASS_HUB_OPERATOR_KEY_FILE".to_owned(), own.clone().into())])?;
@@ -176,24 +178,24 @@ impl Keys {
             Ok(Some(()))
         })
         .await?;
-        // One that is up must have it, whatever is forced.
+        // Even with --force, every running hub must have the new key.
         for rotate in [&["hub", "rotate-operator-key"][..], &["hub", "rotate-operator-key", "--force"]] {
-            run("windlass", kubeconfig, rotate)?.badly(&["do not hold the operator key", "node 3 (hub-3)"])?;
+            run("windlass", kubeconfig, rotate)?.badly(&["do not have the operator key", "node 3 (hub-3)"])?;
         }
         Ok(())
     }
 
     async fn asked_for_by_a_hub_that_was_away(&self, group: &mut Group) -> Result<()> {
         group.restart(2)?;
-        wait_until(WAIT_DEADLINE, "a hub that says what it lacks", async || {
+        wait_until(WAIT_DEADLINE, "the hub to log that it lacks the key", async || {
             let log = group.log(2)?;
             ensure!(log.contains("add that key to its file"), "{log}");
             Ok(Some(()))
         })
         .await?;
-        ensure!(group.api().ready(2).await.is_err(), "a hub without the key takes requests");
+        ensure!(group.api().ready(2).await.is_err(), "a hub without the key is ready");
         append(&self.own, &self.new)?;
-        // It reads the file again.
+        // The hub rereads the key file without a restart.
         group.ready(2).await
     }
 
@@ -209,7 +211,8 @@ impl Keys {
         run("windlass", kubeconfig, &["admin", "backup", text(&backup)?])?.well()?;
         let verify = ["admin", "backup", "verify", text(&backup)?, "--operator-key-file"];
         run("windlass", kubeconfig, &[&verify[..], &[text(&self.shared)?]].concat())?.well()?;
-        run("windlass", kubeconfig, &[&verify[..], &[text(&self.old)?]].concat())?.badly(&["sealed with operator key"])
+        run("windlass", kubeconfig, &[&verify[..], &[text(&self.old)?]].concat())?
+            .badly(&["with operator key", "--operator-key-file"])
     }
 }
 
@@ -218,7 +221,7 @@ fn append(file: &Path, line: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes one Secret after the other, at whichever hub takes it.
+/// A background task that keeps creating Secrets, trying the hubs in turn.
 struct Writer {
     stop: CancellationToken,
     task: JoinHandle<Result<Vec<String>>>,
@@ -245,10 +248,10 @@ async fn write(api: Api, stop: CancellationToken) -> Result<Vec<String>> {
         hub = (hub + 1) % api.hubs();
         match api.send(hub, Method::POST, SECRETS, Some(&object)).await {
             Answer::Ok { .. } => written.push(name),
-            // An answer was lost on the way.
+            // An earlier attempt succeeded, but its response was lost.
             Answer::Refused { reason, .. } if reason == "AlreadyExists" => written.push(name),
-            Answer::Refused { reason, message, .. } => bail!("{name} is refused: {reason}: {message}"),
-            // A hub that is down, or without the key.
+            Answer::Refused { reason, message, .. } => bail!("creating {name} was rejected: {reason}: {message}"),
+            // The hub is down or lacks the key.
             Answer::NotDone(_) | Answer::Unknown(_) => {}
         }
         tokio::time::sleep(PAUSE).await;
@@ -256,5 +259,5 @@ async fn write(api: Api, stop: CancellationToken) -> Result<Vec<String>> {
     Ok(written)
 }
 
-/// Between two writes.
+/// The delay between two writes.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! Parts that die: the agent at bad moments, the hub, the API server. What was asked for arrives all the same, once.
+//! Tests that changes are applied exactly once despite crashes of the agent, the hub and the API server.
 
 mod agent;
 mod api_server;
@@ -10,11 +10,11 @@ use windlass_tests::scenario;
 
 use crate::fleet::{AgentOptions, Fleet};
 
-/// One after the other: each takes something down that the others need.
+/// Runs the outages sequentially, because each stops a component that the others need.
 #[test]
-fn whatever_dies_the_rest_goes_on() -> Result<()> {
+fn delivery_survives_agent_hub_and_api_server_outages() -> Result<()> {
     scenario(async {
-        // One request at a time, so that a bundle can be interrupted in its middle.
+        // Limit the agent to one request at a time, so that it can be killed in the middle of a sync.
         let options = AgentOptions { flags: vec!["--limit=api_requests=1".to_owned()], ..AgentOptions::default() };
         let mut fleet = Fleet::start_with(["rough"], options).await?;
         agent::killed_while_it_applies(&mut fleet).await?;

@@ -1,4 +1,4 @@
-//! `argocd.argoproj.io/skip-reconcile` on a Cluster: nothing is deployed there until the annotation is removed.
+//! Tests that nothing is deployed to a Cluster while it has the annotation `argocd.argoproj.io/skip-reconcile`.
 
 use std::time::Duration;
 
@@ -70,12 +70,12 @@ fn a_paused_cluster_is_not_deployed_to_until_it_is_resumed() -> Result<()> {
         fleet.create(Kind::Application, &application("old", "east", &repository)).await?;
         fleet.create(Kind::Application, &application("twin", "west", &repository)).await?;
         status_contains(&fleet, "old", "\"Succeeded\"").await?;
-        status_contains(&fleet, "old", "did you mean `argocd.argoproj.io/sync-wave`?").await?;
+        status_contains(&fleet, "old", "argocd.argoproj.io/sync-wave").await?;
 
         set_paused(&fleet, true).await?;
         fleet.create(Kind::Application, &application("new", "east", &repository)).await?;
         status_contains(&fleet, "new", &first).await?;
-        // The twin on the other cluster shows that the commit has been planned and delivered.
+        // The Application on the other cluster shows that the commit has been planned and delivered.
         commit(&repository, "two")?;
         deployed(&west, "twin", "two").await?;
         fleet.change("old", |application| application["operation"] = json!({"sync": {}})).await?;

@@ -1,4 +1,4 @@
-//! The peers themselves: if these fail, no other end-to-end test can be believed.
+//! Tests the harness's control planes and Git server, on which the other end-to-end tests rely.
 
 use std::time::Instant;
 
@@ -66,13 +66,13 @@ fn control_planes_run_deployments() -> Result<()> {
         east.apply(DEPLOYMENT).await?;
         available(&east, 3).await?;
         let others = west.kubectl(&["get", "deployments", "--output=name"]).await?;
-        ensure!(others.is_empty(), "planes over one etcd must be separate, west has {others}");
+        ensure!(others.is_empty(), "control planes that share an etcd must be isolated, but west has {others}");
         Ok(())
     })
 }
 
 #[test]
-fn a_control_plane_survives_an_outage_and_tells_a_bad_image() -> Result<()> {
+fn a_control_plane_survives_an_outage_and_reports_a_bad_image() -> Result<()> {
     scenario(async {
         let mut plane = ControlPlane::start("outage").await?;
         plane.apply(DEPLOYMENT).await?;
@@ -80,7 +80,7 @@ fn a_control_plane_survives_an_outage_and_tells_a_bad_image() -> Result<()> {
 
         plane.stop_api_server()?;
         let error = plane.kubectl(&["get", "deployments", "--request-timeout=2s"]).await;
-        ensure!(error.is_err(), "a stopped API server must not answer");
+        ensure!(error.is_err(), "a stopped API server must not respond");
         plane.start_api_server().await?;
         available(&plane, 3).await?;
 
@@ -125,7 +125,7 @@ fn every_kind_of_workload_gets_its_pods() -> Result<()> {
 }
 
 #[test]
-fn a_service_account_may_do_only_what_rbac_says() -> Result<()> {
+fn a_service_account_is_limited_by_rbac() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("rbac").await?;
         plane.kubectl(&["create", "serviceaccount", "reader"]).await?;
@@ -145,7 +145,7 @@ fn a_service_account_may_do_only_what_rbac_says() -> Result<()> {
 }
 
 #[test]
-fn a_git_server_asks_for_credentials() -> Result<()> {
+fn a_git_server_requires_credentials() -> Result<()> {
     scenario(async {
         let open = Workdir::new("git-open")?;
         let server = GitServer::start(open.path()).await?;

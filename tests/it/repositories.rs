@@ -123,7 +123,7 @@ async fn with_certificates(desk: &Desk) -> Result<()> {
     );
     let add = format!("repo add {url} {login} --tls-client-cert-path {certificate} --tls-client-cert-key-path {key}");
     desk.windlass(&add)?.badly(&["UnknownIssuer"])?;
-    desk.windlass(&format!("cert add-tls 127.0.0.1 --from {identity}"))?.badly(&["no keys"])?;
+    desk.windlass(&format!("cert add-tls 127.0.0.1 --from {identity}"))?.badly(&["no private keys"])?;
     desk.windlass(&format!("cert add-tls 127.0.0.1 --from {root}"))?.well()?;
     desk.windlass(&format!("repo add {url}"))?.badly(&["cannot be reached"])?;
     desk.windlass(&format!("{add} --project default"))?.well()?;

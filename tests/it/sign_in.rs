@@ -217,7 +217,7 @@ impl World {
         let (folder, login) = (self.group.folder().join("idp"), self.login());
         let login =
             |name| format!("{login} --client-crt {0}/{name}.pem --client-crt-key {0}/{name}.pem", folder.display());
-        self.person(&login("carol"))?.badly(&["does not accept"])?;
+        self.person(&login("carol"))?.badly(&["rejected the credentials"])?;
         let (authority, config) = (folder.join("clients.pem"), self.group.config(1)?);
         fs::write(&authority, self.provider.root.clone() + &fs::read_to_string(folder.join("crl.pem"))?)?;
         fs::write(config, format!("client_ca_file = {authority:?}\n{}", fs::read_to_string(config)?))?;

@@ -1,4 +1,5 @@
-//! Random policies, subjects, actions and objects, answered here and by casbin with Argo CD's model and built-in roles.
+//! Compares the hub's RBAC decisions with casbin's, using Argo CD's model and built-in roles, on random policies and
+//! requests.
 
 use std::{fs::File, process::Command, sync::Arc};
 
@@ -12,7 +13,7 @@ const QUESTIONS: usize = 100;
 const USERS: &str = "ann bob proj:a:ci proj:b:ci";
 const GROUPS: &str = "ops devs all";
 const ROLES: &str = "role:x role:y role:z proj:a:ci proj:b:dev";
-/// Resources, actions and objects of rules.
+/// The resource, action and object patterns from which glob rules are drawn.
 const GLOBS: [&str; 3] = [
     "applications applications application* * logs clusters projects repositories",
     "get get sync * * delete delete/* action/* action/apps/* \"{get,sync}\" upd?te",
@@ -24,7 +25,7 @@ const EXPRESSIONS: [&str; 3] = [
     ".* .*/.* ^a/ web$ ^[ab]/db$ a https",
 ];
 const APPLICATIONS: &str = "a/web a/db b/web b/db c/web a/team/web ab/web";
-/// What may be asked.
+/// The resources, actions and objects from which access requests are drawn.
 const ASKED: [[&str; 3]; 7] = [
     ["applications", "get create update delete sync override", APPLICATIONS],
     [
@@ -60,7 +61,7 @@ impl Dice {
         )
     }
 
-    /// A case as the Go program reads it, and its policy here.
+    /// Returns a random test case as JSON for the casbin binary, and the same policy parsed by Windlass.
     fn case(&mut self) -> (Value, Policy) {
         let is_regex = self.below(4) == 0;
         let (patterns, roles) = if is_regex {
@@ -111,7 +112,7 @@ impl Dice {
 }
 
 #[test]
-fn policies_allow_what_they_allow_in_argo_cd() -> Result<()> {
+fn rbac_decisions_match_argo_cd() -> Result<()> {
     let seed = std::env::var("WINDLASS_SEED").unwrap_or_default();
     let mut dice = Dice(blake3::Hasher::new().update(seed.as_bytes()).finalize_xof());
     let (cases, policies): (Vec<_>, Vec<_>) = (0..POLICIES).map(|_| dice.case()).unzip();
@@ -131,7 +132,7 @@ fn policies_allow_what_they_allow_in_argo_cd() -> Result<()> {
             )?);
             ensure!(
                 ours == *verdict,
-                "casbin says {verdict} to {question}:\n{} {} {}",
+                "casbin returns {verdict} for {question}:\n{} {} {}",
                 case["policy"],
                 case["default"],
                 case["projects"]
@@ -139,6 +140,6 @@ fn policies_allow_what_they_allow_in_argo_cd() -> Result<()> {
         }
     }
     let (allowed, all) = (verdicts.iter().flatten().filter(|verdict| **verdict).count(), POLICIES * QUESTIONS);
-    ensure!((all / 10..all * 9 / 10).contains(&allowed), "{allowed} of {all} are allowed: the table says little");
+    ensure!((all / 10..all * 9 / 10).contains(&allowed), "{allowed} of {all} requests are allowed, which is too one-sided for a useful comparison");
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! The comparison on objects that a real API server has filled in: what was applied shows no difference, and a change of any field that
-//! Git sets shows exactly that one.
+//! Tests the diff on objects that a real API server has defaulted.
+//!
+//! A freshly applied object must show no difference, and changing a field that Git sets must show exactly that field.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Map, Value, json};
@@ -11,9 +12,9 @@ use windlass_tests::{ControlPlane, WAIT_DEADLINE, power::Random, scenario, wait_
 use super::port::{port, target};
 
 const OBJECTS: &str = include_str!("objects.yaml");
-/// Variants of each object.
+/// The number of random variants to test for each object.
 const VARIANTS: usize = 6;
-/// Fields that are changed of each variant.
+/// The number of field changes to try on each variant.
 const CHANGES: usize = 4;
 
 #[test]
@@ -34,12 +35,13 @@ fn only_what_was_changed_differs() -> Result<()> {
             }
         }
         println!("measured: {applied} objects without a difference, {changed} changes found");
-        ensure!(changed > applied, "the API server refused most changes");
+        ensure!(changed > applied, "the API server rejected most changes");
         Ok(())
     })
 }
 
-/// Applies one object, compares it, and compares it again after each change; says how many changes the API server took.
+/// Applies one object and checks its diff before and after each random field change. Returns the number of changes that
+/// the API server accepted.
 async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> Result<usize> {
     let key = ResourceKey::of(manifest);
     let target = target(port, &key.group, &key.kind, &key.name).await?;
@@ -54,25 +56,25 @@ async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> 
     for _ in 0..CHANGES {
         let Some(place) = places.get(random.below(places.len())) else { break };
         let Some(wanted) = other(desired.pointer(place)) else { continue };
-        let mut object = port.get(&target).await?.context("it was applied")?;
+        let mut object = port.get(&target).await?.context("the applied object is missing")?;
         let Some(field) = object.pointer_mut(place) else { continue };
         *field = wanted;
-        // Controllers write, too.
+        // Avoids a conflict with controllers that also update the object.
         json::remove(&mut object, &["metadata", "resourceVersion"]);
         let edited = match port.write(&target, Write::Replace(&object), WriteOptions::default()).await {
             Ok(edited) => edited,
-            // Not every text is a valid one, and some fields never change.
+            // The new value may be invalid, and some fields are immutable.
             Err(ClusterError::Refused { code: 400 | 422, .. }) => continue,
             Err(error) => return Err(error.into()),
         };
         let found: Vec<String> = diff::compare(&desired, &edited, None, 20).fields.into_keys().collect();
-        // A list's element of another name, or port, is another element.
+        // Changing the merge key (name or port) of a list element makes the whole element differ.
         let element = place.rsplit_once('/').map(|(element, _)| element);
         let element = element.filter(|element| element.ends_with(|last: char| last.is_ascii_digit()));
         let expected = found == [place.clone()] || found.iter().map(String::as_str).eq(element);
         ensure!(expected, "{place} was changed, and {found:?} differs");
         taken += 1;
-        // An element with another port would stand beside the one that is applied again.
+        // Start from a new object, because applying again would keep a list element whose port was changed.
         delete(port, &target).await?;
         port.write(&target, Write::Apply(&sent), options).await?;
     }
@@ -82,10 +84,10 @@ async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> 
 
 async fn delete(port: &dyn ClusterPort, target: &Target) -> Result<()> {
     port.delete(target, &DeleteOptions { at_once: true, ..DeleteOptions::default() }).await?;
-    wait_until(WAIT_DEADLINE, "the object to go", async || Ok(port.get(target).await?.is_none().then_some(()))).await
+    wait_until(WAIT_DEADLINE, "the deletion of the object", async || Ok(port.get(target).await?.is_none().then_some(()))).await
 }
 
-/// An object with some of its optional fields.
+/// Returns a copy of the object with a random subset of its optional fields, whose keys start with `?`.
 fn variant(value: &Value, random: &mut Random) -> Value {
     match value {
         Value::Object(map) => {
@@ -103,7 +105,7 @@ fn variant(value: &Value, random: &mut Random) -> Value {
     }
 }
 
-/// Pointers to all texts, numbers and booleans beside the object's identity.
+/// Collects the JSON pointers of all strings, numbers and booleans, except for the fields that identify the object.
 fn leaves(value: &Value, at: String, found: &mut Vec<String>) {
     match value {
         Value::Object(map) => {
@@ -122,12 +124,12 @@ fn leaves(value: &Value, at: String, found: &mut Vec<String>) {
     }
 }
 
-/// Another value of the same type.
+/// Returns a different value of the same JSON type.
 fn other(value: Option<&Value>) -> Option<Value> {
     match value? {
         Value::Bool(value) => Some(json!(!value)),
         Value::Number(number) => Some(json!(number.as_i64()? + 1)),
-        // Base64, a quantity and a percentage need more than a letter.
+        // Appending a letter would make a base64 string, a quantity or a percentage invalid.
         Value::String(text) => Some(match text.as_str() {
             "MQ==" | "AAEC" | "dHdv" => json!("Mg=="),
             text if text.ends_with('i') || text.ends_with('%') => json!(format!("9{text}")),

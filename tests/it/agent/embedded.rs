@@ -1,4 +1,4 @@
-//! Whole agents on simulated clusters: what dies in between, and what goes wrong.
+//! Tests how complete agents on simulated clusters recover from crashes and report failures.
 
 mod time_of_day;
 mod unlabelled;
@@ -61,17 +61,17 @@ impl Agent {
 
     pub(super) async fn stop(self) -> Result<()> {
         self.shutdown.cancel();
-        timeout(Duration::from_secs(20), self.task).await.context("the agent does not stop")??
+        timeout(Duration::from_secs(20), self.task).await.context("the agent did not stop")??
     }
 
-    /// The error that it ends with by itself.
+    /// Waits for the agent to exit with an error, and returns the error message.
     async fn failure(self) -> Result<String> {
-        let ended = timeout(WAIT_DEADLINE, self.task).await.context("the agent goes on")??;
-        let error = ended.err().context("the agent ended without an error")?;
+        let ended = timeout(WAIT_DEADLINE, self.task).await.context("the agent is still running")??;
+        let error = ended.err().context("the agent exited without an error")?;
         Ok(format!("{error:#}"))
     }
 
-    /// Ends it between two instructions.
+    /// Aborts the agent's task without a graceful shutdown.
     async fn kill(self) {
         self.task.abort();
         let _ = self.task.await;
@@ -90,16 +90,16 @@ pub(super) fn value_of(cluster: &EmbeddedCluster, name: &str) -> Option<String> 
 }
 
 pub(super) async fn has_value(cluster: &EmbeddedCluster, name: &str, expected: &str) -> Result<()> {
-    wait_until(WAIT_DEADLINE, format!("{name} holds {expected}"), async || {
+    wait_until(WAIT_DEADLINE, format!("ConfigMap {name} to have the value {expected}"), async || {
         let value = value_of(cluster, name);
-        ensure!(value.as_deref() == Some(expected), "{name} holds {value:?}");
+        ensure!(value.as_deref() == Some(expected), "ConfigMap {name} has the value {value:?}");
         Ok(Some(()))
     })
     .await
 }
 
 #[test]
-fn one_killed_between_checkpoint_and_apply_resumes_without_a_hub() -> Result<()> {
+fn an_agent_killed_between_checkpoint_and_apply_resumes_without_a_hub() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-killed")?;
         let cluster = EmbeddedCluster::new(7);
@@ -109,7 +109,7 @@ fn one_killed_between_checkpoint_and_apply_resumes_without_a_hub() -> Result<()>
         let agent = Agent::start(&hub, folder.path(), &cluster);
         world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(first.digest)).await?;
 
-        // What is accepted now cannot be applied before the agent dies.
+        // With the API server down, the agent can store the next assignment but cannot apply it.
         cluster.with(|cluster| cluster.faults.down = Some("connection refused".to_owned()));
         let generation = world.generation() + 1;
         world.assign("shop", &[config_map("one", "b"), config_map("two", "b")], automated());
@@ -131,7 +131,7 @@ fn one_killed_between_checkpoint_and_apply_resumes_without_a_hub() -> Result<()>
 }
 
 #[test]
-fn an_api_server_that_is_away_is_waited_for() -> Result<()> {
+fn an_unreachable_api_server_is_reported_and_retried() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-away")?;
         let cluster = EmbeddedCluster::new(8);
@@ -149,7 +149,7 @@ fn an_api_server_that_is_away_is_waited_for() -> Result<()> {
                 receipt.applied == Some(bundle.digest) && receipt.health == HealthStatus::Healthy
             })
             .await?;
-        // Drift that happens while the watch is interrupted is seen when it is back.
+        // Drift during a watch outage must be detected when the watch resumes.
         cluster.with(|cluster| {
             cluster.faults.down = Some("connection refused".to_owned());
             cluster.patch(&key_of("one"), &json!({"data": {"key": "x"}}), "kubectl")
@@ -161,7 +161,7 @@ fn an_api_server_that_is_away_is_waited_for() -> Result<()> {
 }
 
 #[test]
-fn a_disk_that_takes_nothing_is_told() -> Result<()> {
+fn a_disk_write_failure_is_reported() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-full")?;
         let cluster = EmbeddedCluster::new(8);
@@ -170,7 +170,7 @@ fn a_disk_that_takes_nothing_is_told() -> Result<()> {
         let first = world.assign("shop", &[config_map("one", "a")], automated());
         let agent = Agent::start(&hub, folder.path(), &cluster);
         world.receipt("shop", "the first sync", |receipt| receipt.applied == Some(first.digest)).await?;
-        // A file in its place fails as a full disk does, also for root.
+        // Replacing the directory with a file makes writes fail, even for root.
         let (blobs, aside) = (folder.path().join("blobs"), folder.path().join("aside"));
         std::fs::rename(&blobs, &aside)?;
         std::fs::write(&blobs, "")?;
@@ -206,7 +206,7 @@ fn drift_of_every_form_is_healed() -> Result<()> {
         for (what, patch) in edits {
             cluster.with(|cluster| cluster.patch(&key_of("one"), &patch, "kubectl"))?;
             wait_until(WAIT_DEADLINE, what, async || {
-                let live = cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("it is gone")?;
+                let live = cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("the ConfigMap is missing")?;
                 let tracked = manifest::annotation(&live, TRACKING_ANNOTATION) == Some("shop:/ConfigMap:default/one");
                 let labelled = manifest::label(&live, "windlass.io/owner") == Some("shop");
                 let value = windlass_protocol::json::text(&live, &["data", "key"]) == "a";
@@ -222,7 +222,7 @@ fn drift_of_every_form_is_healed() -> Result<()> {
 }
 
 #[test]
-fn tombstones_end_orphan_or_delete_and_survive_restarts() -> Result<()> {
+fn tombstones_orphan_or_delete_resources_after_a_restart() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-tombstones")?;
         let cluster = EmbeddedCluster::new(10);
@@ -240,15 +240,15 @@ fn tombstones_end_orphan_or_delete_and_survive_restarts() -> Result<()> {
         let agent = Agent::start(&hub, folder.path(), &cluster);
         world.ended("kept").await?;
         world.ended("lost").await?;
-        ensure!(value_of(&cluster, "lost").is_none(), "it is deleted");
-        let orphan = cluster.with(|cluster| cluster.get(&key_of("kept")).cloned()).context("the orphan stays")?;
-        ensure!(manifest::annotation(&orphan, TRACKING_ANNOTATION).is_none(), "without tracking: {orphan}");
+        ensure!(value_of(&cluster, "lost").is_none(), "the ConfigMap was not deleted");
+        let orphan = cluster.with(|cluster| cluster.get(&key_of("kept")).cloned()).context("the orphaned ConfigMap was deleted")?;
+        ensure!(manifest::annotation(&orphan, TRACKING_ANNOTATION).is_none(), "the orphan still has its tracking annotation: {orphan}");
         agent.stop().await
     })
 }
 
 #[test]
-fn what_a_lost_checkpoint_held_is_deleted_all_the_same() -> Result<()> {
+fn resources_are_deleted_after_the_checkpoint_is_lost() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-forgetful")?;
         let cluster = EmbeddedCluster::new(13);
@@ -262,12 +262,12 @@ fn what_a_lost_checkpoint_held_is_deleted_all_the_same() -> Result<()> {
         world.end("lost", Cascade::Background);
         let agent = Agent::start(&hub, folder.path(), &cluster);
         world.ended("lost").await?;
-        ensure!(value_of(&cluster, "lost").is_none(), "it is deleted");
+        ensure!(value_of(&cluster, "lost").is_none(), "the ConfigMap was not deleted");
         agent.stop().await
     })
 }
 
-/// The data directory without everything but the identity.
+/// Deletes the checkpoint from an agent's data directory and keeps its identity.
 fn lose_checkpoint(data: &Path) -> Result<()> {
     for entry in std::fs::read_dir(data)? {
         let entry = entry?;
@@ -279,7 +279,7 @@ fn lose_checkpoint(data: &Path) -> Result<()> {
 }
 
 #[test]
-fn a_lost_checkpoint_changes_nothing_about_an_end() -> Result<()> {
+fn delete_options_and_hooks_apply_after_the_checkpoint_is_lost() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-guarded")?;
         let cluster = EmbeddedCluster::new(15);
@@ -303,16 +303,16 @@ fn a_lost_checkpoint_changes_nothing_about_an_end() -> Result<()> {
         let agent = Agent::start(&hub, folder.path(), &cluster);
         world.ended("kept").await?;
         world.ended("hooked").await?;
-        ensure!(value_of(&cluster, "kept").is_some(), "it is protected");
-        ensure!(value_of(&cluster, "hooked").is_none(), "it is deleted");
+        ensure!(value_of(&cluster, "kept").is_some(), "a ConfigMap with Delete=false was deleted");
+        ensure!(value_of(&cluster, "hooked").is_none(), "the ConfigMap was not deleted");
         let job = ResourceKey { group: "batch".to_owned(), kind: "Job".to_owned(), ..key_of("farewell") };
-        ensure!(cluster.with(|cluster| cluster.get(&job).is_some()), "its hook has run");
+        ensure!(cluster.with(|cluster| cluster.get(&job).is_some()), "the PostDelete hook did not run");
         agent.stop().await
     })
 }
 
 #[test]
-fn an_assignment_too_many_says_so_and_waits_for_a_place() -> Result<()> {
+fn an_assignment_over_the_limit_is_reported_and_waits_for_capacity() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-full")?;
         let cluster = EmbeddedCluster::new(14);
@@ -320,11 +320,11 @@ fn an_assignment_too_many_says_so_and_waits_for_a_place() -> Result<()> {
         let hub = FakeHub::start(&world)?;
         let first = world.assign("first", &[config_map("first", "a")], automated());
         let agent = Agent::start_with_limits(&hub, folder.path(), &cluster, |limits| limits.assignments = 1);
-        world.receipt("first", "the first", |receipt| receipt.applied == Some(first.digest)).await?;
+        world.receipt("first", "the first sync", |receipt| receipt.applied == Some(first.digest)).await?;
         let second = world.assign("second", &[config_map("second", "a")], automated());
         world.receipt("second", "the limit", |receipt| receipt.message.contains("limits.assignments")).await?;
         world.end("first", Cascade::Background);
-        world.receipt("second", "the second", |receipt| receipt.applied == Some(second.digest)).await?;
+        world.receipt("second", "the second sync", |receipt| receipt.applied == Some(second.digest)).await?;
         agent.stop().await
     })
 }
@@ -360,7 +360,7 @@ fn a_kind_that_another_tool_installs_is_discovered_without_a_sync() -> Result<()
 }
 
 #[test]
-fn a_rejected_object_is_reported_and_others_go_on() -> Result<()> {
+fn a_rejected_object_is_reported_and_other_applications_sync() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-rejected")?;
         let cluster = EmbeddedCluster::new(11);
@@ -388,7 +388,7 @@ fn a_rejected_object_is_reported_and_others_go_on() -> Result<()> {
 }
 
 #[test]
-fn a_wrong_token_is_refused_and_never_stored_as_an_identity() -> Result<()> {
+fn a_wrong_token_is_rejected_and_never_stored_as_an_identity() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-token")?;
         let cluster = EmbeddedCluster::new(12);

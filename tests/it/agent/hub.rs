@@ -1,6 +1,6 @@
-//! A hub that only speaks the protocol: enrols, serves desired state from a map, and keeps every receipt.
+//! A fake hub for agent tests, which enrols agents, serves desired state from a map and records every status report.
 //!
-//! Uses the real transport and the hub's half of the session machine; decides nothing.
+//! It uses the real transport and the hub side of the session state machine, but has no planning or rollout logic.
 
 use std::{
     collections::BTreeMap,
@@ -31,12 +31,12 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-/// How long a test waits for what an agent should tell.
+/// The timeout for each wait on the agent.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The only join token.
+/// The only join token that the fake hub accepts.
 pub(super) const TOKEN: &str = "join.me";
 
-/// A running hub. Dropping it cuts every agent off.
+/// A running fake hub. Dropping it disconnects all agents.
 pub(super) struct FakeHub {
     pub(super) address: SocketAddr,
     pub(super) pin: String,
@@ -44,12 +44,12 @@ pub(super) struct FakeHub {
     _serving: JoinSet<()>,
 }
 
-/// What survives a restart of the hub.
+/// The certificate authority and the state of a fake hub, which survive its restarts.
 pub(super) struct World {
     root: TrustDomain,
     issuer: IssuingAuthority,
     state: Mutex<State>,
-    /// Raised with every change of the state.
+    /// A counter that is incremented on every state change, to wake up waiting tasks.
     changed: watch::Sender<u64>,
 }
 
@@ -58,19 +58,19 @@ struct State {
     generation: u64,
     assignments: BTreeMap<NamespacedName, (u64, Assignment)>,
     tombstones: Vec<(u64, Tombstone)>,
-    /// What was assigned when its end began.
+    /// The last assignments of deleted Applications, for agents that have lost their checkpoint.
     endings: Vec<Assignment>,
     blobs: BTreeMap<Digest, Vec<u8>>,
-    /// Blobs sent to agents.
+    /// The number of blobs sent to agents.
     served: usize,
-    /// Redeemed tokens.
+    /// The number of successful enrolments.
     enrolments: usize,
-    /// What the agent last said it has.
+    /// The latest generation that the agent has acknowledged.
     acknowledged: Generation,
     receipts: Vec<Receipt>,
     details: BTreeMap<Digest, Vec<u8>>,
     facts: Option<Value>,
-    /// The time of day and the rules that an agent gets when it is admitted.
+    /// The hub time and the cluster rules to send when an agent connects.
     schedule: Option<(Millis, RulesDocument)>,
 }
 
@@ -85,14 +85,14 @@ impl World {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no test panics while it holds the state")
+        self.state.lock().expect("the state mutex is poisoned")
     }
 
     fn raise(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
 
-    /// Assigns manifests to the one cluster, as target and as released.
+    /// Assigns an Application with these manifests to the agent, and allows it to apply them.
     pub(super) fn assign(&self, name: &str, manifests: &[Value], policy: AssignmentPolicy) -> BundleRef {
         let mut state = self.state();
         let bundle = put_bundle(&mut state, manifests);
@@ -118,7 +118,7 @@ impl World {
         bundle
     }
 
-    /// Changes an assignment.
+    /// Modifies the assignment of an Application and sends the change to the agent.
     pub(super) fn change(&self, name: &str, change: impl FnOnce(&mut Assignment)) {
         let mut state = self.state();
         state.generation += 1;
@@ -131,7 +131,7 @@ impl World {
         self.raise();
     }
 
-    /// Ends an assignment.
+    /// Deletes an Application by replacing its assignment with a tombstone.
     pub(super) fn end(&self, name: &str, cascade: windlass_protocol::message::Cascade) {
         let mut state = self.state();
         state.generation += 1;
@@ -144,12 +144,12 @@ impl World {
         self.raise();
     }
 
-    /// Sets the time of day and the rules for the next sessions.
+    /// Sets the hub time and the cluster rules to send in future sessions.
     pub(super) fn set_schedule(&self, now: Millis, rules: RulesDocument) {
         self.state().schedule = Some((now, rules));
     }
 
-    /// Waits until the cluster's facts contain a number under a name.
+    /// Waits until the agent reports the numeric cluster fact `name`, and returns its value.
     pub(super) async fn numeric_fact(&self, name: &str) -> Result<i64> {
         self.wait(name, |state| state.facts.as_ref()?.get(name)?.as_i64()).await
     }
@@ -166,12 +166,12 @@ impl World {
         self.state().generation
     }
 
-    /// Waits until the agent has this generation on its disk.
+    /// Waits until the agent acknowledges that it has stored this generation on disk.
     pub(super) async fn acknowledged(&self, generation: u64) -> Result<()> {
         self.wait("the acknowledgement", |state| (state.acknowledged.0 >= generation).then_some(())).await
     }
 
-    /// Waits until the newest receipt of an assignment satisfies a condition.
+    /// Waits until the latest status report of an Application satisfies `condition`, and returns the report.
     pub(super) async fn receipt(
         &self,
         name: &str,
@@ -188,9 +188,9 @@ impl World {
         .await
     }
 
-    /// Waits for the receipt that an assignment is gone.
+    /// Waits until the agent reports that it has finished deleting an Application.
     pub(super) async fn ended(&self, name: &str) -> Result<()> {
-        self.wait("the end", |state| {
+        self.wait("the deletion of the Application", |state| {
             let ended =
                 |receipt: &Receipt| matches!(receipt, Receipt::Ended { application, .. } if application.name == name);
             state.receipts.iter().any(ended).then_some(())
@@ -202,7 +202,7 @@ impl World {
         self.wait("facts", |state| state.facts.clone()).await
     }
 
-    /// Waits until the cluster's facts have this error under a name, or none.
+    /// Waits until the cluster fact `name` contains `error`, or until the fact is absent if `error` is `None`.
     pub(super) async fn sees(&self, name: &str, error: Option<&str>) -> Result<()> {
         self.wait(name, |state| {
             let told = state.facts.as_ref()?.get(name).and_then(Value::as_str);
@@ -212,7 +212,8 @@ impl World {
         .await
     }
 
-    /// Waits until the newest detail of an assignment says something; details come at most every ten seconds.
+    /// Waits until the latest resource details of an Application contain `text`. Agents send details at most every ten
+    /// seconds.
     pub(super) async fn told(&self, name: &str, text: &str) -> Result<()> {
         self.wait(text, |state| {
             let newest = state.receipts.iter().rev().find_map(|receipt| match receipt {
@@ -225,9 +226,9 @@ impl World {
         .await
     }
 
-    /// The detail that a receipt names.
+    /// Waits for the resource details that a status report refers to, and returns them.
     pub(super) async fn detail(&self, receipt: &AssignmentReceipt) -> Result<Detail> {
-        let digest = receipt.detail.context("the receipt names no detail")?;
+        let digest = receipt.detail.context("the status report refers to no details")?;
         let content = self.wait("the detail", |state| state.details.get(&digest).cloned()).await?;
         Ok(serde_json::from_slice(&content)?)
     }
@@ -249,7 +250,7 @@ impl World {
             Err(_) => {
                 let last: Vec<String> =
                     self.state().receipts.iter().rev().take(3).map(|receipt| format!("{receipt:?}")).collect();
-                bail!("waited in vain for {what}; last receipts: {last:#?}")
+                bail!("timed out waiting for {what}; last status reports: {last:#?}")
             }
         }
     }
@@ -417,7 +418,7 @@ async fn serve(blobs: &mut FrameSender, digest: Digest, content: Option<Vec<u8>>
 fn delta(state: &State, have: Generation) -> Delta {
     let newer = |generation: &u64| *generation > have.0;
     let assigned = state.assignments.values().filter(|entry| newer(&entry.0)).map(|entry| &entry.1);
-    // Who has nothing may have lost it.
+    // An agent at generation zero may have lost its checkpoint, and needs these assignments to finish deletions.
     let endings = state.endings.iter().filter(|_| have == Generation::ZERO);
     Delta {
         epoch: Epoch(1),

@@ -1,4 +1,4 @@
-//! A whole agent beside a real API server: joins, applies, heals, prunes, and goes on without its hub.
+//! Tests a complete agent against a real API server: enrolment, sync, self-heal, pruning, and operation without a hub.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use windlass_tests::{ControlPlane, WAIT_DEADLINE, Workdir, scenario, wait_until}
 
 use super::hub::{FakeHub, TOKEN, World};
 
-/// An agent in this process.
+/// An agent that runs in the test process.
 struct Agent {
     task: JoinHandle<Result<()>>,
     shutdown: CancellationToken,
@@ -38,7 +38,7 @@ impl Agent {
 
     async fn stop(self) -> Result<()> {
         self.shutdown.cancel();
-        timeout(Duration::from_secs(20), self.task).await.context("the agent does not stop")??
+        timeout(Duration::from_secs(20), self.task).await.context("the agent did not stop")??
     }
 }
 
@@ -83,9 +83,9 @@ async fn value_of(plane: &ControlPlane, name: &str) -> Result<String> {
 }
 
 async fn has_value(plane: &ControlPlane, name: &str, expected: &str) -> Result<()> {
-    wait_until(WAIT_DEADLINE, format!("{name} holds {expected}"), async || {
+    wait_until(WAIT_DEADLINE, format!("ConfigMap {name} to have the value {expected}"), async || {
         let value = value_of(plane, name).await?;
-        ensure!(value == expected, "{name} holds {value:?}");
+        ensure!(value == expected, "ConfigMap {name} has the value {value:?}");
         Ok(Some(()))
     })
     .await
@@ -115,7 +115,7 @@ fn an_agent_joins_applies_heals_and_prunes() -> Result<()> {
         ensure!(hub.world().facts().await?.get("kubernetesVersion").is_some());
         has_value(&plane, "one", "a").await?;
 
-        // Drift is undone.
+        // Self-heal reverts drift.
         let started = std::time::Instant::now();
         plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
         has_value(&plane, "one", "a").await?;
@@ -123,17 +123,17 @@ fn an_agent_joins_applies_heals_and_prunes() -> Result<()> {
         plane.kubectl(&["delete", "configmap", "two"]).await?;
         has_value(&plane, "two", "b").await?;
 
-        // A change arrives, with only what is new; what is gone is pruned.
+        // An update transfers only the new blobs, and prunes removed resources.
         let served = world.served();
         let bundle = world.assign("shop", &[config_map("one", "c"), deployment("example.org/web:1")], automated());
         world.receipt("shop", "the change", |receipt| receipt.applied == Some(bundle.digest)).await?;
-        ensure!(world.served() - served == 2, "an index and one manifest are new, not {}", world.served() - served);
+        ensure!(world.served() - served == 2, "expected 2 new blobs (the index and one manifest), got {}", world.served() - served);
         ensure!(value_of(&plane, "one").await? == "c");
-        ensure!(value_of(&plane, "two").await.is_err(), "two is pruned");
+        ensure!(value_of(&plane, "two").await.is_err(), "ConfigMap two was not pruned");
 
         world.end("shop", Cascade::Foreground);
         world.ended("shop").await?;
-        ensure!(value_of(&plane, "one").await.is_err(), "nothing is left");
+        ensure!(value_of(&plane, "one").await.is_err(), "ConfigMap one was not deleted");
         ensure!(world.enrolments() == 1);
         agent.stop().await
     })
@@ -153,7 +153,7 @@ fn an_agent_heals_without_its_hub_and_after_a_restart() -> Result<()> {
         agent.stop().await?;
         drop(hub);
 
-        // Nobody answers at the hub's address any more.
+        // Point the agent at the old hub address, on which nothing listens now.
         let gone = FakeHub::start(&world)?;
         let mut silent = FakeHub::start(&World::new()?)?;
         silent.address = address;
@@ -164,13 +164,13 @@ fn an_agent_heals_without_its_hub_and_after_a_restart() -> Result<()> {
         plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
         has_value(&plane, "one", "a").await?;
 
-        // The hub comes back with a change: only the difference travels.
+        // The hub restarts with a change. Only the new blobs are transferred.
         let served = world.served();
         let hub = FakeHub::start_at(&world, address)?;
         let bundle = world.assign("shop", &[config_map("one", "b")], automated());
         world.receipt("shop", "the change after the outage", |receipt| receipt.applied == Some(bundle.digest)).await?;
         ensure!(world.served() - served == 2, "{}", world.served() - served);
-        ensure!(world.enrolments() == 1, "the identity is kept");
+        ensure!(world.enrolments() == 1, "the agent enrolled again");
         has_value(&plane, "one", "b").await?;
         agent.stop().await?;
         drop(hub);
@@ -188,7 +188,7 @@ fn a_manual_assignment_waits_for_its_operation() -> Result<()> {
         world.assign("shop", &[config_map("one", "a")], manual());
         let agent = Agent::start(&hub, folder.path(), &plane);
         world.receipt("shop", "out of sync", |receipt| receipt.sync == SyncStatus::OutOfSync).await?;
-        ensure!(value_of(&plane, "one").await.is_err(), "nothing is applied");
+        ensure!(value_of(&plane, "one").await.is_err(), "the ConfigMap was applied without a sync request");
         world.change("shop", |assignment| {
             assignment.operation = Some(Operation {
                 id: OperationId(1),
@@ -210,7 +210,7 @@ fn a_manual_assignment_waits_for_its_operation() -> Result<()> {
             })
             .await?;
         ensure!(value_of(&plane, "one").await? == "a");
-        // Without selfHeal drift stays and is reported.
+        // Without selfHeal, drift is reported but not reverted.
         plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"x"}}"#]).await?;
         world.receipt("shop", "the drift", |receipt| receipt.sync == SyncStatus::OutOfSync).await?;
         ensure!(value_of(&plane, "one").await? == "x");
@@ -221,7 +221,7 @@ fn a_manual_assignment_waits_for_its_operation() -> Result<()> {
 }
 
 #[test]
-fn one_refused_object_does_not_hold_the_others() -> Result<()> {
+fn a_rejected_object_is_reported_with_the_api_servers_message() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("refused").await?;
         let folder = Workdir::new("agent-refused")?;
@@ -237,7 +237,7 @@ fn one_refused_object_does_not_hold_the_others() -> Result<()> {
                     || receipt.operation.as_ref().is_some_and(|operation| operation.retries > 0)
             })
             .await?;
-        ensure!(receipt.sync != SyncStatus::Synced, "a refused object is not in sync");
+        ensure!(receipt.sync != SyncStatus::Synced, "the Application is Synced although an object was rejected");
         world.told("shop", "not a key!").await?;
         agent.stop().await?;
         drop(hub);

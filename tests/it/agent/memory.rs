@@ -1,4 +1,5 @@
-//! Applications that exceed the agent's memory get a condition, can be deleted, and do not stop the others.
+//! Tests that Applications that exceed the agent's memory get a condition, can be deleted, and do not block other
+//! Applications.
 
 use std::path::Path;
 
@@ -19,7 +20,7 @@ use super::{
     life::{automated, config_map},
 };
 
-/// Has room for one Application of [`large`] ConfigMaps, but not for two.
+/// A memory limit that fits one Application of [`large`] ConfigMaps, but not two.
 const ROOM_FOR_ONE: u64 = 4 << 20;
 const ROOM_FOR_NONE: u64 = 1 << 20;
 
@@ -55,7 +56,8 @@ fn an_application_that_does_not_fit_displaces_no_other() -> Result<()> {
         let running = world.assign("running", &large("running", 60), automated());
         let agent = start(&hub, folder.path(), &cluster, ROOM_FOR_ONE);
         applied(&world, "running", &running).await?;
-        // It is smaller and sorts first, so only its history keeps it from taking the room after a restart.
+        // `late` is smaller and sorts first, so after a restart `running` keeps its memory only because it was synced
+        // before.
         let late = world.assign("late", &large("late", 50), automated());
         refused(&world, "late").await?;
         world.told("late", "ComparisonError").await?;
@@ -68,7 +70,8 @@ fn an_application_that_does_not_fit_displaces_no_other() -> Result<()> {
         has_value(&cluster, "small", "a").await?;
         ensure!(value_of(&cluster, "late-0").is_none());
 
-        // A deletion waits for neighbours whose objects are unknown; those of the refused Application are known.
+        // A deletion waits while the resources of another Application are unknown. Those of the rejected Application
+        // are known.
         world.end("running", Cascade::Background);
         world.ended("running").await?;
         applied(&world, "late", &late).await?;

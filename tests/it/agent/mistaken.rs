@@ -1,4 +1,4 @@
-//! An agent that is given the wrong kubeconfig.
+//! Tests an agent that is given a hub's kubeconfig instead of a cluster's.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use windlass_tests::{Binaries, WAIT_DEADLINE, scenario, wait_until};
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
 #[test]
-fn a_token_outlives_the_kubeconfig_of_a_hub() -> Result<()> {
+fn a_hubs_kubeconfig_is_rejected_without_using_up_the_join_token() -> Result<()> {
     scenario(async {
         let programs = Programs::within(Binaries::locate()?.dir().to_path_buf());
         let options = GroupOptions { programs, size: 1, seed: 1, network: Network::Direct, environment: Vec::new() };
@@ -40,19 +40,19 @@ fn a_token_outlives_the_kubeconfig_of_a_hub() -> Result<()> {
         let mut mistaken = config("mistaken");
         let path = Some(group.data(0).join("admin.kubeconfig"));
         mistaken.cluster = ClusterConfig::Kubeconfig { path, context: None };
-        let ended = timeout(WAIT_DEADLINE, run(mistaken, CancellationToken::new())).await.context("it goes on")?;
-        let error = format!("{:#}", ended.err().context("it ended well")?);
-        ensure!(error.contains("this is a Windlass hub, not a cluster"), "{error}");
+        let ended = timeout(WAIT_DEADLINE, run(mistaken, CancellationToken::new())).await.context("the agent is still running")?;
+        let error = format!("{:#}", ended.err().context("the agent exited without an error")?);
+        ensure!(error.contains("Windlass hub") && error.contains("--kubeconfig"), "{error}");
 
         let stop = CancellationToken::new();
         let agent = tokio::spawn(run_with_cluster(config("right"), Arc::new(EmbeddedCluster::new(1)), stop.clone()));
         wait_until(WAIT_DEADLINE, "a session with the same token", async || {
-            ensure!(!agent.is_finished(), "the agent has ended");
+            ensure!(!agent.is_finished(), "the agent has exited");
             let cluster = group.api().get(0, &format!("{CLUSTERS}/east")).await?;
             Ok((cluster.pointer("/status/phase") == Some(&json!("Connected"))).then_some(()))
         })
         .await?;
         stop.cancel();
-        timeout(WAIT_DEADLINE, agent).await.context("the agent does not stop")??
+        timeout(WAIT_DEADLINE, agent).await.context("the agent did not stop")??
     })
 }

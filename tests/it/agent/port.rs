@@ -1,4 +1,4 @@
-//! The agent's cluster port against a real API server: what the simulated cluster promises must hold there.
+//! Tests that the agent's Kubernetes client behaves on a real API server as it does on the simulated cluster.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,9 +39,9 @@ fn config_map(name: &str, value: &str) -> Value {
     })
 }
 
-/// The next change that is not of an object which the plane itself keeps.
+/// Returns the next event of a watch, or fails after a timeout.
 async fn next(changes: &mut mpsc::Receiver<Change>) -> Result<Change> {
-    timeout(PATIENCE, changes.recv()).await.context("no change came")?.context("the watch has ended")
+    timeout(PATIENCE, changes.recv()).await.context("timed out waiting for a watch event")?.context("the watch has ended")
 }
 
 #[test]
@@ -52,36 +52,36 @@ fn the_port_writes_watches_and_deletes() -> Result<()> {
         let map = target(&*port, "", "ConfigMap", "one").await?;
         let (sender, mut changes) = mpsc::channel(64);
         let _watch = port.watch(&map.resource, sender);
-        ensure!(matches!(next(&mut changes).await?, Change::Complete { .. }), "an empty list is complete");
+        ensure!(matches!(next(&mut changes).await?, Change::Complete { .. }), "expected the end of an empty initial list");
 
         let dry = WriteOptions { dry_run: true, strict: true };
         port.write(&map, Write::Apply(&config_map("one", "a")), dry).await?;
-        ensure!(port.get(&map).await?.is_none(), "a dry run stores nothing");
+        ensure!(port.get(&map).await?.is_none(), "the dry run stored the object");
 
         let strict = WriteOptions { dry_run: false, strict: true };
         let applied = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
         ensure!(json::text(&applied, &["data", "key"]) == "a");
-        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("the creation is seen") };
+        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the creation") };
         let object = object.parse();
-        ensure!(json::text(&object, &["kind"]) == "ConfigMap", "objects say what they are: {object}");
+        ensure!(json::text(&object, &["kind"]) == "ConfigMap", "the event's object has no kind: {object}");
 
         plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"b"}}"#]).await?;
-        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("the drift is seen") };
+        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the patch") };
         let object = object.parse();
         ensure!(json::text(&object, &["data", "key"]) == "b");
 
         plane.kubectl(&["label", "configmap", "one", "windlass.io/owner-"]).await?;
-        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("a lost label is no deletion") };
+        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("removing the label must not be reported as a deletion") };
         let object = object.parse();
         ensure!(json::at(&object, &["metadata", "labels"]).is_none(), "{object}");
         let healed = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
-        ensure!(json::text(&healed, &["data", "key"]) == "a", "conflicting fields are taken back");
+        ensure!(json::text(&healed, &["data", "key"]) == "a", "the apply did not overwrite the conflicting field");
         ensure!(matches!(next(&mut changes).await?, Change::Present { .. }));
 
         let uid = json::text(&healed, &["metadata", "uid"]).to_owned();
         let wrong =
             DeleteOptions { propagation: Propagation::Background, uid: Some("other".to_owned()), at_once: false };
-        ensure!(port.delete(&map, &wrong).await? == Deletion::NotThere, "another uid is another object");
+        ensure!(port.delete(&map, &wrong).await? == Deletion::NotThere, "an object with a different UID was deleted");
         let right = DeleteOptions { propagation: Propagation::Foreground, uid: Some(uid.clone()), at_once: false };
         ensure!(port.delete(&map, &right).await? == Deletion::Accepted);
         loop {
@@ -100,7 +100,7 @@ fn the_port_writes_watches_and_deletes() -> Result<()> {
     })
 }
 
-/// The watch of unlabelled objects reports whole objects, and only those that its filter accepts.
+/// Checks that the watch for unlabelled objects reports complete objects, and only those that its filter accepts.
 async fn check_unlabelled_watch(plane: &ControlPlane, port: &dyn ClusterPort, map: &Target) -> Result<()> {
     let (sender, mut changes) = mpsc::channel(64);
     let wanted = map.key();
@@ -109,21 +109,21 @@ async fn check_unlabelled_watch(plane: &ControlPlane, port: &dyn ClusterPort, ma
     for name in ["foreign", &map.name] {
         plane.kubectl(&["create", "configmap", name, &format!("--from-literal=key={name}")]).await?;
     }
-    let Change::Present { object, .. } = next(&mut changes).await? else { bail!("the creation is seen") };
+    let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the creation") };
     let object = object.parse();
     ensure!(json::text(&object, &["data", "key"]) == map.name, "{object}");
     plane.kubectl(&["label", "configmap", &map.name, "windlass.io/owner=shop"]).await?;
-    ensure!(matches!(next(&mut changes).await?, Change::Present { .. }), "a new label is no deletion");
+    ensure!(matches!(next(&mut changes).await?, Change::Present { .. }), "adding the label must not be reported as a deletion");
     plane.kubectl(&["label", "configmap", &map.name, "windlass.io/owner-"]).await?;
     ensure!(matches!(next(&mut changes).await?, Change::Present { .. }));
     plane.kubectl(&["delete", "configmap", &map.name]).await?;
-    let Change::Gone { uid, .. } = next(&mut changes).await? else { bail!("the deletion is seen") };
+    let Change::Gone { uid, .. } = next(&mut changes).await? else { bail!("expected an event for the deletion") };
     ensure!(uid == json::text(&object, &["metadata", "uid"]));
     Ok(())
 }
 
 #[test]
-fn the_port_says_exactly_what_the_server_refuses() -> Result<()> {
+fn the_port_returns_the_api_servers_errors() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("refusals").await?;
         let port = port(&plane).await?;
@@ -150,7 +150,7 @@ fn the_port_says_exactly_what_the_server_refuses() -> Result<()> {
             port.write(&one, Write::Apply(&config_map(&name, "x")), WriteOptions::default()).await?;
         }
         let listed = port.list(&map.resource, "", "windlass.io/owner=shop").await?;
-        ensure!(listed.len() == 25, "three pages make 25 objects, not {}", listed.len());
+        ensure!(listed.len() == 25, "expected 25 objects from three pages, got {}", listed.len());
         ensure!(listed.iter().all(|object| json::text(object, &["apiVersion"]) == "v1"));
         Ok(())
     })
@@ -182,11 +182,11 @@ fn watches_outlive_the_api_server() -> Result<()> {
                 }
             }
         };
-        timeout(PATIENCE * 2, seen).await.context("the watch never came back")?
+        timeout(PATIENCE * 2, seen).await.context("the watch did not resume")?
     })
 }
 
-/// What `windlass cluster add --manifest` prints has to be what an API server takes.
+/// Checks that a real API server accepts the manifests that `windlass cluster add --manifest` prints.
 #[test]
 fn the_manifests_of_the_agent_are_accepted() -> Result<()> {
     scenario(async {

@@ -1,4 +1,4 @@
-//! Three hubs and an agent on a simulated cluster, whose pods write logs.
+//! Tests live queries with three hubs and an agent on a simulated cluster whose Pods write logs.
 
 use std::{pin::Pin, time::Duration};
 
@@ -39,7 +39,7 @@ stringData: {password: the-secret-of-the-shop}
 
 type Stream = Pin<Box<dyn AsyncBufRead + Send>>;
 
-/// The three hubs with the agent's, and a client of each.
+/// The test fixture: three hubs, a client for each, and one agent.
 struct Setting {
     group: Group,
     clients: Vec<Client>,
@@ -78,29 +78,30 @@ impl Setting {
     async fn get(&self, hub: usize, part: &str) -> Result<Value> {
         let request = http::Request::get(format!("{PATH}/{part}")).body(Vec::new())?;
         let answer = timeout(WAIT_DEADLINE, self.client(hub)?.request::<Value>(request)).await;
-        answer.context("no answer")?.with_context(|| format!("hub {}: {part}", hub + 1))
+        answer.context("the request timed out")?.with_context(|| format!("hub {}: {part}", hub + 1))
     }
 
     async fn lines(&self, hub: usize, query: &str) -> Result<Vec<Value>> {
         let request = http::Request::get(format!("{PATH}/logs?{query}")).body(Vec::new())?;
-        let text = timeout(WAIT_DEADLINE, self.client(hub)?.request_text(request)).await.context("no answer")??;
+        let text = timeout(WAIT_DEADLINE, self.client(hub)?.request_text(request)).await.context("the request timed out")??;
         text.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
     }
 
-    /// Over a connection of its own: a reader that stands still shall hold up no other of ours.
+    /// Follows the Deployment's logs. Uses a new connection, so that a stalled reader does not block the test's other
+    /// requests.
     async fn follow(&self, hub: usize) -> Result<Stream> {
         let request =
             http::Request::get(format!("{PATH}/logs?{DEPLOYMENT}&follow=true&tailLines=5")).body(Vec::new())?;
         let client = Client::try_from(self.configs.get(hub).context("no such hub")?.clone())?;
-        let stream = timeout(WAIT_DEADLINE, client.request_stream(request)).await.context("no log")??;
+        let stream = timeout(WAIT_DEADLINE, client.request_stream(request)).await.context("timed out opening the log stream")??;
         Ok(Box::pin(stream))
     }
 
-    /// The status of a request that has to fail.
+    /// Sends a request that must fail, and returns the status code, reason and message.
     async fn refusal(&self, hub: usize, request: http::Request<Vec<u8>>) -> Result<(u16, String, String)> {
-        match timeout(WAIT_DEADLINE, self.client(hub)?.request::<Value>(request)).await.context("no answer")? {
+        match timeout(WAIT_DEADLINE, self.client(hub)?.request::<Value>(request)).await.context("the request timed out")? {
             Err(kube::Error::Api(status)) => Ok((status.code, status.reason.clone(), status.message.clone())),
-            other => bail!("not refused: {other:?}"),
+            other => bail!("expected an API error, got {other:?}"),
         }
     }
 }
@@ -115,15 +116,15 @@ fn items<'a>(value: &'a Value, pointer: &str) -> Result<&'a Vec<Value>> {
 
 async fn next_line(stream: &mut Stream) -> Result<Option<Value>> {
     let mut line = String::new();
-    let read = timeout(WAIT_DEADLINE, stream.read_line(&mut line)).await.context("no line comes")??;
+    let read = timeout(WAIT_DEADLINE, stream.read_line(&mut line)).await.context("timed out waiting for a log line")??;
     if read == 0 { Ok(None) } else { Ok(Some(serde_json::from_str(&line)?)) }
 }
 
 #[test]
-fn every_hub_answers_about_the_agent_of_one() -> Result<()> {
+fn every_hub_serves_live_queries_for_an_agent_connected_to_one() -> Result<()> {
     scenario(async {
         let setting = Setting::start(11).await?;
-        // What one pod has written: the others hubs' answers are of later moments, hence the same beginning.
+        // The agent is connected to one hub, so the other two must forward the queries.
         for hub in 0..3 {
             logs(&setting, hub).await.with_context(|| format!("logs at hub {}", hub + 1))?;
             live(&setting, hub).await.with_context(|| format!("live objects at hub {}", hub + 1))?;
@@ -142,7 +143,7 @@ async fn logs(setting: &Setting, hub: usize) -> Result<()> {
     ensure!(last.get("last") == Some(&Value::Bool(true)), "{last}");
     let mut pods: Vec<&str> = lines.iter().map(|line| text(line, "/podName")).collect();
     let times: Vec<&str> = lines.iter().map(|line| text(line, "/timeStampStr")).collect();
-    ensure!(times.is_sorted(), "merged by time: {times:?}");
+    ensure!(times.is_sorted(), "the lines are not sorted by time: {times:?}");
     pods.sort_unstable();
     pods.dedup();
     ensure!(pods.len() == 2 && pods.iter().all(|pod| pod.starts_with("web-")), "{pods:?}");
@@ -155,7 +156,7 @@ async fn logs(setting: &Setting, hub: usize) -> Result<()> {
 
     let mut stream = setting.follow(hub).await?;
     for _ in 0..12 {
-        let line = next_line(&mut stream).await?.context("the log goes on")?;
+        let line = next_line(&mut stream).await?.context("the followed log ended early")?;
         ensure!(!text(&line, "/content").is_empty(), "{line}");
     }
     Ok(())
@@ -178,7 +179,7 @@ async fn live(setting: &Setting, hub: usize) -> Result<()> {
     let normalized: Value = serde_json::from_str(text(item, "/normalizedLiveState"))?;
     ensure!(normalized.get("status").is_none(), "{normalized}");
     ensure!(item.get("modified") == Some(&Value::Bool(false)), "{item}");
-    // From the stored detail, which follows.
+    // The tree is built from stored resource details, which the agent sends later.
     wait_until(WAIT_DEADLINE, "a healthy node", async || {
         let tree = setting.get(hub, "resourcetree").await?;
         let node = items(&tree, "/nodes")?.iter().find(|node| text(node, "/kind") == "Deployment").context("a node")?;
@@ -213,7 +214,7 @@ async fn actions(setting: &Setting, hub: usize) -> Result<()> {
     setting.client(hub)?.request::<Value>(request.body(body.to_string().into_bytes())?).await?;
     let one = setting.get(hub, "managedresources?group=apps&kind=Deployment&namespace=default&name=web").await?;
     let live = text(items(&one, "/items")?.first().context("the Deployment")?, "/liveState").to_owned();
-    // The agent's view follows by its watch.
+    // The agent sees the change only when its watch delivers it.
     wait_until(WAIT_DEADLINE, format!("a restart of {live}"), async || {
         let one = setting.get(hub, "managedresources?group=apps&kind=Deployment&namespace=default&name=web").await?;
         let live = text(items(&one, "/items")?.first().context("the Deployment")?, "/liveState").to_owned();
@@ -226,7 +227,7 @@ async fn actions(setting: &Setting, hub: usize) -> Result<()> {
 
 async fn refusals(setting: &Setting, hub: usize) -> Result<()> {
     let get = |part: &str| http::Request::get(format!("{PATH}/{part}")).body(Vec::new());
-    // Not an object of the Application.
+    // These objects do not belong to the Application.
     let node = "logs?kind=Namespace&resourceName=kube-system";
     let foreign = "events?kind=Namespace&resourceName=kube-system";
     for part in [node, foreign, "logs?podName=unknown", "actions?kind=Namespace&resourceName=default"] {
@@ -242,20 +243,20 @@ async fn refusals(setting: &Setting, hub: usize) -> Result<()> {
     Ok(())
 }
 
-/// The agent ends in the middle of a log that another hub passes on.
+/// Stops the agent while another hub is forwarding its logs, and checks the resulting errors.
 async fn agent_gone(setting: Setting, hub: usize) -> Result<()> {
     let mut stream = setting.follow(hub).await?;
-    next_line(&mut stream).await?.context("the log begins")?;
+    next_line(&mut stream).await?.context("the log has no first line")?;
     let Setting { group, site, .. } = setting;
     site.stop().await?;
     let error = loop {
-        let line = next_line(&mut stream).await?.context("the log ends without an error")?;
+        let line = next_line(&mut stream).await?.context("the log ended without an error")?;
         if line.get("error").is_some() {
             break line;
         }
     };
     ensure!(text(&error, "/error/reason") == "AgentUnreachable", "{error}");
-    ensure!(next_line(&mut stream).await?.is_none(), "nothing follows an error");
+    ensure!(next_line(&mut stream).await?.is_none(), "the log continued after an error");
     wait_until(WAIT_DEADLINE, "the refusal", async || {
         let said = busy(&group, hub, "logs").await?;
         ensure!(said.contains("503") && said.contains("AgentUnreachable"), "{said}");
@@ -265,7 +266,7 @@ async fn agent_gone(setting: Setting, hub: usize) -> Result<()> {
     .await
 }
 
-/// What a hub says that cannot answer now, to a client that does not try again by itself.
+/// Returns the retryable error of a hub for a request, using a client that does not retry.
 async fn busy(group: &Group, hub: usize, part: &str) -> Result<String> {
     match group.api().send(hub, Method::GET, &format!("{PATH}/{part}"), None).await {
         Answer::NotDone(said) | Answer::Unknown(said) => Ok(said),
@@ -274,7 +275,7 @@ async fn busy(group: &Group, hub: usize, part: &str) -> Result<String> {
 }
 
 #[test]
-fn logs_that_nobody_reads_hold_no_receipt_up() -> Result<()> {
+fn stalled_log_readers_do_not_block_status_reports() -> Result<()> {
     scenario(async {
         let setting = Setting::start(12).await?;
         setting.site.cluster().with(|cluster| cluster.delays.log_line = Millis(0));
@@ -282,24 +283,24 @@ fn logs_that_nobody_reads_hold_no_receipt_up() -> Result<()> {
         let mut stalled = Vec::new();
         for number in 0..FOLLOWS_MAX {
             let mut stream = setting.follow((holder + number) % 3).await?;
-            // It has begun; from here on nobody reads it.
-            next_line(&mut stream).await?.context("the log begins")?;
+            // Read one line to confirm that the stream has started, then stop reading.
+            next_line(&mut stream).await?.context("the log has no first line")?;
             stalled.push(stream);
         }
-        let said = busy(&setting.group, holder, "logs?follow=true").await.context("one log too many")?;
+        let said = busy(&setting.group, holder, "logs?follow=true").await.context("a followed log over the limit")?;
         ensure!(said.contains("429") && said.contains("followed logs"), "{said}");
         for color in ["red", "green"] {
             setting.delivery.commit(color)?;
             setting.delivery.settled(&setting.group, &setting.site, color).await?;
         }
-        // Places come back when their readers go.
+        // Closing the streams frees capacity for new ones.
         drop(stalled);
-        wait_until(WAIT_DEADLINE, "a place for another log", async || {
+        wait_until(WAIT_DEADLINE, "capacity for another followed log", async || {
             let mut stream = setting.follow(holder).await?;
-            next_line(&mut stream).await?.context("the log begins")?;
+            next_line(&mut stream).await?.context("the log has no first line")?;
             Ok(Some(()))
         })
         .await?;
-        timeout(Duration::from_secs(30), setting.site.stop()).await.context("the agent does not stop")?
+        timeout(Duration::from_secs(30), setting.site.stop()).await.context("the agent did not stop")?
     })
 }

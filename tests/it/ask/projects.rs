@@ -1,4 +1,5 @@
-//! A real API server and a project that limits namespaces and names a service account: reads obey both, and Secrets stay hidden.
+//! Tests on a real API server that live queries respect a project's namespaces and service account, and hide Secret
+//! values.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -84,7 +85,7 @@ async fn create(fleet: &Fleet, name: &str, manifests: &str, destination: [&str; 
     fleet.hub.apply(&application).await
 }
 
-/// Returns the response to a request below an Application, or the error message.
+/// Returns the response to a request for an Application or one of its subresources, or the error message.
 async fn response(fleet: &Fleet, verb: &str, path: &str) -> String {
     let path = format!("/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/{path}");
     fleet.hub.kubectl.run(&[verb, "--raw", &path]).await.unwrap_or_else(|error| format!("{error:#}"))
@@ -164,7 +165,8 @@ async fn impersonation(fleet: &Fleet) -> Result<()> {
     Ok(())
 }
 
-/// The key and the identity share one Secret. Whichever is written first, neither write removes the other.
+/// Checks that the checkpoint key and the agent identity, which share one Secret, do not overwrite each other in either
+/// order.
 async fn checkpoint_key(fleet: &Fleet) -> Result<()> {
     for (namespace, has_identity) in [("shop", false), ("bank", true)] {
         let cluster = KubernetesCluster::new(fleet.first()?.plane.client(), &Limits::default());

@@ -1,4 +1,4 @@
-//! A real API server: live objects, Events of its controllers, an action. Without a kubelet nothing runs, so no pod writes a log.
+//! Tests live objects, Events and resource actions on a real API server. There is no kubelet, so Pods have no logs.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ fn live_objects_events_and_actions_of_a_real_cluster() -> Result<()> {
         let repository = fleet.repository("asked")?;
         repository.write("all.yaml", MANIFESTS)?;
         repository.commit_and_push("first")?;
-        // Without self-heal: what is changed by hand stays, and shows.
+        // Self-heal is off, so that manual changes remain visible in the diff.
         fleet.hub.apply(&fleet.application("asked", &repository, ".", automated(true, false))?).await?;
         let site = fleet.first()?;
         site.look.until("configmaps", "asked", "settings", |_| Ok(())).await?;
@@ -69,12 +69,12 @@ async fn drift(fleet: &Fleet) -> Result<()> {
     })
     .await?;
     let state = |field: &str| -> Result<Value> {
-        Ok(serde_json::from_str(item.get(field).and_then(Value::as_str).context("a text")?)?)
+        Ok(serde_json::from_str(item.get(field).and_then(Value::as_str).context("the field is not a string")?)?)
     };
     let color = |state: &Value| state.pointer("/data/color").cloned();
     ensure!(color(&state("liveState")?) == Some(json!("red")) && color(&state("targetState")?) == Some(json!("blue")));
     let predicted = state("predictedLiveState")?;
-    // What the apply would make of it: our field goes back, the other one is not ours to take.
+    // An apply would restore the field from Git and leave the field that kubectl added.
     ensure!(color(&predicted) == Some(json!("blue")), "{predicted}");
     ensure!(predicted.pointer("/data/by") == Some(&json!("hand")), "{predicted}");
     let all = get(fleet, "managedresources").await?.to_string();
@@ -104,7 +104,7 @@ async fn restart(fleet: &Fleet) -> Result<()> {
     let restarted = site.look.get("deployments", "asked", "web").await?;
     let pointer = "/spec/template/metadata/annotations/kubectl.kubernetes.io~1restartedAt";
     ensure!(restarted.pointer(pointer).is_some_and(Value::is_string), "{restarted}");
-    // Nobody's manifest says so, and it is not ours: no difference.
+    // The annotation is not in the manifest and has another field manager, so it is not a difference.
     wait_until(WAIT_DEADLINE, "the restart in the agent's view", async || {
         let found = get(fleet, "managedresources?group=apps&kind=Deployment&name=web").await?;
         let item = found.pointer("/items/0").cloned().context("no Deployment")?;
@@ -118,7 +118,8 @@ async fn restart(fleet: &Fleet) -> Result<()> {
     .await
 }
 
-/// Single objects are patched in each of the three ways, and deleted; what is no patch is refused.
+/// Checks `windlass app patch-resource` with each patch type and with an invalid patch, and `windlass app
+/// delete-resource`.
 async fn by_hand(fleet: &Fleet) -> Result<()> {
     let look = &fleet.first()?.look;
     let patches = [
@@ -136,16 +137,16 @@ async fn by_hand(fleet: &Fleet) -> Result<()> {
         same(&look.get("configmaps", "asked", "settings").await?, "/data/color", color)?;
     }
     let (code, said) = fleet.hub.windlass(&patch("application/json-patch+json", "{}")).await?;
-    ensure!(code == 1, "an object is no list of operations: {code} {said}");
+    ensure!(code == 1, "a JSON patch that is not a list must be rejected: {code} {said}");
     let (code, said) = fleet.hub.windlass(&[&["app", "delete-resource"][..], &chosen].concat()).await?;
     ensure!(code == 0, "{said}");
     look.until_gone("configmaps", "asked", "settings").await
 }
 
-/// No kubelet: the API server's own words come back.
+/// Checks that a log request without a kubelet returns the API server's error rather than an internal error.
 async fn logs(fleet: &Fleet) -> Result<()> {
     let refused = fleet.hub.kubectl.run(&["get", "--raw", &format!("{PATH}/logs?{DEPLOYMENT}")]).await;
-    let said = format!("{:#}", refused.err().context("a log without a kubelet")?);
+    let said = format!("{:#}", refused.err().context("logs were returned without a kubelet")?);
     ensure!(!said.contains("InternalError"), "{said}");
     Ok(())
 }

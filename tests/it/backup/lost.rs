@@ -1,5 +1,7 @@
-//! All hubs are lost and an older backup is restored on the same addresses: agents come back by themselves, nothing on their
-//! clusters is deleted, and nothing that was handed out since is taken for true.
+//! Tests restoring an older backup on the same addresses after all hubs are lost.
+//!
+//! Agents must reconnect automatically and delete nothing, and resource versions issued after the backup must be
+//! rejected.
 
 use std::{os::unix::fs::PermissionsExt as _, process::Command, time::Instant};
 
@@ -19,7 +21,7 @@ use super::{group, run, text};
 const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 
 #[test]
-fn an_older_backup_deletes_nothing_and_agents_come_back() -> Result<()> {
+fn restoring_an_older_backup_deletes_nothing_and_agents_reconnect() -> Result<()> {
     scenario(async {
         let mut group = group(3).await?;
         let delivery = Delivery::new(&group, "green")?;
@@ -33,9 +35,9 @@ fn an_older_backup_deletes_nothing_and_agents_come_back() -> Result<()> {
         let said = run("windlass", &kubeconfig, &["admin", "backup", text(&file)?])?.well()?;
         println!("measured: a backup of three hubs and one cluster took {} ms", took.elapsed().as_millis());
         ensure!(said.contains("Path:") && said.contains("Size:") && said.contains("Revision:"), "{said}");
-        ensure!(std::fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600, "others can read the backup");
+        ensure!(std::fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600, "the backup's file mode is not 600");
         let again = run("windlass", &kubeconfig, &["admin", "backup", text(&file)?])?;
-        again.badly(&["is there already", "--force"])?;
+        again.badly(&["already exists", "--force"])?;
         look_at(&group, &kubeconfig, &file)?;
 
         deploy_later(&group, &site).await?;
@@ -44,7 +46,7 @@ fn an_older_backup_deletes_nothing_and_agents_come_back() -> Result<()> {
             group.kill(hub)?;
         }
         for hub in 0..3 {
-            std::fs::remove_dir_all(group.data(hub)).context("lose a hub")?;
+            std::fs::remove_dir_all(group.data(hub)).context("delete a hub's data directory")?;
         }
 
         let config = group.config(0)?.to_owned();
@@ -60,28 +62,28 @@ fn an_older_backup_deletes_nothing_and_agents_come_back() -> Result<()> {
         println!("measured: the agent was back {} ms after its hub", took.elapsed().as_millis());
 
         nothing_is_lost(&group, &delivery, &site, &lost).await?;
-        // The new group grows as any other.
+        // Further hubs can join the restored hub cluster.
         std::fs::copy(&kubeconfig, group.data(0).join("admin.kubeconfig"))?;
         group.join(1, 0).await?;
         site.stop().await
     })
 }
 
-/// With and without the key.
+/// Checks `windlass admin backup verify` with and without the operator key, and on a truncated file.
 fn look_at(group: &Group, kubeconfig: &std::path::Path, file: &std::path::Path) -> Result<()> {
     let said = run("windlass", kubeconfig, &["admin", "backup", "verify", text(file)?])?.well()?;
     ensure!(said.contains("Operator Key:"), "{said}");
     let key = group.folder().join("operator.key");
     let with_key = ["admin", "backup", "verify", text(file)?, "--operator-key-file", text(&key)?];
     let said = run("windlass", kubeconfig, &with_key)?.well()?;
-    ensure!(said.contains("missing blobs  0") && said.contains("is whole"), "{said}");
+    ensure!(said.contains("missing blobs  0") && said.contains("backup is valid"), "{said}");
     let bytes = std::fs::read(file)?;
     let cut = group.folder().join("cut.backup");
     std::fs::write(&cut, bytes.get(..bytes.len() / 2).context("a file")?)?;
     run("windlass", kubeconfig, &["admin", "backup", "verify", text(&cut)?])?.badly(&["cut off after"])
 }
 
-/// Another Application, which the backup does not know.
+/// Deploys an Application that is not in the backup.
 async fn deploy_later(group: &Group, site: &Site) -> Result<()> {
     let repository = group.folder().join("repository");
     std::fs::create_dir_all(repository.join("later"))?;
@@ -106,7 +108,7 @@ async fn deploy_later(group: &Group, site: &Site) -> Result<()> {
     });
     group.must(Method::POST, APPLICATIONS, Some(&application)).await?;
     wait_until(WAIT_DEADLINE, "the later Application", async || {
-        ensure!(has_later(site), "it is not there yet");
+        ensure!(has_later(site), "its ConfigMap does not exist yet");
         let application = group.must(Method::GET, &format!("{APPLICATIONS}/later"), None).await?;
         let health = application.pointer("/status/health/status").and_then(Value::as_str);
         ensure!(health == Some("Healthy"), "{health:?}");
@@ -123,30 +125,30 @@ async fn nothing_is_lost(group: &Group, delivery: &Delivery, site: &Site, lost: 
         Ok(Some(()))
     })
     .await?;
-    ensure!(has_later(site), "what the backup does not know was deleted");
+    ensure!(has_later(site), "a resource deployed after the backup was deleted");
     delivery.settled(group, site, "green").await?;
     let healed = site.heals().await?;
     println!("measured: an edit undone after the restore in {} ms", healed.as_millis());
-    ensure!(has_later(site), "what the backup does not know was deleted");
+    ensure!(has_later(site), "a resource deployed after the backup was deleted");
 
-    // Nobody can go on from a revision of the lost future.
+    // A watch must not resume from a resource version that was issued after the backup.
     let old = number(lost)?;
     let now = number(&revision(group, 0).await?)?;
-    ensure!(now > old, "the revision went back from {old} to {now}");
+    ensure!(now > old, "the resource version decreased from {old} to {now}");
     let watch = format!("{APPLICATIONS}?watch=true&resourceVersion={lost}&timeoutSeconds=5");
     let answer = group.api().send(0, Method::GET, &watch, None).await;
     let told = match &answer {
         Answer::Refused { code, .. } => *code == 410,
         other => format!("{other:?}").contains("410"),
     };
-    ensure!(told, "a watch goes on from the lost future: {answer:?}");
+    ensure!(told, "a watch resumed from a resource version issued after the backup: {answer:?}");
     Ok(())
 }
 
 async fn revision(group: &Group, hub: usize) -> Result<String> {
     let list = group.api().get(hub, APPLICATIONS).await?;
     let revision = list.pointer("/metadata/resourceVersion").and_then(Value::as_str);
-    revision.map(str::to_owned).context("a list without revision")
+    revision.map(str::to_owned).context("the list has no resourceVersion")
 }
 
 fn number(revision: &str) -> Result<u64> {

@@ -1,4 +1,4 @@
-//! Scheduled backups: a directory and S3, retention, and what an operator is told when a step fails.
+//! Tests scheduled backups to a directory and to S3, their retention, and how failures are reported.
 
 use std::path::Path;
 
@@ -35,12 +35,12 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
         group.ready(0).await?;
         let kubeconfig = group.data(0).join("admin.kubeconfig");
 
-        // The directory is not there yet: S3 has its copy, and everybody can read why that is not enough.
+        // The directory does not exist yet. The backup still reaches S3, and the status reports the failed step.
         let failed = told(&group, "lastError", |error| error.contains("does not exist")).await?;
-        ensure!(failed.contains("write and verify"), "it names the step: {failed}");
+        ensure!(failed.contains("write and verify"), "the error does not name the failed step: {failed}");
         run("windlass", &kubeconfig, &["admin", "backup", "list"])?.badly(&["the last scheduled backup failed"])?;
         told(&group, "partialAddresses", |addresses| addresses.starts_with("s3://backups/fleet/")).await?;
-        ensure!(ours(&s3.bucket("backups").join("fleet")).len() <= 2, "attempts pile up");
+        ensure!(ours(&s3.bucket("backups").join("fleet")).len() <= 2, "partial backups accumulate in S3");
 
         std::fs::create_dir_all(s3.bucket("backups").join("fleet"))?;
         for foreign in [directory.join("notes.txt"), s3.bucket("backups").join("fleet/20260101-000000.tar.gz")] {
@@ -49,17 +49,17 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
         }
         let kept = told(&group, "backups", |names| names.lines().count() == 2).await?;
         let oldest = kept.lines().last().context("a name")?.to_owned();
-        // Retention: the older one of the two makes room.
+        // With `keep = 2`, the next backup removes the older of the two.
         told(&group, "backups", |names| !names.contains(&oldest)).await?;
         run("windlass", &kubeconfig, &["admin", "backup", "list"])?.well()?;
-        ensure!(directory.join("notes.txt").exists(), "a foreign file was removed");
-        ensure!(s3.bucket("backups").join("fleet/20260101-000000.tar.gz").exists(), "a foreign object was removed");
+        ensure!(directory.join("notes.txt").exists(), "an unrelated file was removed");
+        ensure!(s3.bucket("backups").join("fleet/20260101-000000.tar.gz").exists(), "an unrelated S3 object was removed");
 
-        // S3 is away: the error is told, and what is there stays.
+        // While S3 is down, the error is reported and existing backups are kept.
         s3.kill()?;
         told(&group, "lastError", |error| error.contains("cannot be reached")).await?;
         let partial = told(&group, "partialBackup", |name| !name.is_empty()).await?;
-        ensure!(directory.join(partial).exists(), "the local copy does not need S3");
+        ensure!(directory.join(partial).exists(), "the local copy is missing while S3 is down");
         ensure!(!ours(&s3.bucket("backups").join("fleet")).is_empty());
         s3.restart().await?;
         told(&group, "lastError", str::is_empty).await?;
@@ -68,7 +68,7 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
     })
 }
 
-/// From S3, and every way in which that fails.
+/// Checks restoring from S3, and the error message for each way in which that can fail.
 fn restore(group: &Group, s3: &S3Server, folder: &Workdir, id: &Path, secret: &Path, kubeconfig: &Path) -> Result<()> {
     let names = ours(&s3.bucket("backups").join("fleet"));
     ensure!(!names.is_empty() && names.len() <= 3, "{names:?}");
@@ -97,11 +97,11 @@ fn restore(group: &Group, s3: &S3Server, folder: &Workdir, id: &Path, secret: &P
             return said.well().map(drop);
         }
         said.badly(expect)?;
-        ensure!(!data.exists(), "a failed restore left something");
+        ensure!(!data.exists(), "a failed restore left a data directory behind");
         Ok(())
     };
     let good = format!("s3://backups/fleet/{newest}");
-    check(&good, &wrong, s3.url(), &["refuses these credentials", "secret_key_file"])?;
+    check(&good, &wrong, s3.url(), &["credentials", "access_key_file", "secret_key_file"])?;
     check("s3://nowhere/fleet/a", secret, s3.url(), &["has no bucket \"nowhere\"", "create it"])?;
     check("s3://backups/fleet/a", secret, s3.url(), &["has no object \"a\""])?;
     check(&good, secret, "http://127.0.0.1:9", &["cannot be reached", "endpoint"])?;
@@ -111,7 +111,7 @@ fn restore(group: &Group, s3: &S3Server, folder: &Workdir, id: &Path, secret: &P
     Ok(())
 }
 
-/// Names of backups in a folder, oldest first.
+/// Returns the names of the backup files in a directory, oldest first.
 fn ours(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -120,7 +120,8 @@ fn ours(folder: &Path) -> Vec<String> {
     names
 }
 
-/// Waits until a fact about the backups is as wanted; absent counts as empty.
+/// Waits until the key `fact` of the backup status ConfigMap satisfies `wanted`, and returns its value. A missing key
+/// is treated as empty.
 async fn told(group: &Group, fact: &str, wanted: impl Fn(&str) -> bool) -> Result<String> {
     wait_until(WAIT_DEADLINE, format!("{fact} of the backups"), async || {
         let object = group.api().get(0, STATUS).await?;

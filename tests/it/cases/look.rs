@@ -1,4 +1,4 @@
-//! Reads texts from live objects of the cluster and of the hub, as kubectl would print them.
+//! Evaluates JSONPath queries on live objects of the cluster and the hub, and formats the results as kubectl does.
 
 use std::sync::Mutex;
 
@@ -14,16 +14,16 @@ use serde_json::{Value, json};
 use super::script::Query;
 use crate::fleet::{Fleet, Look as Raw};
 
-/// What the hub serves, by the name that a script gives; everything else is the cluster's.
+/// The resources that are read from the hub. All others are read from the cluster.
 const OF_THE_HUB: [&str; 5] = ["applications", "applicationsets", "appprojects", "clusters", "rollouts"];
-/// Where the hub keeps Applications.
+/// The namespace of the hub that contains the Applications.
 const CONTROL_NAMESPACE: &str = "argocd";
 
-/// Reads objects by the names of their resources.
+/// A client that reads objects from the hub or the cluster by resource name.
 pub(super) struct Look {
     cluster: Client,
     hub: Raw,
-    /// What the cluster serves; read again when something is missing, since cases bring kinds of their own.
+    /// The cluster's API resources. They are rediscovered when a lookup fails, because cases install their own CRDs.
     served: Mutex<Vec<(ApiResource, Scope)>>,
 }
 
@@ -34,7 +34,7 @@ impl Look {
         Ok(Self { cluster, hub: fleet.hub.look.clone(), served })
     }
 
-    /// The text that a query gives now; empty when the object is not there.
+    /// Returns the current result of a query, or an empty string if the object does not exist.
     pub(super) async fn text(&self, query: &Query, namespace: &str) -> Result<String> {
         let (resource, name) = query.get.split_once('/').unwrap_or((&query.get, ""));
         let namespace = query.namespace.as_deref().unwrap_or(namespace);
@@ -67,7 +67,7 @@ impl Look {
         Ok(api.get_opt(name).await?.map(serde_json::to_value).transpose()?)
     }
 
-    /// By plural, or kind in small letters, each also with the group behind a dot.
+    /// Finds an API resource by its plural name or lowercase kind, optionally followed by `.GROUP`.
     fn find(&self, name: &str) -> Result<Option<(ApiResource, Scope)>> {
         let served = self.served.lock().map_err(|_| anyhow!("another case panicked"))?;
         let found = served.iter().find(|(served, _)| {
@@ -79,15 +79,15 @@ impl Look {
 }
 
 async fn discover(client: &Client) -> Result<Vec<(ApiResource, Scope)>> {
-    let discovery = Discovery::new(client.clone()).run_aggregated().await.context("ask the cluster for its kinds")?;
+    let discovery = Discovery::new(client.clone()).run_aggregated().await.context("discover the cluster's API resources")?;
     let groups = discovery.groups().flat_map(kube::discovery::ApiGroup::recommended_resources);
     let mut served: Vec<_> = groups.map(|(resource, facts)| (resource, facts.scope)).collect();
-    // `pods` is meant where `pods.metrics.k8s.io` is served, too.
+    // Sort the core group first, so that `pods` does not resolve to `pods.metrics.k8s.io`.
     served.sort_by_key(|(resource, _)| GroupVersionKind::gvk(&resource.group, "", &resource.kind).group);
     Ok(served)
 }
 
-/// All matches of a path, with a blank between them.
+/// Returns all matches of a JSONPath, separated by spaces.
 fn print(object: &Value, path: &str) -> Result<String> {
     let path = if path.starts_with('.') || path.starts_with('[') { format!("${path}") } else { format!("$.{path}") };
     let matches = object.query(&path).map_err(|error| anyhow!("JSONPath {path}: {error}"))?;
@@ -96,7 +96,7 @@ fn print(object: &Value, path: &str) -> Result<String> {
 }
 
 #[test]
-fn texts_are_kubectls() -> Result<()> {
+fn results_are_formatted_as_by_kubectl() -> Result<()> {
     let job = json!({"status": {"succeeded": 1, "conditions": [
         {"type": "Complete", "status": "True"}, {"type": "Failed", "status": "False"}]}});
     assert_eq!(print(&job, ".status.succeeded")?, "1");

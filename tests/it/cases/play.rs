@@ -1,4 +1,4 @@
-//! Plays one case: does what its script says, and waits for what it expects.
+//! Runs the steps of one declarative test case and waits for its expectations.
 
 use std::{
     cell::RefCell,
@@ -17,19 +17,20 @@ use super::{
 };
 use crate::fleet::Fleet;
 
-/// Between two looks; many cases look at once.
+/// The polling interval for expectations. It is long because many cases poll concurrently.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The folder of a commit whose files are objects of the hub: they may name what is remembered.
+/// The directory of a commit that contains hub objects. Variables such as `$repository` are expanded in its files.
 const FOR_THE_HUB: &str = "apps";
 
-/// A case under way.
+/// A running test case.
 pub(super) struct Play<'a> {
     fleet: &'a Fleet,
     look: &'a Look,
     script: &'a Script,
     repository: GitRepo,
-    /// Texts by name; `$commit` is the last one, `$folder` that of the case, `$cluster` the name of the cluster.
+    /// The case's variables. The built-in ones are `$commit` (the latest commit), `$folder`, `$repository` and
+    /// `$cluster`.
     remembered: RefCell<BTreeMap<String, String>>,
 }
 
@@ -57,7 +58,7 @@ impl<'a> Play<'a> {
             Step::Commit(folder) => self.commit(folder).await,
             Step::Kubectl(arguments) => {
                 let arguments = self.fill_all(arguments)?;
-                // Files name their namespaces themselves.
+                // Applied files specify their own namespaces.
                 let is_file = arguments.first().is_some_and(|verb| verb == "apply");
                 let mut all = if is_file { Vec::new() } else { vec!["--namespace", name] };
                 all.extend(arguments.iter().map(String::as_str));
@@ -70,12 +71,12 @@ impl<'a> Play<'a> {
             }
             Step::Windlass(arguments) => {
                 let (code, printed) = self.windlass(arguments).await?;
-                ensure!(code == 0, "it ends with {code}: {printed}");
+                ensure!(code == 0, "windlass exited with {code}: {printed}");
                 Ok(())
             }
             Step::Refused(arguments) => {
                 let (code, printed) = self.windlass(arguments).await?;
-                ensure!(code != 0, "it ends with 0: {printed}");
+                ensure!(code != 0, "windlass succeeded unexpectedly: {printed}");
                 Ok(())
             }
             Step::Operation(phase) => self.operation(phase).await,
@@ -108,7 +109,8 @@ impl<'a> Play<'a> {
         self.fleet.hub.windlass(&arguments).await
     }
 
-    /// Replaces the content of the repository.
+    /// Replaces the repository's content with a directory of the case, and pushes it. The first commit also creates the
+    /// Applications.
     async fn commit(&self, folder: &str) -> Result<()> {
         for entry in std::fs::read_dir(self.repository.path())? {
             let name = entry?.file_name();
@@ -140,8 +142,8 @@ impl<'a> Play<'a> {
         self.fleet.hub.push_event(self.repository.url(), &commit).await
     }
 
-    /// The usual Application with the changes of the script: it syncs by itself, makes its namespace, never tries twice, and
-    /// takes its objects along.
+    /// Returns the default Application with `patch` merged into it. The default has automated sync,
+    /// `CreateNamespace=true`, no retries and cascading deletion.
     fn application(&self, name: &str, patch: &Value) -> Result<Value> {
         let policy = json!({
             "automated": {"prune": true, "selfHeal": true}, "syncOptions": ["CreateNamespace=true"], "retry": {"limit": 0},
@@ -168,7 +170,7 @@ impl<'a> Play<'a> {
         self.until(&[state("syncResult.revision", "$commit"), state("phase", phase)]).await.map(drop)
     }
 
-    /// Looks until all is as expected; gives the texts.
+    /// Polls until all expectations are met, and returns the query results.
     async fn until(&self, expectations: &[Expectation]) -> Result<Vec<String>> {
         let end = Instant::now() + WAIT_DEADLINE;
         loop {
@@ -184,7 +186,7 @@ impl<'a> Play<'a> {
                         let text = self.look.text(&query, &self.script.name).await.unwrap_or_default();
                         found.push_str(&format!("\n{get}: {text}"));
                     }
-                    return Err(error.context(format!("not within {WAIT_DEADLINE:?}:{found}")));
+                    return Err(error.context(format!("timed out after {WAIT_DEADLINE:?}:{found}")));
                 }
                 Err(_) => sleep(PAUSE).await,
             }
@@ -221,18 +223,18 @@ impl<'a> Play<'a> {
         texts.iter().map(|text| self.fill(text)).collect()
     }
 
-    /// Puts remembered texts where a text names them.
+    /// Replaces each `$name` in `text` with the value of that variable.
     fn fill(&self, text: &str) -> Result<String> {
         let mut filled = text.to_owned();
         for (name, value) in self.remembered.borrow().iter() {
             filled = filled.replace(&format!("${name}"), value);
         }
-        ensure!(!filled.starts_with('$'), "nothing is remembered as {filled}");
+        ensure!(!filled.starts_with('$'), "undefined variable {filled}");
         Ok(filled)
     }
 }
 
-/// The word of a step in the script.
+/// Returns the key that introduces a step in `case.yaml`.
 const fn word(step: &Step) -> &'static str {
     match step {
         Step::Commit(_) => "commit",

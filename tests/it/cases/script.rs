@@ -1,4 +1,4 @@
-//! The script of a case, as it is written in its `case.yaml`.
+//! The schema of `case.yaml`, which defines a declarative test case.
 
 use std::{
     collections::BTreeMap,
@@ -11,18 +11,18 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use windlass_protocol::yaml;
 
-/// One case.
+/// A test case loaded from its directory.
 #[derive(Debug)]
 pub(super) struct Script {
-    /// Name of its folder, of its namespace, and of its Application.
+    /// The name of the case's directory, namespace and default Application.
     pub(super) name: String,
-    /// What is tried, as a sentence that is true when the case passes.
+    /// A sentence that describes the behaviour under test.
     pub(super) title: String,
-    /// Applications by name, each as a merge patch of the usual one.
+    /// The Applications to create, by name. Each value is a merge patch for the default Application.
     pub(super) applications: BTreeMap<String, Value>,
-    /// Branches that get each commit together with the usual one.
+    /// Additional branches to which every commit is pushed.
     pub(super) branches: Vec<String>,
-    /// One after the other.
+    /// The steps, in execution order.
     pub(super) steps: Vec<Step>,
     pub(super) folder: PathBuf,
 }
@@ -38,31 +38,32 @@ struct Written {
     steps: Vec<Step>,
 }
 
-/// What happens. `$name` stands for a remembered text in everything that is written here.
+/// One step of a test case. `$name` in its arguments expands to a variable.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) enum Step {
-    /// The repository gets the files of this folder of the case, and no others. The first commit makes the Applications, too.
+    /// Replaces the repository's content with this directory of the case. The first commit also creates the
+    /// Applications.
     Commit(String),
-    /// Arguments of kubectl against the cluster, in the namespace of the case.
+    /// Runs kubectl with these arguments against the cluster, in the case's namespace.
     Kubectl(Vec<String>),
-    /// Arguments of kubectl against the hub.
+    /// Runs kubectl with these arguments against the hub.
     Hub(Vec<String>),
-    /// Arguments of `windlass`; it has to end with 0.
+    /// Runs `windlass` with these arguments, and expects exit code 0.
     Windlass(Vec<String>),
-    /// Arguments of `windlass`; it has to end otherwise.
+    /// Runs `windlass` with these arguments, and expects a non-zero exit code.
     Refused(Vec<String>),
-    /// The operation of the case's Application on the last commit ends in this phase.
+    /// Waits until the case's Application has a sync operation for the latest commit in this phase.
     Operation(String),
-    /// Waits until a text is there, and keeps it under a name.
+    /// Waits until each query has a non-empty result, and stores the result in the named variable.
     Remember(BTreeMap<String, Query>),
-    /// Waits until all of it is so.
+    /// Waits until all expectations are met.
     Expect(Vec<Expectation>),
-    /// All of it is so, and stays so for this time.
+    /// Waits until all expectations are met, then checks that they stay met for a while.
     Lasting(Lasting),
 }
 
-/// What stays as it is.
+/// Expectations that must stay met for a number of seconds.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Lasting {
@@ -70,16 +71,16 @@ pub(super) struct Lasting {
     pub(super) expect: Vec<Expectation>,
 }
 
-/// A text from a live object, as kubectl prints it.
+/// A JSONPath query on a live object, like `kubectl get -o jsonpath`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
-    /// `resource/name`, or only `resource` for the list of all in the namespace.
+    /// `resource/name` for one object, or `resource` to list all objects in the namespace.
     pub(super) get: String,
-    /// Another namespace than that of the case.
+    /// The namespace to read from. Defaults to the case's namespace.
     #[serde(default, rename = "in")]
     pub(super) namespace: Option<String>,
-    /// kubectl's JSONPath without its braces; the name where nothing is said.
+    /// A kubectl JSONPath expression without its braces. Defaults to `.metadata.name`.
     #[serde(default = "name")]
     pub(super) path: String,
 }
@@ -88,7 +89,8 @@ fn name() -> String {
     ".metadata.name".to_owned()
 }
 
-/// A text from a live object, and what it has to be: all that is said of it. The text of an object that is not there is empty.
+/// A query on a live object, and conditions that its result must all meet. The result for a missing object is an empty
+/// string.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Expectation {
@@ -100,12 +102,12 @@ pub(super) struct Expectation {
     pub(super) is: Option<String>,
     pub(super) is_not: Option<String>,
     pub(super) contains: Option<String>,
-    /// Number of words.
+    /// The expected number of whitespace-separated words in the result.
     pub(super) count: Option<usize>,
 }
 
 impl Script {
-    /// Reads the case of a folder.
+    /// Loads and validates the `case.yaml` in a directory.
     pub(super) fn read(folder: &Path) -> Result<Self> {
         let name = folder.file_name().and_then(|name| name.to_str()).context("a name")?.to_owned();
         let text = fs::read_to_string(folder.join("case.yaml")).context("read case.yaml")?;
@@ -114,10 +116,10 @@ impl Script {
             applications.insert(name.clone(), Value::Object(Map::new()));
         }
         for application in applications.keys() {
-            // All cases share one hub.
+            // All cases share one hub, so the prefix keeps Application names unique.
             ensure!(application.starts_with(&name), "Application {application} does not begin with {name}");
         }
-        ensure!(steps.iter().any(|step| matches!(step, Step::Commit(_))), "nothing is committed");
+        ensure!(steps.iter().any(|step| matches!(step, Step::Commit(_))), "the case has no commit step");
         Ok(Self { name, title, applications, branches, steps, folder: folder.to_owned() })
     }
 }
@@ -127,19 +129,19 @@ impl Expectation {
         Query { get: self.get.clone(), namespace: self.namespace.clone(), path: self.path.clone() }
     }
 
-    /// What is wrong with a text, if anything.
+    /// Returns a failure message if a query result does not meet the expectation.
     pub(super) fn objection(&self, text: &str) -> Option<String> {
         let wanted = if let Some(wanted) = self.is.as_ref().filter(|wanted| text != **wanted) {
             format!("{wanted:?}")
         } else if let Some(wanted) = self.is_not.as_ref().filter(|wanted| text == **wanted) {
             format!("anything but {wanted:?}")
         } else if let Some(wanted) = self.contains.as_ref().filter(|wanted| !text.contains(wanted.as_str())) {
-            format!("a text with {wanted:?}")
+            format!("a string that contains {wanted:?}")
         } else if let Some(wanted) = self.count.filter(|wanted| text.split_whitespace().count() != *wanted) {
             format!("{wanted} words")
         } else {
             return None;
         };
-        Some(format!("{} {} is {text:?}, wanted is {wanted}", self.get, self.path))
+        Some(format!("{} {} is {text:?}, expected {wanted}", self.get, self.path))
     }
 }

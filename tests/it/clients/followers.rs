@@ -1,4 +1,4 @@
-//! Those who watch: programs on client-go and Python, and kube-rs in this process.
+//! Clients that watch the hub: client-go and Python subprocesses, and kube-rs in the test process.
 
 use std::{
     collections::BTreeSet,
@@ -38,14 +38,14 @@ use super::{COUNTER, Shared, Store, lock};
 const FINALIZER: &str = "tests.windlass.io/cleanup";
 const FINALIZED: usize = 5;
 
-/// Events in the order in which they came: resource, name, counter.
+/// The watch events that a client received, in order, as (resource, name, counter).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     pub(crate) name: String,
     pub(crate) seen: Vec<(String, String, String)>,
 }
 
-/// A program that prints what it sees; ends with the value.
+/// A client subprocess that prints its watch events. Dropping it kills the process.
 pub(crate) struct Program {
     log: Log,
     resources: &'static [&'static str],
@@ -55,14 +55,14 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// client-go's informers.
+    /// Starts a subprocess that runs client-go informers.
     pub(crate) fn informers(kubeconfig: &Path, namespace: &str) -> Result<Self> {
         let mut command = Command::new(clients()?.join("bin/informers"));
         command.arg("-kubeconfig").arg(kubeconfig).args(["-namespace", namespace]);
         Self::start("client-go", &["configmaps", "applications"], command)
     }
 
-    /// Kubernetes' Python client, where there is a Python.
+    /// Starts a subprocess that runs the Kubernetes Python client. Returns `None` if Python is not installed.
     pub(crate) fn python(kubeconfig: &Path, namespace: &str) -> Result<Option<Self>> {
         let Some(python) = python("python3")? else { return Ok(None) };
         let mut command = Command::new(python);
@@ -89,16 +89,16 @@ impl Program {
         Ok(Self { log, resources, lines, stdin, _child: child })
     }
 
-    /// Waits for its first list.
+    /// Waits until the client has finished its initial list.
     pub(crate) async fn synced(&mut self) -> Result<()> {
         self.until("synced", START_DEADLINE).await.map(drop)
     }
 
-    /// Waits until its caches are what the store holds.
+    /// Waits until the client's caches equal `store`.
     pub(crate) async fn equals(&mut self, store: &Store) -> Result<()> {
         let deadline = tokio::time::Instant::now() + WAIT_DEADLINE;
         loop {
-            self.stdin.write_all(b"dump\n").await.context("ask for the caches")?;
+            self.stdin.write_all(b"dump\n").await.context("request a cache dump")?;
             let mut same = true;
             let mut last = Value::Null;
             for resource in self.resources {
@@ -112,7 +112,7 @@ impl Program {
             }
             let name = &self.log.name;
             ensure!(tokio::time::Instant::now() < deadline, "{name}: the cache is {last}, the store {store:?}");
-            // The program has nothing to announce that could be waited for.
+            // The client does not signal cache updates, so poll.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -121,12 +121,12 @@ impl Program {
         self.log.clone()
     }
 
-    /// The next line of a kind; events on the way go into the log.
+    /// Returns the next output line of type `event`. Watch events before it are appended to the log.
     async fn until(&mut self, event: &str, within: Duration) -> Result<Value> {
         let name = self.log.name.clone();
         let next = async {
             loop {
-                let line = self.lines.recv().await.with_context(|| format!("the follower on {name} ended"))?;
+                let line = self.lines.recv().await.with_context(|| format!("the {name} client exited"))?;
                 if line.get("event").and_then(Value::as_str) == Some(event) {
                     return Ok::<_, anyhow::Error>(line);
                 }
@@ -134,11 +134,11 @@ impl Program {
                 self.log.seen.push((text("resource"), text("name"), text("counter")));
             }
         };
-        timeout(within, next).await.with_context(|| format!("the follower on {} says nothing", self.log.name))?
+        timeout(within, next).await.with_context(|| format!("timed out waiting for output of the {} client", self.log.name))?
     }
 }
 
-/// kube-rs' reflector in this process; ends with the value.
+/// A kube-rs reflector in the test process. Dropping it stops its task.
 pub(crate) struct Follower {
     cache: Cache<ConfigMap>,
     seen: Shared<Log>,
@@ -157,7 +157,7 @@ impl Follower {
         let task = tokio::spawn(async move {
             let mut events = std::pin::pin!(events);
             while let Some(event) = events.next().await {
-                // What a watcher says about a lost connection it mends itself.
+                // The watcher recovers from connection errors automatically.
                 let Ok(object) = event else { continue };
                 let counter = object.annotations().get(COUNTER).cloned().unwrap_or_default();
                 lock(&shared).seen.push(("configmaps".to_owned(), object.name_any(), counter));
@@ -167,7 +167,7 @@ impl Follower {
     }
 
     pub(crate) async fn equals(&mut self, store: &Store) -> Result<()> {
-        wait_until(WAIT_DEADLINE, "the reflector's cache to be what the store holds", async || {
+        wait_until(WAIT_DEADLINE, "the reflector's cache to equal the hub's objects", async || {
             let cache = self.cache.state();
             let counter = |map: &ConfigMap| map.annotations().get(COUNTER).cloned().unwrap_or_default();
             let cache = cache.iter().map(|map| (map.name_any(), counter(map))).collect();
@@ -187,7 +187,7 @@ impl Drop for Follower {
     }
 }
 
-/// A controller of kube-rs that puts a finalizer on objects and cleans up behind them; ends with the value.
+/// A kube-rs controller that adds a finalizer to ConfigMaps and records their cleanup. Dropping it stops its task.
 pub(crate) struct Finalizing {
     cleaned: Shared<BTreeSet<String>>,
     task: JoinHandle<()>,
@@ -217,7 +217,7 @@ impl Finalizing {
         Self { cleaned, task }
     }
 
-    /// Makes objects, waits for their finalizer, deletes them, and waits until each is cleaned up and gone.
+    /// Creates ConfigMaps, waits for their finalizers, deletes them, and checks that each is cleaned up and removed.
     pub(crate) async fn removed(&self, client: &Client, namespace: &str) -> Result<()> {
         let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
         let names: BTreeSet<String> = (0..FINALIZED).map(|number| format!("finalized-{number}")).collect();
@@ -235,7 +235,7 @@ impl Finalizing {
         }
         for name in &names {
             let gone = async || Ok(maps.get_opt(name).await?.is_none().then_some(()));
-            wait_until(WAIT_DEADLINE, "an object without finalizers to go", gone).await?;
+            wait_until(WAIT_DEADLINE, "the deletion of a finalized object", gone).await?;
         }
         ensure!(*lock(&self.cleaned) == names, "cleaned up: {:?}", lock(&self.cleaned));
         Ok(())
@@ -248,7 +248,7 @@ impl Drop for Finalizing {
     }
 }
 
-/// Where `tests/tools/clients/build` put the programs.
+/// Returns the directory of the client binaries, and runs `tests/tools/clients/build` unless `WINDLASS_CLIENTS` is set.
 pub(crate) fn clients() -> Result<PathBuf> {
     if let Some(made) = env::var_os("WINDLASS_CLIENTS") {
         return Ok(made.into());
@@ -260,12 +260,12 @@ pub(crate) fn clients() -> Result<PathBuf> {
     Ok(printed.lines().last().context("the script printed no directory")?.into())
 }
 
-/// A program of the Python environment, which only a machine with Python has.
+/// Returns the path of an executable in the Python virtual environment, or `None` if it is not installed.
 pub(crate) fn python(program: &str) -> Result<Option<PathBuf>> {
     let found = clients()?.join("python/bin").join(program);
     if found.exists() {
         return Ok(Some(found));
     }
-    skip::without_peer(&format!("{program} of the Python clients is not there: it needs python3 with venv"));
+    skip::without_peer(&format!("{program} of the Python clients is not installed: it needs python3 with venv"));
     Ok(None)
 }

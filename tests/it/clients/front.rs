@@ -1,4 +1,4 @@
-//! What stands before a group in most installations: a TCP balancer that passes connections to a hub that takes them.
+//! A TCP load balancer for a hub cluster, which forwards each connection to a reachable hub.
 
 use std::net::SocketAddr;
 
@@ -9,14 +9,14 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Ends with the value.
+/// A running load balancer. Dropping it stops accepting connections.
 pub(crate) struct Front {
     address: SocketAddr,
     task: JoinHandle<()>,
 }
 
 impl Front {
-    /// Takes connections in turn for these hubs.
+    /// Starts a load balancer that distributes connections round-robin over `hubs`.
     pub(crate) async fn start(hubs: Vec<String>) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
         let address = listener.local_addr()?;
@@ -27,7 +27,7 @@ impl Front {
                 tokio::spawn(async move {
                     for hub in hubs.iter().cycle().skip(turn % hubs.len().max(1)).take(hubs.len()) {
                         if let Ok(mut server) = TcpStream::connect(hub).await {
-                            // Either side may hang up; the other then sees an end, too.
+                            // When either side disconnects, the other connection is closed too.
                             let _ = copy_bidirectional(&mut client, &mut server).await;
                             return;
                         }

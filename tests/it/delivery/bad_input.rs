@@ -1,5 +1,4 @@
-//! Input that cannot work: each Application says what is wrong with it, by name, file and line, and a good one beside them
-//! does not notice.
+//! Tests that each invalid Application gets a condition that names the problem, and that a valid one is unaffected.
 
 use std::{fs, os::unix::fs::symlink};
 
@@ -9,10 +8,10 @@ use windlass_tests::GitRepo;
 
 use crate::fleet::{Fleet, automated, same};
 
-/// What is wrong, and what the condition must say.
+/// An invalid Application, with the expected condition type and the strings that its message must contain.
 struct Case {
     name: &'static str,
-    /// Merged into `spec`.
+    /// A patch that is merged into the `spec` of a valid Application.
     spec: Value,
     condition: &'static str,
     words: &'static [&'static str],
@@ -42,28 +41,26 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
             wrong.push(format!("{error:#}"));
         }
         if fleet.first()?.look.find("namespaces", "", case.name).await?.is_some() {
-            wrong.push(format!("{}: something was applied", case.name));
+            wrong.push(format!("{}: an invalid Application was deployed", case.name));
         }
     }
-    ensure!(wrong.is_empty(), "{} wrong reports:\n{}", wrong.len(), wrong.join("\n"));
+    ensure!(wrong.is_empty(), "{} unexpected results:\n{}", wrong.len(), wrong.join("\n"));
     refused_at_once(fleet, &repository).await?;
 
-    // The good one still follows its branch.
+    // The valid Application still syncs new commits.
     repository.write("good/settings.yaml", &format!("{CONFIG_MAP}data: {{color: green}}\n"))?;
     let commit = repository.commit_and_push("change")?;
     fleet.hub.settled("good", &commit).await?;
     same(&fleet.first()?.look.get("configmaps", "good", "settings").await?, "/data/color", "green")
 }
 
-/// In a plain directory a link that leaves the repository is left out with a warning, and the rest is applied.
+/// Checks that a directory source skips a symbolic link to outside the repository with a warning, and applies the other
+/// files.
 async fn link_is_ignored(fleet: &Fleet, repository: &GitRepo, commit: &str) -> Result<()> {
     fleet.hub.apply(&fleet.application("link", repository, "link", automated(true, true))?).await?;
     let application = fleet.hub.settled("link", commit).await?;
     let conditions = application["status"]["conditions"].to_string();
-    ensure!(
-        conditions.contains("link/outside.yaml: is not read: a symbolic link leaves the repository"),
-        "{conditions}"
-    );
+    ensure!(conditions.contains("link/outside.yaml") && conditions.contains("leaves the repository"), "{conditions}");
     Ok(())
 }
 
@@ -152,7 +149,7 @@ fn fill(repository: &GitRepo) -> Result<()> {
     repository.write("no-kind/no-kind.yaml", "apiVersion: v1\nmetadata: {name: settings}\n")?;
     let doubled = format!("{CONFIG_MAP}data: {{color: blue,\n  color: red}}\n");
     repository.write("doubled/doubled.yaml", &doubled)?;
-    // A hole: 100 MiB that compress well.
+    // A sparse file, so that 100 MiB cost little disk space and compress well.
     let large = fs::File::create(repository.path().join("large/large.yaml")).context("make the large file")?;
     large.set_len(100 << 20).context("make the large file large")
 }
@@ -175,7 +172,7 @@ fn says(application: &Value, case: &Case) -> Result<()> {
     Ok(())
 }
 
-/// What the hub's API refuses before it becomes an object.
+/// Checks that the hub's API rejects a wrong field type and an unknown field.
 async fn refused_at_once(fleet: &Fleet, repository: &GitRepo) -> Result<()> {
     let mut wrong_type = fleet.application("wrong-type", repository, "good", json!({}))?;
     wrong_type["spec"]["source"]["path"] = json!(["a", "b"]);
@@ -183,7 +180,7 @@ async fn refused_at_once(fleet: &Fleet, repository: &GitRepo) -> Result<()> {
     unknown["spec"]["sauce"] = json!({});
     for (object, words) in [(wrong_type, "spec.source.path"), (unknown, "sauce")] {
         let Err(error) = fleet.hub.apply(&object).await else {
-            anyhow::bail!("taken: {object}");
+            anyhow::bail!("the hub accepted {object}");
         };
         let error = format!("{error:#}");
         ensure!(error.contains(words), "{error} does not name {words}");

@@ -1,4 +1,5 @@
-//! Manifests that the API server refuses: its own words are reported, and the rest is applied.
+//! Tests that manifests rejected by the API server are reported with its error message, and that the other manifests
+//! are applied.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
@@ -42,7 +43,7 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
         })
         .await?;
 
-    // The very sentences of this API server.
+    // The sync result must contain the API server's own message.
     for (kind, words) in [
         ("Deployment", "`selector` does not match template `labels`"),
         ("Service", "spec.ports[0].port: Invalid value: 99999: must be between 1 and 65535, inclusive"),
@@ -51,11 +52,11 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
         let message = result["message"].as_str().unwrap_or_default();
         let said = server_says(site, kind, "broken").await?;
         ensure!(message.contains(words), "{kind}: {message:?} lacks {words:?}");
-        ensure!(said.contains(words), "the API server itself says {said:?}");
+        ensure!(said.contains(words), "kubectl got a different error: {said:?}");
     }
     same(&application, "/status/sync/status", "OutOfSync")?;
 
-    // The rest of the bundle does not wait for the repair.
+    // The valid manifest is applied although the others failed.
     same(&site.look.until("configmaps", "broken", "good", |_| Ok(())).await?, "/data/color", "blue")?;
 
     repository.write("broken.yaml", &BROKEN.replace("app: other", "app: web").replace("99999", "80"))?;
@@ -69,12 +70,12 @@ fn result(application: &Value, kind: &str) -> Result<Value> {
     result.cloned().with_context(|| format!("no result for the {kind}"))
 }
 
-/// What kubectl is told for the same manifest.
+/// Returns the error that kubectl gets for the invalid manifest of this kind.
 async fn server_says(site: &crate::fleet::Site, kind: &str, namespace: &str) -> Result<String> {
     let document = BROKEN.split("---").find(|text| text.contains(kind)).context("the manifest")?;
     let arguments = ["-n", namespace, "apply", "--server-side", "--dry-run=server", "-f", "-"];
     match site.plane.kubectl_with_input(&arguments, document).await {
-        Ok(_) => anyhow::bail!("the API server takes the {kind}"),
+        Ok(_) => anyhow::bail!("the API server accepted the {kind}"),
         Err(error) => Ok(format!("{error:#}")),
     }
 }

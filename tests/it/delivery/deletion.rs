@@ -1,4 +1,4 @@
-//! What happens to objects when their Application or their Cluster is deleted in the hub.
+//! Tests what happens to deployed resources when their Application or Cluster is deleted.
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::fleet::{Fleet, automated};
 
 const MANIFEST: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: settings}\ndata: {color: blue}\n";
 
-/// With the finalizer the objects go first; without it they stay.
+/// Checks that deleting an Application deletes its resources only if it has the resources finalizer.
 pub(super) async fn check_applications(fleet: &Fleet) -> Result<()> {
     let repository = fleet.repository("deletion")?;
     repository.write("settings.yaml", MANIFEST)?;
@@ -22,35 +22,35 @@ pub(super) async fn check_applications(fleet: &Fleet) -> Result<()> {
 
     fleet.hub.kubectl.run(&["delete", "applications.argoproj.io", "cascading", "leaving"]).await?;
     let site = fleet.first()?;
-    // kubectl waited for both to be gone, thus the objects are.
-    ensure!(site.look.find("configmaps", "cascading", "settings").await?.is_none(), "left behind");
+    // kubectl waited for the finalizer, so the resources are already deleted.
+    ensure!(site.look.find("configmaps", "cascading", "settings").await?.is_none(), "the ConfigMap was not deleted");
     site.look.get("configmaps", "leaving", "settings").await?;
     fleet.hub.look.until_gone("applications", "argocd", "cascading").await?;
     fleet.hub.look.until_gone("applications", "argocd", "leaving").await?;
 
-    // Nobody owns it any longer: neither healed nor pruned.
+    // The orphaned ConfigMap is no longer self-healed.
     site.plane.kubectl(&["-n", "leaving", "delete", "configmap", "settings"]).await?;
     fleet.hub.apply(&fleet.application("leaving", &repository, ".", json!({}))?).await?;
     fleet
         .hub
         .until("leaving", |application| crate::fleet::same(application, "/status/sync/status", "OutOfSync"))
         .await?;
-    ensure!(site.look.find("configmaps", "leaving", "settings").await?.is_none(), "healed without an owner");
+    ensure!(site.look.find("configmaps", "leaving", "settings").await?.is_none(), "an orphaned ConfigMap was recreated");
     fleet.hub.kubectl.run(&["delete", "applications.argoproj.io", "leaving"]).await.map(drop)
 }
 
-/// A removed cluster loses its agent at once and keeps its objects.
+/// Checks that deleting a Cluster disconnects its agent immediately and leaves the deployed resources.
 pub(super) async fn check_cluster(fleet: &mut Fleet) -> Result<()> {
-    let Some(site) = fleet.sites.last_mut() else { anyhow::bail!("a fleet has a cluster") };
+    let Some(site) = fleet.sites.last_mut() else { anyhow::bail!("the fleet has no cluster") };
     let name = site.name().to_owned();
     let before = site.look.list("configmaps", "shop").await?.len();
     fleet.hub.kubectl.run(&["delete", "clusters.windlass.io", &name]).await?;
     let line = site.agent.wait_for_line("revoked", WAIT_DEADLINE).await?;
-    eprintln!("the agent says: {line}");
+    eprintln!("the agent logged: {line}");
     fleet.hub.look.until_gone("clusters", "", &name).await?;
-    // The ApplicationSet no longer makes an Application for it.
+    // The ApplicationSet no longer generates an Application for the cluster.
     fleet.hub.look.until_gone("applications", "argocd", &format!("shop-{name}")).await?;
-    let sessions = wait_until(WAIT_DEADLINE, "the other session alone", async || {
+    let sessions = wait_until(WAIT_DEADLINE, "only one agent session to remain", async || {
         let status = fleet.hub.kubectl.run(&["get", "--raw", "/hub/status"]).await?;
         let status: serde_json::Value = serde_json::from_str(&status)?;
         crate::fleet::same(&status, "/status/sessions", 1)?;

@@ -1,4 +1,4 @@
-//! Changes made past Git: undone with selfHeal, reported without.
+//! Tests that drift is reverted with selfHeal, and only reported without it.
 
 use std::time::Instant;
 
@@ -43,7 +43,7 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     reported(fleet, site).await
 }
 
-/// Edits, scales and deletes; each is undone before the next.
+/// Edits, scales and deletes resources, and waits for self-heal after each change.
 async fn healed(site: &Site) -> Result<()> {
     let patch = r#"{"data":{"color":"red"}}"#;
     site.plane.kubectl(&["-n", "healed", "patch", "configmap", "settings", "--type=merge", "-p", patch]).await?;
@@ -58,7 +58,7 @@ async fn healed(site: &Site) -> Result<()> {
     })
     .await?;
 
-    // Another object: one that was healed a moment ago waits two seconds, and longer each time.
+    // Use another object, because a recently healed one has a backoff that starts at two seconds.
     let before = revision(&site.look.get("configmaps", "healed", "other").await?).0;
     site.plane.kubectl(&["-n", "healed", "delete", "configmap", "other"]).await?;
     until_healed("a deletion", async || {
@@ -69,7 +69,7 @@ async fn healed(site: &Site) -> Result<()> {
     .await
 }
 
-/// The clock starts when kubectl returns, thus after the drift.
+/// Waits until `check` passes, and prints the time since kubectl returned.
 async fn until_healed(what: &str, check: impl AsyncFn() -> Result<()>) -> Result<()> {
     let started = Instant::now();
     wait_until(WAIT_DEADLINE, format!("{what} undone"), async || check().await.map(Some)).await?;
@@ -92,10 +92,10 @@ async fn reported(fleet: &Fleet, site: &Site) -> Result<()> {
             Ok(())
         })
         .await?;
-    // A drift of the other Application, healed after this one was seen, proves that the agent has had its turn.
+    // Once later drift in the other Application is healed, the agent has had time to heal this one too.
     site.plane.kubectl(&["-n", "healed", "delete", "configmap", "settings"]).await?;
     site.look.until("configmaps", "healed", "settings", |_| Ok(())).await?;
     let now = revision(&site.look.get("configmaps", "reported", "settings").await?);
-    ensure!(now == edited, "touched without selfHeal");
+    ensure!(now == edited, "the ConfigMap was modified without selfHeal");
     Ok(())
 }

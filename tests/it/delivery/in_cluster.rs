@@ -1,6 +1,6 @@
-//! The manifest that puts the agent into a cluster: a real API server takes it, and what it grants is enough.
+//! Tests that a real API server accepts the agent's installation manifest, and that its RBAC rules are sufficient.
 //!
-//! There are no containers here, so the agent runs beside the cluster with the token of the ServiceAccount.
+//! The test cluster cannot run containers, so the agent runs as a local process with the ServiceAccount's token.
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -69,13 +69,13 @@ pub(super) async fn check() -> Result<()> {
     let image = "example.org/windlass-agent:test";
     let arguments = ["cluster", "add", "inside", "--label", "env=test", "--server-url", plane.url(), "--manifest"];
     let (code, manifest) = fleet.hub.windlass(&[&arguments[..], &["--image", image]].concat()).await?;
-    ensure!(code == 0, "windlass cluster add ends with {code}");
+    ensure!(code == 0, "windlass cluster add exited with {code}");
     let mut lines = manifest.lines().filter(|line| !line.trim_start().starts_with('#'));
     ensure!(lines.all(|line| !line.contains("${")), "a placeholder is left");
-    plane.apply(&manifest).await.context("the API server refuses the manifest")?;
+    plane.apply(&manifest).await.context("the API server rejected the manifest")?;
     let kubeconfig = plane.service_account_kubeconfig("windlass-system", "windlass-agent").await?;
 
-    // The Pod that the Deployment makes is admitted under the restricted Pod Security Standard of its namespace.
+    // The agent's Pod must pass the restricted Pod Security Standard of its namespace.
     let look = Look::new(plane.client());
     look.until("deployments", "windlass-system", "windlass-agent", |deployment| {
         same(deployment, "/status/replicas", 1)
@@ -91,7 +91,7 @@ pub(super) async fn check() -> Result<()> {
     fleet.first()?.print_memory()
 }
 
-/// What the Pod would be given.
+/// Reads the join token, root pin and hub addresses from the agent's Deployment and Secret.
 async fn join(look: &Look) -> Result<Join> {
     let deployment = look.get("deployments", "windlass-system", "windlass-agent").await?;
     let variables = deployment.pointer("/spec/template/spec/containers/0/env").and_then(Value::as_array);
@@ -120,7 +120,7 @@ async fn works(fleet: &Fleet, hub: &Hub) -> Result<()> {
     same(&site.look.get("rolebindings", "inside", "web").await?, "/roleRef/name", "web")?;
     same(&site.look.get("widgets", "inside", "first").await?, "/spec/size", 3)?;
 
-    // It may also watch and write them again: a drift of the custom resource is undone.
+    // Self-heal of a custom resource shows that the agent may also watch and update it.
     let patch = r#"{"spec":{"size":4}}"#;
     site.plane.kubectl(&["-n", "inside", "patch", "widget", "first", "--type=merge", "-p", patch]).await?;
     site.look.until("widgets", "inside", "first", |widget| same(widget, "/spec/size", 3)).await.map(drop)

@@ -1,4 +1,4 @@
-//! An Application without `automated`: compared, never touched, until somebody asks.
+//! Tests that an Application without `automated` is compared, but synced only on request.
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -23,16 +23,16 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
             same(application, "/status/resources/0/status", "OutOfSync")
         })
         .await?;
-    ensure!(site.look.find("namespaces", "", "manual").await?.is_none(), "a namespace without being asked");
+    ensure!(site.look.find("namespaces", "", "manual").await?.is_none(), "the namespace was created without a sync request");
 
     let operation = json!({"operation": {"sync": {"revision": first}, "initiatedBy": {"username": "tests"}}});
     fleet.hub.patch("manual", &operation).await?;
     let application = fleet.hub.settled("manual", &first).await?;
     same(&application, "/status/operationState/operation/initiatedBy/username", "tests")?;
-    ensure!(application.get("operation").is_none(), "the operation stays in the object");
+    ensure!(application.get("operation").is_none(), "the finished operation was not removed from the Application");
     same(&site.look.get("configmaps", "manual", "settings").await?, "/data/color", "blue")?;
 
-    // The next commit waits again, and so does a drift.
+    // The next commit is not synced automatically either.
     repository.write("settings.yaml", &MANIFEST.replace("blue", "green"))?;
     let second = repository.commit_and_push("second")?;
     fleet
@@ -47,17 +47,17 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     same(&site.look.get("configmaps", "manual", "settings").await?, "/data/color", "green")?;
 
     let (code, _) = fleet.hub.windlass(&["app", "delete", "manual", "--yes"]).await?;
-    ensure!(code == 0, "windlass app delete ends with {code}");
+    ensure!(code == 0, "windlass app delete exited with {code}");
     fleet.hub.look.until_gone("applications", "argocd", "manual").await
 }
 
-/// The same with `windlass`: it waits, and its exit codes and tables say how it went.
+/// Syncs the Application with the CLI, and checks the exit codes and output of related commands.
 async fn by_command_line(fleet: &Fleet, revision: &str) -> Result<()> {
     let run = async |arguments: &[&str], expected: i32, words: &[&str]| {
         let (code, printed) = fleet.hub.windlass(arguments).await?;
-        ensure!(code == expected, "windlass {} ends with {code}: {printed}", arguments.join(" "));
+        ensure!(code == expected, "windlass {} exited with {code}: {printed}", arguments.join(" "));
         for word in words {
-            ensure!(printed.contains(word), "windlass {} prints no {word:?}: {printed}", arguments.join(" "));
+            ensure!(printed.contains(word), "windlass {} did not print {word:?}: {printed}", arguments.join(" "));
         }
         anyhow::Ok(())
     };

@@ -1,4 +1,4 @@
-//! Manifests that leave Git: pruned, kept where `prune` is off, kept where the object says so.
+//! Tests that resources removed from Git are pruned, unless `prune` is off or the resource has `Prune=false`.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
@@ -27,9 +27,9 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     same(&pruned, "/status/operationState/phase", "Succeeded")?;
     fleet.hub.until("kept", |application| waits_for_prune(application, &second, &["guarded", "leaves"])).await?;
     for (namespace, name) in [("pruned", "stays"), ("pruned", "guarded"), ("kept", "leaves"), ("kept", "guarded")] {
-        site.look.get("configmaps", namespace, name).await.context("pruned although it should stay")?;
+        site.look.get("configmaps", namespace, name).await.context("a ConfigMap that must be kept was pruned")?;
     }
-    // What the API server makes by itself in each namespace belongs to nobody.
+    // Kubernetes creates this ConfigMap in every namespace, and no Application may prune it.
     site.look.get("configmaps", "pruned", "kube-root-ca.crt").await.map(drop)
 }
 

@@ -1,4 +1,4 @@
-//! What a person says on an Application beyond its spec: it is left alone, or deletions that ask for consent get it.
+//! Tests the `skip-reconcile` annotation and the sync options `Prune=confirm` and `Delete=confirm`.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -10,7 +10,8 @@ const MANIFEST: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: settin
 const PRECIOUS: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: precious\n  annotations: \
                         {argocd.argoproj.io/sync-options: 'Prune=confirm,Delete=confirm'}\n";
 
-/// Frozen from its first moment, thawed, and frozen again: a twin of the same source shows that the rest of the world goes on.
+/// Checks `skip-reconcile` on a new Application and on a deployed one. A second Application with the same source shows
+/// when the hub has processed each commit.
 pub(super) async fn check_skipping(fleet: &Fleet) -> Result<()> {
     let repository = fleet.repository("frozen")?;
     repository.write("settings.yaml", MANIFEST)?;
@@ -21,7 +22,7 @@ pub(super) async fn check_skipping(fleet: &Fleet) -> Result<()> {
     fleet.hub.apply(&fleet.application("frozen-twin", &repository, ".", automated(true, true))?).await?;
     fleet.hub.settled("frozen-twin", &first).await?;
     let site = fleet.first()?;
-    ensure!(site.look.find("namespaces", "", "frozen").await?.is_none(), "begun although it is to be left alone");
+    ensure!(site.look.find("namespaces", "", "frozen").await?.is_none(), "deployed despite skip-reconcile");
     fleet.hub.until("frozen", |application| same(application, "/status/sync/status", "Unknown")).await?;
 
     annotate(fleet, json!(null)).await?;
@@ -32,12 +33,12 @@ pub(super) async fn check_skipping(fleet: &Fleet) -> Result<()> {
     site.plane.kubectl(&["-n", "frozen", "delete", "configmap", "settings"]).await?;
     fleet.hub.settled("frozen-twin", &second).await?;
     let (code, _) = fleet.hub.windlass(&["app", "sync", "frozen"]).await?;
-    ensure!(code == 1, "a sync of what is left alone ends with {code}");
+    ensure!(code == 1, "a sync with skip-reconcile exited with {code}");
     let refused = fleet.hub.look.get("applications", "argocd", "frozen").await?;
     let message = refused.pointer("/status/operationState/message").and_then(Value::as_str).context("no message")?;
     ensure!(message.contains(SKIP), "{message}");
     same(&refused, "/status/sync/revision", first.as_str())?;
-    ensure!(site.look.find("configmaps", "frozen", "settings").await?.is_none(), "healed although it is left alone");
+    ensure!(site.look.find("configmaps", "frozen", "settings").await?.is_none(), "self-healed despite skip-reconcile");
 
     annotate(fleet, json!(null)).await?;
     fleet.hub.settled("frozen", &second).await?;
@@ -48,7 +49,7 @@ async fn annotate(fleet: &Fleet, value: Value) -> Result<()> {
     fleet.hub.patch("frozen", &json!({"metadata": {"annotations": {SKIP: value}}})).await
 }
 
-/// One that is pruned, and one that goes with its Application: each waits for `windlass app confirm-deletion`.
+/// Checks that pruning and cascading deletion both wait for `windlass app confirm-deletion`.
 pub(super) async fn check_consent(fleet: &Fleet) -> Result<()> {
     let repository = fleet.repository("consent")?;
     repository.write("settings.yaml", MANIFEST)?;
@@ -72,11 +73,11 @@ pub(super) async fn check_consent(fleet: &Fleet) -> Result<()> {
     fleet.hub.kubectl.run(&["delete", "applications.argoproj.io", "consent", "--wait=false"]).await?;
     let reason = |application: &Value| {
         let message = application.pointer("/status/conditions/0/message").and_then(Value::as_str).unwrap_or_default();
-        ensure!(message.contains("precious needs confirmation"), "the condition says {message:?}");
+        ensure!(message.contains("precious needs confirmation"), "unexpected condition message {message:?}");
         Ok(())
     };
     fleet.hub.until("consent", reason).await?;
-    site.look.get("configmaps", "consent", "settings").await.context("something went before the consent")?;
+    site.look.get("configmaps", "consent", "settings").await.context("a resource was deleted before the confirmation")?;
     confirm(fleet).await?;
     fleet.hub.look.until_gone("applications", "argocd", "consent").await?;
     ensure!(site.look.list("configmaps", "consent").await?.iter().all(|map| map["metadata"]["name"] != "precious"));
@@ -85,6 +86,6 @@ pub(super) async fn check_consent(fleet: &Fleet) -> Result<()> {
 
 async fn confirm(fleet: &Fleet) -> Result<()> {
     let (code, _) = fleet.hub.windlass(&["app", "confirm-deletion", "consent"]).await?;
-    ensure!(code == 0, "windlass app confirm-deletion ends with {code}");
+    ensure!(code == 0, "windlass app confirm-deletion exited with {code}");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! An ApplicationSet over all clusters, and an Application beside it: content, tracking, namespace, status, and the time
-//! from `git push` to applied.
+//! Tests an ApplicationSet on all clusters and a standalone Application, and measures the time from `git push` to
+//! apply.
 
 use std::time::Instant;
 
@@ -46,7 +46,7 @@ patches:
     - {op: replace, path: /spec/ports/0/port, value: 8080}
 ";
 
-/// Pushes whose way is measured.
+/// The number of pushes to measure for each trigger (polling and webhook).
 const PUSHES: usize = 5;
 
 pub(super) async fn check(fleet: &Fleet) -> Result<()> {
@@ -98,23 +98,23 @@ async fn overlay_is_there(site: &crate::fleet::Site) -> Result<()> {
     let namespace = site.look.get("namespaces", "", "shop").await?;
     ensure!(
         namespace.pointer("/metadata/annotations/argocd.argoproj.io~1tracking-id").is_none(),
-        "a namespace made by CreateNamespace belongs to nobody"
+        "a namespace created by CreateNamespace must not be tracked"
     );
     Ok(())
 }
 
 async fn plain_is_there(fleet: &Fleet) -> Result<()> {
-    let [first, others @ ..] = fleet.sites.as_slice() else { anyhow::bail!("a fleet has a cluster") };
+    let [first, others @ ..] = fleet.sites.as_slice() else { anyhow::bail!("the fleet has no cluster") };
     let map = first.look.get("configmaps", "plain", "settings").await?;
     same(&map, "/data/value", "first")?;
     same(&map, "/metadata/annotations/argocd.argoproj.io~1tracking-id", "plain:/ConfigMap:plain/settings")?;
     for other in others {
-        ensure!(other.look.find("configmaps", "plain", "settings").await?.is_none(), "in a foreign cluster");
+        ensure!(other.look.find("configmaps", "plain", "settings").await?.is_none(), "deployed to the wrong cluster");
     }
     Ok(())
 }
 
-/// Pushes changes; the clock starts when `git push` returns and stops when the last cluster serves the new content.
+/// Measures the time from the end of `git push` until the last cluster has the new image tag.
 async fn measure(fleet: &Fleet, shop: &GitRepo) -> Result<()> {
     let mut polled = Vec::new();
     let mut hooked = Vec::new();

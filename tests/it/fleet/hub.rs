@@ -1,4 +1,4 @@
-//! The hub's process, seen by an administrator: kubectl and the API.
+//! Runs a hub process and accesses it as an administrator, through kubectl, the CLI and the API.
 
 use std::{
     path::{Path, PathBuf},
@@ -17,11 +17,11 @@ use windlass_tests::{Binaries, Kubectl, Process, START_DEADLINE, WAIT_DEADLINE, 
 
 use super::{Look, same};
 
-/// Letters that are shown of what a command said as it failed.
+/// The maximum number of characters to print from the stderr of a failed command.
 const SAID_MAX: usize = 300;
 const WEBHOOK_SECRET: &str = "webhook secret of the tests";
 
-/// A hub of one node that polls Git every second.
+/// A single-node hub process that polls Git every second.
 pub(crate) struct Hub {
     pub(crate) process: Process,
     pub(crate) look: Look,
@@ -31,7 +31,7 @@ pub(crate) struct Hub {
     _dir: Workdir,
 }
 
-/// What an agent needs to join.
+/// The join token, root certificate pin and hub addresses with which an agent enrols.
 pub(crate) struct Join {
     pub(crate) token: String,
     pub(crate) pin: String,
@@ -39,12 +39,12 @@ pub(crate) struct Join {
 }
 
 impl Hub {
-    /// Initialises and serves.
+    /// Initializes a new hub, starts it, and waits until it is ready.
     pub(crate) async fn start() -> Result<Self> {
         Self::start_program(Binaries::locate()?.path("windlass-hub")?).await
     }
 
-    /// As [`Self::start`], with another build of the hub.
+    /// As [`Self::start`], with another hub binary.
     pub(crate) async fn start_program(program: PathBuf) -> Result<Self> {
         Self::serve(&program, |config, _| {
             let init = Command::new(&program).args(["init", "--config"]).arg(config).output().context("run the hub")?;
@@ -54,8 +54,10 @@ impl Hub {
         .await
     }
 
-    /// Serves what `prepare` puts into the data folder; it gets the configuration file and that folder. The kubeconfig there
-    /// may name another address.
+    /// Starts a hub on a data directory that `prepare` fills.
+    ///
+    /// `prepare` receives the paths of the configuration file and the data directory. The server address in its
+    /// kubeconfig is overwritten.
     pub(crate) async fn start_with(prepare: impl FnOnce(&Path, &Path) -> Result<()>) -> Result<Self> {
         Self::serve(&Binaries::locate()?.path("windlass-hub")?, prepare).await
     }
@@ -92,7 +94,7 @@ impl Hub {
         Ok(hub)
     }
 
-    /// Starts it again after it was killed.
+    /// Restarts the hub process and waits until it is ready.
     pub(crate) async fn restart(&mut self) -> Result<()> {
         self.process.restart()?;
         self.wait_until_ready().await
@@ -109,19 +111,19 @@ impl Hub {
         .await
     }
 
-    /// `kubectl apply` of one object.
+    /// Applies one object with `kubectl apply`.
     pub(crate) async fn apply(&self, object: &Value) -> Result<()> {
         self.kubectl.apply(&object.to_string()).await.map(drop)
     }
 
-    /// A merge patch of an Application by kubectl.
+    /// Applies a merge patch to an Application with kubectl.
     pub(crate) async fn patch(&self, application: &str, patch: &Value) -> Result<()> {
         let patch = patch.to_string();
         let arguments = ["patch", "applications.argoproj.io", application, "--type=merge", "-p", &patch];
         self.kubectl.run(&arguments).await.map(drop)
     }
 
-    /// Runs `windlass` as the administrator; gives its exit code and what it printed.
+    /// Runs `windlass` as the administrator, and returns its exit code and stdout.
     pub(crate) async fn windlass(&self, arguments: &[&str]) -> Result<(i32, String)> {
         let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass")?);
         command.args(arguments).env("WINDLASS_KUBECONFIG", &self.kubeconfig).stdin(Stdio::null()).kill_on_drop(true);
@@ -131,14 +133,14 @@ impl Hub {
         let said = String::from_utf8_lossy(&output.stderr);
         let printed = String::from_utf8(output.stdout).context("not UTF-8")?;
         if code != 0 {
-            // Many cases share one log, of which a failed run may show only a part.
+            // Truncate, because many cases share one log and CI may show only part of it.
             let words: String = said.trim().chars().take(SAID_MAX).collect();
-            eprintln!("{what} ended with {code}: {words}");
+            eprintln!("{what} exited with {code}: {words}");
         }
         Ok((code, printed))
     }
 
-    /// Registers a cluster and asks for a token.
+    /// Registers a cluster and creates a join token for its agent.
     pub(crate) async fn add_cluster(&self, name: &str, server: &str) -> Result<Join> {
         let labels = json!({"env": "test", "site": name});
         self.apply(&json!({
@@ -149,8 +151,8 @@ impl Hub {
         let path = format!("/apis/windlass.io/v1alpha1/clusters/{name}/token");
         let request = http::Request::post(path).header("Content-Type", "application/json");
         let answer: Value = self.client.request(request.body(b"{}".to_vec())?).await?;
-        let text = |pointer: &str| answer.pointer(pointer).and_then(Value::as_str).map(str::to_owned).context("answer");
-        let hubs = answer.pointer("/status/hubs").and_then(Value::as_array).context("hubs of the answer")?;
+        let text = |pointer: &str| answer.pointer(pointer).and_then(Value::as_str).map(str::to_owned).context("the token response is incomplete");
+        let hubs = answer.pointer("/status/hubs").and_then(Value::as_array).context("the token response has no hubs")?;
         Ok(Join {
             token: text("/status/token")?,
             pin: text("/status/rootPin")?,
@@ -163,7 +165,7 @@ impl Hub {
         self.look.until("clusters", "", cluster, |cluster| same(cluster, "/status/phase", "Connected")).await.map(drop)
     }
 
-    /// Sends a GitHub push event for a repository, signed.
+    /// Sends the hub a signed GitHub push webhook for a repository.
     pub(crate) async fn push_event(&self, repository: &str, commit: &str) -> Result<()> {
         let event = json!({"ref": "refs/heads/main", "after": commit, "repository": {"clone_url": repository}});
         let body = event.to_string().into_bytes();
@@ -173,10 +175,10 @@ impl Hub {
             .header("Content-Type", "application/json")
             .header("X-GitHub-Event", "push")
             .header("X-Hub-Signature-256", format!("sha256={signature}"));
-        self.client.request_text(request.body(body)?).await.map(drop).context("the webhook is refused")
+        self.client.request_text(request.body(body)?).await.map(drop).context("the hub rejected the webhook")
     }
 
-    /// Waits until an Application passes a check; says where it stood when it does not.
+    /// Waits until an Application passes `check`. The timeout error includes its last status.
     pub(crate) async fn until(&self, name: &str, check: impl Fn(&Value) -> Result<()>) -> Result<Value> {
         wait_until(WAIT_DEADLINE, format!("Application {name}"), async || {
             let application = self.look.get("applications", "argocd", name).await?;
@@ -186,7 +188,7 @@ impl Hub {
         .await
     }
 
-    /// Waits until an Application is Synced to a revision, Healthy, and its operation has ended well.
+    /// Waits until an Application is Synced to `revision` and Healthy, and its last operation has succeeded.
     pub(crate) async fn settled(&self, name: &str, revision: &str) -> Result<Value> {
         self.until(name, |application| {
             same(application, "/status/sync/revision", revision)?;
@@ -198,12 +200,12 @@ impl Hub {
     }
 }
 
-/// `syncPolicy` of an Application that syncs by itself and makes its namespace.
+/// Returns a `syncPolicy` with automated sync and `CreateNamespace=true`.
 pub(crate) fn automated(prune: bool, self_heal: bool) -> Value {
     json!({"automated": {"prune": prune, "selfHeal": self_heal}, "syncOptions": ["CreateNamespace=true"]})
 }
 
-/// Where an Application stands, for errors.
+/// Summarizes an Application's status for error messages.
 pub(crate) fn describe(application: &Value) -> String {
     let status = |pointer: &str| application.pointer(pointer).cloned().unwrap_or_default();
     format!(

@@ -1,11 +1,11 @@
-//! Reads objects of an API server, whoever serves it, as they are.
+//! Reads objects as JSON from a Kubernetes API server or a hub.
 
 use anyhow::{Context as _, Result, ensure};
 use kube::Client;
 use serde_json::Value;
 use windlass_tests::{WAIT_DEADLINE, wait_until};
 
-/// Reads by resource, namespace and name.
+/// A client that reads objects as JSON by resource, namespace and name.
 #[derive(Clone)]
 pub(crate) struct Look {
     client: Client,
@@ -16,7 +16,7 @@ impl Look {
         Self { client }
     }
 
-    /// An object; `None` when it is not there.
+    /// Returns an object, or `None` if it does not exist.
     pub(crate) async fn find(&self, resource: &str, namespace: &str, name: &str) -> Result<Option<Value>> {
         let request = http::Request::get(path(resource, namespace, name)).body(Vec::new())?;
         match self.client.request::<Value>(request).await {
@@ -26,18 +26,18 @@ impl Look {
         }
     }
 
-    /// An object that has to be there.
+    /// Returns an object, or an error if it does not exist.
     pub(crate) async fn get(&self, resource: &str, namespace: &str, name: &str) -> Result<Value> {
         self.find(resource, namespace, name).await?.with_context(|| format!("no {resource} {namespace}/{name}"))
     }
 
-    /// All objects of a namespace.
+    /// Lists the objects of one resource in a namespace.
     pub(crate) async fn list(&self, resource: &str, namespace: &str) -> Result<Vec<Value>> {
         let list = self.get(resource, namespace, "").await?;
         Ok(list.pointer("/items").and_then(Value::as_array).cloned().unwrap_or_default())
     }
 
-    /// Waits until an object is there and passes the check.
+    /// Waits until an object exists and passes `check`, and returns it.
     pub(crate) async fn until(
         &self,
         resource: &str,
@@ -53,24 +53,24 @@ impl Look {
         .await
     }
 
-    /// Waits until an object is gone.
+    /// Waits until an object no longer exists.
     pub(crate) async fn until_gone(&self, resource: &str, namespace: &str, name: &str) -> Result<()> {
-        wait_until(WAIT_DEADLINE, format!("the end of {resource} {namespace}/{name}"), async || {
-            ensure!(self.find(resource, namespace, name).await?.is_none(), "still there");
+        wait_until(WAIT_DEADLINE, format!("the deletion of {resource} {namespace}/{name}"), async || {
+            ensure!(self.find(resource, namespace, name).await?.is_none(), "the object still exists");
             Ok(Some(()))
         })
         .await
     }
 }
 
-/// Compares what stands at a JSON pointer with what should stand there.
+/// Checks that the value at a JSON pointer equals `expected`. A missing value is treated as null.
 pub(crate) fn same(object: &Value, pointer: &str, expected: impl Into<Value>) -> Result<()> {
     let (found, expected) = (object.pointer(pointer).unwrap_or(&Value::Null), expected.into());
     ensure!(*found == expected, "{pointer} is {found}, not {expected}");
     Ok(())
 }
 
-/// What an object is: its uid and its resourceVersion.
+/// Returns an object's UID and resourceVersion.
 pub(crate) fn revision(object: &Value) -> (String, String) {
     let text = |pointer| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
     (text("/metadata/uid"), text("/metadata/resourceVersion"))

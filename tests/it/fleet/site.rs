@@ -1,4 +1,4 @@
-//! One cluster: its control plane and its agent's process.
+//! One cluster of a test fleet: its control plane and its agent process.
 
 use std::{path::PathBuf, process::Command};
 
@@ -7,7 +7,7 @@ use windlass_tests::{Binaries, ControlPlane, Process, Workdir};
 
 use super::{Hub, Join, Look};
 
-/// A control plane with an agent beside it.
+/// A real Kubernetes control plane and the agent process that manages it.
 pub(crate) struct Site {
     pub(crate) agent: Process,
     pub(crate) look: Look,
@@ -15,14 +15,14 @@ pub(crate) struct Site {
     _data: Workdir,
 }
 
-/// How agents are started.
+/// Options for starting an agent process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AgentOptions {
-    /// Further flags.
+    /// Additional command-line flags.
     pub(crate) flags: Vec<String>,
-    /// Another kubeconfig than the administrator's.
+    /// The kubeconfig to use instead of the cluster administrator's.
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// Another binary than the agent of this commit.
+    /// The agent binary to run instead of the current build.
     pub(crate) binary: Option<PathBuf>,
 }
 
@@ -33,7 +33,7 @@ impl Site {
         Self::start(&join, plane, options)
     }
 
-    /// Starts the agent with a token that is there already.
+    /// Starts the agent with an existing join token.
     pub(crate) fn start(join: &Join, plane: ControlPlane, options: &AgentOptions) -> Result<Self> {
         let data = Workdir::new(&format!("agent-{}", plane.name()))?;
         let mut command = match &options.binary {
@@ -51,12 +51,12 @@ impl Site {
         Ok(Self { agent, look: Look::new(plane.client()), plane, _data: data })
     }
 
-    /// Name of the cluster.
+    /// Returns the name of the cluster.
     pub(crate) fn name(&self) -> &str {
         self.plane.name()
     }
 
-    /// Memory of the agent, for the figures of the test.
+    /// Prints the agent's current and peak resident memory.
     pub(crate) fn print_memory(&self) -> Result<()> {
         let (now, most) = self.agent.memory_kib()?;
         println!("measured: agent of {}: {now} KiB resident, {most} KiB at most", self.name());

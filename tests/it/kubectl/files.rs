@@ -1,4 +1,4 @@
-//! Whole repositories applied file by file: `tests/data/bakery`, and the reference guide's where it is at hand.
+//! Applies every file of `tests/data/bakery`, and of the external showcase repository if it is available.
 
 use std::{
     fs,
@@ -10,14 +10,15 @@ use windlass_tests::{Binaries, Kubectl, Workdir, skip, workspace_root};
 
 use super::ensure_says;
 
-/// Stands in for the repository that the files name, so that the hubs ask nobody on the network for it.
+/// An unreachable URL that replaces the repository URL in the files, so that the hubs make no network requests.
 const NOWHERE: &str = "https://127.0.0.1:1/none.git";
 
 struct Repository {
     root: PathBuf,
     url: &'static str,
     folders: &'static [&'static str],
-    /// A file and its ApplicationSet whose `syncPolicy` stands twice, first with `automated`: kubectl sends only the second.
+    /// A file and its ApplicationSet with a duplicate `syncPolicy` key. Only the first has `automated`, and kubectl
+    /// sends only the second.
     twice: (&'static str, &'static str),
 }
 
@@ -37,26 +38,27 @@ fn repositories() -> Vec<Repository> {
     [Some(bakery), guide].into_iter().flatten().collect()
 }
 
-/// Every file goes through kubectl with its strict validation; what kubectl drops, `windlass apply` keeps.
+/// Applies every file with kubectl's strict validation, and checks that `windlass apply` merges duplicate keys that
+/// kubectl drops.
 pub(super) async fn apply(kubectl: &Kubectl, kubeconfig: &Path) -> Result<()> {
     for repository in repositories() {
         let folder = Workdir::new("files")?;
         let files = repository.copy(&folder)?;
         ensure!(files.len() > repository.folders.len(), "only {} files", files.len());
         for file in &files {
-            let path = file.to_str().context("a path that is no text")?;
+            let path = file.to_str().context("the path is not UTF-8")?;
             let said = kubectl.run(&["apply", "--validate=strict", "-f", path]).await?;
             ensure!(["created", "configured", "unchanged"].iter().any(|word| said.contains(word)), "{path}: {said}");
         }
         let (file, set) = repository.twice;
         let file = files.iter().find(|path| path.ends_with(file)).context("the file with two policies")?;
-        apply_repeated_key(kubectl, kubeconfig, file.to_str().context("a path that is no text")?, set).await?;
+        apply_repeated_key(kubectl, kubeconfig, file.to_str().context("the path is not UTF-8")?, set).await?;
     }
     Ok(())
 }
 
 impl Repository {
-    /// Its files, in a directory to which they may point nowhere.
+    /// Copies the YAML files to `to`, with the repository URL replaced by `NOWHERE`. Returns their paths, sorted.
     fn copy(&self, to: &Workdir) -> Result<Vec<PathBuf>> {
         let mut files = Vec::new();
         for folder in self.folders {
@@ -87,7 +89,8 @@ async fn apply_repeated_key(kubectl: &Kubectl, kubeconfig: &Path, path: &str, se
     let output = command.output().await.context("run windlass apply")?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "windlass apply: {said}");
-    ensure_says(&said, "the two are merged")?;
+    ensure_says(&said, "\"syncPolicy\"")?;
+    ensure_says(&said, "merged")?;
     let kept = kubectl.run(&policy).await?;
     ensure_says(&kept, "automated")?;
     ensure_says(&kept, "ApplyOutOfSyncOnly=true")

@@ -1,4 +1,4 @@
-//! The agent is killed: in the middle of a bundle, and after it has stored a bundle of which nothing is applied yet.
+//! Kills the agent in the middle of a sync, and between storing a bundle and applying it.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,9 @@ use windlass_tests::WAIT_DEADLINE;
 
 use crate::fleet::{Fleet, Site, automated, revision};
 
-/// Objects of the bundle.
+/// The number of ConfigMaps in the Application.
 const OBJECTS: usize = 50;
-/// Killed when so many are there.
+/// The number of applied ConfigMaps after which the agent is killed.
 const ENOUGH: usize = 10;
 
 pub(super) async fn killed_while_it_applies(fleet: &mut Fleet) -> Result<()> {
@@ -38,10 +38,10 @@ pub(super) async fn killed_while_it_applies(fleet: &mut Fleet) -> Result<()> {
         std::future::ready(matches!(change, WatchEvent::Added(map) if map.name_any().starts_with("map-")))
     });
     let enough = arrivals.take(ENOUGH).try_collect::<Vec<_>>();
-    timeout(WAIT_DEADLINE, enough).await.context("the bundle does not arrive")??;
+    timeout(WAIT_DEADLINE, enough).await.context("timed out waiting for the ConfigMaps")??;
     site.agent.kill()?;
     let before = objects(site).await?;
-    ensure!((ENOUGH..OBJECTS).contains(&before.len()), "killed too late: {} of {OBJECTS} are there", before.len());
+    ensure!((ENOUGH..OBJECTS).contains(&before.len()), "killed too late: {} of {OBJECTS} objects exist", before.len());
     eprintln!("the agent was killed with {} of {OBJECTS} applied", before.len());
 
     site.agent.restart()?;
@@ -49,12 +49,13 @@ pub(super) async fn killed_while_it_applies(fleet: &mut Fleet) -> Result<()> {
     let after = objects(site).await?;
     ensure!(after.len() == OBJECTS, "{} of {OBJECTS} objects", after.len());
     for (name, (uid, _)) in &before {
-        ensure!(after.get(name).is_some_and(|(now, _)| now == uid), "{name} was made twice");
+        ensure!(after.get(name).is_some_and(|(now, _)| now == uid), "{name} was recreated");
     }
     Ok(())
 }
 
-/// The API server is away while the bundle comes, so that it is only on disk; then hub and agent die.
+/// Checks that a restarted agent applies a bundle from its checkpoint while the hub is down. The API server is down
+/// when the bundle arrives.
 pub(super) async fn killed_between_checkpoint_and_apply(fleet: &mut Fleet) -> Result<()> {
     let repository = fleet.repository("stored")?;
     repository
@@ -66,7 +67,7 @@ pub(super) async fn killed_between_checkpoint_and_apply(fleet: &mut Fleet) -> Re
 
     site.plane.stop_api_server()?;
     hub.apply(&application).await?;
-    // Said after the bundle is on disk.
+    // The agent logs this line after it has stored the bundle.
     site.agent.wait_for_line("assigned application=argocd/stored", WAIT_DEADLINE).await?;
     site.agent.kill()?;
     hub.process.kill()?;

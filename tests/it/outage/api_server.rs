@@ -1,4 +1,4 @@
-//! The API server of a cluster is away while a commit comes: it arrives as soon as it is back.
+//! Tests delivery and status while a cluster's API server is down or unresponsive.
 
 use anyhow::{Context as _, Result};
 use windlass_tests::{Signal, WAIT_DEADLINE, wait_until};
@@ -26,13 +26,14 @@ pub(super) async fn away(fleet: &mut Fleet) -> Result<()> {
     hub.settled("patient", &commit).await?;
     same(&site.look.get("configmaps", "patient", "settings").await?, "/data/color", "green")?;
 
-    // The watches are back too.
+    // Self-heal shows that the watches have resumed.
     let patch = r#"{"data":{"color":"red"}}"#;
     site.plane.kubectl(&["-n", "patient", "patch", "configmap", "settings", "--type=merge", "-p", patch]).await?;
     site.look.until("configmaps", "patient", "settings", |map| same(map, "/data/color", "green")).await.map(drop)
 }
 
-/// One that takes connections and never answers interrupts nothing: nobody may go by what was seen before.
+/// Checks that Applications become Unknown when the API server hangs. Open watches do not fail then, so the agent must
+/// not trust its cache.
 pub(super) async fn silent(fleet: &mut Fleet) -> Result<()> {
     let repository = fleet.repository("silent")?;
     repository.write("settings.yaml", &settings("blue"))?;
@@ -42,7 +43,7 @@ pub(super) async fn silent(fleet: &mut Fleet) -> Result<()> {
     let Fleet { sites, hub, .. } = fleet;
     let site = sites.first_mut().context("a cluster")?;
     site.plane.api_server().signal(Signal::Pause)?;
-    wait_until(2 * WAIT_DEADLINE, "an Application whose API server is silent", async || {
+    wait_until(2 * WAIT_DEADLINE, "the Application to become Unknown", async || {
         let application = hub.look.get("applications", "argocd", "silent").await?;
         same(&application, "/status/health/status", "Unknown")?;
         same(&application, "/status/sync/status", "Unknown").map(Some)

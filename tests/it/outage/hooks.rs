@@ -1,4 +1,4 @@
-//! The agent dies at each point of a sync with hooks: each hook runs once all the same.
+//! Tests that each hook runs exactly once, wherever in a sync the agent is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use windlass_tests::{WAIT_DEADLINE, wait_until};
 use crate::fleet::{Fleet, automated, same};
 
 const NAMESPACE: &str = "once";
-/// Changes of the sync's objects after which the agent dies: before the first hook, between its creation and its end, and so on.
+/// The number of kill points. At point N, the agent is killed after N observed changes to the sync's objects.
 const POINTS: usize = 7;
 
 pub(super) async fn run_once_whenever_the_agent_dies(fleet: &mut Fleet) -> Result<()> {
@@ -44,18 +44,18 @@ pub(super) async fn run_once_whenever_the_agent_dies(fleet: &mut Fleet) -> Resul
         fleet.hub.settled("once", &commit).await?;
         seen.look(&look, point).await?;
         for (hook, uids) in &seen.uids {
-            ensure!(uids.len() == 1, "hook {hook} ran {} times after a death at change {point}", uids.len());
+            ensure!(uids.len() == 1, "hook {hook} ran {} times after the agent was killed at change {point}", uids.len());
         }
     }
     Ok(())
 }
 
-/// What was seen of the Jobs of one version.
+/// The observed Jobs and object changes of one sync.
 #[derive(Default)]
 struct Seen {
     uids: BTreeMap<String, BTreeSet<String>>,
     finished: BTreeSet<String>,
-    /// Versions of the sync's objects.
+    /// The resource versions observed for the sync's objects.
     changes: BTreeSet<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The hub is killed: agents go on healing, also one that starts meanwhile; a commit made meanwhile arrives afterwards.
+//! Tests that agents keep self-healing while the hub is down, even after their own restart, and then get the missed
+//! commit.
 
 use std::time::Instant;
 
@@ -21,7 +22,7 @@ pub(super) async fn away(fleet: &mut Fleet) -> Result<()> {
     healed(site).await?;
     println!("measured: an edit undone without a hub after {} ms", started.elapsed().as_millis());
 
-    // From the checkpoint alone, with the drift made while nobody looked.
+    // Cause drift while the agent is down, so that it must heal from its checkpoint alone.
     site.agent.kill()?;
     site.plane.kubectl(&["-n", "steady", "delete", "configmap", "settings"]).await?;
     site.agent.restart()?;
@@ -35,7 +36,7 @@ pub(super) async fn away(fleet: &mut Fleet) -> Result<()> {
     hub.settled("steady", &commit).await?;
     let map = site.look.get("configmaps", "steady", "settings").await?;
     same(&map, "/data/color", "green")?;
-    ensure!(revision(&map).0 == uid, "made anew instead of changed");
+    ensure!(revision(&map).0 == uid, "the ConfigMap was recreated instead of updated");
     edit(site).await?;
     site.look.until("configmaps", "steady", "settings", |map| same(map, "/data/color", "green")).await.map(drop)
 }

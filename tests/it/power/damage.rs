@@ -27,9 +27,9 @@ const CASES: [Case; 10] = [
     ("an empty file", |store| cut(store, |_| 0), &["is damaged", REMOVE]),
     ("a wiped journal", |store| Ok(fs::remove_dir_all(store.join("journal"))?), &["the disk was wiped", REMOVE]),
     ("a missing segment", |store| Ok(fs::remove_file(segment(store))?), &["the disk was wiped", REMOVE]),
-    ("a newer format", |store| identity(store, "format 2", "format 9"), &["store format 9", "start the newer release"]),
+    ("a newer format", |store| identity(store, "format 2", "format 9"), &["store format 9", "newer version"]),
     ("another node's identity", |store| identity(store, "node 1", "node 2"), &["STORE is damaged", REMOVE]),
-    ("no identity", |store| Ok(fs::remove_file(store.join("STORE"))?), &["holds no store", "windlass-hub init"]),
+    ("no identity", |store| Ok(fs::remove_file(store.join("STORE"))?), &["no hub data", "windlass-hub init"]),
 ];
 
 #[test]

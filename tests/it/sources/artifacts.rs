@@ -43,7 +43,7 @@ fn a_tag_is_followed_and_its_digest_remembered() -> Result<()> {
         registry.push_files("team/web", "image", &[&packed("a")?, &packed("b")?]).await?;
         registry.push_files("team/web", "text", &[b"no archive"]).await?;
         for (revision, reason) in
-            [("image", "2 layers"), ("text", "cannot be unpacked"), ("3.x", "\"3.x\""), ("../x", "named by a tag")]
+            [("image", "2 layers"), ("text", "cannot be unpacked"), ("3.x", "\"3.x\""), ("../x", "must be a tag")]
         {
             site.windlass(&format!("app manifests web --revision {revision}"))?.badly(&[reason])?;
         }

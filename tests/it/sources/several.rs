@@ -59,7 +59,7 @@ fn all_revisions_are_deployed_and_taken_back_together() -> Result<()> {
         );
         let folder = site.folder.path().display();
         let render = format!("render --app {folder}/object.json --repo {folder}/web");
-        site.windlass(&render)?.badly(&["one --repo is needed for each"])?;
+        site.windlass(&render)?.badly(&["one --repo for each"])?;
         site.prints(&format!("{render} --repo {}", shop.values.path().display()), "1.0.0 one").await?;
 
         shop.commit("two")?;
@@ -69,7 +69,7 @@ fn all_revisions_are_deployed_and_taken_back_together() -> Result<()> {
         site.prints("app manifests web --revisions 1.0.0 --source-positions 1", "1.0.0 two").await?;
         site.windlass(&format!("app sync web --timeout 120 --revisions {first} --source-names values"))?.well()?;
         site.runs("web", "1.1.0 one").await?;
-        site.windlass("app sync web --timeout 120 --revision main")?.badly(&["1 given, 3 needed"])?;
+        site.windlass("app sync web --timeout 120 --revision main")?.badly(&["(3)", "got 1", "--source-positions"])?;
         let question = json!({"revisions": ["1.0.0"], "sourcePositions": ["1"]});
         site.group.must(Method::POST, "/api/v1/applications/web/sync", Some(&question)).await?;
         site.runs("web", "1.0.0 two").await?;

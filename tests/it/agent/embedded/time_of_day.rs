@@ -1,4 +1,4 @@
-//! An agent whose system clock differs from its hub's.
+//! Tests an agent whose system clock differs from its hub's.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -31,7 +31,7 @@ fn windows_and_reports_use_the_hubs_time_also_after_a_restart() -> Result<()> {
         world.set_schedule(hub_now, rules.document()?);
         world.assign("held", &[config_map("held", "a")], automated());
 
-        // The second agent has the blocked sync in its checkpoint before it has a session.
+        // In the second iteration, the agent loads the blocked sync from its checkpoint before it connects to the hub.
         for value in ["first", "second"] {
             let free = world.assign("free", &[config_map("free", value)], automated());
             let agent = Agent::start(&hub, folder.path(), &cluster);
@@ -39,8 +39,8 @@ fn windows_and_reports_use_the_hubs_time_also_after_a_restart() -> Result<()> {
             let started_at = receipt.operation.context("no operation")?.started_at;
             ensure!(started_at > hub_now.since(HOUR), "{started_at} is not the hub's time {hub_now}");
             world.receipt("held", "the window", |receipt| receipt.message.contains("sync window")).await?;
-            ensure!(value_of(&cluster, "held").is_none(), "deployed inside the window");
-            ensure!(world.numeric_fact(CLOCK_SKEW).await? < -2 * 3_600, "the agent's clock is behind");
+            ensure!(value_of(&cluster, "held").is_none(), "deployed during a deny window");
+            ensure!(world.numeric_fact(CLOCK_SKEW).await? < -2 * 3_600, "the agent did not report its clock skew");
             agent.stop().await?;
         }
         Ok(())

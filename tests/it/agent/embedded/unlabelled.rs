@@ -1,4 +1,5 @@
-//! Objects without the owner label: taken over from Argo CD while in sync, or stripped of the label.
+//! Tests objects without the owner label: those taken over from Argo CD while in sync, and those whose label was
+//! removed.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
@@ -60,7 +61,7 @@ fn deploy_as_argo(cluster: &EmbeddedCluster, value: &str) -> Result<()> {
 fn a_manual_application_sees_every_change_and_writes_nothing() -> Result<()> {
     scenario(async {
         let takeover = Takeover::start("agent-observer", manual()).await?;
-        // Every change once as a watch event, and once while the watches are interrupted.
+        // Make each change twice: once as a watch event, and once during a watch outage.
         for is_down in [false, true] {
             for (value, sync) in [(Some("b"), OutOfSync), (Some("a"), Synced), (None, OutOfSync), (Some("a"), Synced)] {
                 takeover.set_outage(is_down);
@@ -69,7 +70,7 @@ fn a_manual_application_sees_every_change_and_writes_nothing() -> Result<()> {
                 takeover.becomes(sync, &format!("{value:?}, outage: {is_down}")).await?;
             }
         }
-        let live = takeover.cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("it is gone")?;
+        let live = takeover.cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("the ConfigMap is missing")?;
         ensure!(!live.to_string().contains("windlass"), "{live}");
         takeover.agent.stop().await
     })
@@ -113,7 +114,7 @@ fn a_cascading_delete_completes_with_and_without_the_checkpoint() -> Result<()> 
             hub.world().end("shop", Cascade::Foreground);
             let agent = Agent::start(&hub, folder.path(), &cluster);
             hub.world().ended("shop").await?;
-            ensure!(value_of(&cluster, "one").is_none(), "still there; checkpoint lost: {loses_checkpoint}");
+            ensure!(value_of(&cluster, "one").is_none(), "the ConfigMap was not deleted; checkpoint lost: {loses_checkpoint}");
             agent.stop().await?;
         }
         Ok(())

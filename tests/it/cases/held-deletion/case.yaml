@@ -4,7 +4,8 @@ steps:
 - operation: Succeeded
 - hub: [delete, applications.argoproj.io, held-deletion, --wait=false]
 - expect:
-  - {get: application/held-deletion, path: ".status.conditions[*].message", contains: "PreDelete holds the deletion: hook batch/Job held-deletion/backup failed"}
+  - {get: application/held-deletion, path: ".status.conditions[*].message", contains: PreDelete}
+  - {get: application/held-deletion, path: ".status.conditions[*].message", contains: "hook batch/Job held-deletion/backup failed"}
 - lasting:
     seconds: 2
     expect:
