@@ -1,10 +1,10 @@
-//! The real kubectl against a hub and against a real kube-apiserver, in turn, with the same ConfigMaps in both.
+//! Benchmarks kubectl against a hub and against a real kube-apiserver that contain the same ConfigMaps.
 //!
-//! `cargo bench -p windlass-tests --bench kubectl` needs what `tests/tools/build` makes. A time is that of the whole command,
-//! from its start to its end: kubectl's own start is in both. One hub keeps its log on the disk, as etcd does.
-//! `WINDLASS_BENCH_{OBJECTS,ROUNDS}` change the sizes.
+//! Run `tests/tools/build`, then `cargo bench -p windlass-tests --bench kubectl`. Times cover the whole command,
+//! including kubectl's startup. The single hub keeps its log on disk, as etcd does. `WINDLASS_BENCH_{OBJECTS,ROUNDS}`
+//! set the sizes.
 
-#![allow(clippy::print_stdout, reason = "a measurement prints")]
+#![allow(clippy::print_stdout, reason = "benchmarks print their results")]
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use windlass_chaos::cluster::{
 use windlass_tests::{Binaries, ControlPlane, Kubectl, scenario};
 
 const NAMESPACE: &str = "default";
-/// Objects that are created at a time: a group commit of the hub and one of etcd take them together.
+/// The number of concurrent create requests, so that both the hub and etcd can batch their commits.
 const IN_FLIGHT: usize = 128;
 
 fn main() -> Result<()> {
@@ -51,7 +51,7 @@ fn main() -> Result<()> {
             // The two kubeconfigs have different default namespaces.
             let named = [&["-n", NAMESPACE][..], command].concat();
             let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-            // In turn, so that whatever else the machine does falls on both. The first round fills kubectl's cache.
+            // Alternate, so that background load affects both equally. The first round only fills kubectl's cache.
             for round in 0..=rounds {
                 let begun = Instant::now();
                 hub.run(&named).await?;

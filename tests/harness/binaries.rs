@@ -1,5 +1,4 @@
-//! The binaries of this workspace that the tests run: `windlass`, `windlass-hub`,
-//! `windlass-agent`.
+//! Locates or builds the binaries under test: `windlass`, `windlass-hub` and `windlass-agent`.
 
 use std::{
     env,
@@ -13,27 +12,27 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 
 use crate::tools::workspace_root;
 
-/// A directory that holds binaries built from the sources as they are.
+/// A directory with the Windlass binaries built from the current sources.
 #[derive(Debug, Clone)]
 pub struct Binaries {
     dir: PathBuf,
 }
 
 impl Binaries {
-    /// Takes the directory named by `WINDLASS_BIN_DIR`, else has cargo build the three
-    /// packages (once a test process) into the target directory of this executable.
+    /// Returns the directory in `WINDLASS_BIN_DIR`. Without that variable, builds the binaries into the test's target
+    /// directory, once per process.
     pub fn locate() -> Result<Self> {
         static FOUND: OnceLock<Result<Binaries, String>> = OnceLock::new();
         FOUND.get_or_init(|| Self::find().map_err(|error| format!("{error:#}"))).clone().map_err(|error| anyhow!(error))
     }
 
-    /// The directory that holds them.
+    /// Returns the directory that contains the binaries.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The path of `windlass`, `windlass-hub` or `windlass-agent`.
+    /// Returns the path of `windlass`, `windlass-hub` or `windlass-agent`.
     pub fn path(&self, name: &str) -> Result<PathBuf> {
         let path = self.dir.join(name);
         ensure!(path.is_file(), "{name} is not in {}", self.dir.display());
@@ -66,7 +65,7 @@ impl Binaries {
             .stdin(Stdio::null())
             .status()
             .context("run cargo")?;
-        ensure!(status.success(), "the binaries under test do not build");
+        ensure!(status.success(), "failed to build the binaries under test");
         Ok(Self { dir: dir.to_path_buf() })
     }
 }

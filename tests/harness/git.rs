@@ -1,5 +1,4 @@
-//! A Git host on loopback and a work tree that pushes to it, both by the real `git`,
-//! isolated from the configuration of the user who runs the tests.
+//! A local Git server and work trees that push to it. Both use the real `git` and ignore the user's Git configuration.
 
 use std::{
     fs,
@@ -13,19 +12,19 @@ use windlass_protocol::percent;
 
 use crate::{Process, START_DEADLINE, Tools, Workdir, free_port};
 
-/// What a Git host asks of its clients, for fetch and push alike.
+/// The authentication that a Git server requires for both fetch and push.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Access {
-    /// Nothing.
+    /// No authentication.
     #[default]
     Anonymous,
-    /// A user and password.
+    /// HTTP basic authentication.
     Basic { user: String, password: String },
     /// A token in `Authorization: Bearer`.
     Bearer { token: String },
 }
 
-/// Serves the bare repositories of one directory over smart HTTP.
+/// A Git server process that serves the bare repositories in one directory over smart HTTP.
 #[derive(Debug)]
 pub struct GitServer {
     process: Process,
@@ -34,7 +33,7 @@ pub struct GitServer {
     access: Access,
 }
 
-/// A work tree on branch `main`, with its commits made as a fixed author.
+/// A temporary Git work tree on branch `main`, whose commits have a fixed author.
 #[derive(Debug)]
 pub struct GitRepo {
     dir: Workdir,
@@ -43,15 +42,15 @@ pub struct GitRepo {
 }
 
 impl GitServer {
-    /// Serves the repositories below `root`, which has to exist, to anybody.
+    /// Starts a server without authentication for the repositories in the existing directory `root`.
     pub async fn start(root: &Path) -> Result<Self> {
         Self::start_with(root, Access::Anonymous).await
     }
 
-    /// Serves the repositories below `root` to those with the credentials.
+    /// Starts a server for the repositories in `root` that requires the given authentication.
     pub async fn start_with(root: &Path, access: Access) -> Result<Self> {
         let mut command = Command::new(Tools::locate()?.path("githttp")?);
-        // A port of our choice, so that the server comes back under the same URL.
+        // Use a fixed port, so that the URL stays the same after a restart.
         command.arg("-dir").arg(root).arg("-listen").arg(format!("127.0.0.1:{}", free_port()?));
         match &access {
             Access::Anonymous => {}
@@ -68,19 +67,19 @@ impl GitServer {
         Ok(Self { process, root, url, access })
     }
 
-    /// `http://127.0.0.1:PORT`, without credentials.
+    /// Returns `http://127.0.0.1:PORT`, without credentials.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The URL of a repository by its name, without credentials.
+    /// Returns the URL of the repository `name`, without credentials.
     #[must_use]
     pub fn repository_url(&self, name: &str) -> String {
         format!("{}/{name}.git", self.url)
     }
 
-    /// Makes an empty bare repository `name.git` and a work tree that pushes to it.
+    /// Creates an empty bare repository `name.git`, and returns a work tree that pushes to it.
     pub fn create(&self, name: &str) -> Result<GitRepo> {
         let bare = self.root.join(format!("{name}.git"));
         git(&self.root, &["init", "--quiet", "--bare", "--initial-branch=main", &path_text(&bare)?])?;
@@ -99,8 +98,9 @@ impl GitServer {
         Ok(repo)
     }
 
-    /// Commits files to a branch of the repository `name`, made if there is none, without a work tree: the way to thousands of files
-    /// and of repositories. Gives the SHA.
+    /// Commits files to a branch of the repository `name`, creating it if needed, and returns the commit SHA.
+    ///
+    /// Uses `git fast-import` instead of a work tree, which is fast enough for thousands of files or repositories.
     pub fn import(
         &self,
         name: &str,
@@ -121,7 +121,7 @@ impl GitServer {
         });
         let mut import = Command::new("git")
             .current_dir(&bare)
-            // Noise does not compress, and whoever serves it need not try again.
+            // Test data is often random, so compressing it would only waste time.
             .args(["-c", "core.compression=0", "-c", "pack.compression=0", "fast-import", "--quiet", "--force"])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -143,21 +143,21 @@ impl GitServer {
         Ok(git(&bare, &["rev-parse", &reference])?.trim().to_owned())
     }
 
-    /// Every request so far, one line each: `ok` or `401`, method, path.
+    /// Returns one line for each request so far: `ok` or `401`, the method and the path.
     pub fn requests(&self) -> Result<Vec<String>> {
         let log = self.process.log()?;
         Ok(log.lines().filter_map(|line| line.strip_prefix("githttp: ")).map(str::to_owned).collect())
     }
 
-    /// The process, to be paused, killed and restarted; its URL stays.
+    /// Returns the server process, for pausing, killing or restarting it. The URL survives a restart.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 }
 
 impl GitRepo {
-    /// Makes an empty work tree that pushes to `remote`, which may hold credentials;
-    /// `url` is the same without them, as a test gives it to a client.
+    /// Creates an empty work tree that pushes to `remote`, which may contain credentials. `url` is the same URL without
+    /// them.
     pub fn init(remote: &str, url: String) -> Result<Self> {
         let dir = Workdir::new("work-tree")?;
         git(dir.path(), &["init", "--quiet", "--initial-branch=main"])?;
@@ -166,25 +166,25 @@ impl GitRepo {
         Ok(Self { dir, remote, url })
     }
 
-    /// The URL of the repository, without credentials.
+    /// Returns the URL of the repository, without credentials.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The URL that it pushes to, with credentials if any.
+    /// Returns the push URL, including any credentials.
     #[must_use]
     pub fn remote(&self) -> &str {
         &self.remote
     }
 
-    /// The work tree.
+    /// Returns the path of the work tree.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Writes a file of the work tree; makes the directories above it.
+    /// Writes a file in the work tree, creating its parent directories.
     pub fn write(&self, path: &str, content: &str) -> Result<()> {
         self.dir.write(path, content).map(drop)
     }
@@ -196,43 +196,43 @@ impl GitRepo {
         removed.with_context(|| format!("remove {}", path.display()))
     }
 
-    /// Copies a directory of the file system into the work tree.
+    /// Copies the directory `source` to the path `into` in the work tree.
     pub fn copy_from(&self, source: &Path, into: &str) -> Result<()> {
         let target = self.dir.join(into);
         copy(source, &target).with_context(|| format!("copy {} into the work tree", source.display()))
     }
 
-    /// Commits everything in the work tree, also when nothing changed; gives the SHA.
+    /// Commits the whole work tree, even if nothing changed, and returns the commit SHA.
     pub fn commit(&self, message: &str) -> Result<String> {
         self.git(&["add", "--all"])?;
         self.git(&["commit", "--quiet", "--allow-empty", "--message", message])?;
         self.head()
     }
 
-    /// Commits and pushes; gives the SHA.
+    /// Commits and pushes the work tree, and returns the commit SHA.
     pub fn commit_and_push(&self, message: &str) -> Result<String> {
         let sha = self.commit(message)?;
         self.push()?;
         Ok(sha)
     }
 
-    /// Pushes the current branch and all tags; a rewritten branch is forced through.
+    /// Force-pushes the current branch and all tags.
     pub fn push(&self) -> Result<()> {
         self.git(&["push", "--quiet", "--force", "--tags", "origin", "HEAD"]).map(drop)
     }
 
-    /// The SHA of the current commit.
+    /// Returns the SHA of the current commit.
     pub fn head(&self) -> Result<String> {
         Ok(self.git(&["rev-parse", "HEAD"])?.trim().to_owned())
     }
 
-    /// Runs git in the work tree; gives what it printed.
+    /// Runs git in the work tree, and returns its stdout.
     pub fn git(&self, arguments: &[&str]) -> Result<String> {
         git(self.dir.path(), arguments)
     }
 }
 
-/// Runs git in a directory, with no configuration but what is set here.
+/// Runs git in a directory without the system and user configuration, and returns its stdout.
 pub(crate) fn git(directory: &Path, arguments: &[&str]) -> Result<String> {
     const FIXED: [(&str, &str); 3] = [
         ("http.proxy", ""),
@@ -266,7 +266,7 @@ pub(crate) fn git(directory: &Path, arguments: &[&str]) -> Result<String> {
         arguments.join(" "),
         String::from_utf8_lossy(&output.stderr).trim()
     );
-    String::from_utf8(output.stdout).context("git printed something else than UTF-8")
+    String::from_utf8(output.stdout).context("git's output is not UTF-8")
 }
 
 fn path_text(path: &Path) -> Result<String> {

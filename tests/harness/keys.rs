@@ -1,8 +1,8 @@
-//! OpenSSH's server and GnuPG, each with keys of its own in a temporary directory.
+//! Runs an OpenSSH server and GnuPG for tests, each with its own keys in a temporary directory.
 //!
-//! The hub's tests include this file by its path.
+//! The hub's tests include this file with `#[path]`.
 
-#![allow(dead_code, unreachable_pub, reason = "each test program that includes this file uses a part of it")]
+#![allow(dead_code, unreachable_pub, reason = "each test binary that includes this file uses only part of it")]
 
 use std::{
     fs,
@@ -21,13 +21,13 @@ fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// `ssh-keygen -f FILE`, without a passphrase unless the options have one; gives what the file holds then.
+/// Runs `ssh-keygen -f FILE` and returns the private key. The key has no passphrase unless `options` sets one.
 pub fn keygen(file: &Path, options: &str) -> Result<String> {
     output(Command::new("ssh-keygen").args(["-q", "-N", "", "-f"]).arg(file).args(options.split(' ')))?;
     Ok(fs::read_to_string(file)?)
 }
 
-/// A port on loopback with an `sshd -i` for each connection. It lets in the user who runs the tests.
+/// A local SSH server that runs `sshd -i` for each connection, and accepts logins as the current user.
 #[derive(Debug)]
 pub struct Sshd {
     pub dir: TempDir,
@@ -37,7 +37,7 @@ pub struct Sshd {
 }
 
 impl Sshd {
-    /// With more lines for its configuration.
+    /// Starts the server, with `settings` added to its `sshd_config`.
     pub async fn start(program: PathBuf, settings: &str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let (config, home) = (dir.path().join("config"), dir.path().display());
@@ -69,12 +69,12 @@ impl Sshd {
         format!("ssh://{}@127.0.0.1:{}{}", self.user, self.port, repository.display())
     }
 
-    /// Its line of `known_hosts` for `ed25519`, `ecdsa` or `rsa`.
+    /// Returns the server's `known_hosts` line for the key type `ed25519`, `ecdsa` or `rsa`.
     pub fn known(&self, kind: &str) -> Result<String> {
         Ok(format!("[127.0.0.1]:{} {}", self.port, fs::read_to_string(self.dir.path().join(format!("{kind}.pub")))?))
     }
 
-    /// A new private key, the only one that is let in from now on.
+    /// Generates a key pair, makes it the only authorized key, and returns the private key.
     pub fn admit(&self, options: &str) -> Result<String> {
         let file = self.dir.path().join("user");
         let key = keygen(&file, options)?;
@@ -83,7 +83,7 @@ impl Sshd {
     }
 }
 
-/// A home of GnuPG.
+/// A temporary GnuPG home directory.
 #[derive(Debug)]
 pub struct Gpg {
     pub home: TempDir,
@@ -103,14 +103,15 @@ impl Gpg {
         )
     }
 
-    /// Gives the fingerprint. `how` is algorithm, usage and expiry.
+    /// Generates a key and returns its fingerprint. `how` is the algorithm, usage and expiry for
+    /// `--quick-generate-key`.
     pub fn key(&self, name: &str, how: &str) -> Result<String> {
         let said = self.run(&format!("--status-fd 1 --quick-generate-key {name} {how}"))?;
         let created = said.lines().find(|line| line.contains("KEY_CREATED"));
-        Ok(created.and_then(|line| line.split(' ').nth(3)).context("no key was made")?.to_owned())
+        Ok(created.and_then(|line| line.split(' ').nth(3)).context("gpg did not create a key")?.to_owned())
     }
 
-    /// For `gpg.program` of Git.
+    /// Returns the path of a script that runs gpg with this home directory, for Git's `gpg.program`.
     pub fn program(&self) -> Result<String> {
         let file = self.home.path().join("program");
         script(&file, &format!("exec gpg --homedir '{}' \"$@\"", self.home.path().display()))?;
@@ -120,12 +121,15 @@ impl Gpg {
 
 impl Drop for Gpg {
     fn drop(&mut self) {
-        // Otherwise it ends when it finds its home gone.
+        // Errors are ignored, because gpg-agent also exits when its home directory is deleted.
         let _ = Command::new("gpgconf").env("GNUPGHOME", self.home.path()).args(["--kill", "gpg-agent"]).output();
     }
 }
 
-/// Written by another process: a file that a child of another thread has inherited open cannot be run.
+/// Creates an executable shell script that runs `line`.
+///
+/// A subprocess writes the file. If this process did, another thread's child could inherit the open file and make it
+/// fail to execute.
 pub fn script(file: &Path, line: &str) -> Result<()> {
     output(
         Command::new("sh").args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" >"$0" && chmod +x "$0""#]).arg(file).arg(line),

@@ -1,4 +1,4 @@
-//! The real kubectl against one kubeconfig: of a control plane, or of a hub.
+//! Runs the real kubectl against a control plane or a hub.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,10 +11,10 @@ use tokio::{io::AsyncWriteExt as _, time::timeout};
 
 use crate::Tools;
 
-/// The longest that one command may take.
+/// The timeout for one kubectl command.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// Runs kubectl for one user of one server.
+/// A kubectl runner that is bound to one kubeconfig.
 #[derive(Clone, Debug)]
 pub struct Kubectl {
     name: String,
@@ -24,8 +24,8 @@ pub struct Kubectl {
 }
 
 impl Kubectl {
-    /// For a kubeconfig; `name` says in errors which server was asked, `cache` is a folder
-    /// for what kubectl remembers.
+    /// Creates a runner for a kubeconfig. `name` identifies the server in errors, and `cache` is kubectl's cache
+    /// directory.
     pub fn new(name: &str, kubeconfig: &Path, cache: &Path) -> Result<Self> {
         Ok(Self {
             name: name.to_owned(),
@@ -35,7 +35,7 @@ impl Kubectl {
         })
     }
 
-    /// Runs a command; gives what it printed. A failure is an error with what it said.
+    /// Runs kubectl and returns its stdout. If it fails, the error contains its stderr.
     pub async fn run(&self, arguments: &[&str]) -> Result<String> {
         self.run_with_input(arguments, "").await
     }
@@ -57,21 +57,21 @@ impl Kubectl {
             .context("start kubectl")?;
         let mut stdin = child.stdin.take().context("kubectl has an input")?;
         let run = async {
-            // A command that reads nothing may have closed it already.
+            // Ignore errors, because a command that reads no input may have closed stdin.
             let _ = stdin.write_all(input.as_bytes()).await;
             drop(stdin);
             child.wait_with_output().await
         };
         let output = timeout(DEADLINE, run)
             .await
-            .with_context(|| format!("{what}: not within {} s", DEADLINE.as_secs()))?
+            .with_context(|| format!("{what}: timed out after {} s", DEADLINE.as_secs()))?
             .context("run kubectl")?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{what} on {}: {}", self.name, said.trim());
-        String::from_utf8(output.stdout).with_context(|| format!("{what} printed something else than UTF-8"))
+        String::from_utf8(output.stdout).with_context(|| format!("the output of {what} is not UTF-8"))
     }
 
-    /// `kubectl apply -f -` of a document or several.
+    /// Applies one or more YAML documents with `kubectl apply -f -`.
     pub async fn apply(&self, manifests: &str) -> Result<String> {
         self.run_with_input(&["apply", "-f", "-"], manifests).await
     }

@@ -1,20 +1,19 @@
-//! The harness of the end-to-end tests: real peers around the real binaries.
+//! The end-to-end test harness, which runs the Windlass binaries against real external services.
 //!
-//! A test is one `#[test]` function that returns [`scenario`]`(async { ... })`. In it:
-//! - [`ControlPlane`] is a real Kubernetes control plane (kube-apiserver, etcd,
-//!   kube-controller-manager; kwok plays the node) on loopback;
-//! - [`GitServer`] and [`GitRepo`] are a Git host over smart HTTP and a work tree of it;
-//! - [`OciRegistry`] is an OCI registry that wants a password, for charts;
-//! - [`S3Server`] is an S3-compatible store that checks signatures;
-//! - [`IdentityProvider`] is an OpenID provider;
-//! - [`Process`] is a program under test, with its log, to be killed and restarted;
-//! - [`Binaries`] are the binaries of this workspace, [`Tools`] those of the peers;
-//! - [`wait_until`] polls what can only be polled, with a deadline;
-//! - [`skip`] says what did not run, and why.
+//! A test is a `#[test]` function that returns [`scenario`]`(async { ... })`. It can use:
+//! - [`ControlPlane`]: a real Kubernetes control plane (kube-apiserver, etcd, kube-controller-manager, and kwok as the
+//!   node);
+//! - [`GitServer`] and [`GitRepo`]: a smart HTTP Git server, and a work tree that pushes to it;
+//! - [`OciRegistry`]: a password-protected OCI registry;
+//! - [`S3Server`]: an S3-compatible server that checks signatures;
+//! - [`IdentityProvider`]: an OpenID Connect provider;
+//! - [`Process`]: a child process with a log, which can be killed and restarted;
+//! - [`Binaries`] and [`Tools`]: the paths of the Windlass binaries and of the external tools;
+//! - [`wait_until`]: polling with a timeout;
+//! - [`skip`]: reporting of skipped tests.
 //!
-//! Everything lives in a [`Workdir`] below the temporary directory and ends when its
-//! value is dropped, or when the test process dies. `WINDLASS_KEEP=1` keeps the files.
-//! Nothing here listens on, or speaks to, anything but loopback.
+//! Files are stored in a temporary [`Workdir`]. Each service stops when its value is dropped or the test process dies.
+//! `WINDLASS_KEEP=1` keeps the files. All services use only the loopback interface.
 
 mod binaries;
 mod git;

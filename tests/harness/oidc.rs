@@ -1,4 +1,5 @@
-//! An OpenID provider on loopback, over TLS: that of `github.com/zitadel/oidc`. `tests/tools/oidc` says whom it knows.
+//! A local OpenID Connect provider over TLS, based on `github.com/zitadel/oidc`. `tests/tools/oidc` defines its users
+//! and clients.
 
 use std::{path::Path, process::Command};
 
@@ -9,21 +10,21 @@ use windlass_chaos::host::{Process, START_DEADLINE, free_port, wait_until};
 
 use crate::tools;
 
-/// A running provider. Dropping it ends it.
+/// A running OpenID Connect provider. Dropping it stops the process.
 #[derive(Debug)]
 pub struct IdentityProvider {
     pub issuer: String,
-    /// In PEM: what has signed its certificate, and those for clients in its folder.
+    /// The PEM root certificate that signed the provider's certificate and the client certificates in its directory.
     pub root: String,
     client: Client,
     _process: Process,
 }
 
 impl IdentityProvider {
-    /// The address of who signs in.
+    /// The email address of the test user.
     pub const EMAIL: &str = "test-user2@zitadel.ch";
 
-    /// Starts one that sends browsers back to `callback`.
+    /// Starts a provider that redirects browsers to `callback` after login.
     pub async fn start(folder: &Path, callback: &str) -> Result<Self> {
         windlass_transport::install_crypto_provider();
         std::fs::create_dir_all(folder)?;
@@ -44,7 +45,7 @@ impl IdentityProvider {
         Ok(Self { issuer, root, client, _process: process })
     }
 
-    /// Does what a person does in a browser that was sent to `url`; gives where it is sent back to.
+    /// Logs in as the test user at the authorization URL `url`, as a browser would. Returns the resulting redirect URL.
     pub async fn sign_in(&self, url: &str) -> Result<Url> {
         let form = self.visit(url).await?;
         let (_, id) = form.query_pairs().find(|(name, _)| name == "authRequestID").with_context(|| form.to_string())?;
@@ -53,17 +54,17 @@ impl IdentityProvider {
         self.visit(next(request.body(filled).send().await?).await?.as_str()).await
     }
 
-    /// Where one of its pages leads.
+    /// Requests one of the provider's URLs, and returns the redirect target.
     pub async fn visit(&self, url: &str) -> Result<Url> {
         next(self.client.get(url).send().await?).await
     }
 
-    /// A list sets everybody's groups, null locks everybody out.
+    /// Sets the groups of all users to a JSON list, or locks out all users if `groups` is null.
     pub async fn set_groups(&self, groups: &Value) -> Result<()> {
         self.post("groups", groups).await.map(drop)
     }
 
-    /// A token with these claims, signed with its key.
+    /// Returns a JWT with these claims, signed with the provider's key.
     pub async fn sign(&self, claims: &Value) -> Result<String> {
         self.post("sign", claims).await
     }
@@ -77,6 +78,10 @@ impl IdentityProvider {
 async fn next(answer: Response) -> Result<Url> {
     match answer.headers().get(header::LOCATION) {
         Some(location) => Ok(answer.url().join(location.to_str()?)?),
-        None => anyhow::bail!("the provider answers {}: {}", answer.status(), answer.text().await?),
+        None => anyhow::bail!(
+            "expected a redirect, but the provider responded with {}: {}",
+            answer.status(),
+            answer.text().await?
+        ),
     }
 }

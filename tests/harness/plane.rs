@@ -1,9 +1,9 @@
-//! A real Kubernetes control plane on loopback: kube-apiserver and
-//! kube-controller-manager over etcd, with kwok playing one node.
+//! A real local Kubernetes control plane: kube-apiserver, kube-controller-manager and etcd, with one node simulated by
+//! kwok.
 //!
-//! RBAC is on, service accounts get real tokens, controllers and garbage collection run.
-//! What is missing: a scheduler (an admission policy puts every pod on the one node),
-//! networking, and containers (kwok reports pods as running; see `plane/stages.yaml`).
+//! RBAC, ServiceAccount tokens, controllers and garbage collection work. There is no networking and no scheduler: an
+//! admission policy assigns every Pod to the node. Containers do not run; kwok only reports Pod status (see
+//! `plane/stages.yaml`).
 
 mod credentials;
 mod etcd;
@@ -27,12 +27,12 @@ use crate::{Kubectl, Process, START_DEADLINE, Tools, Workdir, free_port, wait_un
 
 const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
 
-/// A running control plane. Dropping it ends its processes.
+/// A running Kubernetes control plane. Dropping it stops its processes.
 pub struct ControlPlane {
     name: String,
     url: String,
     client: Client,
-    // Dropped in this order, so that nobody complains about a lost server for long.
+    // Fields are dropped in order, so clients stop before the servers that they use.
     node: Option<Process>,
     controllers: Option<Process>,
     api_server: Process,
@@ -43,54 +43,52 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Starts a control plane over its own etcd; `name` is a DNS label.
+    /// Starts a control plane with its own etcd. `name` must be a DNS label.
     pub async fn start(name: &str) -> Result<Self> {
         let etcd = Arc::new(Etcd::start().await?);
         Self::start_over(etcd, name).await
     }
 
-    /// Starts several side by side over one etcd: cheaper than one by one. They are as
-    /// separate as with an etcd each, except in time of load.
+    /// Starts several control planes concurrently on one etcd, which is cheaper than one etcd each. Their data is
+    /// isolated.
     pub async fn start_all<const N: usize>(names: [&str; N]) -> Result<[Self; N]> {
         let etcd = Arc::new(Etcd::start().await?);
         let planes = try_join_all(names.map(|name| Self::start_over(Arc::clone(&etcd), name))).await?;
         planes.try_into().ok().context("as many planes as names")
     }
 
-    /// The name, as given at the start.
+    /// Returns the name that the control plane was started with.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// `https://127.0.0.1:PORT`; the same after an outage.
+    /// Returns the API server's URL, `https://127.0.0.1:PORT`, which survives a restart.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// A kubeconfig of the administrator (group `system:masters`).
+    /// Returns the path of the administrator's kubeconfig (group `system:masters`).
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
         self.dir.join(ADMIN_KUBECONFIG)
     }
 
-    /// A client of the administrator.
+    /// Returns a client that is authenticated as the administrator.
     #[must_use]
     pub fn client(&self) -> Client {
         self.client.clone()
     }
 
-    /// A kubeconfig with a fresh token of a service account that exists, valid for an
-    /// hour: what a pod with that account may do, RBAC included.
+    /// Writes a kubeconfig with a one-hour token for an existing ServiceAccount, and returns its path.
     pub async fn service_account_kubeconfig(&self, namespace: &str, name: &str) -> Result<PathBuf> {
         let token = self.kubectl(&["create", "token", name, "--namespace", namespace]).await?;
         let config = kubeconfig(&self.name, &self.url, &authority(&self.dir)?, token.trim());
         self.dir.write(format!("{namespace}-{name}.kubeconfig"), config.to_string())
     }
 
-    /// Runs the real kubectl as the administrator; gives what it printed. A failure is an
-    /// error with what it said.
+    /// Runs kubectl as the administrator and returns its stdout. If it fails, the error contains its stderr.
     pub async fn kubectl(&self, arguments: &[&str]) -> Result<String> {
         self.kubectl.run(arguments).await
     }
@@ -100,24 +98,23 @@ impl ControlPlane {
         self.kubectl.run_with_input(arguments, input).await
     }
 
-    /// `kubectl apply -f -` of a document or several.
+    /// Applies one or more YAML documents with `kubectl apply -f -`.
     pub async fn apply(&self, manifests: &str) -> Result<String> {
         self.kubectl.apply(manifests).await
     }
 
-    /// Kills the API server: an outage. Everything else keeps running and retries.
+    /// Kills the API server to simulate an outage. The other components keep running.
     pub fn stop_api_server(&mut self) -> Result<()> {
         self.api_server.kill()
     }
 
-    /// Ends the outage under the same URL, with the same certificate and data, and waits
-    /// until the API server is ready.
+    /// Restarts the API server with the same URL, certificate and data, and waits until it is ready.
     pub async fn start_api_server(&mut self) -> Result<()> {
         self.api_server.restart()?;
         self.wait_until_ready().await
     }
 
-    /// The API server's process, to pause it or to measure it.
+    /// Returns the API server's process, for pausing or measuring it.
     pub fn api_server(&mut self) -> &mut Process {
         &mut self.api_server
     }
@@ -188,23 +185,24 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Makes the node, starts kwok, and waits until a pod would run.
+    /// Starts kwok, creates the node, and waits until Pods can run on it.
     async fn start_node(&mut self) -> Result<()> {
         let mut command = Command::new(self.tools.path("kwok")?);
         command.arg("--kubeconfig").arg(self.kubeconfig()).arg("--config").arg(self.dir.join("stages.yaml")).args([
             "--manage-all-nodes=true",
-            "--node-lease-duration-seconds=0", // nobody reads leases here
+            "--node-lease-duration-seconds=0", // Nothing uses node leases here.
         ]);
-        command.env("HOME", self.dir.path()); // it would read its configuration there
+        command.env("HOME", self.dir.path()); // Keeps kwok from reading the user's configuration.
         self.node = Some(start_peer(&self.name, "kwok", &self.dir, command)?);
         self.kubectl_with_input(&["create", "-f", "-"], include_str!("plane/node.yaml")).await?;
 
-        let what = format!("{}: a node that takes pods", self.name);
+        let what = format!("{}: a node that accepts Pods", self.name);
         wait_until(START_DEADLINE, what, async || {
             for process in [&mut self.controllers, &mut self.node].into_iter().flatten() {
                 process.ensure_running()?;
             }
-            // Needs the default service account, so the controllers too, and the policy.
+            // This succeeds only once the controllers have created the default ServiceAccount and the admission policy
+            // is active.
             let probe = ["run", "probe", "--image=probe", "--dry-run=server", "--output=jsonpath={.spec.nodeName}"];
             let node = self.kubectl(&probe).await?;
             ensure!(node == "node-0", "the pod is on node {node:?}");
@@ -229,14 +227,13 @@ impl fmt::Debug for ControlPlane {
     }
 }
 
-/// Makes the administrator's kubeconfig and client as soon as the API server has made its
-/// certificate.
+/// Waits for the API server's certificate, then writes the administrator's kubeconfig and returns a client.
 async fn connect(name: &str, url: &str, token: &str, dir: &Workdir, server: &mut Process) -> Result<Client> {
     let what = format!("{name}: the certificate of the API server");
     wait_until(START_DEADLINE, what, async || {
         server.ensure_running()?;
-        // The key is written after the certificate, so that then both are whole.
-        ensure!(dir.join("certificates/apiserver.key").is_file(), "not there");
+        // The key is written after the certificate, so its presence means that the certificate is complete.
+        ensure!(dir.join("certificates/apiserver.key").is_file(), "the key file does not exist yet");
         Ok(Some(()))
     })
     .await?;
@@ -265,7 +262,7 @@ fn api_server_command(tools: &Tools, dir: &Workdir, etcd: &Etcd, name: &str, por
         "--bind-address=127.0.0.1",
         "--advertise-address=127.0.0.1",
         &format!("--secure-port={port}"),
-        // It signs its own certificate and keeps it there over restarts.
+        // The API server generates a self-signed certificate here and reuses it after a restart.
         &file("cert-dir", &dir.join("certificates")),
         &file("token-auth-file", &dir.join("tokens.csv")),
         "--authorization-mode=RBAC",
@@ -273,7 +270,7 @@ fn api_server_command(tools: &Tools, dir: &Workdir, etcd: &Etcd, name: &str, por
         &file("service-account-key-file", &keys),
         &file("service-account-signing-key-file", &keys),
         "--service-cluster-ip-range=10.0.0.0/16",
-        "--endpoint-reconciler-type=none", // a loopback address is no endpoint
+        "--endpoint-reconciler-type=none", // A loopback address is not a valid endpoint.
         "--disable-admission-plugins=TaintNodesByCondition", // the node would stay tainted
         "--allow-privileged=true",
         "--shutdown-watch-termination-grace-period=0s",

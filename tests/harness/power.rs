@@ -1,13 +1,12 @@
-//! Power loss: what a disk holds when the power goes at any moment, and the load that is on it then.
+//! Simulates the disk contents after a power cut, and provides the workload for the power-loss tests.
 //!
-//! The rules, stricter than common file systems:
-//! - the content and length of a file are safe when `fsync` or `fdatasync` of that file has returned, as they were when
-//!   it was called; `sync_file_range` makes nothing safe;
-//! - a name (made, renamed, removed, linked) is safe when `fsync` of its folder has returned; syncing the file does not
-//!   make its name safe;
-//! - of everything else any part may be there: none, all, any sectors of 512 bytes of any writes (later ones without
-//!   earlier ones), lengths set or not, and of the changes of each folder any first part (file systems with a journal
-//!   keep their order).
+//! The model is stricter than common file systems:
+//! - A file's content and length are durable once `fsync` or `fdatasync` on it returns, as of the time of the call.
+//!   `sync_file_range` makes nothing durable.
+//! - A created, renamed, removed or linked name is durable once `fsync` on its directory returns. Syncing the file is
+//!   not enough.
+//! - Any subset of the other changes may survive: any 512-byte sectors of any writes, in any order, and any length
+//!   changes. Changes to one directory survive only as a prefix, because journaling file systems keep their order.
 
 mod group;
 mod image;
@@ -22,18 +21,18 @@ pub use self::{
     tally::Tally,
 };
 
-/// Chance from a seed (SplitMix64).
+/// A seeded random number generator (SplitMix64).
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The same seed gives the same numbers.
+    /// Creates a generator. The same seed yields the same sequence.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Any number.
+    /// Returns the next random number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -42,19 +41,19 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `limit`, 0 for 0.
+    /// Returns a random number below `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: usize) -> usize {
         let limit = u64::try_from(limit).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.draw() % limit).unwrap_or_default()
     }
 
-    /// True in `percent` of 100 cases.
+    /// Returns true with a probability of `percent` percent.
     pub fn chance(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }
 }
 
-/// The blob with a number; its content follows from it.
+/// Returns the digest and content of a test blob, derived deterministically from its number.
 #[must_use]
 pub fn blob(number: u64) -> (BlobDigest, Bytes) {
     let length = usize::try_from(number.wrapping_mul(7_919) % 20_000).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! An OCI registry on loopback with charts and artifacts, which lets nobody read without a password.
+//! A local, password-protected OCI registry for Helm charts and artifacts.
 
 use std::{fs, path::Path, process::Command};
 
@@ -12,10 +12,10 @@ use crate::tools;
 
 const USERNAME: &str = "windlass";
 const PASSWORD: &str = "secret-of-the-tests";
-/// Of the password, by bcrypt at its least cost.
+/// The bcrypt hash of `PASSWORD`, at the lowest cost.
 const PASSWORD_HASH: &str = "$2b$04$abcdefghijklmnopqrstuu5Oj6iYtjOGoAJOnt1XZtn1dSgXVwCpG";
 
-/// A running registry. Dropping it ends it.
+/// A running OCI registry. Dropping it stops the process.
 #[derive(Debug)]
 pub struct OciRegistry {
     process: Process,
@@ -24,25 +24,25 @@ pub struct OciRegistry {
     client: Client,
 }
 
-/// A certificate and its key as PEM, good for both sides of a connection.
+/// A PEM certificate and key that can serve as both a TLS server and a TLS client identity.
 #[derive(Debug)]
 pub struct Certified {
     pub certificate: String,
     pub key: String,
-    /// What signed it.
+    /// The PEM root certificate of the chain.
     pub root: String,
 }
 
 impl OciRegistry {
-    /// Starts one that keeps its content in `folder`.
+    /// Starts a plain HTTP registry that stores its content in `folder`.
     ///
     /// # Errors
-    /// When it cannot be built, or does not start.
+    /// Fails if the registry cannot be built or does not start.
     pub async fn start(folder: &Path) -> Result<Self> {
         Self::start_with(folder, None).await
     }
 
-    /// Starts one that talks to clients with a certificate only.
+    /// Starts an HTTPS registry that requires a client certificate issued under `certified.root`.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -81,7 +81,7 @@ impl OciRegistry {
         fs::write(&settings, config.to_string())?;
         let mut command = Command::new(tools::built("registry", "registry")?);
         command.arg("serve").arg(&settings).current_dir(folder);
-        // It would look for a collector of traces.
+        // Otherwise the registry tries to connect to a trace collector.
         command.env("OTEL_TRACES_EXPORTER", "none");
         let process = Process::start("registry", folder, command)?.into_peer();
         let mut registry = Self {
@@ -94,31 +94,31 @@ impl OciRegistry {
         Ok(registry)
     }
 
-    /// `host:port`, as Applications name a registry.
+    /// Returns the registry's `host:port`, as used in an Application's `repoURL`.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// User name and password.
+    /// Returns the username and password that the registry accepts.
     #[must_use]
     pub const fn credentials(&self) -> (&'static str, &'static str) {
         (USERNAME, PASSWORD)
     }
 
-    /// Publishes a chart's archive under a tag, as `helm push` does.
+    /// Pushes a chart archive under a tag, as `helm push` does.
     ///
     /// # Errors
-    /// When the registry refuses it.
+    /// Fails if the registry rejects it.
     pub async fn push_chart(&self, name: &str, tag: &str, archive: &[u8]) -> Result<()> {
         let layers = [("cncf.helm.chart.content.v1.tar+gzip", archive)];
         self.push(name, tag, "cncf.helm.config.v1+json", &layers).await.map(drop)
     }
 
-    /// Publishes archives of directories under a tag, as `oras push` does; gives the digest of their manifest.
+    /// Pushes archives as the layers of an artifact, as `oras push` does, and returns the manifest digest.
     ///
     /// # Errors
-    /// When the registry refuses them.
+    /// Fails if the registry rejects them.
     pub async fn push_files(&self, name: &str, tag: &str, archives: &[&[u8]]) -> Result<String> {
         let layers: Vec<_> = archives.iter().map(|archive| ("oci.image.layer.v1.tar+gzip", *archive)).collect();
         self.push(name, tag, "oci.empty.v1+json", &layers).await
@@ -140,7 +140,7 @@ impl OciRegistry {
         let answer = request.basic_auth(USERNAME, Some(PASSWORD)).send().await?;
         let digest = answer.headers().get("docker-content-digest").cloned();
         expect_created(answer).await?;
-        Ok(digest.context("the registry names no digest")?.to_str()?.to_owned())
+        Ok(digest.context("the registry returned no digest")?.to_str()?.to_owned())
     }
 
     async fn push_blob(&self, name: &str, content: &[u8]) -> Result<String> {
@@ -149,7 +149,8 @@ impl OciRegistry {
         let digest = format!("sha256:{digest}");
         let request = self.client.post(format!("{}://{}/v2/{name}/blobs/uploads/", self.scheme, self.address));
         let begun = request.basic_auth(USERNAME, Some(PASSWORD)).send().await?;
-        let place = begun.headers().get(header::LOCATION).context("the registry takes no upload")?.to_str()?;
+        let place =
+            begun.headers().get(header::LOCATION).context("the registry returned no upload location")?.to_str()?;
         let mark = if place.contains('?') { '&' } else { '?' };
         let request = self.client.put(format!("{place}{mark}digest={digest}")).body(content.to_vec());
         expect_created(request.basic_auth(USERNAME, Some(PASSWORD)).send().await?).await?;
@@ -161,7 +162,7 @@ impl OciRegistry {
         wait_until(START_DEADLINE, "the registry", async || {
             self.process.ensure_running()?;
             let answer = client.get(&url).send().await?;
-            ensure!(answer.status().as_u16() == 401, "it lets in everybody: {}", answer.status());
+            ensure!(answer.status().as_u16() == 401, "the registry does not require a password: {}", answer.status());
             Ok(Some(()))
         })
         .await
@@ -170,6 +171,6 @@ impl OciRegistry {
 
 async fn expect_created(answer: Response) -> Result<()> {
     let status = answer.status();
-    ensure!(status.as_u16() == 201, "the registry answered {status}: {}", answer.text().await?);
+    ensure!(status.as_u16() == 201, "the registry responded with {status}: {}", answer.text().await?);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! An S3-compatible server on loopback that checks the signature of every request: versitygw over a directory.
+//! A local S3-compatible server (versitygw over a directory) that checks the signature of every request.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,12 +10,12 @@ use windlass_chaos::host::{Process, START_DEADLINE, free_port, wait_until};
 
 use crate::tools;
 
-/// Id of the one key that the server knows.
+/// The only access key ID that the server accepts.
 const ACCESS_KEY: &str = "windlass-tests";
-/// What requests are signed with.
+/// The secret access key for signing requests.
 const SECRET_KEY: &str = "secret of the tests";
 
-/// A running server. Dropping it ends it; what is stored stays in its directory.
+/// A running S3 server. Dropping it stops the process and leaves the stored objects on disk.
 #[derive(Debug)]
 pub struct S3Server {
     process: Process,
@@ -24,10 +24,10 @@ pub struct S3Server {
 }
 
 impl S3Server {
-    /// Starts one over `folder`, in which each directory of `buckets/` is a bucket; there is one, named `backups`.
+    /// Starts a server with one bucket, `backups`. Each directory in `folder/buckets/` is a bucket.
     ///
     /// # Errors
-    /// When it cannot be built, or does not start.
+    /// Fails if the server cannot be built or does not start.
     pub async fn start(folder: &Path) -> Result<Self> {
         let (root, meta) = (folder.join("buckets"), folder.join("meta"));
         std::fs::create_dir_all(root.join("backups")).context("make the bucket")?;
@@ -35,7 +35,7 @@ impl S3Server {
         let address = format!("127.0.0.1:{}", free_port()?);
         let mut command = Command::new(tools::built("s3", "versitygw")?);
         command.args(["--quiet", "--access", ACCESS_KEY, "--secret", SECRET_KEY, "--port", &address, "posix"]);
-        // Not every temporary directory knows extended attributes.
+        // Store metadata in a sidecar directory, because not every file system supports extended attributes.
         command.arg("--sidecar").arg(meta).arg(&root).current_dir(folder);
         let process = Process::start("versitygw", folder, command)?.into_peer();
         let mut server = Self { process, root, url: format!("http://{address}") };
@@ -43,36 +43,36 @@ impl S3Server {
         Ok(server)
     }
 
-    /// Its URL.
+    /// Returns the server's endpoint URL.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Id and secret of its key.
+    /// Returns the access key ID and the secret access key.
     #[must_use]
     pub const fn keys(&self) -> (&'static str, &'static str) {
         (ACCESS_KEY, SECRET_KEY)
     }
 
-    /// Where the objects of a bucket lie as files.
+    /// Returns the directory in which a bucket's objects are stored as files.
     #[must_use]
     pub fn bucket(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
 
-    /// Ends it at once.
+    /// Kills the server.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// Fails if the process cannot be killed.
     pub fn kill(&mut self) -> Result<()> {
         self.process.kill()
     }
 
-    /// Starts it again at the same address.
+    /// Restarts the server on the same address and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not start.
+    /// Fails if it does not start.
     pub async fn restart(&mut self) -> Result<()> {
         self.process.restart()?;
         self.ready().await
@@ -83,9 +83,13 @@ impl S3Server {
         let (client, url) = (reqwest::Client::new(), self.url.clone());
         wait_until(START_DEADLINE, "the S3 server", async || {
             self.process.ensure_running()?;
-            // Any answer is one: a request without a signature is refused.
+            // A ready server rejects this unsigned request with 403.
             let answer = client.get(&url).send().await?;
-            ensure!(answer.status().as_u16() == 403, "it takes requests without a signature: {}", answer.status());
+            ensure!(
+                answer.status().as_u16() == 403,
+                "the server did not reject an unsigned request: {}",
+                answer.status()
+            );
             Ok(Some(()))
         })
         .await

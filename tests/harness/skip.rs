@@ -1,9 +1,8 @@
-//! The one way in which a test says that it does not run, or not all of it: a line `skipped: TEST: REASON`, which `.ci/test`
-//! counts and lists at its end.
+//! Reports skipped tests as `skipped: TEST: REASON` lines, which `.ci/test` counts and lists.
 //!
-//! The tests of crates that must not depend on this harness include the file by its path.
+//! Crates that must not depend on this harness include the file with `#[path]`.
 
-#![allow(dead_code, unreachable_pub, reason = "each test program that includes this file uses a part of it")]
+#![allow(dead_code, unreachable_pub, reason = "each test binary that includes this file uses only part of it")]
 
 use std::{
     env,
@@ -12,43 +11,45 @@ use std::{
     thread,
 };
 
-/// `../shared/NAME` beside the checkout: examples that are not ours to publish, which a fresh clone therefore lacks.
+/// Returns the directory `../shared/NAME` next to the checkout, or reports a skip if it is missing.
+///
+/// It contains external examples that the project may not publish, so a fresh clone lacks it.
 pub fn shared(name: &str) -> Option<PathBuf> {
     let crate_folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let checkout = crate_folder.ancestors().find(|folder| folder.join("Cargo.lock").is_file());
     let examples = checkout.and_then(Path::parent).map(|beside| beside.join("shared").join(name));
     let found = examples.filter(|folder| folder.is_dir());
     if found.is_none() {
-        skipped(&format!("../shared/{name} is not beside this checkout"));
+        skipped(&format!("../shared/{name} does not exist next to this checkout"));
     }
     found
 }
 
-/// The program that an environment variable names, with which a test compares our results.
+/// Returns the path in an environment variable that names an external tool, or reports a skip if it is not set.
 pub fn peer(variable: &str) -> Option<PathBuf> {
     let program = env::var_os(variable).map(PathBuf::from);
     if program.is_none() {
-        without_peer(&format!("{variable} names no program to compare with"));
+        without_peer(&format!("{variable} is not set to the path of the required tool"));
     }
     program
 }
 
-/// A peer is missing. Where `WINDLASS_PEERS=required` says that all of them are installed, as in `.ci/test`, the test fails.
+/// Reports a skip because an external tool is missing. Panics instead if `WINDLASS_PEERS=required`, as in `.ci/test`.
 pub fn without_peer(reason: &str) {
     let required = env::var_os("WINDLASS_PEERS").is_some_and(|wish| wish == "required");
     assert!(!required, "WINDLASS_PEERS=required, but {reason}");
     skipped(reason);
 }
 
-/// The current test ends early, or leaves a part out.
+/// Reports that the current test is skipped, in whole or in part.
 pub fn skipped(reason: &str) {
     let test = thread::current();
     let line = format!("skipped: {}: {reason}\n", test.name().unwrap_or("a test"));
-    // Not with `eprintln`: what a test prints is not shown when it passes. Nobody misses the line where stderr is closed.
+    // Write directly, because the test runner hides `eprintln` output of passing tests. A closed stderr is ignored.
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
-/// Returns `long` in a run of `.ci/test --long`, and `short` otherwise: the size of a slow suite.
+/// Selects the size of a slow suite: returns `long` under `.ci/test --long`, and `short` otherwise.
 pub fn short_or_long<T>(short: T, long: T) -> T {
     if env::var_os("WINDLASS_LONG").is_some_and(|value| value == "1") { long } else { short }
 }

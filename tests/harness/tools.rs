@@ -1,7 +1,6 @@
-//! The binaries of the peers: found, or built by `tests/tools/build`.
+//! Locates the external tools that the tests need, and builds them with `tests/tools/build` if necessary.
 //!
-//! A missing peer is an error with a sentence that says what to do; a test is never
-//! skipped for it, since a skipped end-to-end test looks like a passed one.
+//! A missing tool is an error rather than a skip, because a skipped end-to-end test looks like a passed one.
 
 use std::{
     collections::BTreeMap,
@@ -13,22 +12,22 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 
-/// A directory that holds the peers' binaries.
+/// A directory that contains the binaries of the external tools.
 #[derive(Debug, Clone)]
 pub struct Tools {
     bin: PathBuf,
 }
 
 impl Tools {
-    /// Takes the directory named by `WINDLASS_TOOLS_BIN`, else runs `tests/tools/build`,
-    /// which builds them once (several minutes) and afterwards only names the directory.
+    /// Returns the directory in `WINDLASS_TOOLS_BIN`. Without that variable, runs `tests/tools/build`, which takes
+    /// several minutes the first time.
     pub fn locate() -> Result<Self> {
         static FOUND: OnceLock<Result<Tools, String>> = OnceLock::new();
         FOUND.get_or_init(|| Self::find().map_err(|error| format!("{error:#}"))).clone().map_err(|error| anyhow!(error))
     }
 
-    /// The path of a peer: `kube-apiserver`, `kube-controller-manager`, `kubectl`, `etcd`,
-    /// `kwok`, `kustomize` or `githttp`.
+    /// Returns the path of `kube-apiserver`, `kube-controller-manager`, `kubectl`, `etcd`, `kwok`, `kustomize` or
+    /// `githttp`.
     pub fn path(&self, name: &str) -> Result<PathBuf> {
         let path = self.bin.join(name);
         ensure!(
@@ -39,7 +38,7 @@ impl Tools {
         Ok(path)
     }
 
-    /// The directory, to be put on a `PATH`.
+    /// Returns the directory, for example to add it to `PATH`.
     #[must_use]
     pub fn bin(&self) -> &Path {
         &self.bin
@@ -51,7 +50,7 @@ impl Tools {
             return Ok(Self { bin });
         }
         let script = workspace_root().join("tests/tools/build");
-        // What the script says about a build of minutes goes to the terminal.
+        // Show the script's progress, because the build can take minutes.
         let output = Command::new(&script)
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
@@ -59,8 +58,8 @@ impl Tools {
             .with_context(|| format!("run {}", script.display()))?;
         ensure!(
             output.status.success(),
-            "the end-to-end tests need their peers, and tests/tools/build failed ({}): \
-             it needs bash, Go and, the first time, the Go module proxy",
+            "failed to build the tools for the end-to-end tests with tests/tools/build ({}): it needs bash, Go \
+             and, the first time, the Go module proxy",
             output.status
         );
         let stdout = String::from_utf8(output.stdout).context("tests/tools/build")?;
@@ -69,14 +68,15 @@ impl Tools {
     }
 }
 
-/// A peer with a Go module of its own: in `WINDLASS_TOOLS_BIN`, or built once by `tests/tools/<module>/build`.
+/// Returns the path of a tool that has its own Go module: from `WINDLASS_TOOLS_BIN`, or built once by
+/// `tests/tools/<module>/build`.
 pub fn built(module: &str, name: &str) -> Result<PathBuf> {
     let given = env::var_os("WINDLASS_TOOLS_BIN").map(|folder| Path::new(&folder).join(name));
     if let Some(program) = given.filter(|program| program.is_file()) {
         return Ok(program);
     }
     static FOUND: Mutex<BTreeMap<String, PathBuf>> = Mutex::new(BTreeMap::new());
-    // Held while it is built: whoever needs it, too, has nothing else to do.
+    // Keep the lock during the build, so that concurrent tests wait instead of building the tool again.
     let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(folder) = found.get(module) {
         return Ok(folder.join(name));
@@ -96,7 +96,7 @@ pub fn built(module: &str, name: &str) -> Result<PathBuf> {
     Ok(Path::new(folder).join(name))
 }
 
-/// The root of the checkout.
+/// Returns the root directory of the repository.
 #[must_use]
 pub fn workspace_root() -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));

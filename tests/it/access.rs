@@ -103,7 +103,13 @@ fn tenants_on_one_hub_are_isolated() -> Result<()> {
         ensure!(bank.kubectl(&format!("get rollouts,secrets {names}"), "").await?.is_empty());
         let rollout = shop.kubectl(&format!("get rollouts {names}"), "").await?;
         let refused = shop.kubectl(&format!("annotate rollout {rollout} windlass.io/decision=approve"), "").await;
-        ensure!(refused.err().context("a tenant approved a rollout without the override permission")?.to_string().contains("applications, override, shop/shop/web"));
+        ensure!(
+            refused
+                .err()
+                .context("a tenant approved a rollout without the override permission")?
+                .to_string()
+                .contains("applications, override, shop/shop/web")
+        );
         for (question, may) in
             [("delete app/web", true), ("list app -n bank", false), ("get secrets", false), ("* *", false)]
         {

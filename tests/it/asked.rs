@@ -62,7 +62,10 @@ impl Site {
         self.fleet.change(name, |application| application["operation"] = json!({"sync": sync})).await?;
         let ended = self.fleet.until(name, |application| {
             let state = &application["status"]["operationState"];
-            ensure!(application["operation"].is_null() && state["operation"]["info"] != before, "the operation has not started");
+            ensure!(
+                application["operation"].is_null() && state["operation"]["info"] != before,
+                "the operation has not started"
+            );
             ensure!(state["finishedAt"].is_string(), "the operation has not finished");
             Ok(())
         });

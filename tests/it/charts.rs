@@ -61,7 +61,10 @@ fn charts_come_from_a_registry_with_a_password() -> Result<()> {
             ensure!(version.as_str() == expect, "{revision}: {version}");
             let tree = sources.tree(&repository, &version).await?;
             let metadata = tree.read("Chart.yaml")?.context("the chart has no Chart.yaml")?;
-            ensure!(String::from_utf8_lossy(&metadata).contains(expect), "{revision}: got the files of another version");
+            ensure!(
+                String::from_utf8_lossy(&metadata).contains(expect),
+                "{revision}: got the files of another version"
+            );
         }
         let absent = sources.resolve(&repository, "3.x").await;
         ensure!(matches!(absent, Err(SourceError::UnknownVersion { .. })), "{absent:?}");

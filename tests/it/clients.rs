@@ -62,7 +62,8 @@ pub(crate) struct Place {
 impl Place {
     pub(crate) async fn start() -> Result<Self> {
         let program = Binaries::locate()?.path("windlass-hub")?;
-        let programs = Programs::within(program.parent().context("the hub binary has no parent directory")?.to_path_buf());
+        let programs =
+            Programs::within(program.parent().context("the hub binary has no parent directory")?.to_path_buf());
         let options = GroupOptions { programs, size: 3, seed: 1, network: Network::Direct, environment: Vec::new() };
         let group = Group::start(options).await?;
         let front = Front::start(group.agents()).await?;
@@ -132,7 +133,9 @@ fn fuzzing_by_schema_finds_no_server_error() -> Result<()> {
         let Some(schemathesis) = followers::python("st")? else { return Ok(()) };
         let mut place = Place::start().await?;
         let read = windlass_protocol::yaml::value(&std::fs::read_to_string(&place.kubeconfig)?)?;
-        let text = |pointer: &str| read.pointer(pointer).and_then(Value::as_str).context("the kubeconfig lacks a required field");
+        let text = |pointer: &str| {
+            read.pointer(pointer).and_then(Value::as_str).context("the kubeconfig lacks a required field")
+        };
         let roots = base64::engine::general_purpose::STANDARD
             .decode(text("/clusters/0/cluster/certificate-authority-data")?)
             .context("no base64")?;
@@ -267,7 +270,11 @@ fn check(log: &Log, attempts: &Attempts) -> Result<()> {
         let known = attempts.counters.get(&key).is_some_and(|counters| counters.contains(&counter));
         ensure!(known, "{}: {resource} {name} has the counter {counter}, which was never written", log.name);
         let before = newest.insert(key, counter).unwrap_or_default();
-        ensure!(before <= counter, "{}: the counter of {resource} {name} decreased from {before} to {counter}", log.name);
+        ensure!(
+            before <= counter,
+            "{}: the counter of {resource} {name} decreased from {before} to {counter}",
+            log.name
+        );
     }
     Ok(())
 }

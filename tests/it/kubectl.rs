@@ -144,7 +144,10 @@ async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
     let merge_patch = r#"{"metadata":{"labels":{"m":"x"}}}"#;
     kubectl.run(&[&in_argocd("patch")[..], &["--type=merge", "-p", merge_patch]].concat()).await?;
     let strategic = kubectl.run(&[&in_argocd("patch")[..], &["--type=strategic", "-p", merge_patch]].concat()).await;
-    ensure!(strategic.is_ok() != resource.contains(".io"), "strategic merge patch must work only for core kinds: {strategic:?}");
+    ensure!(
+        strategic.is_ok() != resource.contains(".io"),
+        "strategic merge patch must work only for core kinds: {strategic:?}"
+    );
     let both = ["-o", "jsonpath={.metadata.labels.l}{.metadata.labels.m}"];
     let labels = kubectl.run(&[&in_argocd("get")[..], &both].concat()).await?;
     ensure!(labels == "wx", "labels: {labels}");

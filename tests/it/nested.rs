@@ -304,7 +304,10 @@ fn the_guides_platform_is_deployed() -> Result<()> {
         let denied = "do not match any of the allowed destinations in project 'chatgpt-apps'";
         let check = |application: &Value| {
             is(application, "/status/conditions/0/type", "InvalidSpecError")?;
-            ensure!(text(application, "/status/conditions/0/message").contains(denied), "the condition has an unexpected message");
+            ensure!(
+                text(application, "/status/conditions/0/message").contains(denied),
+                "the condition has an unexpected message"
+            );
             Ok(())
         };
         setting.until("chatgpt-platform", check).await?;

@@ -113,8 +113,10 @@ fn a_new_cluster_reports_why_the_earlier_commit_fails_to_render() -> Result<()> 
         wait_until(WAIT_DEADLINE, "an Event of the new Application", async || {
             let state = fleet.node.replica.state();
             let events: Vec<Value> = state.objects(Kind::Event, None).map(|(_, record)| record.value()).collect();
-            let told =
-                events.iter().find(|event| event["reason"] == "EarlierCommitFailed").context("there is no EarlierCommitFailed Event")?;
+            let told = events
+                .iter()
+                .find(|event| event["reason"] == "EarlierCommitFailed")
+                .context("there is no EarlierCommitFailed Event")?;
             let message = json::text(told, &["message"]);
             ensure!(told["involvedObject"]["name"] == "north" && message.contains("no place in the north"), "{told}");
             Ok(Some(()))

@@ -180,7 +180,7 @@ impl Keys {
         .await?;
         // Even with --force, every running hub must have the new key.
         for rotate in [&["hub", "rotate-operator-key"][..], &["hub", "rotate-operator-key", "--force"]] {
-            run("windlass", kubeconfig, rotate)?.badly(&["do not have the operator key", "node 3 (hub-3)"])?;
+            run("windlass", kubeconfig, rotate)?.badly(&["these hubs do not", "operator key", "node 3 (hub-3)"])?;
         }
         Ok(())
     }

@@ -1,10 +1,10 @@
-//! Nothing acknowledged is lost when the power goes, or the process is killed, at any moment.
+//! Tests that no acknowledged write is lost when the power fails or the process is killed.
 //!
-//! A child process works on a disk that records every write and every sync (`chaos/shim`); the disk is rebuilt as it may
-//! be after a power cut at many moments (the rules: `windlass_tests::power`), and the real code opens what is left.
+//! A child process runs on a disk that records every write and sync (`chaos/shim`). The test rebuilds possible disk
+//! images for many power cuts (see `windlass_tests::power`) and opens each with the production code.
 //!
-//! `WINDLASS_POWER_CUTS=2000 WINDLASS_POWER_SEED=7 cargo test -p windlass-tests power` tries more than the default, and
-//! other ones. A cut that fails is printed with its number and its image is kept.
+//! `WINDLASS_POWER_CUTS=2000 WINDLASS_POWER_SEED=7 cargo test -p windlass-tests power` tries more and different cuts. A
+//! failing cut is printed with its number, and its image is kept.
 
 mod damage;
 mod expect;
@@ -29,7 +29,7 @@ use windlass_tests::{
 
 use self::expect::Promises;
 
-/// Images that are checked at once.
+/// The number of disk images that are checked concurrently.
 const AT_ONCE: usize = 4;
 
 #[test]
@@ -51,7 +51,7 @@ fn a_power_cut_at_any_moment_loses_nothing_acknowledged() -> Result<()> {
     })
 }
 
-/// What a trace holds, for the record.
+/// Statistics of a disk trace, for the test's output.
 #[derive(Debug, Default)]
 struct Summary {
     writes: usize,
@@ -85,13 +85,13 @@ impl std::fmt::Display for Summary {
     }
 }
 
-/// Runs the child on a recording disk until it ends by itself; gives the trace.
+/// Runs the child process to completion on a recording disk. Returns the path of the trace.
 fn record(dir: &Workdir, seed: u64, commands: u64) -> Result<PathBuf> {
     let (data, trace) = (dir.join("data"), dir.join("trace"));
     let disk = Shim::new(&data, &dir.join("control"))?.recording(&trace);
     let mut child = child(&data, &trace, seed, commands);
     let output = child.envs(disk.environment()).output().context("run the child")?;
-    ensure!(output.status.success(), "the child ended: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "the child process failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(trace)
 }
 
@@ -101,7 +101,7 @@ fn child(data: &Path, trace: &Path, seed: u64, commands: u64) -> Command {
     command
 }
 
-/// Cuts the power `cuts` times and checks what is left with `check`; gives a line for each failure.
+/// Simulates `cuts` power cuts and runs `check` on each resulting disk image. Returns one message per failure.
 async fn cut<F>(
     dir: &Workdir,
     root: &Path,
@@ -164,7 +164,7 @@ fn verdict((number, point, rest, image, result): Verdict) -> Option<String> {
     }
 }
 
-/// A moment worth a cut: any, right behind a promise, or right before a sync.
+/// Picks a trace position for a power cut: a random one, right after an acknowledgement, or right before a sync.
 fn point(events: &[Event], random: &mut Random) -> usize {
     let any = random.below(events.len() + 1);
     let find = |wanted: fn(&Event) -> bool| {
@@ -183,10 +183,10 @@ fn wish(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// A work directory, in memory where there is such a place: what a disk does is played, not needed.
+/// Creates the temporary directory for the trace and the disk images.
 fn image_folder(name: &str) -> Result<Workdir> {
     Workdir::new(name)
 }
 
-/// How long members may take to elect a leader on a busy machine.
+/// The timeout for a leader election, long enough for a loaded machine.
 const ELECTION: Duration = Duration::from_secs(60);

@@ -1,5 +1,7 @@
-//! What released builds have stored opens with the programs of today, whole: hub data with a log and with a snapshot, backups,
-//! and the checkpoint of an agent. `tests/data/released/README.md` says what the archives hold.
+//! Tests that the current binaries can read the data of released versions: hub logs and snapshots, backups, and agent
+//! checkpoints.
+//!
+//! `tests/data/released/README.md` describes the archives.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -13,7 +15,7 @@ use windlass_tests::{Binaries, WAIT_DEADLINE, Workdir, scenario, wait_until, wor
 
 use crate::fleet::{Hub, same};
 
-/// What a person wrote, and what names an object for ever.
+/// JSON pointers to the fields that an upgrade must not change: user-written content and object identity.
 const KEPT: [&str; 7] = [
     "/metadata/uid",
     "/metadata/labels",
@@ -24,7 +26,7 @@ const KEPT: [&str; 7] = [
     "/type",
 ];
 
-/// The archives, unpacked.
+/// Unpacks each archive into a temporary directory.
 fn archives() -> Result<Vec<Workdir>> {
     let mut unpacked = Vec::new();
     for entry in fs::read_dir(workspace_root().join("tests/data/released"))? {
@@ -41,7 +43,7 @@ fn archives() -> Result<Vec<Workdir>> {
 }
 
 #[test]
-fn hub_data_opens_whole() -> Result<()> {
+fn released_hub_data_opens_without_loss() -> Result<()> {
     scenario(async {
         for archive in archives()? {
             for data in ["hub", "restored"] {
@@ -54,7 +56,7 @@ fn hub_data_opens_whole() -> Result<()> {
 }
 
 #[test]
-fn backups_restore_whole() -> Result<()> {
+fn released_backups_restore_without_loss() -> Result<()> {
     scenario(async {
         for archive in archives()? {
             let (backup, key) = (archive.join("group.windlass-backup"), archive.join("hub/operator.key"));
@@ -75,15 +77,17 @@ fn backups_restore_whole() -> Result<()> {
     })
 }
 
-/// Hubs of two releases apply the same entries while a group is upgraded, and a replica that differs stops.
+/// Checks that replaying released logs gives the same state hashes.
+///
+/// During an upgrade, hubs of two versions apply the same entries, and a hub whose state differs stops.
 #[test]
-fn commands_give_the_state_that_they_gave() -> Result<()> {
+fn replaying_released_logs_gives_the_same_state() -> Result<()> {
     for archive in archives()? {
         for entry in fs::read_dir(archive.join("logs"))? {
             let (path, mut state) = (entry?.path(), State::default());
             let (log, mut at, mut applied, mut compared) = (fs::read(&path)?, 0, 0, 0);
             let mut take = |length: usize| {
-                let taken = log.get(at..at + length).context("a log that is cut off");
+                let taken = log.get(at..at + length).context("the log is truncated");
                 at += length;
                 taken.map(<[u8]>::to_vec).map(|bytes| (bytes, at < log.len()))
             };
@@ -93,7 +97,11 @@ fn commands_give_the_state_that_they_gave() -> Result<()> {
                 let more = if length == 0 {
                     let (expected, more) = take(32)?;
                     let found = snapshot::hash(&state);
-                    ensure!(found.0 == *expected, "{}: another state after {applied} commands", path.display());
+                    ensure!(
+                        found.0 == *expected,
+                        "{}: the state hash differs after {applied} commands",
+                        path.display()
+                    );
                     compared += 1;
                     more
                 } else {
@@ -113,15 +121,15 @@ fn commands_give_the_state_that_they_gave() -> Result<()> {
 }
 
 #[test]
-fn an_agent_goes_on_from_its_checkpoint() -> Result<()> {
+fn an_agent_resumes_from_a_released_checkpoint() -> Result<()> {
     scenario(async {
         for archive in archives()? {
-            // Nothing listens there, and the cluster is empty: what appears in it comes from the checkpoint alone.
+            // No hub listens on this port and the cluster is empty, so all resources must come from the checkpoint.
             let config = Config::embedded(archive.join("agent"), vec!["127.0.0.1:1".to_owned()], None, None);
             let (cluster, shutdown) = (EmbeddedCluster::new(1), CancellationToken::new());
             let agent = tokio::spawn(run_with_cluster(config, Arc::new(cluster.clone()), shutdown.clone()));
-            wait_until(WAIT_DEADLINE, "what the checkpoint holds", async || {
-                // shop-west is held for undelete, and an agent does not heal such an Application.
+            wait_until(WAIT_DEADLINE, "the resources from the checkpoint", async || {
+                // shop-west is in its undelete period, during which the agent does not self-heal it.
                 for site in ["shop-east", "shop-north"] {
                     let key = ResourceKey {
                         group: "apps".to_owned(),
@@ -141,7 +149,8 @@ fn an_agent_goes_on_from_its_checkpoint() -> Result<()> {
     })
 }
 
-/// Copies a stored data folder to where a hub looks for its own; a restored one has neither key nor kubeconfig.
+/// Copies an archived data directory to `folder`, and adds the operator key and kubeconfig, which a restored directory
+/// lacks.
 fn take_over(archive: &Workdir, data: &str, folder: &Path) -> Result<()> {
     let copied = Command::new("cp").arg("-a").arg(archive.join(data)).arg(folder).status()?;
     ensure!(copied.success(), "the folder {data} cannot be copied");
@@ -151,7 +160,7 @@ fn take_over(archive: &Workdir, data: &str, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Compares with what the release listed; only status and revisions may have gone on.
+/// Checks that the hub still has every object that the released version listed, with unchanged `KEPT` fields.
 async fn holds_everything(hub: &Hub, archive: &Workdir) -> Result<()> {
     let mut compared = 0;
     for entry in fs::read_dir(archive.join("objects"))? {
@@ -173,7 +182,7 @@ async fn holds_everything(hub: &Hub, archive: &Workdir) -> Result<()> {
         }
     }
     ensure!(compared > 20, "only {compared} objects were compared");
-    // The blobs, too: a manifest of each kind of storage, a sealed one among them.
+    // Also check that blobs are readable, both plain manifests and an encrypted Secret.
     let (code, manifests) = hub.windlass(&["app", "manifests", "shop-east"]).await?;
     ensure!(code == 0 && manifests.contains("kind: Deployment") && manifests.contains("kind: Secret"), "{manifests}");
     Ok(())

@@ -1,4 +1,4 @@
-//! Several agent processes for one cluster, with a real hub and a real API server: only one of them writes.
+//! Tests that only one of several agent processes writes to a cluster, with a real hub and a real API server.
 
 use std::{
     fs,
@@ -19,7 +19,7 @@ use windlass_tests::{Binaries, ControlPlane, GitRepo, Process, WAIT_DEADLINE, Wo
 
 use crate::fleet::{Fleet, Join, Look, automated, revision, same};
 
-/// An account that may manage `ConfigMaps`, but not Leases.
+/// A ServiceAccount that may manage `ConfigMaps`, but not Leases.
 const WITHOUT_LEASES: &str = r"
 apiVersion: v1
 kind: ServiceAccount
@@ -42,7 +42,7 @@ struct Agent {
     data: Workdir,
 }
 
-/// A Cluster of the hub with one Application. Both, and the Application's namespace, have the same name.
+/// A registered Cluster with one Application. The Cluster, the Application and its namespace share one name.
 struct Target<'a> {
     name: &'static str,
     plane: &'a ControlPlane,
@@ -60,7 +60,7 @@ impl Agent {
         Ok(Self { process: Process::start("agent", data.path(), command)?, data })
     }
 
-    /// Starts another process with this identity, as a second Pod does.
+    /// Starts another agent process with the same identity, like a second Pod.
     fn replicate(&self, target: &Target<'_>) -> Result<Self> {
         let data = Workdir::new("replica")?;
         data.write("identity.json", fs::read_to_string(self.data.join("identity.json"))?)?;
@@ -162,7 +162,7 @@ fn one_agent_writes_to_a_cluster() -> Result<()> {
     })
 }
 
-/// Two Pods start together with one token, and keep their identity in the same Secret.
+/// Checks two agents that start concurrently with one join token and store their identity in the same Secret.
 async fn with_one_secret(fleet: &Fleet, plane: &ControlPlane) -> Result<()> {
     let target = Target::add(fleet, plane, "shared", plane.kubeconfig()).await?;
     let start = |data: &Workdir| {
@@ -206,7 +206,7 @@ async fn with_a_lease(fleet: &mut Fleet, plane: &ControlPlane) -> Result<()> {
     target.until_color("blue").await?;
     println!("measured: a standby healed drift {} ms after the active agent was killed", killed.elapsed().as_millis());
 
-    // The first process returns with a checkpoint that lacks a commit, and gets the Lease while no hub is reachable.
+    // The first process restarts with an outdated checkpoint, and gets the Lease while no hub is reachable.
     let orders = target.deploy(fleet, "orders").await?;
     fleet.hub.process.kill()?;
     first.process.restart()?;
@@ -246,7 +246,7 @@ async fn without_leases(fleet: &Fleet, plane: &ControlPlane) -> Result<()> {
     };
     fleet.hub.look.until("clusters", "", target.name, warns).await?;
 
-    // The hub admits the newer process. The older one stands by, and returns when the newer one is gone.
+    // The hub admits the newer process. The older one becomes a standby, and takes over when the newer one exits.
     let mut second = first.replicate(&target)?;
     first.until_logged("has stopped writing").await?;
     let orders = target.deploy(fleet, "orders").await?;
@@ -271,7 +271,7 @@ async fn without_leases(fleet: &Fleet, plane: &ControlPlane) -> Result<()> {
     first.until_ready(false).await?;
     ensure!(!first.process.log()?.contains("starting from the checkpoint"), "the revoked agent is active");
 
-    // A new token ends that.
+    // A new join token lets the agent enrol again.
     first.process.terminate().await?;
     target.join = fleet.hub.add_cluster(target.name, "https://unleased.example.org").await?;
     let _first = Agent::start(first.data, &target)?;

@@ -1,4 +1,5 @@
-//! Repositories as an administrator sets them up: ssh, certificates, and signatures on every way to a cluster.
+//! Tests repository access over SSH and with TLS client certificates, and commit signature checks on every deployment
+//! path.
 
 use std::process::Stdio;
 
@@ -25,7 +26,7 @@ struct Desk {
 
 impl Desk {
     fn windlass(&self, line: &str) -> Result<Said> {
-        let words = shlex::split(line).context("a quote is open")?;
+        let words = shlex::split(line).context("unbalanced quotes in the command")?;
         tokio::task::block_in_place(|| {
             run("windlass", &self.fleet.hub.kubeconfig, &words.iter().map(String::as_str).collect::<Vec<_>>())
         })
@@ -130,7 +131,7 @@ async fn with_certificates(desk: &Desk) -> Result<()> {
     desk.windlass(&format!("app create mutual --repo {url} --path app --dest-name east --dest-namespace a"))?.well()?;
     desk.shows("app manifests mutual", "green").await?;
 
-    // Neither the credentials of one project nor the mirror that they filled serve another.
+    // Another project can use neither this project's credentials nor the mirror that was fetched with them.
     desk.windlass("proj create other --src * --dest *,*")?.well()?;
     let create =
         format!("app create theirs --project other --repo {url} --path app --dest-name east --dest-namespace b");
@@ -154,7 +155,7 @@ async fn signed(desk: &Desk) -> Result<()> {
     paint(&repository, "pink", None)?;
     desk.shows("app manifests signed", "pink").await?;
 
-    // What was rendered before the project asked for signatures goes nowhere.
+    // Manifests that were rendered before the project required signatures must not be deployed.
     desk.windlass(&format!("proj add-signature-key default {}", &ann[24..]))?.well()?;
     desk.windlass("app sync signed")?.badly(&["is not signed"])?;
     desk.windlass("app set signed --sync-policy automated --validate=false")?.well()?;
@@ -175,7 +176,7 @@ async fn signed(desk: &Desk) -> Result<()> {
     desk.shows("app get signed", "is not signed").await?;
     desk.windlass(&format!("app sync signed --revision {good}"))?.well()?;
 
-    // What waits for a window while its key is withdrawn stays where it is.
+    // A commit that is waiting for a sync window must not be deployed after its signing key is removed.
     desk.windlass("proj windows add default --kind deny --schedule '* * * * *' --duration 1h --applications signed")?
         .well()?;
     paint(&repository, "black", Some(&ann))?;

@@ -1,5 +1,7 @@
-//! A bad image on two real clusters and three embedded ones, ring by ring: the first ring is seen to crash and goes back, although the
-//! leader is killed on the way, and one cluster is away throughout. Production never sees it.
+//! Tests a ring-by-ring rollout of a crashing image on two real and three simulated clusters.
+//!
+//! The first ring must roll back and production must never get the image, although the leader is killed and one cluster
+//! is disconnected.
 
 use std::time::Duration;
 
@@ -23,10 +25,11 @@ const POLICIES: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpoli
 const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets";
 
-/// Clusters with the rings that they are in; the first of `first` and `prod` are real ones.
+/// Each cluster with its ring. `lab` and `shop-us` are real clusters, and the others are simulated.
 const PLACES: [(&str, &str); 5] =
     [("lab", "first"), ("edge", "first"), ("shop-eu", "second"), ("shop-us", "prod"), ("ship", "prod")];
-/// A container has to crash three times, and a Degraded object counts after half a minute.
+/// The timeout for each wait. It is long because a container must crash three times, and a Degraded resource fails a
+/// rollout only after 30 seconds.
 const DEADLINE: Duration = Duration::from_secs(240);
 
 struct Fleet {
@@ -35,7 +38,7 @@ struct Fleet {
     edge: Embedded,
     europe: Embedded,
     america: Real,
-    /// Without an agent.
+    /// A cluster whose agent is stopped.
     ship: EmbeddedCluster,
     repository: GitRepo,
 }
@@ -68,7 +71,7 @@ impl Fleet {
         })
     }
 
-    /// A set for all of them, whose policy goes from ring to ring.
+    /// Creates an ApplicationSet for all clusters, with a RolloutPolicy that has one step per ring.
     async fn create_set(&self) -> Result<()> {
         let step = |ring: &str| json!({"name": ring, "clusters": {"matchLabels": {"ring": ring}}});
         let steps = ["first", "second", "prod"].map(step);
@@ -101,7 +104,7 @@ impl Fleet {
         self.repository.commit(tag).map(drop)
     }
 
-    /// Waits until the newest rollout is in a phase.
+    /// Waits until the newest Rollout is in `phase`, and returns it.
     async fn rollout_is(&self, phase: &str) -> Result<Value> {
         wait_until(DEADLINE, format!("a rollout that is {phase}"), async || {
             let list = self.group.must(Method::GET, ROLLOUTS, None).await?;
@@ -117,9 +120,9 @@ impl Fleet {
         .await
     }
 
-    /// Waits until an Application says that a commit is not deployed, since it still holds what failed.
+    /// Waits until an Application reports `commit` as quarantined because it still contains a failed change.
     async fn is_held(&self, application: &str, commit: &str) -> Result<()> {
-        wait_until(DEADLINE, format!("{commit} to be held"), async || {
+        wait_until(DEADLINE, format!("{commit} to be quarantined"), async || {
             let path = format!("{APPLICATIONS}/{application}");
             let application = self.group.must(Method::GET, &path, None).await?;
             let conditions = application["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -133,14 +136,14 @@ impl Fleet {
         .await
     }
 
-    /// Whether all that can be reached run this: the ship is at sea.
+    /// Checks that all connected clusters run the image `tag`, and that the disconnected cluster `ship` runs nothing.
     async fn all_run(&self, tag: &str) -> Result<()> {
         let runs = self.runs().await?;
         ensure!(runs == [tag, tag, tag, tag, ""], "{runs:?}");
         Ok(())
     }
 
-    /// The tags of what runs, in the order of [`PLACES`].
+    /// Returns the image tag that each cluster runs, in the order of [`PLACES`].
     async fn runs(&self) -> Result<[String; 5]> {
         let (lab, america) = (deployment(&self.lab).await?, deployment(&self.america).await?);
         let embedded = |cluster: &EmbeddedCluster| {
@@ -197,7 +200,7 @@ fn tag(deployment: &Value) -> String {
 }
 
 #[test]
-fn a_bad_image_stays_in_its_ring_and_goes_back_without_the_leader() -> Result<()> {
+fn a_bad_image_stays_in_its_ring_and_is_rolled_back_after_a_leader_change() -> Result<()> {
     scenario(async {
         let mut fleet = Fleet::start().await?;
         fleet.commit("1")?;
@@ -216,7 +219,7 @@ fn a_bad_image_stays_in_its_ring_and_goes_back_without_the_leader() -> Result<()
         ensure!(changes == 1, "production was changed {changes} times: {rollout}");
         fleet.group.restart(leader)?;
 
-        // Whatever another commit brings, the same image would crash again.
+        // An unrelated commit still contains the crashing image, so it must not be deployed.
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}});
         fleet.repository.write("web/notes.yaml", &map.to_string())?;
         let commit = fleet.repository.commit("notes")?;
@@ -230,7 +233,7 @@ fn a_bad_image_stays_in_its_ring_and_goes_back_without_the_leader() -> Result<()
     })
 }
 
-/// Something that no rollout has brought is Degraded everywhere: good commits pass, and bad ones go back.
+/// Checks that a workload that was already Degraded neither fails good commits nor hides bad ones.
 async fn what_was_sick_hides_nothing(fleet: &Fleet) -> Result<()> {
     let follow = async |annotations: Value| {
         let mut set = fleet.group.must(Method::GET, &format!("{SETS}/web"), None).await?;
@@ -239,7 +242,7 @@ async fn what_was_sick_hides_nothing(fleet: &Fleet) -> Result<()> {
         fleet.group.must(Method::PUT, &format!("{SETS}/web"), Some(&set)).await
     };
     follow(json!({})).await?;
-    // It crashes on both kinds of clusters, and its name comes first.
+    // This image crashes on both real and simulated clusters, and the name sorts before `web`.
     let mut sick = workload("ancient", "bad:broken");
     json::set(&mut sick, &["spec", "progressDeadlineSeconds"], json!(2));
     fleet.repository.write("web/ancient.yaml", &sick.to_string())?;

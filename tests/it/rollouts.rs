@@ -1,5 +1,6 @@
-//! Argo CD's RollingSync on a hub and three embedded clusters: a commit that one cluster refuses reaches no other, a person releases
-//! production, and the last step goes first. Then the same Applications as people write them into a project with a policy.
+//! Tests Argo CD's RollingSync on three simulated clusters, and then the same steps as a project's RolloutPolicy.
+//!
+//! Covers a commit that one cluster rejects, a manually synced step, and deletion in reverse order.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use windlass_tests::{GitRepo, GitServer, WAIT_DEADLINE, Workdir, scenario, wait_
 
 use crate::embedded::{Agent, Fleet};
 
-/// In the order of the steps, which is not that of their names.
+/// The cluster names in step order, which deliberately differs from alphabetical order.
 const RINGS: [&str; 3] = ["dev", "staging", "prod"];
 
 struct Site {
@@ -46,7 +47,8 @@ impl Site {
         self.repository.commit_and_push(content).map(drop)
     }
 
-    /// A set without automation, whose steps sync what it makes; production waits for people.
+    /// Creates a RollingSync ApplicationSet without automated sync. Its production step has `maxUpdate: 0` and needs a
+    /// manual sync.
     async fn create_set(&self) -> Result<()> {
         let elements = RINGS.map(|ring| json!({"ring": ring}));
         let step = |ring: &str| json!({"matchExpressions": [{"key": "ring", "operator": "In", "values": [ring]}]});
@@ -71,7 +73,8 @@ impl Site {
         self.fleet.create(Kind::ApplicationSet, &set).await
     }
 
-    /// A project whose policy goes from ring to ring, and an Application of each, the last ring first.
+    /// Creates an AppProject whose RolloutPolicy has one step per ring, and one Application per ring, in reverse step
+    /// order.
     async fn write_project(&self) -> Result<()> {
         let step = |ring: &str| json!({"name": ring, "applications": {"matchLabels": {"ring": ring}}});
         let policy = json!({
@@ -104,12 +107,13 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until the project's rollout of the newest commit stands here, and the clusters run this.
+    /// Waits until the project's newest Rollout has this phase and number of Applications, and the clusters run the
+    /// contents `runs`.
     async fn has(&self, phase: RolloutPhase, members: usize, runs: [&str; 3]) -> Result<()> {
         wait_until(WAIT_DEADLINE, format!("{phase:?}, {runs:?}"), async || {
             let state = self.fleet.node.replica.state();
             let own = state.rollouts().filter(|(_, rollout)| rollout.spec.owner_kind == "AppProject");
-            // Two may begin between two ticks.
+            // Two Rollouts can have the same creation time, so the revision breaks ties.
             let age = |(name, rollout): &(&NamespacedName, &Arc<RolloutRecord>)| {
                 let key = ObjectKey { kind: Kind::Rollout, name: (*name).clone() };
                 (rollout.created_at, state.object(&key).map(|object| object.revision))
@@ -122,14 +126,15 @@ impl Site {
         .await
     }
 
-    /// What each cluster runs, in the order of the steps.
+    /// Returns the content of each cluster's ConfigMap, in step order.
     fn runs(&self) -> [String; 3] {
         let content = |agent: &Agent| agent.config_map("shop", "web")?["data"]["content"].as_str().map(str::to_owned);
         let mut contents = self.agents.iter().map(|agent| content(agent).unwrap_or_default());
         RINGS.map(|_| contents.next().unwrap_or_default())
     }
 
-    /// Waits until the set says this of its Applications, in the order of the steps, and of its rollout.
+    /// Waits until the ApplicationSet reports these Application statuses, in step order, and this `RolloutProgressing`
+    /// status.
     async fn shows(&self, applications: [&str; 3], progressing: &str) -> Result<()> {
         let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "shop");
         wait_until(WAIT_DEADLINE, format!("{applications:?}"), async || {
@@ -161,7 +166,7 @@ fn steps_sync_one_ring_after_the_other() -> Result<()> {
         site.shows(["Healthy"; 3], "False").await?;
         ensure!(site.runs() == ["one"; 3], "{:?}", site.runs());
 
-        // The first ring refuses it, with a retry: nobody else gets it.
+        // The first ring rejects the commit even after a retry, so no other ring gets it.
         site.agents[0].cluster.with(|cluster| cluster.faults.reject("ConfigMap", "web", "denied by a webhook"));
         site.commit("two")?;
         site.fleet
@@ -178,20 +183,21 @@ fn steps_sync_one_ring_after_the_other() -> Result<()> {
         site.shows(["Healthy", "Healthy", "Waiting"], "True").await?;
         ensure!(site.runs() == ["three", "three", "one"], "{:?}", site.runs());
 
-        // The set goes, and what it deployed: production first.
+        // Deleting the ApplicationSet deletes its Applications in reverse step order.
         let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "shop");
         site.fleet.write(Write::Delete { key: key.clone() }).await?;
-        wait_until(WAIT_DEADLINE, "the end of the set", async || {
+        wait_until(WAIT_DEADLINE, "the deletion of the ApplicationSet", async || {
             let left: BTreeSet<String> = site.fleet.applications().into_keys().collect();
             let first = RINGS.iter().take(left.len()).map(|ring| (*ring).to_owned());
-            assert_eq!(left, first.collect(), "one step after the other");
+            assert_eq!(left, first.collect(), "Applications were not deleted in reverse step order");
             ensure!(left.is_empty() && site.fleet.node.replica.state().object(&key).is_none(), "{left:?} are left");
             Ok(Some(()))
         })
         .await?;
         ensure!(site.runs() == [""; 3], "{:?}", site.runs());
 
-        // One commit is one rollout, as with a set: what the first ring refuses reaches no other, and goes back.
+        // A project's Applications also share one Rollout per commit. A commit that the first ring rejects is rolled
+        // back.
         site.write_project().await?;
         site.has(RolloutPhase::Succeeded, 3, ["three"; 3]).await?;
         site.agents[0].cluster.with(|cluster| cluster.faults.reject("ConfigMap", "web", "denied by a webhook"));

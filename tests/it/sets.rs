@@ -1,5 +1,7 @@
-//! The ApplicationSets of a whole repository on a hub and embedded clusters: what the projects deny says so, and with what they
-//! lack everything deploys. The repositories are `tests/data/bakery`, and the reference guide's where it is at hand.
+//! Tests that a repository's ApplicationSets report project denials, and deploy once the project permits their
+//! destinations.
+//!
+//! Uses `tests/data/bakery`, and the external showcase repository if it is available.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,18 +20,18 @@ use windlass_tests::{WAIT_DEADLINE, skip, wait_until, workspace_root};
 
 use crate::embedded::Fleet;
 
-/// A repository in a directory, and what happens to the Applications of its sets.
+/// A sample repository, and the expected outcome for the Applications that its ApplicationSets generate.
 struct Repository {
     folder: PathBuf,
-    /// What its files call it; it is served from a copy on this disk.
+    /// The repository URL in its files, which the test replaces with the path of a local copy.
     url: &'static str,
-    /// The clusters that it names, by their URLs.
+    /// The name and server URL of each cluster that its files refer to.
     clusters: &'static [(&'static str, &'static str)],
-    /// Projects, then sets.
+    /// The files to apply: AppProjects first, then ApplicationSets.
     files: &'static [(Kind, &'static str)],
-    /// How many Applications the sets make.
+    /// The expected number of generated Applications.
     applications: usize,
-    /// Those that `project` denies for their destination, until it has this one.
+    /// The Applications that `project` denies until it permits `destination`.
     denied: &'static [&'static str],
     project: &'static str,
     destination: Value,
@@ -104,7 +106,7 @@ async fn run(fleet: &Fleet, repository: &Repository) -> Result<()> {
             fleet.create(*kind, &object).await?;
         }
     }
-    // With the project as it is, some are denied, and say which rule it was.
+    // The unmodified project denies some Applications, and their conditions name the rule.
     let Repository { applications, denied, project, .. } = repository;
     until_synced(fleet, *applications, &|name| !denied.contains(&name)).await?;
     for name in *denied {
@@ -113,7 +115,7 @@ async fn run(fleet: &Fleet, repository: &Repository) -> Result<()> {
         let sentence = format!("do not match any of the allowed destinations in project '{project}'");
         ensure!(found.iter().any(|(_, message)| message.ends_with(&sentence)), "{name}: {found:?}");
     }
-    // With the destination that it lacks, all deploy.
+    // Once the project permits the missing destination, all Applications deploy.
     let key = ObjectKey::new(Kind::AppProject, "argocd", *project);
     let mut project = fleet.node.replica.state().object(&key).context("the project")?.value();
     json::set(&mut project, &["spec", "destinations"], json!([repository.destination]));
@@ -138,7 +140,7 @@ impl Repository {
     }
 }
 
-/// The objects of a file, in which the repository's URL gives way to a place on this disk.
+/// Parses the objects in a YAML file, with the repository URL replaced by a local path.
 fn objects(path: &Path, (url, place): (&str, &Path)) -> Result<Vec<Value>> {
     let text = std::fs::read_to_string(path)?.replace(url, &place.display().to_string());
     let options = yaml::Options { duplicates: yaml::DuplicateKeys::MergeInArgo, ..yaml::Options::default() };
@@ -151,7 +153,8 @@ fn conditions(application: &Value) -> Vec<(String, String)> {
     list.iter().map(|condition| (text(condition, "type"), text(condition, "message"))).collect()
 }
 
-/// Waits until there are so many Applications, and those that `wanted` names are Synced and not Degraded.
+/// Waits until `count` Applications exist, and those that `wanted` selects are Synced and either Healthy or
+/// Progressing.
 async fn until_synced(fleet: &Fleet, count: usize, wanted: &dyn Fn(&str) -> bool) -> Result<()> {
     wait_until(WAIT_DEADLINE, "the Applications", async || {
         let applications = fleet.applications();

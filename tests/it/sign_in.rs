@@ -1,5 +1,4 @@
-//! People sign in at a group of real hubs: with a real identity provider, passwords, tokens and certificates; by browser, `windlass`
-//! and kubectl.
+//! Tests login to real hubs by SSO, password, token and client certificate, from a browser, `windlass` and kubectl.
 
 use std::{fs, path::PathBuf, process::Stdio};
 
@@ -16,7 +15,7 @@ use windlass_tests::{Binaries, IdentityProvider, Kubectl, scenario};
 use crate::backup::{Said, group, run};
 
 #[test]
-fn people_sign_in_and_out_at_any_hub() -> Result<()> {
+fn users_sign_in_and_out_at_any_hub() -> Result<()> {
     scenario(async {
         let mut world = World::start().await?;
         world.by_browser().await.context("by browser")?;
@@ -40,7 +39,7 @@ struct World {
     provider: IdentityProvider,
     group: Group,
     browser: Client,
-    /// Of the person who signs in.
+    /// The kubeconfig of the user who signs in.
     kubeconfig: PathBuf,
 }
 
@@ -80,14 +79,14 @@ impl World {
         let back = self.provider.sign_in(sent.headers()[header::LOCATION].to_str()?).await?;
         let callback = format!("/auth/callback?{}", back.query().context("no query")?);
         for stranger in [String::new(), cookie(&get(0, "/auth/login", "").await?)?] {
-            ensure!(get(1, &callback, &stranger).await?.status() == 401, "another browser gets in");
+            ensure!(get(1, &callback, &stranger).await?.status() == 401, "another browser completed the login");
         }
         let arrived = get(1, &callback, &cookie(&sent)?).await?;
         ensure!(arrived.status() == 303, "{}", arrived.text().await?);
         ensure!(arrived.headers()[header::LOCATION] == "/applications");
-        ensure!(get(1, &callback, &cookie(&sent)?).await?.status() == 401, "a code counts twice");
+        ensure!(get(1, &callback, &cookie(&sent)?).await?.status() == 401, "the authorization code was accepted twice");
 
-        // The provider takes each refresh token once.
+        // Refresh concurrently on both hubs, because the provider accepts each refresh token only once.
         let own = cookie(&arrived)?;
         for shown in futures::future::try_join_all([0, 1, 0, 1].map(|hub| session(hub, &own))).await? {
             ensure!(shown["groups"] == json!(["developers", IdentityProvider::EMAIL]), "{shown}");
@@ -119,7 +118,10 @@ impl World {
             "{shown}"
         );
         let mint = self.at(0, Method::POST, "/api/v1/account/admin/token").bearer_auth(&good);
-        ensure!(mint.send().await?.status() == 403, "a name makes an administrator");
+        ensure!(
+            mint.send().await?.status() == 403,
+            "an SSO user named admin got the built-in administrator's permissions"
+        );
         for path in ["/auth/session", "/api/v1/session"] {
             let logout = self.at(0, Method::DELETE, path).bearer_auth(&good).send().await?;
             let (status, text) = (logout.status(), logout.text().await?);
@@ -158,7 +160,7 @@ impl World {
         ensure!(kubectl.run(&["auth", "whoami"]).await?.contains(IdentityProvider::EMAIL));
         let token = self.token()?;
         self.settle().await?;
-        ensure!(self.user_info(&token).await?["groups"][0] == "on-call", "kubectl has not renewed");
+        ensure!(self.user_info(&token).await?["groups"][0] == "on-call", "kubectl did not refresh the token");
         self.provider.set_groups(&Value::Null).await?;
         self.expire()?;
         self.person("account get-user-info")?.badly(&["session has ended", "windlass relogin"])?;
@@ -181,7 +183,7 @@ impl World {
         let token = self.token()?;
         ensure!(self.user_info(&token).await?["username"] == "alice");
         self.person("logout")?.well()?;
-        ensure!(self.session_file().is_err(), "its file stays");
+        ensure!(self.session_file().is_err(), "the session file was not deleted");
         self.refuses(&token).await
     }
 
@@ -235,7 +237,7 @@ impl World {
         self.person("account generate-token -a admin --id mine")?.badly(&["not allowed"])
     }
 
-    /// Runs a login, and is its browser.
+    /// Runs an SSO login command and performs the browser's part of it.
     async fn with_browser(&self, line: &str) -> Result<()> {
         let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass")?);
         command.args(line.split(' ')).arg("--sso-launch-browser=false").env("WINDLASS_KUBECONFIG", &self.kubeconfig);
@@ -271,12 +273,12 @@ impl World {
         Ok(fs::read_dir(self.kubeconfig.with_file_name("windlass-sessions"))?.next().context("no session")??.path())
     }
 
-    /// The one that the person's programs have used last.
+    /// Returns the token in the user's session file.
     fn token(&self) -> Result<String> {
         Ok(json::text(&yaml::value(&fs::read_to_string(self.session_file()?)?)?, &["token"]).to_owned())
     }
 
-    /// As if a quarter of an hour had passed on the person's machine.
+    /// Marks the token in the user's session file as expired.
     fn expire(&self) -> Result<()> {
         let mut kept = yaml::value(&fs::read_to_string(self.session_file()?)?)?;
         (kept["expiresAt"], kept["token"]) = (json!("2020-01-01T00:00:00Z"), json!("expired"));
@@ -295,12 +297,12 @@ impl World {
         self.settle().await?;
         for hub in 0..2 {
             let status = self.at(hub, Method::GET, "/apis").bearer_auth(token).send().await?.status();
-            ensure!(status == 401, "hub {hub} answers {status}");
+            ensure!(status == 401, "hub {hub} responded with {status}");
         }
         Ok(())
     }
 
-    /// A hub that has answered a read knows all that was written before.
+    /// Waits until both hubs have applied all earlier writes, by making a consistent read on each.
     async fn settle(&self) -> Result<()> {
         for hub in 0..2 {
             self.group.api().get(hub, "/api/v1/namespaces/argocd").await?;
@@ -309,7 +311,7 @@ impl World {
     }
 }
 
-/// The first one that an answer sets.
+/// Returns the first cookie that a response sets, as `name=value`.
 fn cookie(answer: &Response) -> Result<String> {
     let line = answer.headers().get(header::SET_COOKIE).context("no cookie")?.to_str()?;
     Ok(line.split(';').next().unwrap_or_default().to_owned())

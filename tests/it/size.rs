@@ -1,12 +1,13 @@
-//! A hub under many times the usual size: what one change costs beside what is there already.
+//! Scale tests that measure what one change costs a hub that already has many objects or a large repository.
 //!
-//! As tests they are small. Numbers in the environment make them as large as wanted, and `--nocapture` prints what they measured:
+//! The default sizes are small. Raise them with these environment variables, and pass `--nocapture` to see the
+//! measurements:
 //!
-//! | variable | test | what |
+//! | variable | test | meaning |
 //! |---|---|---|
-//! | `WINDLASS_SIZE_APPLICATIONS`, `WINDLASS_SIZE_REPOSITORIES` | `applications` | Applications, and the repositories that they come from |
-//! | `WINDLASS_SIZE_FILES`, `WINDLASS_SIZE_MIB`, `WINDLASS_SIZE_COMMITS` | `files` | files of one repository, what they take together, and how often all of them changed |
-//! | `WINDLASS_SIZE_REFERENCES` | `references` | branches of one repository, each with an Application |
+//! | `WINDLASS_SIZE_APPLICATIONS`, `WINDLASS_SIZE_REPOSITORIES` | `applications` | number of Applications and of repositories |
+//! | `WINDLASS_SIZE_FILES`, `WINDLASS_SIZE_MIB`, `WINDLASS_SIZE_COMMITS` | `files` | number of files, their total size, and number of commits that change all of them |
+//! | `WINDLASS_SIZE_REFERENCES` | `references` | number of branches, each with one Application |
 
 mod cost;
 mod site;
@@ -23,21 +24,21 @@ use self::{
     site::{APPLICATIONS, SETS, Site},
 };
 
-/// Applications of each cluster.
+/// The number of Applications per cluster.
 const PER_CLUSTER: usize = 10;
-/// Files of one directory.
+/// The number of files per directory.
 const PER_DIRECTORY: usize = 100;
-/// Changes of which the median counts.
+/// The number of changes to measure. The median is reported.
 const ROUNDS: usize = 5;
-/// Long enough to see what a hub does without a reason.
+/// How long to measure an idle hub.
 const IDLE: Duration = Duration::from_secs(10);
 
 fn size(name: &str, otherwise: usize) -> usize {
     let given = std::env::var(format!("WINDLASS_SIZE_{name}")).ok();
-    given.map_or(otherwise, |text| text.parse().expect("a size is a number"))
+    given.map_or(otherwise, |text| text.parse().expect("a WINDLASS_SIZE_* variable is not a number"))
 }
 
-/// A set for each repository; its Applications are spread over the clusters, which have ten each.
+/// Measures many Applications, with one ApplicationSet per repository and ten Applications per cluster.
 #[test]
 fn applications() -> Result<()> {
     let (applications, repositories) = (size("APPLICATIONS", 200), size("REPOSITORIES", 10));
@@ -91,7 +92,7 @@ fn applications() -> Result<()> {
     })
 }
 
-/// A repository of many files with a history; one directory of it is deployed.
+/// Measures a repository with many files and commits, of which one directory is deployed.
 #[test]
 fn files() -> Result<()> {
     let (files, mib, commits) = (size("FILES", 2_000), size("MIB", 20), size("COMMITS", 2));
@@ -127,7 +128,7 @@ fn files() -> Result<()> {
     })
 }
 
-/// Many branches of one repository, each followed by one Application.
+/// Measures a repository with many branches, each tracked by one Application.
 #[test]
 fn references() -> Result<()> {
     let references = size("REFERENCES", 50);
@@ -152,7 +153,7 @@ fn references() -> Result<()> {
         site.until(&commits, 1).await?;
         print(&format!("{references} new Applications, each of its own branch"), &[meter.end(&mut site).await?]);
         let asked = site.git.requests()?.len() - before;
-        println!("measured: the Git server was asked {asked} times");
+        println!("measured: the Git server got {asked} requests");
         ensure!(asked < 40, "{asked} requests for {references} branches");
 
         let mut costs = Vec::new();
@@ -169,13 +170,13 @@ fn references() -> Result<()> {
     })
 }
 
-/// A ConfigMap in a file of its own.
+/// Returns the path and content of a file with one ConfigMap.
 fn map(path: &str, value: &str) -> (String, Vec<u8>) {
     let text = format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: web}}, data: {{value: '{value}'}}}}\n");
     (format!("{path}.yaml"), text.into_bytes())
 }
 
-/// Files that do not compress, others in each commit.
+/// Generates incompressible files whose content differs for each commit.
 fn noise(commit: usize, files: usize, bytes: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
     (0..files).map(move |file| {
         let mut content = vec![0; bytes];

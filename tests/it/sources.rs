@@ -1,4 +1,4 @@
-//! Sources beyond one directory of Git, as people use them: the hub's and the command line's real programs, and an embedded cluster.
+//! Tests OCI, Jsonnet and multi-source Applications, with the real hub and CLI binaries and a simulated cluster.
 
 mod artifacts;
 mod jsonnet;
@@ -26,7 +26,7 @@ use crate::{
 
 const SECRET: &str = "secret-of-the-webhooks";
 
-/// A hub that polls as rarely as any, the cluster `east`, and a Git server.
+/// The test fixture: a hub, the simulated cluster `east`, and a Git server.
 struct Site {
     _agent: DropGuard,
     cluster: EmbeddedCluster,
@@ -74,7 +74,7 @@ impl Site {
         Ok(serde_json::from_str::<Value>(&self.windlass("app get web -o json")?.well()?)?["status"].take())
     }
 
-    /// Waits until a ConfigMap of the cluster holds this.
+    /// Waits until the ConfigMap `name` in the cluster has this content.
     async fn runs(&self, name: &str, content: &str) -> Result<()> {
         wait_until(WAIT_DEADLINE, format!("{name}: {content}"), async || {
             let map = self.cluster.with(|cluster| cluster.get(&config_map("web", name)).cloned());
@@ -84,7 +84,7 @@ impl Site {
         .await
     }
 
-    /// Waits until a command prints this.
+    /// Waits until the output of the `windlass` command `words` contains `part`.
     async fn prints(&self, words: &str, part: &str) -> Result<()> {
         wait_until(WAIT_DEADLINE, part.to_owned(), async || {
             let said = self.windlass(words)?.well()?;
@@ -94,14 +94,14 @@ impl Site {
         .await
     }
 
-    /// As a system hook of GitLab.
+    /// Sends the hub a GitLab system hook event for a repository.
     async fn deliver(&self, event: &str, repository: &GitRepo) -> Result<()> {
         let body = json!({"event_name": event, "project": {"git_http_url": repository.url()}});
         self.group.api().deliver(0, &[("X-Gitlab-Event", "System Hook"), ("X-Gitlab-Token", SECRET)], &body).await
     }
 }
 
-/// The Application `web`, with `source` or `sources`.
+/// Returns the Application `web`, with `field` (`source` or `sources`) set to `sources`.
 fn application(field: &str, sources: &Value) -> Value {
     json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "web", "namespace": "argocd"},
@@ -123,7 +123,8 @@ fn write(folder: &Path, path: &str, content: &str) -> Result<()> {
     Ok(fs::write(path, content)?)
 }
 
-/// The archive of the chart `web`, whose ConfigMap holds its version and the value `word`; it lies unpacked in the folder.
+/// Writes the chart `web` to `folder` and returns its archive. The chart's ConfigMap contains the chart version and the
+/// value `word`.
 fn chart(folder: &Path, version: &str) -> Result<Vec<u8>> {
     write(folder, "web/Chart.yaml", &format!("apiVersion: v2\nname: web\nversion: {version}\n"))?;
     write(folder, "web/values.yaml", "word: default\n")?;
@@ -132,7 +133,7 @@ fn chart(folder: &Path, version: &str) -> Result<Vec<u8>> {
 }
 
 #[test]
-fn decisions_of_open_cluster_management_make_applications() -> Result<()> {
+fn open_cluster_management_decisions_generate_applications() -> Result<()> {
     scenario(async {
         let site = Site::start().await?;
         site.windlass("cluster add west")?.well()?;

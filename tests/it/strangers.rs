@@ -1,4 +1,4 @@
-//! What somebody whom nobody knows can cost the group.
+//! Tests that unauthenticated clients cannot fill the Raft log.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::embedded::Fleet;
 fn a_guessed_token_leaves_nothing_in_the_log() -> Result<()> {
     scenario(async {
         let fleet = Fleet::start(Duration::from_secs(60)).await?;
-        // There is a leader then.
+        // A successful write ensures that a leader has been elected.
         let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}});
         fleet.create(Kind::Cluster, &cluster).await?;
         let replica = &fleet.node.replica;
@@ -25,7 +25,7 @@ fn a_guessed_token_leaves_nothing_in_the_log() -> Result<()> {
             let refused = replica.propose_for_stranger("agent:unknown", "test", command).await;
             ensure!(matches!(refused, Err(CommandError::Rejected(_))), "{refused:?}");
         }
-        // The hub's own tasks write now and then.
+        // Allow for entries from the hub's own background tasks.
         let written = replica.state().meta().applied - before;
         ensure!(written < 50, "{written} entries");
         fleet.stop().await;

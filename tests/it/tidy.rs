@@ -1,8 +1,6 @@
-//! The invariants of the code base that no compiler checks, as tests: who may depend on
-//! whom, where a dependency may be named, licences, sizes, and what lies where.
+//! Checks project rules that the compiler cannot: crate dependencies, licences, file sizes, layout and documentation.
 //!
-//! Each rule is a pure function over names and texts with a test of its own that plants a
-//! violation; the tests here apply the rules to the project as it is.
+//! Each rule is a pure function with its own unit test. The tests in this file apply the rules to the repository.
 
 mod affected;
 mod cycles;
@@ -36,17 +34,17 @@ fn crates_depend_only_downwards() -> Result<()> {
 }
 
 #[test]
-fn pure_crates_reach_no_world() -> Result<()> {
+fn pure_crates_use_no_io_clock_or_randomness() -> Result<()> {
     report(doors::check_purity(&sources()?))
 }
 
 #[test]
-fn dependencies_are_named_behind_their_door() -> Result<()> {
+fn heavy_dependencies_are_used_only_in_their_adapter_modules() -> Result<()> {
     report(doors::check_doors(&sources()?))
 }
 
 #[test]
-fn modules_of_a_shell_lie_in_layers() -> Result<()> {
+fn top_level_modules_have_no_import_cycles() -> Result<()> {
     let sources = sources()?;
     report(cycles::SHELLS.iter().flat_map(|shell| cycles::check(shell, &sources)).collect())
 }
@@ -66,12 +64,12 @@ fn licences_are_on_the_list_and_banned_crates_absent() -> Result<()> {
 }
 
 #[test]
-fn files_say_what_they_are_for_and_stay_short() -> Result<()> {
+fn files_have_a_module_comment_and_stay_short() -> Result<()> {
     report(layout::check_files(&sources()?))
 }
 
 #[test]
-fn the_top_level_is_as_fixed() -> Result<()> {
+fn the_top_level_has_only_the_expected_entries() -> Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(workspace_root())? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -90,11 +88,11 @@ fn nothing_is_copied_from_the_shared_examples() -> Result<()> {
 }
 
 #[test]
-fn links_of_the_manual_lead_somewhere() -> Result<()> {
+fn links_in_the_manual_resolve() -> Result<()> {
     let root = workspace_root();
     let look = |path: &str| {
         let place = root.join(path);
-        // A picture is a file, too.
+        // Link targets can be binary files such as images, so decode lossily.
         let file = |bytes: Vec<u8>| Found::File(String::from_utf8_lossy(&bytes).into_owned());
         if place.is_dir() { Some(Found::Folder) } else { fs::read(place).ok().map(file) }
     };
@@ -102,7 +100,7 @@ fn links_of_the_manual_lead_somewhere() -> Result<()> {
 }
 
 #[test]
-fn commands_of_the_manual_are_taken() -> Result<()> {
+fn commands_in_the_manual_are_valid() -> Result<()> {
     report(manual::check_commands(&pages()?, &manual::programs::objection))
 }
 
@@ -110,11 +108,14 @@ fn commands_of_the_manual_are_taken() -> Result<()> {
 fn the_manual_names_every_key_of_the_configuration() -> Result<()> {
     let pages = pages()?;
     let page = pages.iter().find(|page| page.path == "deploy/docs/reference/configuration.md");
-    report(manual::check_configuration(page.context("there is no page")?, &manual::programs::known()?))?;
+    report(manual::check_configuration(
+        page.context("the configuration reference page is missing")?,
+        &manual::programs::known()?,
+    ))?;
     report(manual::check_examples(&pages, &manual::programs::configuration_objection))
 }
 
-/// Every Markdown file of the project.
+/// Parses every Markdown file of the project.
 fn pages() -> Result<Vec<Page>> {
     let root = workspace_root();
     let is_page = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "md");
@@ -125,13 +126,13 @@ fn pages() -> Result<Vec<Page>> {
     walk(&root)?.into_iter().filter(is_page).map(read).collect()
 }
 
-/// One test failure for all violations, each on its line.
+/// Fails with all violations, one per line, if there are any.
 fn report(violations: Vec<String>) -> Result<()> {
     ensure!(violations.is_empty(), "\n{}", violations.join("\n"));
     Ok(())
 }
 
-/// Every Rust file of the project.
+/// Parses every Rust file of the project.
 fn sources() -> Result<Vec<SourceFile>> {
     let root = workspace_root();
     let mut sources = Vec::new();
@@ -145,7 +146,7 @@ fn sources() -> Result<Vec<SourceFile>> {
     Ok(sources)
 }
 
-/// Every file below a directory, with its content.
+/// Returns the relative path and content of every file below `root`.
 fn contents(root: &Path) -> Result<Vec<(String, Vec<u8>)>> {
     let mut files = Vec::new();
     for path in walk(root)? {
@@ -155,8 +156,7 @@ fn contents(root: &Path) -> Result<Vec<(String, Vec<u8>)>> {
     Ok(files)
 }
 
-/// The files below `root`, relative to it, in order; without build output and the
-/// repository's own files.
+/// Returns the sorted relative paths of all files below `root`, except in `target`, `.git` and `node_modules`.
 fn walk(root: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     let mut open = vec![root.to_path_buf()];
@@ -177,7 +177,7 @@ fn walk(root: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// What cargo knows about the workspace, with every feature on; it downloads the crates of other platforms, if they are not here yet.
+/// Returns the cached output of `cargo metadata --all-features`. This may download crates for other platforms.
 fn metadata() -> Result<&'static Value> {
     static METADATA: OnceLock<Result<Value, String>> = OnceLock::new();
     METADATA

@@ -1,4 +1,5 @@
-//! Upgrades from the newest release: its hubs are replaced one by one under load, and its agents work with the new hub.
+//! Tests upgrading from the latest released version: hubs are replaced one by one under load, and released agents work
+//! with the new hub.
 
 mod rendering;
 
@@ -16,10 +17,10 @@ use windlass_tests::{Binaries, scenario, skip};
 use crate::fleet::{AgentOptions, Fleet, automated, same};
 
 const SEED: u64 = 1;
-/// Writes and reads go on for so long in each mixture.
+/// How long the workload runs for each mix of hub versions.
 const WORK: Duration = Duration::from_millis(1_500);
 
-/// Returns the hub binary of the release, or skips the test.
+/// Returns the hub binary of the released version. Returns `None` and reports a skip if it is unavailable.
 fn released_hub() -> Option<PathBuf> {
     let released = skip::peer("WINDLASS_RELEASED_HUB")?;
     if released.as_os_str() == "none" {
@@ -62,7 +63,7 @@ fn hubs_of_two_releases_run_mixed() -> Result<()> {
     let Some(released) = released_hub() else { return Ok(()) };
     let current = Binaries::locate()?.path("windlass-hub")?;
     scenario(async {
-        let folder = released.parent().context("a program without a folder")?.to_path_buf();
+        let folder = released.parent().context("the hub binary has no parent directory")?.to_path_buf();
         let programs = Programs::within(folder);
         let options = GroupOptions { programs, size: 3, seed: SEED, network: Network::Direct, environment: Vec::new() };
         let mut stage = Stage::start(&options).await?;
@@ -72,7 +73,7 @@ fn hubs_of_two_releases_run_mixed() -> Result<()> {
             stage.group.set_program(hub, current.clone())?;
             stage.group.restart(hub)?;
             stage.group.all_ready().await?;
-            // Whoever leads must be understood by the others: both builds lead in turn.
+            // Force a leader change, to test both versions as leader.
             let leader = stage.leader().await?;
             stage.group.kill(leader)?;
             stage.group.leader_other_than(Some(leader), Duration::from_secs(10)).await?;
@@ -83,7 +84,10 @@ fn hubs_of_two_releases_run_mixed() -> Result<()> {
         let said = stage.examine().await?;
         let status = stage.group.api().status(0).await?;
         let (version, newest) = (status.pointer("/stateVersion"), status.pointer("/hubs/0/stateVersion"));
-        ensure!(version.is_some() && version == newest, "the state has version {version:?}, all understand {newest:?}");
+        ensure!(
+            version.is_some() && version == newest,
+            "the state version is {version:?}, but the hubs support {newest:?}"
+        );
         println!("measured: upgraded one by one under load: {said}");
         Ok(())
     })

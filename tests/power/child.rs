@@ -1,7 +1,8 @@
-//! The program that the power-loss and kill tests end at bad moments: three Raft members and a blob store on one disk,
-//! under load. What it was promised it marks in the trace, after the promise was given and never before.
+//! The workload process of the power-loss and kill tests: three Raft members and a blob store on one disk.
 //!
-//! With `hub` as first argument it is `windlass-hub` with the others. Else: data directory, trace, seed, commands per client. Started on what an earlier run left, it goes on there.
+//! It records each acknowledgement in the disk trace, always after receiving it. The arguments are the data directory,
+//! the trace, a seed, and the number of commands per client. It resumes from the data of an earlier run. If the first
+//! argument is `hub`, it runs as `windlass-hub` with the remaining arguments.
 
 use std::{
     path::{Path, PathBuf},
@@ -31,7 +32,7 @@ fn main() -> Result<()> {
     if let [program, rest @ ..] = arguments.as_slice()
         && program == "hub"
     {
-        // The hub itself, in a program that is there before the test runs.
+        // Embedding the hub here means that Cargo has built it before the test runs.
         windlass_transport::install_crypto_provider();
         let line = ["windlass-hub".to_owned()].into_iter().chain(rest.iter().cloned());
         let code = windlass_hub::command::run(windlass_hub::command::Cli::parse_from(line));
@@ -44,7 +45,7 @@ fn main() -> Result<()> {
     let load = Load { data: data.into(), seed: seed.parse()?, commands: commands.parse()?, marks };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(load.run())?;
-    // No orderly end: a power cut has none either.
+    // Exit without a graceful shutdown, as in a power cut.
     std::process::exit(0);
 }
 
@@ -54,7 +55,7 @@ struct Marks(Arc<Mutex<Marker>>);
 impl Marks {
     fn mark(&self, text: &str) {
         if self.0.lock().unwrap_or_else(PoisonError::into_inner).mark(text).is_err() {
-            // An unmarked promise would only weaken the test; a broken trace must not look like a good one.
+            // A missing mark would silently weaken the test, so fail instead.
             std::process::exit(3);
         }
     }
@@ -74,7 +75,7 @@ impl Load {
             let store = self.data.join(id.to_string()).join("store");
             if Store::peek(&store)?.is_none() {
                 if store.exists() {
-                    // An interrupted creation: an operator is told to delete it, and so it is deleted.
+                    // Store creation was interrupted. Delete the directory, as the hub's error tells operators to.
                     std::fs::remove_dir_all(&store)?;
                 }
                 group.create(id)?;
@@ -82,7 +83,7 @@ impl Load {
             self.marks.mark(&format!("created {id}"));
             self.watch(id, &group.start(id).await?);
         }
-        // Refused when an earlier run has founded it.
+        // This fails harmlessly if an earlier run has already initialized the Raft cluster.
         drop(group.bootstrap(&MEMBERS).await);
         let leader = group.elected(ELECTION).await?;
         let used = leader.replicated.counts().last_key_value().map_or(0, |(client, _)| client + 1);
@@ -106,7 +107,7 @@ impl Load {
         Ok(())
     }
 
-    /// A follower goes until it needs a snapshot; then the leader goes.
+    /// Stops a follower until it needs a snapshot and restarts it, then restarts the leader.
     async fn disturb(&self, group: &Group) -> Result<()> {
         let mut random = Random::new(self.seed.wrapping_add(99));
         let leader = group.elected(ELECTION).await?;
@@ -116,7 +117,7 @@ impl Load {
         let purged = leader.node.status().borrow().purged;
         let mut status = leader.node.status();
         let beyond = status.wait_for(|status| status.purged > purged.map(|at| at + 5) || status.role != Role::Leader);
-        // With few commands left it may never come to that.
+        // The log may never be compacted if few commands remain.
         let waited = tokio::time::timeout(Duration::from_secs(5), beyond).await;
         drop(waited);
         self.watch(follower, &group.start(follower).await?);
@@ -127,7 +128,7 @@ impl Load {
         Ok(())
     }
 
-    /// Marks what a member says: the term it is in, and, as leader, what the others hold.
+    /// Records a member's terms in the trace and, while it leads, the log entries that its followers have acknowledged.
     fn watch(&self, id: u64, member: &Member) {
         let (marks, mut status) = (self.marks.clone(), member.node.status());
         tokio::spawn(async move {
@@ -141,7 +142,7 @@ impl Load {
                 }
                 if now.role == Role::Leader {
                     for (follower, index) in now.replicated {
-                        // What is not committed may have to give way to the entries of another leader.
+                        // Record only committed entries, because another leader may overwrite the rest.
                         let index = index.min(now.applied);
                         if index > held.get(&follower).copied().flatten() {
                             held.insert(follower, index);
@@ -156,14 +157,14 @@ impl Load {
         });
     }
 
-    /// Stores blobs, and collects some, until the rest has ended.
+    /// Starts a thread that stores blobs and garbage-collects some of them until `ended` is set.
     fn blobs(&self, ended: Arc<AtomicBool>) -> std::thread::JoinHandle<Result<()>> {
         let (marks, folder, seed) = (self.marks.clone(), self.data.join("blobs"), self.seed);
         std::thread::spawn(move || {
             let mut random = Random::new(seed.wrapping_mul(31));
             let store = BlobStore::open(&folder, BlobOptions::default())?;
             marks.mark("blobs open");
-            // Numbers of different runs must not meet: a run starts far behind the one before it.
+            // Start far above the blob numbers of earlier runs, so that they do not collide.
             let mut next = store.usage().blobs as u64 * 1_000_000;
             let mut kept = Vec::new();
             while !ended.load(Ordering::Relaxed) {
@@ -189,7 +190,7 @@ impl Load {
     }
 }
 
-/// One client: commands in order, each marked when it was answered.
+/// Runs one client, which proposes numbered commands in order and records each acknowledgement in the trace.
 async fn write(group: Group, clients: Arc<AtomicU64>, commands: u64, mut random: Random, marks: Marks) -> Result<()> {
     let mut client = clients.fetch_add(1, Ordering::Relaxed);
     let mut number = 0;
@@ -215,7 +216,7 @@ async fn write(group: Group, clients: Arc<AtomicU64>, commands: u64, mut random:
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
                 Err(error @ ProposeError::TooLarge { .. }) => return Err(error.into()),
-                // It may or may not have happened: nobody asks for it again.
+                // The command may or may not have been applied, so continue as a new client instead of retrying.
                 Err(_) => {
                     client = clients.fetch_add(1, Ordering::Relaxed);
                     number = 0;

@@ -1,4 +1,4 @@
-//! The etcd below one control plane or several; each has its own key prefix.
+//! The etcd for one or more test control planes, each of which uses its own key prefix.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use crate::{Process, START_DEADLINE, Tools, Workdir, free_port, wait_until};
 
-/// A single etcd member that keeps its data only as long as it lives.
+/// A single-member etcd whose data is deleted when it is dropped.
 #[derive(Debug)]
 pub(super) struct Etcd {
     _process: Process,
@@ -16,7 +16,7 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    /// Starts it and waits until it answers.
+    /// Starts etcd and waits until it accepts connections.
     pub(super) async fn start() -> Result<Self> {
         let dir = Workdir::new("etcd")?;
         let url = format!("http://127.0.0.1:{}", free_port()?);
@@ -29,12 +29,11 @@ impl Etcd {
             &format!("--listen-peer-urls={peers}"),
             &format!("--initial-advertise-peer-urls={peers}"),
             &format!("--initial-cluster=tests={peers}"),
-            "--unsafe-no-fsync", // the data is worth nothing after the test
+            "--unsafe-no-fsync", // The data need not survive the test.
             "--log-level=warn",
         ]);
         let mut process = Process::start("etcd", dir.path(), command)?.into_peer();
-        // It accepts once it has a listener and answers once it has a leader; the API
-        // server waits for the rest.
+        // An open port is enough, because the API server itself waits until etcd has a leader.
         let address = url.trim_start_matches("http://");
         wait_until(START_DEADLINE, "etcd", async || {
             process.ensure_running()?;
@@ -45,7 +44,7 @@ impl Etcd {
         Ok(Self { _process: process, _dir: dir, url })
     }
 
-    /// Where clients reach it.
+    /// Returns the client URL.
     pub(super) fn url(&self) -> &str {
         &self.url
     }

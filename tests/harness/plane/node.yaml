@@ -1,5 +1,4 @@
-# The one node, and the rule that puts every pod on it: no scheduler is needed where
-# there is nothing to choose.
+# The single node, and an admission policy that assigns every Pod to it in place of a scheduler.
 apiVersion: v1
 kind: Node
 metadata:

@@ -1,7 +1,6 @@
-# How kwok plays the kubelet of the one node: a pod runs and is ready at once, a pod of
-# a Job completes. The tag of an image says otherwise, so that an ordinary commit does it:
-# `broken` crashes, `slow` keeps a pod of a Job running until somebody sets its status,
-# `missing` cannot be pulled.
+# kwok stages that simulate the kubelet. By default a Pod becomes Ready immediately, and a Job Pod completes.
+# The image tag selects other behaviour: `broken` crashes, `missing` cannot be pulled, and `slow` keeps a
+# Job Pod running until the test sets its status.
 apiVersion: kwok.x-k8s.io/v1alpha1
 kind: Stage
 metadata:

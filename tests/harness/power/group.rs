@@ -1,6 +1,6 @@
-//! Raft members in one process, on real stores, with a network in memory.
+//! Runs Raft members in one process, with real stores and an in-memory network.
 //!
-//! Each member lives in a folder of its own, `1`, `2`, `3`, below one data directory.
+//! Each member uses a subdirectory of one data directory, named after its ID.
 
 #[allow(dead_code, reason = "the hub's own tests use the rest of it")]
 #[path = "../../../hub/raft/src/memory_network.rs"]
@@ -22,18 +22,18 @@ use windlass_store::{Identity, Store, StoreId, StoreOptions};
 use self::memory_network::MemoryNetwork;
 use super::Tally;
 
-/// One member: its node, its state, its store.
+/// A running Raft member with its state machine and store.
 #[derive(Debug, Clone)]
 pub struct Member {
     /// The Raft node.
     pub node: RaftNode,
-    /// What it has applied.
+    /// The member's replicated state machine.
     pub replicated: Arc<Tally>,
-    /// Where it lives.
+    /// The member's on-disk store.
     pub store: Store,
 }
 
-/// Members that can reach each other.
+/// A Raft cluster whose members are connected by an in-memory network.
 #[derive(Debug, Clone)]
 pub struct Group {
     data: PathBuf,
@@ -42,13 +42,13 @@ pub struct Group {
 }
 
 impl Group {
-    /// A group without members, of the folders in `data`.
+    /// Creates a Raft cluster with no running members, whose stores are below `data`.
     #[must_use]
     pub fn new(data: &Path) -> Self {
         Self { data: data.to_path_buf(), network: Arc::default(), members: Arc::default() }
     }
 
-    /// The settings of a member: quick elections, and compaction so early that a test sees it.
+    /// Returns a member's Raft configuration, with fast elections and a compaction threshold that tests reach.
     #[must_use]
     pub fn config(folder: &Path) -> RaftConfig {
         RaftConfig {
@@ -61,10 +61,10 @@ impl Group {
         }
     }
 
-    /// Makes the store of a member.
+    /// Creates the store of a member.
     ///
     /// # Errors
-    /// What the store says.
+    /// Fails if the store exists or cannot be written.
     pub fn create(&self, id: NodeId) -> Result<()> {
         let store = StoreId::from_bytes((u128::from(id) + 100).to_be_bytes());
         let identity = Identity { cluster: StoreId::from_bytes([7; 16]), node: id, store };
@@ -72,10 +72,10 @@ impl Group {
         Ok(())
     }
 
-    /// Starts a member on its store.
+    /// Starts a member on its existing store.
     ///
     /// # Errors
-    /// Why the store or the node refuses.
+    /// Fails if the store cannot be opened or the node cannot start.
     pub async fn start(&self, id: NodeId) -> Result<Member> {
         let folder = self.folder(id);
         let path = folder.join("store");
@@ -90,7 +90,7 @@ impl Group {
         Ok(member)
     }
 
-    /// Stops a member in order.
+    /// Shuts a member down gracefully.
     pub async fn stop(&self, id: NodeId) {
         self.network.leave(id);
         let member = self.members().remove(&id);
@@ -99,38 +99,38 @@ impl Group {
         }
     }
 
-    /// Founds the group of the members `ids`.
+    /// Initializes the Raft cluster with the members `ids`.
     ///
     /// # Errors
-    /// When there is a group already.
+    /// Fails if it is already initialized, or the first member is not running.
     pub async fn bootstrap(&self, ids: &[NodeId]) -> Result<()> {
         let peer = |id: &NodeId| (*id, Peer { name: format!("hub-{id}"), address: format!("hub-{id}:7444") });
         let first = ids.first().and_then(|id| self.member(*id)).context("no member runs")?;
         Ok(first.node.bootstrap(ids.iter().map(peer).collect()).await?)
     }
 
-    /// A running member.
+    /// Returns the member with this ID, if it is running.
     #[must_use]
     pub fn member(&self, id: NodeId) -> Option<Member> {
         self.members().get(&id).cloned()
     }
 
-    /// The members that run.
+    /// Returns all running members.
     #[must_use]
     pub fn running(&self) -> Vec<Member> {
         self.members().values().cloned().collect()
     }
 
-    /// The member that takes itself for the leader, if there is one.
+    /// Returns a member that considers itself the leader, if there is one.
     #[must_use]
     pub fn leader(&self) -> Option<Member> {
         self.running().into_iter().find(|member| member.node.status().borrow().role == Role::Leader)
     }
 
-    /// Waits for a leader that a quorum confirms.
+    /// Waits for a leader that a quorum confirms, and returns it.
     ///
     /// # Errors
-    /// When there is none in time.
+    /// Fails if there is none within `deadline`.
     pub async fn elected(&self, deadline: Duration) -> Result<Member> {
         let end = tokio::time::Instant::now() + deadline;
         loop {
@@ -146,13 +146,13 @@ impl Group {
         }
     }
 
-    /// Cuts the ways from and to the members `ids`, and opens all others.
+    /// Disconnects the members `ids` from all others, and reconnects the rest.
     pub fn isolate(&self, ids: &[NodeId]) {
         self.network.heal();
         ids.iter().for_each(|id| self.network.isolate(*id));
     }
 
-    /// How many snapshots were streamed.
+    /// Returns the number of snapshots that were streamed between members.
     #[must_use]
     pub fn streams(&self) -> usize {
         self.network.streams().len()

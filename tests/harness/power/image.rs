@@ -1,4 +1,4 @@
-//! A disk rebuilt from a trace, and what of it is left after a power cut.
+//! Rebuilds a disk from a trace of file operations, and simulates its contents after a power cut.
 
 use std::{
     collections::BTreeMap,
@@ -11,22 +11,22 @@ use windlass_chaos::shim::Event;
 
 use super::Random;
 
-/// What happens to that which was not synced.
+/// Which unsynced changes survive a simulated power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rest {
-    /// It is gone.
+    /// All unsynced changes are lost.
     Gone,
-    /// It is there: the process died, not the power.
+    /// All unsynced changes survive, as when only the process dies.
     There,
-    /// Any writes are there, each as a whole or not at all.
+    /// A random subset of the writes survives, each one completely.
     SomeWrites,
-    /// Any sectors of any writes are there.
+    /// A random subset of the written sectors survives.
     SomeSectors,
-    /// What came first is there, the last of it torn.
+    /// Changes survive up to a random point, and the write at that point is torn.
     Torn,
 }
 
-/// All files below one directory: what is safe, and what is not yet.
+/// A model of the files below one directory, which tracks durable and unsynced changes separately.
 #[derive(Debug)]
 pub struct Disk {
     root: PathBuf,
@@ -59,7 +59,7 @@ enum Node {
 #[derive(Debug, Default)]
 struct Folder {
     safe: BTreeMap<PathBuf, Node>,
-    /// Each element happens as one.
+    /// The unsynced directory changes with their times. Each group is atomic.
     pending: Vec<(u64, Vec<NameChange>)>,
 }
 
@@ -70,7 +70,7 @@ enum NameChange {
 }
 
 impl Disk {
-    /// An empty disk at `root`, as the trace names it.
+    /// Creates an empty disk. `root` is the data directory's path in the trace.
     #[must_use]
     pub fn new(root: &Path) -> Self {
         let folders = BTreeMap::from([(root.to_path_buf(), Folder::default())]);
@@ -84,10 +84,10 @@ impl Disk {
         }
     }
 
-    /// Goes on by one event.
+    /// Applies the next event of the trace.
     ///
     /// # Errors
-    /// When the trace names a file that it never made.
+    /// Fails if the event refers to a file that the trace never created.
     pub fn advance(&mut self, event: &Event) -> Result<()> {
         self.clock += 1;
         match event {
@@ -124,7 +124,7 @@ impl Disk {
                 self.name(path, Node::Folder);
             }
             Event::Link { from, to } => {
-                let node = *self.live.get(from).with_context(|| format!("{} is not there", from.display()))?;
+                let node = *self.live.get(from).with_context(|| format!("{} does not exist", from.display()))?;
                 self.name(to, node);
             }
             Event::Mark { .. } => {}
@@ -132,16 +132,16 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether there is anything that is not safe.
+    /// Returns whether any file has unsynced changes.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         self.files.iter().any(|file| !file.pending.is_empty())
     }
 
-    /// Writes what a power cut leaves to the folder `to`.
+    /// Writes one possible result of a power cut to the directory `to`.
     ///
     /// # Errors
-    /// When that cannot be written.
+    /// Fails if the files cannot be written.
     pub fn after_power_cut(&self, rest: Rest, random: &mut Random, to: &Path) -> Result<()> {
         let oldest = self.files.iter().filter_map(|file| Some(file.pending.first()?.0)).min().unwrap_or(self.clock);
         let span = usize::try_from(self.clock + 1 - oldest).unwrap_or(usize::MAX);
@@ -190,7 +190,7 @@ impl Disk {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> Result<()> {
-        let node = self.live.remove(from).with_context(|| format!("{} is not there", from.display()))?;
+        let node = self.live.remove(from).with_context(|| format!("{} does not exist", from.display()))?;
         anyhow::ensure!(node != Node::Folder, "renamed folders are not modelled: {}", from.display());
         self.live.insert(to.to_path_buf(), node);
         let (remove, add) = (NameChange::Remove(from.to_path_buf()), NameChange::Add(to.to_path_buf(), node));
@@ -210,14 +210,14 @@ impl Disk {
     }
 
     fn file(&mut self, inode: u64) -> Result<&mut FileState> {
-        let file = *self.by_inode.get(&inode).with_context(|| format!("file {inode} was never made"))?;
+        let file = *self.by_inode.get(&inode).with_context(|| format!("file {inode} was never created"))?;
         self.files.get_mut(file).context("a file")
     }
 }
 
 struct Cut {
     rest: Rest,
-    /// The moment at which everything stopped, for [`Rest::Torn`].
+    /// The event number at which the power failed, for [`Rest::Torn`].
     torn: u64,
 }
 
@@ -261,7 +261,8 @@ fn apply(content: &mut Vec<u8>, change: &Change) {
     }
 }
 
-/// Writes those sectors of `data` that are `kept`; a sector is a sector of the disk, not of the write.
+/// Writes those sectors of `data` for which `kept` returns true. Sectors are aligned to the file, not to the start of
+/// the write.
 fn sectors(content: &mut Vec<u8>, at: usize, data: &[u8], mut kept: impl FnMut(usize) -> bool) {
     let mut start = at;
     while start < at + data.len() {

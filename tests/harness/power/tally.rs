@@ -1,7 +1,7 @@
-//! A replicated state that notices what it must never see: a lost, repeated, reordered or changed command.
+//! A Raft state machine that detects lost, repeated, reordered and corrupted commands.
 //!
-//! Each client numbers its commands from zero; the state is how many of each client were applied. Whatever is wrong is
-//! kept as a sentence, and the state never panics.
+//! Each client numbers its commands from zero, and the state counts the applied commands per client. Violations are
+//! recorded as messages instead of causing a panic.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use std::{
 
 use windlass_raft::{Replicated, RestoreError, SnapshotSource};
 
-/// Counts the commands of each client.
+/// A Raft state machine that counts and verifies the commands of each client.
 #[derive(Debug, Default)]
 pub struct Tally {
     state: Mutex<State>,
@@ -24,7 +24,7 @@ struct State {
 }
 
 impl Tally {
-    /// The command number `number` of `client`, `length` bytes long (at least 16).
+    /// Returns command `number` of `client`, padded deterministically to `length` bytes (at least 16).
     #[must_use]
     pub fn command(client: u64, number: u64, length: usize) -> Vec<u8> {
         let mut command = [client.to_be_bytes(), number.to_be_bytes()].concat();
@@ -36,13 +36,13 @@ impl Tally {
         command
     }
 
-    /// How many commands of each client are part of the state.
+    /// Returns the number of applied commands for each client.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<u64, u64> {
         self.state().counts.clone()
     }
 
-    /// What must not have happened.
+    /// Returns a message for each lost, repeated, reordered or corrupted command.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         self.state().violations.clone()
@@ -101,7 +101,7 @@ impl SnapshotSource for Picture {
     fn write(self: Box<Self>, out: &mut dyn Write) -> std::io::Result<()> {
         let bytes = serde_json::to_vec(&(&self.0.counts, &self.0.violations)).map_err(std::io::Error::other)?;
         out.write_all(&bytes)?;
-        // A snapshot of one block would be written by one call.
+        // Pad the snapshot, so that writing it takes several calls that a power cut can interrupt.
         out.write_all(&filler_of(&bytes))
     }
 }

@@ -140,6 +140,9 @@ fn rbac_decisions_match_argo_cd() -> Result<()> {
         }
     }
     let (allowed, all) = (verdicts.iter().flatten().filter(|verdict| **verdict).count(), POLICIES * QUESTIONS);
-    ensure!((all / 10..all * 9 / 10).contains(&allowed), "{allowed} of {all} requests are allowed, which is too one-sided for a useful comparison");
+    ensure!(
+        (all / 10..all * 9 / 10).contains(&allowed),
+        "{allowed} of {all} requests are allowed, which is too one-sided for a useful comparison"
+    );
     Ok(())
 }

@@ -84,7 +84,10 @@ async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> 
 
 async fn delete(port: &dyn ClusterPort, target: &Target) -> Result<()> {
     port.delete(target, &DeleteOptions { at_once: true, ..DeleteOptions::default() }).await?;
-    wait_until(WAIT_DEADLINE, "the deletion of the object", async || Ok(port.get(target).await?.is_none().then_some(()))).await
+    wait_until(WAIT_DEADLINE, "the deletion of the object", async || {
+        Ok(port.get(target).await?.is_none().then_some(()))
+    })
+    .await
 }
 
 /// Returns a copy of the object with a random subset of its optional fields, whose keys start with `?`.

@@ -206,7 +206,8 @@ fn drift_of_every_form_is_healed() -> Result<()> {
         for (what, patch) in edits {
             cluster.with(|cluster| cluster.patch(&key_of("one"), &patch, "kubectl"))?;
             wait_until(WAIT_DEADLINE, what, async || {
-                let live = cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("the ConfigMap is missing")?;
+                let live =
+                    cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("the ConfigMap is missing")?;
                 let tracked = manifest::annotation(&live, TRACKING_ANNOTATION) == Some("shop:/ConfigMap:default/one");
                 let labelled = manifest::label(&live, "windlass.io/owner") == Some("shop");
                 let value = windlass_protocol::json::text(&live, &["data", "key"]) == "a";
@@ -241,8 +242,13 @@ fn tombstones_orphan_or_delete_resources_after_a_restart() -> Result<()> {
         world.ended("kept").await?;
         world.ended("lost").await?;
         ensure!(value_of(&cluster, "lost").is_none(), "the ConfigMap was not deleted");
-        let orphan = cluster.with(|cluster| cluster.get(&key_of("kept")).cloned()).context("the orphaned ConfigMap was deleted")?;
-        ensure!(manifest::annotation(&orphan, TRACKING_ANNOTATION).is_none(), "the orphan still has its tracking annotation: {orphan}");
+        let orphan = cluster
+            .with(|cluster| cluster.get(&key_of("kept")).cloned())
+            .context("the orphaned ConfigMap was deleted")?;
+        ensure!(
+            manifest::annotation(&orphan, TRACKING_ANNOTATION).is_none(),
+            "the orphan still has its tracking annotation: {orphan}"
+        );
         agent.stop().await
     })
 }

@@ -127,7 +127,11 @@ fn an_agent_joins_applies_heals_and_prunes() -> Result<()> {
         let served = world.served();
         let bundle = world.assign("shop", &[config_map("one", "c"), deployment("example.org/web:1")], automated());
         world.receipt("shop", "the change", |receipt| receipt.applied == Some(bundle.digest)).await?;
-        ensure!(world.served() - served == 2, "expected 2 new blobs (the index and one manifest), got {}", world.served() - served);
+        ensure!(
+            world.served() - served == 2,
+            "expected 2 new blobs (the index and one manifest), got {}",
+            world.served() - served
+        );
         ensure!(value_of(&plane, "one").await? == "c");
         ensure!(value_of(&plane, "two").await.is_err(), "ConfigMap two was not pruned");
 

@@ -40,7 +40,9 @@ fn a_hubs_kubeconfig_is_rejected_without_using_up_the_join_token() -> Result<()>
         let mut mistaken = config("mistaken");
         let path = Some(group.data(0).join("admin.kubeconfig"));
         mistaken.cluster = ClusterConfig::Kubeconfig { path, context: None };
-        let ended = timeout(WAIT_DEADLINE, run(mistaken, CancellationToken::new())).await.context("the agent is still running")?;
+        let ended = timeout(WAIT_DEADLINE, run(mistaken, CancellationToken::new()))
+            .await
+            .context("the agent is still running")?;
         let error = format!("{:#}", ended.err().context("the agent exited without an error")?);
         ensure!(error.contains("Windlass hub") && error.contains("--kubeconfig"), "{error}");
 

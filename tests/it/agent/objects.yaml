@@ -1,4 +1,4 @@
-# Objects that an API server takes with and without each field whose name begins with a question mark.
+# Sample objects. Fields whose name starts with a question mark are optional, and the test includes them at random.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

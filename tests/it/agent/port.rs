@@ -41,7 +41,10 @@ fn config_map(name: &str, value: &str) -> Value {
 
 /// Returns the next event of a watch, or fails after a timeout.
 async fn next(changes: &mut mpsc::Receiver<Change>) -> Result<Change> {
-    timeout(PATIENCE, changes.recv()).await.context("timed out waiting for a watch event")?.context("the watch has ended")
+    timeout(PATIENCE, changes.recv())
+        .await
+        .context("timed out waiting for a watch event")?
+        .context("the watch has ended")
 }
 
 #[test]
@@ -52,7 +55,10 @@ fn the_port_writes_watches_and_deletes() -> Result<()> {
         let map = target(&*port, "", "ConfigMap", "one").await?;
         let (sender, mut changes) = mpsc::channel(64);
         let _watch = port.watch(&map.resource, sender);
-        ensure!(matches!(next(&mut changes).await?, Change::Complete { .. }), "expected the end of an empty initial list");
+        ensure!(
+            matches!(next(&mut changes).await?, Change::Complete { .. }),
+            "expected the end of an empty initial list"
+        );
 
         let dry = WriteOptions { dry_run: true, strict: true };
         port.write(&map, Write::Apply(&config_map("one", "a")), dry).await?;
@@ -61,17 +67,23 @@ fn the_port_writes_watches_and_deletes() -> Result<()> {
         let strict = WriteOptions { dry_run: false, strict: true };
         let applied = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
         ensure!(json::text(&applied, &["data", "key"]) == "a");
-        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the creation") };
+        let Change::Present { object, .. } = next(&mut changes).await? else {
+            bail!("expected an event for the creation")
+        };
         let object = object.parse();
         ensure!(json::text(&object, &["kind"]) == "ConfigMap", "the event's object has no kind: {object}");
 
         plane.kubectl(&["patch", "configmap", "one", "--type=merge", "--patch", r#"{"data":{"key":"b"}}"#]).await?;
-        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("expected an event for the patch") };
+        let Change::Present { object, .. } = next(&mut changes).await? else {
+            bail!("expected an event for the patch")
+        };
         let object = object.parse();
         ensure!(json::text(&object, &["data", "key"]) == "b");
 
         plane.kubectl(&["label", "configmap", "one", "windlass.io/owner-"]).await?;
-        let Change::Present { object, .. } = next(&mut changes).await? else { bail!("removing the label must not be reported as a deletion") };
+        let Change::Present { object, .. } = next(&mut changes).await? else {
+            bail!("removing the label must not be reported as a deletion")
+        };
         let object = object.parse();
         ensure!(json::at(&object, &["metadata", "labels"]).is_none(), "{object}");
         let healed = port.write(&map, Write::Apply(&config_map("one", "a")), strict).await?;
@@ -113,7 +125,10 @@ async fn check_unlabelled_watch(plane: &ControlPlane, port: &dyn ClusterPort, ma
     let object = object.parse();
     ensure!(json::text(&object, &["data", "key"]) == map.name, "{object}");
     plane.kubectl(&["label", "configmap", &map.name, "windlass.io/owner=shop"]).await?;
-    ensure!(matches!(next(&mut changes).await?, Change::Present { .. }), "adding the label must not be reported as a deletion");
+    ensure!(
+        matches!(next(&mut changes).await?, Change::Present { .. }),
+        "adding the label must not be reported as a deletion"
+    );
     plane.kubectl(&["label", "configmap", &map.name, "windlass.io/owner-"]).await?;
     ensure!(matches!(next(&mut changes).await?, Change::Present { .. }));
     plane.kubectl(&["delete", "configmap", &map.name]).await?;

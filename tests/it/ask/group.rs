@@ -83,7 +83,9 @@ impl Setting {
 
     async fn lines(&self, hub: usize, query: &str) -> Result<Vec<Value>> {
         let request = http::Request::get(format!("{PATH}/logs?{query}")).body(Vec::new())?;
-        let text = timeout(WAIT_DEADLINE, self.client(hub)?.request_text(request)).await.context("the request timed out")??;
+        let text = timeout(WAIT_DEADLINE, self.client(hub)?.request_text(request))
+            .await
+            .context("the request timed out")??;
         text.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
     }
 
@@ -93,13 +95,18 @@ impl Setting {
         let request =
             http::Request::get(format!("{PATH}/logs?{DEPLOYMENT}&follow=true&tailLines=5")).body(Vec::new())?;
         let client = Client::try_from(self.configs.get(hub).context("no such hub")?.clone())?;
-        let stream = timeout(WAIT_DEADLINE, client.request_stream(request)).await.context("timed out opening the log stream")??;
+        let stream = timeout(WAIT_DEADLINE, client.request_stream(request))
+            .await
+            .context("timed out opening the log stream")??;
         Ok(Box::pin(stream))
     }
 
     /// Sends a request that must fail, and returns the status code, reason and message.
     async fn refusal(&self, hub: usize, request: http::Request<Vec<u8>>) -> Result<(u16, String, String)> {
-        match timeout(WAIT_DEADLINE, self.client(hub)?.request::<Value>(request)).await.context("the request timed out")? {
+        match timeout(WAIT_DEADLINE, self.client(hub)?.request::<Value>(request))
+            .await
+            .context("the request timed out")?
+        {
             Err(kube::Error::Api(status)) => Ok((status.code, status.reason.clone(), status.message.clone())),
             other => bail!("expected an API error, got {other:?}"),
         }
@@ -116,7 +123,8 @@ fn items<'a>(value: &'a Value, pointer: &str) -> Result<&'a Vec<Value>> {
 
 async fn next_line(stream: &mut Stream) -> Result<Option<Value>> {
     let mut line = String::new();
-    let read = timeout(WAIT_DEADLINE, stream.read_line(&mut line)).await.context("timed out waiting for a log line")??;
+    let read =
+        timeout(WAIT_DEADLINE, stream.read_line(&mut line)).await.context("timed out waiting for a log line")??;
     if read == 0 { Ok(None) } else { Ok(Some(serde_json::from_str(&line)?)) }
 }
 

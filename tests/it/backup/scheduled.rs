@@ -53,7 +53,10 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
         told(&group, "backups", |names| !names.contains(&oldest)).await?;
         run("windlass", &kubeconfig, &["admin", "backup", "list"])?.well()?;
         ensure!(directory.join("notes.txt").exists(), "an unrelated file was removed");
-        ensure!(s3.bucket("backups").join("fleet/20260101-000000.tar.gz").exists(), "an unrelated S3 object was removed");
+        ensure!(
+            s3.bucket("backups").join("fleet/20260101-000000.tar.gz").exists(),
+            "an unrelated S3 object was removed"
+        );
 
         // While S3 is down, the error is reported and existing backups are kept.
         s3.kill()?;

@@ -79,7 +79,8 @@ impl Look {
 }
 
 async fn discover(client: &Client) -> Result<Vec<(ApiResource, Scope)>> {
-    let discovery = Discovery::new(client.clone()).run_aggregated().await.context("discover the cluster's API resources")?;
+    let discovery =
+        Discovery::new(client.clone()).run_aggregated().await.context("discover the cluster's API resources")?;
     let groups = discovery.groups().flat_map(kube::discovery::ApiGroup::recommended_resources);
     let mut served: Vec<_> = groups.map(|(resource, facts)| (resource, facts.scope)).collect();
     // Sort the core group first, so that `pods` does not resolve to `pods.metrics.k8s.io`.

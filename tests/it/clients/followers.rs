@@ -134,7 +134,9 @@ impl Program {
                 self.log.seen.push((text("resource"), text("name"), text("counter")));
             }
         };
-        timeout(within, next).await.with_context(|| format!("timed out waiting for output of the {} client", self.log.name))?
+        timeout(within, next)
+            .await
+            .with_context(|| format!("timed out waiting for output of the {} client", self.log.name))?
     }
 }
 

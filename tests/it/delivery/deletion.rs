@@ -35,7 +35,10 @@ pub(super) async fn check_applications(fleet: &Fleet) -> Result<()> {
         .hub
         .until("leaving", |application| crate::fleet::same(application, "/status/sync/status", "OutOfSync"))
         .await?;
-    ensure!(site.look.find("configmaps", "leaving", "settings").await?.is_none(), "an orphaned ConfigMap was recreated");
+    ensure!(
+        site.look.find("configmaps", "leaving", "settings").await?.is_none(),
+        "an orphaned ConfigMap was recreated"
+    );
     fleet.hub.kubectl.run(&["delete", "applications.argoproj.io", "leaving"]).await.map(drop)
 }
 

@@ -29,7 +29,7 @@ kind: ConfigMap
 metadata: {name: settings}
 data: {color: blue}
 ---
-# More than the agent may do itself: the rule for `escalate` and `bind` is what lets it through.
+# This Role grants more than the agent has, so applying it needs the agent's `escalate` and `bind` permissions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: web}

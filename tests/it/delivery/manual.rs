@@ -23,7 +23,10 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
             same(application, "/status/resources/0/status", "OutOfSync")
         })
         .await?;
-    ensure!(site.look.find("namespaces", "", "manual").await?.is_none(), "the namespace was created without a sync request");
+    ensure!(
+        site.look.find("namespaces", "", "manual").await?.is_none(),
+        "the namespace was created without a sync request"
+    );
 
     let operation = json!({"operation": {"sync": {"revision": first}, "initiatedBy": {"username": "tests"}}});
     fleet.hub.patch("manual", &operation).await?;

@@ -77,7 +77,10 @@ pub(super) async fn check_consent(fleet: &Fleet) -> Result<()> {
         Ok(())
     };
     fleet.hub.until("consent", reason).await?;
-    site.look.get("configmaps", "consent", "settings").await.context("a resource was deleted before the confirmation")?;
+    site.look
+        .get("configmaps", "consent", "settings")
+        .await
+        .context("a resource was deleted before the confirmation")?;
     confirm(fleet).await?;
     fleet.hub.look.until_gone("applications", "argocd", "consent").await?;
     ensure!(site.look.list("configmaps", "consent").await?.iter().all(|map| map["metadata"]["name"] != "precious"));

@@ -151,8 +151,15 @@ impl Hub {
         let path = format!("/apis/windlass.io/v1alpha1/clusters/{name}/token");
         let request = http::Request::post(path).header("Content-Type", "application/json");
         let answer: Value = self.client.request(request.body(b"{}".to_vec())?).await?;
-        let text = |pointer: &str| answer.pointer(pointer).and_then(Value::as_str).map(str::to_owned).context("the token response is incomplete");
-        let hubs = answer.pointer("/status/hubs").and_then(Value::as_array).context("the token response has no hubs")?;
+        let text = |pointer: &str| {
+            answer
+                .pointer(pointer)
+                .and_then(Value::as_str)
+                .map(str::to_owned)
+                .context("the token response is incomplete")
+        };
+        let hubs =
+            answer.pointer("/status/hubs").and_then(Value::as_array).context("the token response has no hubs")?;
         Ok(Join {
             token: text("/status/token")?,
             pin: text("/status/rootPin")?,

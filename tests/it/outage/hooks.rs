@@ -44,7 +44,11 @@ pub(super) async fn run_once_whenever_the_agent_dies(fleet: &mut Fleet) -> Resul
         fleet.hub.settled("once", &commit).await?;
         seen.look(&look, point).await?;
         for (hook, uids) in &seen.uids {
-            ensure!(uids.len() == 1, "hook {hook} ran {} times after the agent was killed at change {point}", uids.len());
+            ensure!(
+                uids.len() == 1,
+                "hook {hook} ran {} times after the agent was killed at change {point}",
+                uids.len()
+            );
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Damage to a real data directory, seen by a hub that starts on it: a sentence that says what to do, an unchanged disk.
+//! Tests that a hub refuses to start on a damaged data directory, explains how to recover, and changes no file.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use windlass_hub::{
 };
 use windlass_tests::{Workdir, scenario};
 
-/// What is done to the store's folder, and what the refusal has to say.
+/// A test case: its name, a function that damages the store directory, and the strings that the error must contain.
 type Case = (&'static str, fn(&Path) -> Result<()>, &'static [&'static str]);
 
 const REMOVE: &str = "windlass hub remove";
@@ -33,7 +33,7 @@ const CASES: [Case; 10] = [
 ];
 
 #[test]
-fn damage_is_named_with_what_to_do_and_nothing_is_changed() -> Result<()> {
+fn damage_is_reported_with_recovery_advice_and_nothing_is_changed() -> Result<()> {
     scenario(async {
         let dir = Workdir::new("damage")?;
         let (whole, other) = (dir.join("whole"), dir.join("other"));
@@ -51,7 +51,7 @@ fn damage_is_named_with_what_to_do_and_nothing_is_changed() -> Result<()> {
         copy(&other.join("store/journal"), &data.join("store/journal"))?;
         refused(&dir, &data, &["belongs to another store", REMOVE]).await.context("the journal of another hub")?;
 
-        // What a crash leaves of a write that nobody was told of is no damage.
+        // A torn write that was never acknowledged is normal after a crash, and must not prevent the start.
         copy(&whole, &data)?;
         let path = segment(&data.join("store"));
         let torn = [fs::read(&path)?, vec![0; 700]].concat();
@@ -66,7 +66,7 @@ async fn refused(dir: &Workdir, data: &Path, sentences: &[&str]) -> Result<()> {
     let error = match Node::start(&config(dir, data)?).await {
         Ok(node) => {
             node.stop().await;
-            anyhow::bail!("the hub starts");
+            anyhow::bail!("the hub started despite the damage");
         }
         Err(error) => format!("{error:#}"),
     };
@@ -121,7 +121,7 @@ fn contents(folder: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(found)
 }
 
-/// Makes `to` a copy of `from`.
+/// Replaces the directory `to` with a copy of `from`.
 fn copy(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;

@@ -1,4 +1,4 @@
-//! What was promised up to a moment, and whether a disk keeps it.
+//! Tracks the writes acknowledged up to a point in a disk trace, and checks that a disk image contains them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,23 +13,23 @@ use windlass_tests::power::{Group, Member, blob};
 
 use super::ELECTION;
 
-/// Everything that was acknowledged to somebody.
+/// All acknowledged writes up to a point in the trace, which must survive a power cut.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Promises {
-    /// Members whose store was made.
+    /// The IDs of the members whose store was created.
     created: BTreeSet<u64>,
-    /// Commands acknowledged for each client: all numbers below.
+    /// The number of acknowledged commands, by client.
     commands: BTreeMap<u64, u64>,
-    /// Newest term a member was in: it may have voted there.
+    /// The latest term of each member, in which it may have voted.
     terms: BTreeMap<u64, u64>,
-    /// Newest entry a member told its leader that it has.
+    /// The index of the latest log entry that each member has acknowledged to its leader.
     held: BTreeMap<u64, u64>,
     blobs: BTreeSet<u64>,
     unwanted: BTreeSet<u64>,
 }
 
 impl Promises {
-    /// Takes note of a mark; other events promise nothing.
+    /// Records the acknowledgement in an `Event::Mark`. Other events are ignored.
     pub(super) fn note(&mut self, event: &Event) -> Result<()> {
         let Event::Mark { text } = event else {
             return Ok(());
@@ -45,7 +45,7 @@ impl Promises {
             ("blob", [number]) => drop(self.blobs.insert(*number)),
             ("unwanted", [number]) => drop(self.unwanted.insert(*number)),
             ("blobs" | "streams" | "api", _) => {}
-            _ => anyhow::bail!("a mark that nobody knows: {text}"),
+            _ => anyhow::bail!("unknown mark in the trace: {text}"),
         }
         Ok(())
     }
@@ -56,14 +56,14 @@ fn raise(map: &mut BTreeMap<u64, u64>, key: u64, value: u64) {
     *entry = (*entry).max(value);
 }
 
-/// Opens what lies in `image` with the real code.
+/// Opens the disk image with the production code and checks that it contains all acknowledged writes.
 ///
 /// # Errors
-/// The first promise that is broken.
+/// Describes the first acknowledged write that is missing.
 pub(super) async fn check(image: PathBuf, promises: Promises) -> Result<()> {
     check_blobs(&image, &promises)?;
     let group = Group::new(&image);
-    // Each for itself first: what it says of its log must not come from the others.
+    // Start the members isolated, so that none can recover lost entries from the others.
     group.isolate(&[1, 2, 3]);
     let result = check_members(&group, &promises).await;
     for member in group.running() {
@@ -74,7 +74,7 @@ pub(super) async fn check(image: PathBuf, promises: Promises) -> Result<()> {
 
 async fn check_members(group: &Group, promises: &Promises) -> Result<()> {
     for id in &promises.created {
-        let member = group.start(*id).await.with_context(|| format!("member {id} does not open"))?;
+        let member = group.start(*id).await.with_context(|| format!("member {id} failed to start"))?;
         check_member(*id, &member, promises).await?;
     }
     if promises.commands.is_empty() {
@@ -86,7 +86,7 @@ async fn check_members(group: &Group, promises: &Promises) -> Result<()> {
     let found = leader.replicated.counts();
     for (client, acknowledged) in &promises.commands {
         let count = found.get(client).copied().unwrap_or_default();
-        ensure!(count >= *acknowledged, "client {client}: {count} of {acknowledged} acknowledged commands are there");
+        ensure!(count >= *acknowledged, "client {client}: only {count} of {acknowledged} acknowledged commands exist");
     }
     Ok(())
 }
@@ -94,19 +94,24 @@ async fn check_members(group: &Group, promises: &Promises) -> Result<()> {
 async fn check_member(id: u64, member: &Member, promises: &Promises) -> Result<()> {
     if let Some(held) = promises.held.get(&id) {
         let mut status = member.node.status();
-        // Alone it gets no new entries: it only has to read what it has.
+        // An isolated member gets no new entries, so this only waits for it to read its own log.
         let read = status.wait_for(|status| status.last_log.max(status.snapshot) >= Some(*held));
         let read = tokio::time::timeout(LOOK, read).await.is_ok();
         let status = member.node.status().borrow().clone();
-        ensure!(read, "member {id} said that it holds entry {held}; now: {status:?}");
+        ensure!(read, "member {id} acknowledged entry {held} but lacks it: {status:?}");
     }
     if let Some(term) = promises.terms.get(&id) {
-        ensure!(vote_term(member)? >= *term, "member {id} was in term {term}, its vote is of {}", vote_term(member)?);
+        ensure!(
+            vote_term(member)? >= *term,
+            "member {id} was in term {term}, but its stored vote is from term {}",
+            vote_term(member)?
+        );
     }
     Ok(())
 }
 
-/// The term of the vote on disk. A member that stands for election raises it, which only makes this weaker.
+/// Returns the term of the member's stored vote. A new election raises it, which can hide a lost vote but cannot fail
+/// the test.
 fn vote_term(member: &Member) -> Result<u64> {
     let record = member.store.get("raft-meta", b"vote")?;
     Ok(record.and_then(|bytes| Some(u64::from_be_bytes(bytes.get(1..9)?.try_into().ok()?))).unwrap_or_default())
@@ -118,17 +123,17 @@ fn check_blobs(image: &Path, promises: &Promises) -> Result<()> {
         let (digest, content) = blob(*number);
         let found = store.get(&digest).with_context(|| format!("blob {number}"))?;
         if promises.unwanted.contains(number) {
-            ensure!(found.is_none_or(|found| found == content), "blob {number} is there with other bytes");
+            ensure!(found.is_none_or(|found| found == content), "blob {number} has the wrong content");
         } else {
             ensure!(found.as_ref() == Some(&content), "blob {number} was acknowledged and is gone");
         }
     }
     for entry in std::fs::read_dir(image.join("blobs"))? {
         let name = entry?.file_name();
-        ensure!(!name.to_string_lossy().ends_with(".damaged"), "{} was set aside", name.display());
+        ensure!(!name.to_string_lossy().ends_with(".damaged"), "{} was marked as damaged", name.display());
     }
     Ok(())
 }
 
-/// How long a member may take to say what it has.
+/// The timeout for a restarted member to report its last log index.
 const LOOK: Duration = Duration::from_secs(10);

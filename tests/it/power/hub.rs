@@ -1,4 +1,4 @@
-//! A whole hub on a recorded disk: power cuts while it takes writes over its API, and a disk that fills up.
+//! Tests a complete hub on a recording disk, with power cuts during API writes and with a full disk.
 
 use std::{
     path::{Path, PathBuf},
@@ -16,7 +16,7 @@ use windlass_tests::{Process, START_DEADLINE, Workdir, free_port, power::Random,
 use super::{point, wish};
 use windlass_tests::power::{Disk, Rest};
 
-/// Cuts of a run without wishes: each starts a whole hub.
+/// The default number of power cuts. It is small because each cut starts a hub.
 const CUTS: u64 = 20;
 
 #[test]
@@ -39,18 +39,21 @@ fn a_hub_keeps_what_its_api_acknowledged() -> Result<()> {
     })
 }
 
-/// A full disk is an error for who writes, and no panic; with space and a restart all goes on.
+/// Checks that a full disk fails writes without a panic, and that the hub recovers once it has space and is restarted.
 async fn full_disk(hub: &mut Hub, disk: &Shim) -> Result<()> {
     disk.set(&Faults { full: Full::All, ..Faults::default() })?;
-    let refused = hub.write(900).await.err().context("written to a full disk")?;
+    let refused = hub.write(900).await.err().context("a write succeeded on a full disk")?;
     println!("full disk: {refused:#}");
     let log = hub.process.log()?;
-    ensure!(log.contains("No space left on device") || log.contains("os error 28"), "the log does not say why: {log}");
+    ensure!(
+        log.contains("No space left on device") || log.contains("os error 28"),
+        "the log does not mention the full disk: {log}"
+    );
     ensure!(!log.contains("panicked"), "{log}");
     disk.set(&Faults::default())?;
     hub.restart().await?;
     hub.write(901).await?;
-    ensure!(hub.names().await?.len() >= 41, "something is missing after the restart");
+    ensure!(hub.names().await?.len() >= 41, "objects are missing after the restart");
     Ok(())
 }
 
@@ -78,7 +81,7 @@ async fn cut(dir: &Workdir, root: &Path, events: &[Event]) -> Result<()> {
         check(dir, &image, acknowledged).await.with_context(|| format!("cut after event {point}, rest {rest:?}"))?;
         std::fs::remove_dir_all(&image)?;
     }
-    println!("power of a hub: {cuts} cuts of {} events held", events.len());
+    println!("hub power loss: passed {cuts} cuts in {} events", events.len());
     Ok(())
 }
 
@@ -87,13 +90,14 @@ async fn check(dir: &Workdir, image: &Path, acknowledged: usize) -> Result<()> {
     let flags = Flags { config: Some(config), ..Flags::default() };
     let node = Node::start(&windlass_hub::config::Config::load(&flags)?).await?;
     let state = node.replica.clone();
-    let leads =
-        wait_until(START_DEADLINE, "the lead", async || Ok(state.raft().read_index().await.is_ok().then_some(())));
+    let leads = wait_until(START_DEADLINE, "the hub to become the leader", async || {
+        Ok(state.raft().read_index().await.is_ok().then_some(()))
+    });
     leads.await?;
     let found =
         state.state().objects(Kind::ConfigMap, None).filter(|(key, _)| key.name.name.starts_with("cm-")).count();
     node.stop().await;
-    ensure!(found >= acknowledged, "{found} of {acknowledged} acknowledged objects are there");
+    ensure!(found >= acknowledged, "only {found} of {acknowledged} acknowledged objects exist");
     ensure!(found <= acknowledged + 1, "{found} objects, {acknowledged} were acknowledged");
     Ok(())
 }

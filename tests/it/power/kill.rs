@@ -1,4 +1,4 @@
-//! The same load, ended by SIGKILL at random moments, again and again on one directory.
+//! Repeatedly kills the power-loss workload with SIGKILL at random times, reusing one data directory.
 
 use std::{path::Path, time::Duration};
 
@@ -8,7 +8,7 @@ use windlass_tests::{Workdir, power::Random, scenario};
 
 use super::{child, expect, wish};
 
-/// Rounds of a run without wishes; `WINDLASS_KILL_ROUNDS` asks for another number.
+/// The default number of rounds. `WINDLASS_KILL_ROUNDS` overrides it.
 const ROUNDS: u64 = 8;
 
 #[test]
@@ -21,7 +21,7 @@ fn a_killed_process_loses_nothing_acknowledged() -> Result<()> {
         std::fs::create_dir_all(&data)?;
         for round in 0..rounds {
             let mut running = child(&data, &trace, random.draw() >> 1, 1_000).spawn()?;
-            // Chance decides when, not whether: no state is waited for.
+            // This sleep picks a random time for the kill; it does not wait for any state.
             std::thread::sleep(Duration::from_millis(200 + random.below(2_500) as u64));
             running.kill()?;
             running.wait()?;

@@ -1,4 +1,4 @@
-//! What something costs a hub: time, processor time and memory of its process.
+//! Measures the wall time, CPU time and memory that an operation costs a hub process.
 
 use std::{
     fs,
@@ -10,23 +10,23 @@ use tokio::time::sleep;
 
 use super::site::{PATIENCE, Site};
 
-/// A hub that works less than `QUIET` in this time is done.
+/// The sampling window. A hub that uses at most `QUIET` of CPU time in one window is considered idle.
 const WINDOW: Duration = Duration::from_millis(500);
 const QUIET: Duration = Duration::from_millis(40);
 
-/// Begun before something happens.
+/// A running measurement, started just before the operation.
 pub(super) struct Meter {
     began: Instant,
     worked: Duration,
 }
 
-/// What it took.
+/// The measured cost of one operation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cost {
-    /// Until the hub had nothing left to do.
+    /// The wall time until the hub was idle again.
     took: Duration,
     worked: Duration,
-    /// Resident memory, at most and at the end, in MiB.
+    /// The peak resident memory in MiB. `left` is the resident memory at the end.
     peak: u64,
     left: u64,
 }
@@ -34,12 +34,12 @@ pub(super) struct Cost {
 impl Meter {
     pub(super) fn begin(site: &mut Site) -> Result<Self> {
         let pid = site.group.pid(0)?;
-        // The highest mark of memory falls to what is held now.
+        // Writing 5 resets the process's peak resident memory to its current value.
         fs::write(format!("/proc/{pid}/clear_refs"), "5").context("reset the peak of memory")?;
         Ok(Self { began: Instant::now(), worked: worked(pid)? })
     }
 
-    /// Once the hub is done with all that follows.
+    /// Waits until the hub is idle, and returns the cost since the measurement began.
     pub(super) async fn end(self, site: &mut Site) -> Result<Cost> {
         let end = settle(site).await?;
         self.cost(site, end)
@@ -57,7 +57,7 @@ impl Meter {
     }
 }
 
-/// Waits until a hub has nothing to do; gives when that began.
+/// Waits until the hub is idle, and returns the time at which it became idle.
 pub(super) async fn settle(site: &mut Site) -> Result<Instant> {
     let (pid, began) = (site.group.pid(0)?, Instant::now());
     loop {
@@ -66,7 +66,7 @@ pub(super) async fn settle(site: &mut Site) -> Result<Instant> {
         if worked(pid)?.saturating_sub(before) <= QUIET {
             return Ok(since);
         }
-        ensure!(began.elapsed() < PATIENCE, "the hub is never done");
+        ensure!(began.elapsed() < PATIENCE, "the hub did not become idle");
     }
 }
 
@@ -80,19 +80,19 @@ pub(super) fn print(what: &str, costs: &[Cost]) {
     let (took, worked) = (middle(&|cost| cost.took), middle(&|cost| cost.worked));
     let peak = costs.iter().map(|cost| cost.peak).max().unwrap_or_default();
     let left = costs.last().map_or(0, |cost| cost.left);
-    println!("measured: {what}: {took:.2} s, {worked:.2} s of processor time, at most {peak} MiB, {left} MiB after it");
+    println!("measured: {what}: {took:.2} s, {worked:.2} s of CPU time, at most {peak} MiB, {left} MiB afterwards");
 }
 
-/// Processor time of a process.
+/// Returns the total CPU time of a process.
 fn worked(pid: u32) -> Result<Duration> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the hub's processor time")?;
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("read the hub's CPU time")?;
     let (_, fields) = stat.rsplit_once(')').context("a process without a name")?;
     // User and system time, in ticks of 10 ms.
     let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
     Ok(Duration::from_millis(ticks * 10))
 }
 
-/// A line of what the system says of a process, in MiB.
+/// Returns a memory field of `/proc/PID/status`, in MiB.
 pub(super) fn memory(pid: u32, field: &str) -> Result<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).context("the hub's memory")?;
     let line = text.lines().find_map(|line| line.strip_prefix(field)).context("no such line")?;

@@ -1,4 +1,4 @@
-//! One hub as users run it, a Git host with many repositories, and clusters without agents.
+//! The fixture of the scale tests: one hub with default settings, a Git server, and clusters without agents.
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
@@ -16,16 +16,16 @@ use windlass_tests::{Binaries, GitServer, Workdir, wait_until};
 
 use super::cost::{memory, settle};
 
-/// Longer than anything here takes, at any size.
+/// The timeout for every wait, long enough for the largest sizes.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3_600);
 pub(super) const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 pub(super) const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets";
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
-/// What webhooks prove themselves with.
+/// The shared secret that authenticates webhooks.
 const SECRET: &str = "size";
-/// Requests at a time.
+/// The number of concurrent requests when creating clusters.
 const AT_A_TIME: usize = 32;
-/// Applications of one page.
+/// The page size for listing Applications.
 const PAGE: usize = 500;
 
 pub(super) struct Site {
@@ -35,7 +35,7 @@ pub(super) struct Site {
     _secret: Workdir,
 }
 
-/// What of a list matters here.
+/// One page of a Kubernetes list response.
 #[derive(Deserialize)]
 struct Page {
     metadata: PageMetadata,
@@ -61,7 +61,7 @@ impl Site {
             environment: vec![("WINDLASS_HUB_WEBHOOK_SECRET_FILE".to_owned(), file.into())],
         };
         let mut group = Group::start(options).await?;
-        // Other tests have Git polled each second; here it is as users have it.
+        // Remove the `[git]` section, which polls every second, to measure the default interval.
         let config = group.config(0)?.to_owned();
         let text = fs::read_to_string(&config)?;
         let (usual, _) = text.split_once("[git]").context("a section on Git")?;
@@ -72,7 +72,7 @@ impl Site {
         Ok(Self { group, git, _repositories: repositories, _secret: secret })
     }
 
-    /// Clusters `c00000` and so on, with labels.
+    /// Creates `count` Clusters named `c00000`, `c00001` and so on, with the given labels.
     pub(super) async fn add_clusters(&self, count: usize, labels: impl Fn(usize) -> Value) -> Result<()> {
         let clusters = (0..count).map(|number| {
             let metadata = json!({"name": format!("c{number:05}"), "labels": labels(number)});
@@ -82,20 +82,20 @@ impl Site {
         stream::iter(clusters).map(create).buffer_unordered(AT_A_TIME).try_collect().await
     }
 
-    /// Waits until the hub has nothing to do; gives its memory in MiB.
+    /// Waits until the hub is idle, and returns its resident memory in MiB.
     pub(super) async fn quiet(&mut self) -> Result<u64> {
         settle(self).await?;
         memory(self.group.pid(0)?, "VmRSS:")
     }
 
-    /// Tells the hub of a push, as GitLab does.
+    /// Sends the hub a GitLab push webhook for a branch.
     pub(super) async fn announce(&self, repository: &str, branch: &str) -> Result<()> {
         let url = self.git.repository_url(repository);
         let push = json!({"ref": format!("refs/heads/{branch}"), "project": {"git_http_url": url}});
         self.group.api().deliver(0, &[("X-Gitlab-Event", "Push Hook"), ("X-Gitlab-Token", SECRET)], &push).await
     }
 
-    /// Waits until an Application is planned for a commit.
+    /// Waits until an Application's sync revision is `commit`.
     pub(super) async fn shows(&self, application: &str, commit: &str) -> Result<()> {
         let path = format!("{APPLICATIONS}/{application}");
         wait_until(PATIENCE, format!("{application} at {commit}"), async || {
@@ -106,7 +106,8 @@ impl Site {
         .await
     }
 
-    /// Waits until so many Applications are planned for each of these commits. Looks seldom: lists are work for the hub, too.
+    /// Waits until each commit is the sync revision of `each` Applications. Polls rarely, because listing adds load to
+    /// the hub.
     pub(super) async fn until(&mut self, commits: &[String], each: usize) -> Result<()> {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -120,7 +121,7 @@ impl Site {
         }
     }
 
-    /// How many Applications are planned for each commit.
+    /// Returns the number of Applications for each sync revision.
     async fn revisions(&self) -> Result<BTreeMap<String, usize>> {
         let (mut found, mut next) = (BTreeMap::new(), String::new());
         loop {
@@ -138,7 +139,7 @@ impl Site {
         }
     }
 
-    /// Bytes of all mirrors of the hub.
+    /// Returns the total size of the hub's Git mirrors in bytes.
     pub(super) fn mirrors(&self) -> Result<usize> {
         bytes(&self.group.data(0).join("git"))
     }

@@ -1,4 +1,4 @@
-//! OCI artifacts of a real registry as sources.
+//! Tests Applications whose source is an OCI artifact in a real registry.
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -29,7 +29,7 @@ fn a_tag_is_followed_and_its_digest_remembered() -> Result<()> {
         site.windlass("app sync web --timeout 120")?.well()?;
         site.runs("web", "two").await?;
 
-        // A hub that never saw what the tag named before.
+        // Restart the hub, so that the rollback cannot rely on its memory of the tag's earlier digest.
         site.group.terminate(0).await?;
         site.group.restart(0)?;
         site.group.all_ready().await?;

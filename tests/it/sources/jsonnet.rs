@@ -1,4 +1,4 @@
-//! Jsonnet: on a hub, and on the command line beside the real go-jsonnet.
+//! Tests Jsonnet rendering on a hub and in the CLI, and compares it with go-jsonnet.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use windlass_tests::{Workdir, scenario, skip, workspace_root};
 use super::{Site, application, output, write};
 use crate::backup::{Said, run, text};
 
-/// `windlass render --app` on the directory `app`.
+/// Runs `windlass render --app` on the directory `app`, with these `directory` options.
 fn render(repository: &Path, directory: &Value) -> Result<Said> {
     let folder = Workdir::new("jsonnet")?;
     let source = json!({"repoURL": "https://git.invalid/web", "path": "app", "directory": directory});
@@ -42,7 +42,7 @@ fn values_are_those_of_go_jsonnet() -> Result<()> {
 }
 
 #[test]
-fn mistakes_are_named_with_their_place() -> Result<()> {
+fn errors_name_the_file_and_line() -> Result<()> {
     let folder = Workdir::new("jsonnet")?;
     write(folder.path(), "outside.txt", "not of the repository")?;
     let repository = folder.path().join("repository");
@@ -64,7 +64,7 @@ fn mistakes_are_named_with_their_place() -> Result<()> {
 }
 
 #[test]
-fn a_hub_follows_what_is_imported() -> Result<()> {
+fn a_hub_renders_again_when_an_imported_file_changes() -> Result<()> {
     scenario(async {
         let site = Site::start().await?;
         let repository = site.git.create("web")?;

@@ -1,4 +1,4 @@
-//! Several sources in one Application: a chart of a registry, its values in Git, and manifests beside them.
+//! Tests an Application with multiple sources: a chart from a registry, its values in Git, and plain manifests.
 
 use anyhow::{Result, ensure};
 use http::Method;
@@ -43,7 +43,7 @@ impl Shop {
 }
 
 #[test]
-fn all_revisions_are_deployed_and_taken_back_together() -> Result<()> {
+fn all_revisions_are_deployed_and_rolled_back_together() -> Result<()> {
     scenario(async {
         let shop = Shop::start().await?;
         let (site, first) = (&shop.site, shop.values.head()?);
@@ -75,7 +75,7 @@ fn all_revisions_are_deployed_and_taken_back_together() -> Result<()> {
         site.runs("web", "1.0.0 two").await?;
         site.windlass("app wait web --operation --timeout 120")?.well()?;
 
-        // Who goes back gets the sources of then, and stays there although it syncs by itself.
+        // A rollback restores the earlier sources, and automated sync does not undo it.
         site.windlass("app set web --source-name chart -p word=set --sync-policy automated")?.well()?;
         site.runs("web", "1.1.0 set").await?;
         site.windlass("app wait web --sync --operation --timeout 120")?.well()?;
@@ -96,7 +96,7 @@ fn each_source_is_followed_permitted_and_needed() -> Result<()> {
         site.windlass("app set web --sync-policy automated --auto-prune")?.well()?;
         site.windlass("app get web --refresh")?.well()?;
         shop.commit("two")?;
-        // GitLab would disable a hook that refuses this.
+        // The hub must accept unrelated events, because GitLab disables a hook that returns errors.
         site.deliver("user_create", &shop.values).await?;
         site.deliver("repository_update", &shop.values).await?;
         site.runs("web", "1.0.0 two").await?;
@@ -111,7 +111,7 @@ fn each_source_is_followed_permitted_and_needed() -> Result<()> {
         site.prints("app get web --refresh", "spec.sources[2].path: app path does not exist").await?;
         site.runs("more", "beside").await?;
 
-        // Of Git only the source with `ref` is left.
+        // After this, the only Git source is the one with `ref`. Its commits must still be signed.
         site.windlass("app remove-source web --source-position 3 --yes")?.well()?;
         site.runs("web", "1.0.0 four").await?;
         site.windlass("proj set default --signature-keys 0123456789ABCDEF")?.well()?;
@@ -124,9 +124,10 @@ fn each_source_is_followed_permitted_and_needed() -> Result<()> {
     })
 }
 
-/// From 50 on, only those are looked at that read something of what a commit changes.
+/// Checks a change to a `ref` source with 50 Applications. From that number on, the hub renders only Applications whose
+/// inputs changed.
 #[test]
-fn a_crowd_sees_what_changes_behind_a_ref() -> Result<()> {
+fn many_applications_follow_a_change_in_a_ref_source() -> Result<()> {
     scenario(async {
         let site = Site::start().await?;
         let (charts, values) = (site.git.create("charts")?, site.git.create("values")?);

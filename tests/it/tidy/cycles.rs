@@ -1,23 +1,23 @@
-//! The top-level modules of a shell lie in layers: none names itself through others, so each can be read, tested and moved
-//! with only what lies below it.
+//! Checks that a crate's top-level modules have no import cycles, so that each can be read, tested and moved
+//! independently.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::source::{Name, SourceFile, without_tests};
 
-/// The folders of the shells that are held to it.
+/// The source directories of the crates that are checked for import cycles.
 pub(super) const SHELLS: [&str; 2] = ["hub/src", "hub/state/src"];
 
-/// Which top-level module names which other one, and where first.
+/// For each top-level module, the modules that it imports and the location of the first such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
 
-/// The cycles among the top-level modules of a crate whose sources lie in `folder`, one sentence each. Tests may name anything.
+/// Returns one violation for each import cycle among the top-level modules in `folder`. Test code is ignored.
 pub(super) fn check(folder: &str, files: &[SourceFile]) -> Vec<String> {
     let graph = graph(folder, files);
     let mut seen = BTreeSet::new();
     let mut violations = Vec::new();
     for module in graph.keys() {
-        // One sentence for a tangle: what is left of it shows once this one is cut.
+        // Report each module only once. Its other cycles appear after this one is fixed.
         if seen.contains(module) {
             continue;
         }
@@ -56,21 +56,22 @@ fn graph<'a>(folder: &str, files: &'a [SourceFile]) -> Graph<'a> {
         for name in file.names.iter().filter(|name| !name.in_test) {
             let named = top_level(name, path.len()).filter(|named| *named != module && modules.contains(named));
             if let (Some(named), Some(known)) = (named, graph.get_mut(module)) {
-                known.entry(named).or_insert_with(|| format!("{}:{} names {named}", file.path, name.line));
+                known.entry(named).or_insert_with(|| format!("{}:{} imports {named}", file.path, name.line));
             }
         }
     }
     graph
 }
 
-/// The modules that lead to a file of the crate; none for its root, which names them all.
+/// Returns the module path of a file, which is empty for the crate root, or `None` if the file is outside `folder`.
 fn module_path<'a>(folder: &str, path: &'a str) -> Option<Vec<&'a str>> {
     let inside = path.strip_prefix(folder)?.strip_prefix('/')?.strip_suffix(".rs")?;
     let path: Vec<&str> = inside.split('/').filter(|part| *part != "mod").collect();
     Some(if matches!(path.as_slice(), ["lib" | "main"]) { Vec::new() } else { path })
 }
 
-/// The top-level module that a name in a module of this depth leads to.
+/// Returns the top-level module that a `crate::` or `super::` path refers to, when used in a module nested `depth`
+/// levels deep.
 fn top_level(name: &Name, depth: usize) -> Option<&str> {
     let parents = name.segments().iter().take_while(|segment| *segment == "super").count();
     let below_root = if name.root() == "crate" { 1 } else { parents };
@@ -78,7 +79,7 @@ fn top_level(name: &Name, depth: usize) -> Option<&str> {
     name.segments().get(below_root).filter(|_| reaches_root).map(String::as_str)
 }
 
-/// The shortest way from a module back to itself, with the module at both ends.
+/// Returns the shortest import cycle through `start`, with `start` at both ends.
 fn shortest_cycle<'a>(graph: &Graph<'a>, start: &'a str) -> Option<Vec<&'a str>> {
     let mut ways = VecDeque::from([vec![start]]);
     let mut seen = BTreeSet::new();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_a_cycle_however_it_is_named() {
+    fn finds_a_cycle_through_any_import_syntax() {
         for text in ["use crate::api::Server;", "use crate::{api::{self, Server}, store};", "use super::super::api;"] {
             let found = cycles(&[
                 ("lib.rs", "mod api; mod backup; mod store;"),
@@ -115,8 +116,8 @@ mod tests {
                 ("store.rs", "use super::backup;"),
                 ("backup/desk.rs", text),
             ]);
-            let expected = "hub/src: api -> store -> backup -> api is a cycle: hub/src/api.rs:1 names store, \
-                            hub/src/store.rs:1 names backup, hub/src/backup/desk.rs:1 names api";
+            let expected = "hub/src: api -> store -> backup -> api is a cycle: hub/src/api.rs:1 imports store, \
+                 hub/src/store.rs:1 imports backup, hub/src/backup/desk.rs:1 imports api";
             assert_eq!(found, [expected], "{text}");
         }
     }
@@ -125,12 +126,12 @@ mod tests {
     fn finds_an_import_of_the_top_module() {
         let files = [("access.rs", "use crate::state;"), ("state.rs", "use crate::access::Policy;")]
             .map(|(path, text)| SourceFile::new(&format!("hub/core/src/{path}"), text.to_owned()));
-        assert_eq!(check_top("hub/core/src", "access", &files), ["hub/core/src/state.rs:1 names access"]);
+        assert_eq!(check_top("hub/core/src", "access", &files), ["hub/core/src/state.rs:1 imports access"]);
         assert_eq!(check_top("hub/core/src", "access", &files[..1]), [""; 0]);
     }
 
     #[test]
-    fn lets_layers_tests_and_the_root_through() {
+    fn accepts_acyclic_imports_test_code_and_the_crate_root() {
         let layers = [
             ("lib.rs", "mod api; pub use self::api::Server; use crate::store::Store;"),
             ("api.rs", "use crate::store; mod parts; use self::parts::Part; #[cfg(test)] mod fixture;"),

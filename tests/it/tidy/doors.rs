@@ -1,16 +1,15 @@
-//! Where a dependency may be named.
+//! Checks which modules may use which dependencies.
 //!
-//! Each heavy dependency has one door: a folder that is alone in naming it, so that it can
-//! be replaced without a search. The world itself (files, sockets, clocks, chance, a map
-//! without an order) has no door in the pure crates: it comes in as values.
+//! Each heavy dependency is confined to an adapter module, so that it is easy to replace. Pure crates must not use
+//! files, sockets, clocks, randomness or unordered maps; they receive such inputs as values.
 
 use super::{
     layers::WORLDLY,
     source::{Name, SourceFile, within, without_tests},
 };
 
-/// A group of crates and the places that may name them; a place is a module: `a/b` is
-/// `a/b.rs` and everything below `a/b/`.
+/// A group of external crates, and the only modules that may use them. The module `a/b` means `a/b.rs` and everything
+/// below `a/b/`.
 struct Door {
     crates: &'static [&'static str],
     places: &'static [&'static str],
@@ -36,7 +35,7 @@ const DOORS: [Door; 11] = [
     Door { crates: &["kube", "kube_runtime", "k8s_openapi"], places: &["agent/src/cluster", "hub/cli", "tests"] },
 ];
 
-/// The folders of the pure crates, without those of crates inside of them.
+/// The source directories of the pure crates, which must do no I/O. Nested crates are not included.
 const PURE_PLACES: [&str; 8] = [
     "protocol/src",
     "hub/fields",
@@ -48,7 +47,7 @@ const PURE_PLACES: [&str; 8] = [
     "agent/engine",
 ];
 
-/// What a pure crate does not name, beside the crates that are worldly.
+/// The standard library paths that pure crates must not use, in addition to the crates in `WORLDLY`.
 const WORLD: [&[&str]; 11] = [
     &["std", "fs"],
     &["std", "net"],
@@ -63,7 +62,7 @@ const WORLD: [&[&str]; 11] = [
     &["std", "collections", "hash_map"],
 ];
 
-/// Names outside of their door, one sentence each.
+/// Returns one violation for each use of a heavy dependency outside its adapter module.
 pub(super) fn check_doors(files: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     for file in files {
@@ -73,20 +72,24 @@ pub(super) fn check_doors(files: &[SourceFile]) -> Vec<String> {
                 && !door.places.iter().any(|place| within(&file.path, place))
             {
                 let places = door.places.join(" or ");
-                violations.push(format!("{}:{}: {name} belongs in {places}", file.path, name.line));
+                violations.push(format!("{}:{}: {name} may be used only in {places}", file.path, name.line));
             }
         }
     }
     violations
 }
 
-/// Names of the world in pure crates, one sentence each. Tests may read fixtures.
+/// Returns one violation for each use of I/O, clocks, randomness or unordered maps in a pure crate. Test code is
+/// exempt.
 pub(super) fn check_purity(files: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     let is_pure = |file: &&SourceFile| PURE_PLACES.iter().any(|place| within(&file.path, place));
     for file in without_tests(files).filter(is_pure) {
         for name in file.names.iter().filter(|name| !name.in_test && is_worldly(name)) {
-            violations.push(format!("{}:{}: {name} in a pure crate", file.path, name.line));
+            violations.push(format!(
+                "{}:{}: {name} must not be used in a pure crate, which has to be deterministic and free of I/O",
+                file.path, name.line
+            ));
         }
     }
     violations
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_the_world_however_it_is_named() {
+    fn finds_impure_paths_in_any_syntax() {
         for text in [
             "use std::fs;",
             "use std::{fmt, fs::File};",
@@ -129,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn lets_pure_code_through() {
+    fn accepts_pure_code() {
         for text in [
             "use std::time::Duration;",
             "use std::collections::{BTreeMap, btree_map::Entry};",
@@ -144,7 +147,7 @@ mod tests {
         assert_eq!(purity("hub/src/a.rs", "use std::fs;"), [""; 0]);
         assert_eq!(purity("protocol/transport/src/lib.rs", "use std::net::IpAddr;"), [""; 0]);
         let after = "#[cfg(test)]\nmod tests { fn f() {} }\nuse std::fs;";
-        assert_eq!(purity("hub/core/src/a.rs", after).len(), 1, "what follows the tests counts");
+        assert_eq!(purity("hub/core/src/a.rs", after).len(), 1, "code after the test module must be checked");
     }
 
     #[test]
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_names_outside_of_their_door() {
+    fn finds_dependencies_outside_their_adapter_module() {
         for (path, text) in [
             ("hub/src/gateway.rs", "use quinn::Endpoint;"),
             ("agent/src/uplink.rs", "fn f() -> rustls::Error { g() }"),
@@ -174,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn lets_names_through_their_door() {
+    fn accepts_dependencies_in_their_adapter_module() {
         for (path, text) in [
             ("protocol/transport/src/tls.rs", "use rustls::ServerConfig;"),
             ("protocol/src/codec.rs", "use bincode::Options;"),

@@ -1,12 +1,11 @@
-//! The dependency rule: which crate of the workspace may depend on which, and which
-//! outside crates a pure crate must not depend on. Only normal dependencies count: what
-//! tests and build scripts use does not reach a binary.
+//! Checks which workspace crates may depend on each other, and that pure crates have no I/O dependencies.
+//!
+//! Only normal dependencies are checked, because dev and build dependencies are not linked into the binaries.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-/// What a crate may depend on within the workspace. A crate that is not named here is a
-/// violation: it has to be placed first.
+/// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
 const ALLOWED: [(&str, &[&str]); 21] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
@@ -108,14 +107,15 @@ const ALLOWED: [(&str, &[&str]); 21] = [
     ("windlass-tests", ANYTHING),
 ];
 
-/// What a crate may depend on only behind a feature: the demo runs a whole fleet in the
-/// process of the command line, and packages are built without it.
+/// The workspace crates that a crate may depend on only behind a Cargo feature.
+///
+/// `windlass demo` runs hubs and agents inside the CLI process, and release packages are built without it.
 const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
     [("windlass", &["windlass-hub", "windlass-hub-state", "windlass-agent"])];
 
 const ANYTHING: &[&str] = &["*"];
 
-/// The crates that decide and never act.
+/// The pure crates, which contain deterministic logic and do no I/O.
 pub(super) const PURE: [&str; 8] = [
     "windlass-fields",
     "windlass-generate",
@@ -127,7 +127,7 @@ pub(super) const PURE: [&str; 8] = [
     "windlass-engine",
 ];
 
-/// Crates that bring a runtime, a socket, a disk, a clock or chance.
+/// External crates that provide an async runtime, I/O, clocks or randomness. Pure crates must not depend on them.
 pub(super) const WORLDLY: [&str; 26] = [
     "async-std",
     "axum",
@@ -171,20 +171,20 @@ pub(super) struct Dependency {
     pub(super) presence: Presence,
 }
 
-/// Whether a dependency is always there.
+/// Whether a dependency is unconditional or behind a Cargo feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     Always,
     BehindFeature,
 }
 
-/// The violations, one sentence each.
+/// Returns one message for each unlisted crate and each forbidden dependency.
 pub(super) fn check(members: &[Member]) -> Vec<String> {
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     let mut violations = Vec::new();
     for member in members {
         let Some(allowed) = lookup(&ALLOWED, &member.name) else {
-            violations.push(format!("{} has no place in the dependency rule", member.name));
+            violations.push(format!("{} is not listed: add it to ALLOWED in tests/it/tidy/layers.rs", member.name));
             continue;
         };
         let optional = lookup(&ALLOWED_OPTIONAL, &member.name).unwrap_or_default();
@@ -205,7 +205,7 @@ pub(super) fn check(members: &[Member]) -> Vec<String> {
     violations
 }
 
-/// The crates of the workspace, out of what cargo knows.
+/// Extracts the workspace crates from the output of `cargo metadata`.
 pub(super) fn members(metadata: &Value) -> Result<Vec<Member>> {
     let ids = metadata["workspace_members"].as_array().context("cargo metadata names no members")?;
     let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
@@ -238,7 +238,7 @@ mod tests {
 
     use super::*;
 
-    /// The workspace with one crate that depends on one other.
+    /// Returns the violations of a workspace in which crate `name` has this one dependency.
     fn planted(name: &str, dependency: &str, presence: Presence) -> Vec<String> {
         let mut members: Vec<Member> =
             ALLOWED.iter().map(|(name, _)| Member { name: (*name).to_owned(), dependencies: Vec::new() }).collect();
@@ -269,11 +269,11 @@ mod tests {
             assert_eq!(violations, [format!("{name} must not depend on {dependency}")]);
         }
         let violations = planted("windlass-newcomer", "serde", Presence::Always);
-        assert_eq!(violations, ["windlass-newcomer has no place in the dependency rule"]);
+        assert_eq!(violations, ["windlass-newcomer is not listed: add it to ALLOWED in tests/it/tidy/layers.rs"]);
     }
 
     #[test]
-    fn lets_through_what_is_allowed() {
+    fn accepts_allowed_dependencies() {
         assert!(planted("windlass-hub", "windlass-hub-core", Presence::Always).is_empty());
         assert!(planted("windlass-hub", "tokio", Presence::Always).is_empty());
         assert!(planted("windlass", "windlass-agent", Presence::BehindFeature).is_empty());

@@ -1,16 +1,15 @@
-//! What lies where: the fixed top level, a page of documentation at the head of every
-//! Rust file, and files short enough to be read in one go.
+//! Checks the repository's top-level entries, and that every Rust file has a module comment and is short enough.
 
 use super::source::SourceFile;
 
-/// The visible entries of the root. Tools keep their configuration in hidden files.
+/// The expected non-hidden entries of the repository root. Tool configuration belongs in hidden files.
 const TOP_LEVEL: [&str; 10] =
     ["Cargo.lock", "Cargo.toml", "LICENSE", "README.md", "agent", "chaos", "deploy", "hub", "protocol", "tests"];
 
-/// Lines of a file, without its tests.
+/// The maximum number of lines in a file, not counting its tests.
 const LINES_MAX: usize = 800;
 
-/// The violations of the top level, one sentence each.
+/// Returns one violation for each unexpected or missing entry of the repository root.
 pub(super) fn check_top_level(names: &[String]) -> Vec<String> {
     let visible = names.iter().filter(|name| !name.starts_with('.') && *name != "target");
     let strange = visible
@@ -23,12 +22,12 @@ pub(super) fn check_top_level(names: &[String]) -> Vec<String> {
     strange.chain(missing).collect()
 }
 
-/// The violations of single files, one sentence each.
+/// Returns one violation for each file that lacks a module comment or is too long.
 pub(super) fn check_files(files: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     for file in files {
         if !file.text.starts_with("//! ") {
-            violations.push(format!("{}: opens without a page of documentation (//!)", file.path));
+            violations.push(format!("{}: the first line must be a module comment (//!)", file.path));
         }
         let lines = file.lines_without_tests();
         if lines > LINES_MAX && !file.is_test() {
@@ -43,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_strange_and_missing_entries() {
+    fn finds_unexpected_and_missing_entries() {
         let mut names: Vec<String> = TOP_LEVEL.map(str::to_owned).to_vec();
         names.extend([".github".to_owned(), "target".to_owned()]);
         assert!(check_top_level(&names).is_empty());
@@ -54,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_files_without_a_page_and_long_ones() {
+    fn finds_long_files_and_missing_module_comments() {
         let page = "//! What it is for.\n";
         let long = format!("{page}{}", "const A: u8 = 0;\n".repeat(LINES_MAX));
         let tested = format!("{page}#[cfg(test)]\nmod tests {{\n{}}}\n", "\n".repeat(LINES_MAX));
@@ -64,7 +63,7 @@ mod tests {
             SourceFile::new("hub/src/c.rs", tested),
         ];
         let wanted =
-            ["hub/src/a.rs: opens without a page of documentation (//!)", "hub/src/b.rs: 801 lines, more than 800"];
+            ["hub/src/a.rs: the first line must be a module comment (//!)", "hub/src/b.rs: 801 lines, more than 800"];
         assert_eq!(check_files(&files), wanted);
     }
 }

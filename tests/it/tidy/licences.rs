@@ -1,14 +1,13 @@
-//! The supply chain: the licence of every package in the resolved graph is on the list,
-//! and crates that would bring a second TLS stack are absent.
+//! Checks that every dependency has an allowed licence, and that none adds a second TLS stack.
 //!
-//! `.deny.toml` says the same to those who use cargo-deny, which also knows advisories.
+//! `.deny.toml` has the same rules for cargo-deny, which also checks security advisories.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-/// Permissive licences, and MPL-2.0, which binds only changes to its own files.
+/// The allowed licences: permissive ones, and MPL-2.0, whose copyleft covers only its own files.
 const LICENCES: [&str; 14] = [
     "0BSD",
     "Apache-2.0",
@@ -26,18 +25,19 @@ const LICENCES: [&str; 14] = [
     "Zlib",
 ];
 
-/// ring is the one provider: with a second one rustls cannot choose and panics, and the
-/// others need a C tool chain or the system's library.
+/// Crates that would add a second TLS or crypto provider next to ring.
+///
+/// rustls panics if it has two providers, and these crates need a C toolchain or a system library.
 const BANNED: [&str; 5] = ["aws-lc-rs", "aws-lc-sys", "native-tls", "openssl", "openssl-sys"];
 
-/// A package of the resolved graph.
+/// A package in the resolved dependency graph.
 #[derive(Debug, Clone)]
 pub(super) struct Package {
     name: String,
     licence: Option<String>,
 }
 
-/// The violations, one sentence each.
+/// Returns one violation for each package that is banned or lacks an allowed licence.
 pub(super) fn check(packages: &[Package]) -> Vec<String> {
     let mut violations = Vec::new();
     for Package { name, licence } in packages {
@@ -48,26 +48,26 @@ pub(super) fn check(packages: &[Package]) -> Vec<String> {
             Some(Ok(true)) => {}
             Some(Ok(false)) => {
                 let licence = licence.as_deref().unwrap_or_default();
-                violations.push(format!("{name}: licence {licence} is not on the list"));
+                violations.push(format!("{name}: licence {licence} is not allowed"));
             }
             Some(Err(error)) => violations.push(format!("{name}: {error:#}")),
-            None => violations.push(format!("{name}: no licence named")),
+            None => violations.push(format!("{name}: declares no licence")),
         }
     }
     violations
 }
 
-/// The violations of the equivalent file: what is said here has to be said there.
+/// Returns one violation for each allowed licence or banned crate that is missing from `.deny.toml`.
 pub(super) fn check_deny_file(text: &str) -> Vec<String> {
     LICENCES
         .iter()
         .chain(&BANNED)
         .filter(|name| !text.contains(&format!("\"{name}\"")))
-        .map(|name| format!(".deny.toml does not name {name}"))
+        .map(|name| format!(".deny.toml does not list {name}"))
         .collect()
 }
 
-/// The packages that the resolved graph uses, out of what cargo knows.
+/// Extracts the packages of the resolved dependency graph from the output of `cargo metadata`.
 pub(super) fn packages(metadata: &Value) -> Result<Vec<Package>> {
     let nodes =
         metadata.pointer("/resolve/nodes").and_then(Value::as_array).context("cargo metadata resolved nothing")?;
@@ -85,13 +85,13 @@ pub(super) fn packages(metadata: &Value) -> Result<Vec<Package>> {
         .collect()
 }
 
-/// Whether a licence expression can be met with the list: SPDX's AND, OR, WITH and
-/// parentheses, and the slash of older packages, which means OR.
+/// Returns whether the allowed licences satisfy an SPDX expression. Supports AND, OR, WITH, parentheses, and the legacy
+/// `/` for OR.
 fn allows(expression: &str) -> Result<bool> {
     let spaced = expression.replace('(', " ( ").replace(')', " ) ").replace('/', " OR ");
     let mut words = spaced.split_whitespace().peekable();
     let met = any_of(&mut words).with_context(|| format!("licence {expression:?}"))?;
-    anyhow::ensure!(words.next().is_none(), "licence {expression:?} goes on after its end");
+    anyhow::ensure!(words.next().is_none(), "licence {expression:?} has unexpected trailing text");
     Ok(met)
 }
 
@@ -163,8 +163,8 @@ mod tests {
             package("openssl-sys", Some("MIT")),
         ];
         let wanted = [
-            "copyleft: licence GPL-3.0-only is not on the list",
-            "unlicensed: no licence named",
+            "copyleft: licence GPL-3.0-only is not allowed",
+            "unlicensed: declares no licence",
             "openssl-sys must not be in the graph (cargo tree -i openssl-sys)",
         ];
         assert_eq!(check(&packages), wanted);
@@ -174,6 +174,6 @@ mod tests {
     fn finds_a_gap_in_the_deny_file() {
         let names: Vec<String> = LICENCES.iter().chain(&BANNED).map(|name| format!("{name:?}")).collect();
         assert!(check_deny_file(&names.join("\n")).is_empty());
-        assert_eq!(check_deny_file(&names[1..].join("\n")), [".deny.toml does not name 0BSD"]);
+        assert_eq!(check_deny_file(&names[1..].join("\n")), [".deny.toml does not list 0BSD"]);
     }
 }

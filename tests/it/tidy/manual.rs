@@ -1,7 +1,7 @@
-//! The manual: every relative link leads somewhere, every command in it is one that the programs take, and the page of the
-//! configuration names exactly the keys, flags and variables that there are.
+//! Checks the documentation: relative links resolve, Windlass commands parse, and the configuration reference is
+//! complete.
 //!
-//! Not looked at: links to other hosts, and commands of other programs.
+//! External links and commands of other tools are not checked.
 
 mod commands;
 mod configuration;
@@ -16,17 +16,17 @@ pub(super) use self::{
     page::Page,
 };
 
-/// What a path of the repository is; `None` when nothing is there.
+/// A function that looks up a repository path, and returns `None` if it does not exist.
 pub(super) type Look<'a> = &'a dyn Fn(&str) -> Option<Found>;
 
-/// Something that a link may lead to.
+/// The target of a link: a directory, or a file with its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Found {
     Folder,
     File(String),
 }
 
-/// Relative links that lead nowhere, one sentence each.
+/// Returns one violation for each relative link to a missing file, heading or Rust item.
 pub(super) fn check_links(pages: &[Page], look: Look<'_>) -> Vec<String> {
     let anchors: BTreeMap<&str, &BTreeSet<String>> =
         pages.iter().map(|page| (page.path.as_str(), &page.anchors)).collect();
@@ -36,11 +36,11 @@ pub(super) fn check_links(pages: &[Page], look: Look<'_>) -> Vec<String> {
             let (file, anchor) = link.target.split_once('#').unwrap_or((&link.target, ""));
             let path = if file.is_empty() { page.path.clone() } else { beside(&page.path, file) };
             let wrong = match look(&path) {
-                None => Some("is not there".to_owned()),
+                None => Some("does not exist".to_owned()),
                 Some(_) if !anchor.is_empty() && !anchors.get(path.as_str()).is_some_and(|it| it.contains(anchor)) => {
                     Some(format!("has no heading #{anchor}"))
                 }
-                // Entry points are linked by the name of a function or a type.
+                // If the link text is an identifier, the linked Rust file must define it.
                 Some(Found::File(text)) if path.ends_with(".rs") => {
                     (!defines(&text, &link.text)).then(|| format!("does not define {}", link.text))
                 }
@@ -52,7 +52,7 @@ pub(super) fn check_links(pages: &[Page], look: Look<'_>) -> Vec<String> {
     violations
 }
 
-/// A relative path as seen from the folder of a page.
+/// Resolves a link target relative to the directory of `page`.
 fn beside(page: &str, target: &str) -> String {
     let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
@@ -66,7 +66,8 @@ fn beside(page: &str, target: &str) -> String {
     parts.join("/")
 }
 
-/// Whether a Rust file defines what a link's text ends with; texts that are no names say nothing of it.
+/// Returns whether the Rust source `text` defines the last segment of `name`. Returns true if that is not an
+/// identifier.
 fn defines(text: &str, name: &str) -> bool {
     let name = name.rsplit("::").next().unwrap_or(name);
     let is_name = !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
@@ -95,12 +96,12 @@ mod tests {
     }
 
     #[test]
-    fn finds_links_that_lead_nowhere() {
+    fn finds_broken_links() {
         for (text, wrong) in [
-            ("[a](b.md)", "hub/docs/a.md:1: hub/docs/b.md is not there"),
+            ("[a](b.md)", "hub/docs/a.md:1: hub/docs/b.md does not exist"),
             ("x\n\n[a](../../README.md#four)", "hub/docs/a.md:3: README.md has no heading #four"),
             ("[a](#here)", "hub/docs/a.md:1: hub/docs/a.md has no heading #here"),
-            ("| a |\n|---|\n| [a](/etc) |", "hub/docs/a.md:3: hub/docs/etc is not there"),
+            ("| a |\n|---|\n| [a](/etc) |", "hub/docs/a.md:3: hub/docs/etc does not exist"),
             ("[`a::serve`](../src/a.rs)", "hub/docs/a.md:1: hub/src/a.rs does not define a::serve"),
         ] {
             assert_eq!(check(text), [wrong], "{text}");
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn lets_good_links_through() {
+    fn accepts_valid_links() {
         for text in [
             "# Here\n[a](#here) [b](../../README.md#one-word) [c](../../README.md#two-three-1) [d](../src)",
             "[`serve_all`](../src/a.rs) [`b::Outbox`](../src/a.rs) [`a.rs`](../src/a.rs) [a file](../src/a.rs)",

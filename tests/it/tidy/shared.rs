@@ -1,13 +1,11 @@
-//! The examples that the project is developed against are not ours to publish: no file of
-//! the project may equal one of them.
+//! Checks that no file in the repository is a copy of one of the external examples, which the project may not publish.
 
 use std::collections::BTreeMap;
 
-/// Below this many bytes two files can be equal by chance: a list of one resource is
-/// written in one way only.
+/// The minimum size of a compared file. Smaller files, such as a list of one resource, can be identical by coincidence.
 const BYTES_MIN: usize = 64;
 
-/// The violations, one sentence each. Files are given by name and content.
+/// Returns one violation for each project file that is identical to an original. Files are given as (name, content).
 pub(super) fn check(project: &[(String, Vec<u8>)], originals: &[(String, Vec<u8>)]) -> Vec<String> {
     let originals: BTreeMap<&[u8], &str> = originals
         .iter()

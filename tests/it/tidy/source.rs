@@ -1,8 +1,7 @@
-//! The names that a Rust file mentions, read without a compiler: comments and literals
-//! are skipped, `use` trees are spelled out, and paths elsewhere are taken as written.
+//! Extracts the paths that a Rust file refers to, without compiling it.
 //!
-//! Enough for rules about names. It resolves nothing: a name hidden behind a re-export or
-//! a macro is not seen.
+//! Comments and literals are skipped, and `use` trees are expanded. Paths are not resolved, so re-exports and macros
+//! can hide one.
 
 mod tokens;
 
@@ -10,31 +9,31 @@ use std::fmt::{self, Display};
 
 use self::tokens::{Token, tokens};
 
-/// A Rust file and what it names.
+/// A Rust file and the paths that it refers to.
 #[derive(Debug, Clone)]
 pub(super) struct SourceFile {
-    /// Relative to the root of the checkout.
+    /// The file's path, relative to the repository root.
     pub(super) path: String,
     pub(super) text: String,
     pub(super) names: Vec<Name>,
-    /// Modules in files of their own that exist only in tests.
+    /// The `#[cfg(test)]` modules that this file declares and that have their own files.
     test_modules: Vec<String>,
-    /// The first line of test code inside of the file and the number of such lines.
+    /// The number of lines inside `#[cfg(test)]` items.
     test_lines: usize,
 }
 
-/// A path of at least two segments, or anything that a `use` imports.
+/// A Rust path in a source file: either imported by `use`, or written with at least two segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Name {
     pub(super) line: usize,
     pub(super) in_test: bool,
     segments: Vec<String>,
-    /// Whether the name brings everything below it into scope.
+    /// Whether the path is imported, which makes everything below it accessible.
     opens: bool,
 }
 
 impl SourceFile {
-    /// Reads the names out of a text.
+    /// Parses the source text of the file at `path`.
     pub(super) fn new(path: &str, text: String) -> Self {
         let mut reader = Reader {
             tokens: tokens(&text),
@@ -49,18 +48,18 @@ impl SourceFile {
         Self { path: path.to_owned(), text, names, test_modules, test_lines }
     }
 
-    /// Whether the whole file is test code by its name.
+    /// Returns whether the file's path marks it as a test, benchmark or example.
     pub(super) fn is_test(&self) -> bool {
         self.path.ends_with("/tests.rs")
             || ["/tests/", "/benches/", "/examples/"].iter().any(|folder| self.path.contains(folder))
     }
 
-    /// Lines that are not inside of test modules.
+    /// Returns the number of lines outside `#[cfg(test)]` items.
     pub(super) fn lines_without_tests(&self) -> usize {
         self.text.lines().count() - self.test_lines
     }
 
-    /// The modules that this file declares for tests only, as `folder/module`.
+    /// Returns the `#[cfg(test)]` modules that this file declares, as `folder/module`.
     fn test_module_places(&self) -> Vec<String> {
         let stem = self.path.trim_end_matches(".rs");
         let folder = match stem.rsplit_once('/') {
@@ -71,13 +70,13 @@ impl SourceFile {
     }
 }
 
-/// The files that are not for tests alone, by their names or by what declares them.
+/// Returns the files that are not test code, judged by their paths and by `#[cfg(test)]` on their `mod` declarations.
 pub(super) fn without_tests(files: &[SourceFile]) -> impl Iterator<Item = &SourceFile> {
     let tests: Vec<String> = files.iter().flat_map(SourceFile::test_module_places).collect();
     files.iter().filter(move |file| !file.is_test() && !tests.iter().any(|place| within(&file.path, place)))
 }
 
-/// Whether a file is the module `place` (`a/b` is `a/b.rs`) or lies below it.
+/// Returns whether a file is the module `place` (`a/b` means `a/b.rs`) or is below its directory.
 pub(super) fn within(path: &str, place: &str) -> bool {
     path.strip_prefix(place).is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
 }
@@ -87,12 +86,12 @@ impl Name {
         &self.segments
     }
 
-    /// The first segment: a crate, if it is not a module.
+    /// Returns the first segment, which names a crate or a module.
     pub(super) fn root(&self) -> &str {
         self.segments.first().map_or("", String::as_str)
     }
 
-    /// Whether it is `banned` or below it, or imports a parent of it as a whole.
+    /// Returns whether this path starts with `banned`, or imports one of its parent modules.
     pub(super) fn reaches(&self, banned: &[&str]) -> bool {
         let common = self.segments.len().min(banned.len());
         let equal = self.segments.iter().zip(banned).all(|(mine, theirs)| mine == theirs);
@@ -106,7 +105,7 @@ impl Display for Name {
     }
 }
 
-/// Walks over the tokens of a file.
+/// The state of the parser that collects paths from a file's tokens.
 struct Reader {
     tokens: Vec<Token>,
     at: usize,
@@ -134,7 +133,7 @@ impl Reader {
         }
     }
 
-    /// An item under `#[cfg(test)]`: what it names is marked, what it declares is kept.
+    /// Reads a `#[cfg(test)]` item, marks its paths as test code, and records it if it declares a module.
     fn read_test_item(&mut self) {
         let first = self.line();
         self.at += 7;
@@ -153,7 +152,7 @@ impl Reader {
         }
     }
 
-    /// The end of the item that starts here: after its block, or after its semicolon.
+    /// Returns the token index just after the closing brace or semicolon of the current item.
     fn item_end(&self) -> usize {
         let mut depth = 0_usize;
         for at in self.at..self.tokens.len() {
@@ -172,7 +171,7 @@ impl Reader {
         self.tokens.len()
     }
 
-    /// One branch of a `use` tree below `prefix`; stops at what ends the branch.
+    /// Reads one branch of a `use` tree, and records its paths with `prefix` prepended.
     fn read_use(&mut self, prefix: &[String]) {
         let mut path = prefix.to_vec();
         loop {
@@ -209,7 +208,7 @@ impl Reader {
                     if !path.is_empty() {
                         self.add(path, true);
                     }
-                    // Whatever is not a tree is stepped over, so that reading goes on.
+                    // Skip unexpected tokens, so that the parser always makes progress.
                     if !self.is(0, ",") && !self.is(0, "}") {
                         self.at += 1;
                     }
@@ -219,7 +218,7 @@ impl Reader {
         }
     }
 
-    /// A path outside of `use`, or one token that is none.
+    /// Reads a path outside a `use`, or skips one token if no path starts here.
     fn read_path(&mut self) {
         let mut path = Vec::new();
         let line = self.line();

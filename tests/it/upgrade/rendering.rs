@@ -1,7 +1,7 @@
-//! An upgrade from the newest release neither redeploys nor prunes an Application that the new version renders differently.
+//! Tests that an upgrade neither redeploys nor prunes an Application that the new version renders differently.
 //!
-//! The sources here are those that changed at state version 7. With a later release in `.ci/released`, they must be replaced by sources
-//! that change after that release.
+//! These sources render differently since state version 7. When `.ci/released` names a later version, replace them with
+//! sources whose rendering changed after it.
 
 use std::{fs, os::unix::fs::symlink};
 
@@ -14,7 +14,7 @@ use super::released_hub;
 use crate::fleet::{Fleet, Hub, automated, same};
 
 const CHART: &str = "apiVersion: v2\nname: shop\nversion: 1.0.0\n";
-/// Applications that a correction changes: one is synced manually, the other gets a commit.
+/// The Applications whose rendering changes with the upgrade. One is then synced manually, and the other gets a commit.
 const CORRECTED: [&str; 2] = ["synced", "edited"];
 
 fn config_map(name: &str, value: &str) -> String {
@@ -26,7 +26,7 @@ fn has_condition(application: &Value, kind: &str) -> bool {
     conditions.into_iter().flatten().any(|condition| condition.get("type").is_some_and(|found| found == kind))
 }
 
-/// Writes a directory that the release renders as a chart, and this version as a kustomization.
+/// Writes a directory that the released version renders as a Helm chart, and the current version as a kustomization.
 fn write_ambiguous(repository: &GitRepo, path: &str) -> Result<()> {
     repository.write(&format!("{path}/Chart.yaml"), CHART)?;
     repository.write(&format!("{path}/templates/a.yaml"), &config_map("from-chart", "1"))?;
@@ -89,7 +89,7 @@ fn corrected_manifests_wait_for_a_sync_or_a_commit() -> Result<()> {
         fleet.hub.restart().await?;
         stays_held(&fleet).await?;
 
-        // First, since no Application of a repository prunes while another one cannot be rendered.
+        // Fix this Application first, because no Application of a repository prunes while another one fails to render.
         let is_refused = |application: &Value| has_condition(application, conditions::COMPARISON_ERROR);
         fleet
             .hub
@@ -106,7 +106,7 @@ fn corrected_manifests_wait_for_a_sync_or_a_commit() -> Result<()> {
         fleet.hub.restart().await?;
         stays_held(&fleet).await?;
 
-        // The release would render both directories as before, but a commit is the cause now.
+        // These directories now change because of a commit, so their new rendering is deployed.
         repository.write("edited/a.yaml", &config_map("from-kustomization", "2"))?;
         write_ambiguous(&repository, "later")?;
         repository.commit_and_push("edit")?;

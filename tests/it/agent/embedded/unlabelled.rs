@@ -70,7 +70,10 @@ fn a_manual_application_sees_every_change_and_writes_nothing() -> Result<()> {
                 takeover.becomes(sync, &format!("{value:?}, outage: {is_down}")).await?;
             }
         }
-        let live = takeover.cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("the ConfigMap is missing")?;
+        let live = takeover
+            .cluster
+            .with(|cluster| cluster.get(&key_of("one")).cloned())
+            .context("the ConfigMap is missing")?;
         ensure!(!live.to_string().contains("windlass"), "{live}");
         takeover.agent.stop().await
     })
@@ -114,7 +117,10 @@ fn a_cascading_delete_completes_with_and_without_the_checkpoint() -> Result<()> 
             hub.world().end("shop", Cascade::Foreground);
             let agent = Agent::start(&hub, folder.path(), &cluster);
             hub.world().ended("shop").await?;
-            ensure!(value_of(&cluster, "one").is_none(), "the ConfigMap was not deleted; checkpoint lost: {loses_checkpoint}");
+            ensure!(
+                value_of(&cluster, "one").is_none(),
+                "the ConfigMap was not deleted; checkpoint lost: {loses_checkpoint}"
+            );
             agent.stop().await?;
         }
         Ok(())

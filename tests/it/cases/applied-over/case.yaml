@@ -1,4 +1,4 @@
-title: What somebody applies by hand over an object of Git goes again
+title: A field that is added with kubectl apply to a managed object is removed again
 steps:
 - commit: all
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: A folder that cannot be read holds no hook of its neighbours
+title: An Application that fails to render does not block the hooks of other Applications
 applications:
   broken-neighbour: {spec: {source: {path: one}}}
   broken-neighbour-typo: {spec: {source: {path: two}}}

@@ -1,4 +1,4 @@
-title: A workload of an earlier wave that the commit changed and that becomes Degraded fails the operation
+title: A changed workload in an earlier wave that becomes Degraded fails the operation
 steps:
 - commit: first
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: A three-way merge takes away what left Git, by the key of each list
+title: A three-way merge removes fields and list elements that were removed from Git, using each list's merge key
 applications:
   client-side: {spec: {syncPolicy: {syncOptions: [CreateNamespace=true, ServerSideApply=false]}}}
 steps:

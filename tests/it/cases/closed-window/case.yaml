@@ -1,4 +1,4 @@
-title: A closed sync window holds commits, drift and people; one for people lets them
+title: A deny window blocks automated sync, self-heal and manual sync, unless manualSync allows the manual sync
 applications:
   closed-window: {spec: {project: closed-window}}
 steps:

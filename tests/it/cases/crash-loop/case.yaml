@@ -1,4 +1,4 @@
-title: A container that cannot run makes its workload Degraded, with its words
+title: A crashing container makes its workload Degraded, and the health message names the container
 steps:
 - commit: all
 - expect:

@@ -1,4 +1,4 @@
-title: A manifest that nobody can read any more takes nothing away, until it is deleted
+title: A corrupted manifest file prunes nothing until the file is deleted
 steps:
 - commit: first
 - operation: Succeeded

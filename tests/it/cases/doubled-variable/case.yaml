@@ -1,4 +1,4 @@
-title: A doubled variable is merged with a warning, and an error where only the API server may apply
+title: A duplicate environment variable is merged with a warning, but fails the sync with ServerSideApply=true
 applications:
   doubled-variable: {spec: {syncPolicy: {syncOptions: [CreateNamespace=true, ServerSideApply=true]}}}
   doubled-variable-merged: {spec: {destination: {namespace: doubled-variable-merged}}}

@@ -1,4 +1,4 @@
-title: The number of a named port that somebody changed comes back
+title: Self-heal restores a changed port number
 steps:
 - commit: all
 - operation: Succeeded

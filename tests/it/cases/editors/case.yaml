@@ -1,4 +1,4 @@
-title: Manifests are read as editors save them, and what cannot be read takes nothing away
+title: Manifests are read in the encodings that editors save, and an unreadable file prunes nothing
 steps:
 - commit: first
 - expect:

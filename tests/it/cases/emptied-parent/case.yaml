@@ -1,4 +1,4 @@
-title: An Application whose last child leaves Git prunes it
+title: An app-of-apps prunes its last child when that child is removed from Git
 applications:
   emptied-parent:
     spec: {source: {path: apps}, destination: {name: in-cluster, namespace: argocd}, syncPolicy: {automated: null}}

@@ -1,4 +1,4 @@
-title: After a release that failed, a rollback brings the last one that did not, without its hooks
+title: After a failed sync, a rollback restores the last successful revision without running its hooks
 applications:
   failed-release: {spec: {syncPolicy: {automated: null}}}
 steps:

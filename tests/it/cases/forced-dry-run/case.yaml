@@ -1,4 +1,4 @@
-title: The dry run of a forced sync accepts what the sync would make anew
+title: The dry run of a forced sync accepts a resource that the sync would recreate
 applications:
   forced-dry-run: {spec: {syncPolicy: {automated: null}}}
 steps:

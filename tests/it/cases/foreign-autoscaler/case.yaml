@@ -1,4 +1,4 @@
-title: An autoscaler that Git knows nothing of keeps its number of replicas, also when the workload is taken over
+title: The replica count of an autoscaler that is not in Git is kept, also when the workload is taken over
 steps:
 - kubectl: [create, namespace, foreign-autoscaler]
 - kubectl: [apply, --namespace=foreign-autoscaler, -f, $folder/first/web.yaml]

@@ -1,4 +1,4 @@
-title: A hook takes the place of an object of its name that somebody else has made
+title: A hook replaces an unmanaged object of the same name
 steps:
 - commit: first
 - operation: Succeeded

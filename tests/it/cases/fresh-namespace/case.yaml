@@ -1,4 +1,4 @@
-title: What every new namespace gets a moment later is waited for, and a namespace on its way out comes back
+title: A sync waits for a new namespace's default ServiceAccount, and a deleted namespace is recreated
 steps:
 - commit: all
 - expect:

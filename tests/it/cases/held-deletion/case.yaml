@@ -1,4 +1,4 @@
-title: A PreDelete hook that fails holds the deletion and says why, until somebody keeps the objects
+title: A failed PreDelete hook blocks the deletion and reports why, until a user deletes with --cascade=orphan
 steps:
 - commit: all
 - operation: Succeeded

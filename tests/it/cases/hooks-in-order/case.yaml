@@ -1,4 +1,4 @@
-title: PreSync runs before the objects, PostSync after them, and each is made once for a commit
+title: PreSync hooks run before the resources are applied and PostSync hooks after, once per commit
 steps:
 - commit: app
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: A jq path expression ignores what it selects and nothing else
+title: A jq path expression ignores only the fields that it selects
 applications:
   jq-paths:
     spec:

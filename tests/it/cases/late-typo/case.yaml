@@ -1,4 +1,4 @@
-title: What is wrong in a later wave, or behind a hook, is found before anything runs
+title: An invalid manifest in a later wave or after a hook fails the sync before anything is applied
 applications:
   late-typo: {spec: {source: {path: wave}}}
   late-typo-hook: {spec: {source: {path: hook}, destination: {namespace: late-typo-hook}}}

@@ -1,4 +1,4 @@
-title: A manifest that becomes a symbolic link to a file of its repository stays deployed
+title: A manifest that becomes a symbolic link within its repository stays deployed
 steps:
 - commit: first
 - remember:

@@ -1,4 +1,4 @@
-title: A definition that somebody deletes comes back with the objects of its kind
+title: Self-heal recreates a deleted CRD and its custom resources
 steps:
 - commit: all
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: A Namespace of Git that somebody deletes comes back with all that was in it
+title: Self-heal recreates a deleted Namespace and the resources in it
 applications:
   lost-namespace: {spec: {syncPolicy: {retry: {limit: 5}}}}
 steps:

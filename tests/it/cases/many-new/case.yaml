@@ -1,4 +1,4 @@
-title: Many objects of one kind arrive in a namespace that does not exist yet
+title: Many objects of one kind are created in a namespace that does not exist yet
 steps:
 - commit: all
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: A hook whose image cannot be pulled makes way for the commit that mends it
+title: A hook whose image cannot be pulled does not block the commit that fixes it
 applications:
   misspelt-hook: {}
   misspelt-hook-by-hand: {spec: {destination: {namespace: misspelt-hook-by-hand}, syncPolicy: {automated: null}}}

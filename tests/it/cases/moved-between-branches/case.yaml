@@ -1,4 +1,4 @@
-title: What moves to an Application that follows another branch keeps its life, whichever branch is read first
+title: A resource that moves to an Application on another branch is not recreated, whichever branch is fetched first
 branches: [prod]
 applications:
   moved-between-branches: {spec: {source: {path: one}}}

@@ -1,4 +1,4 @@
-title: An Application that another ApplicationSet makes from now on is there again once the first one has let it go
+title: An Application that moves to another ApplicationSet is generated again after the first one deletes it
 applications:
   moved-between-sets: {spec: {source: {path: apps}, destination: {name: in-cluster, namespace: argocd}}}
 steps:

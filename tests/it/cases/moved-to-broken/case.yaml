@@ -1,4 +1,4 @@
-title: What moves to an Application that the same commit breaks keeps its life, in no namespace and in others
+title: Cluster-scoped resources that move to an Application that fails to render are not deleted
 applications:
   moved-to-broken: {spec: {source: {path: one}}}
   moved-to-broken-there: {spec: {source: {path: two}}}

@@ -1,4 +1,4 @@
-title: What moves to an Application that the same commit makes keeps its life
+title: A resource that moves to an Application created by the same commit is not recreated
 applications:
   moved-to-new: {spec: {source: {path: apps}, destination: {name: in-cluster, namespace: argocd}}}
 steps:

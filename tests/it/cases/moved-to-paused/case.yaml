@@ -1,4 +1,4 @@
-title: What moves to an Application that is left alone waits for it, and keeps its life when that goes on
+title: A resource that moves to an Application with skip-reconcile is kept until that Application takes it over
 applications:
   moved-to-paused: {spec: {source: {path: one}}}
   moved-to-paused-there: {spec: {source: {path: two}}}

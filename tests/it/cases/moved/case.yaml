@@ -1,4 +1,4 @@
-title: What moves between two Applications in one commit keeps its life, also where the receiver syncs by hand
+title: A resource that moves between Applications in one commit is not recreated, even if its new Application syncs manually
 applications:
   moved: {spec: {source: {path: one}}}
   moved-there: {spec: {source: {path: two}}}

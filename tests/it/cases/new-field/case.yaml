@@ -1,4 +1,4 @@
-title: A definition that gets a field comes with an object that uses it
+title: A new CRD field and a custom resource that uses it sync in one commit
 steps:
 - commit: first
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: A NetworkPolicy that somebody opens is closed again
+title: Self-heal reverts changes that loosen a NetworkPolicy
 steps:
 - commit: all
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: What was applied on the server and left Git goes when the client merges from now on
+title: Fields that were applied server-side and removed from Git are removed after a switch to client-side apply
 steps:
 - commit: first
 - operation: Succeeded

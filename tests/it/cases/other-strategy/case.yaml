@@ -1,4 +1,4 @@
-title: A strategy without parameters takes the place of one that had them
+title: An update strategy without parameters replaces one that had parameters
 steps:
 - commit: first
 - operation: Succeeded

@@ -1,4 +1,4 @@
-# What the objects of this case run into.
+# Objects that make the API server reject the manifests of this case.
 apiVersion: v1
 kind: Namespace
 metadata: {name: refusals-quota}
@@ -24,7 +24,7 @@ spec:
         type: object
         properties: {spec: {type: object, properties: {seats: {type: integer}}}}
 ---
-# Nobody answers there.
+# This webhook is unreachable.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: refusals}

@@ -1,4 +1,4 @@
-title: What the API server refuses fails the operation at once, in its own words
+title: A manifest that the API server rejects fails the operation immediately, with the API server's message
 applications:
   refusals: {spec: {source: {path: number}}}
   refusals-misspelt: {spec: {source: {path: misspelt}}}

@@ -1,4 +1,4 @@
-title: A webhook that takes no dry runs, and a quota that is full for now, stop no sync beforehand
+title: A webhook that rejects dry runs and a temporarily full quota do not prevent a sync from starting
 steps:
 - kubectl: [apply, -f, $folder/before.yaml]
 - commit: all

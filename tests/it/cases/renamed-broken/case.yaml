@@ -1,4 +1,4 @@
-title: A folder that is renamed together with a broken file loses nothing, before and after the file is mended
+title: Renaming a directory in a commit that also breaks a file deletes no resource, before or after the fix
 applications:
   renamed-broken: {spec: {source: {path: apps}, destination: {name: in-cluster, namespace: argocd}}}
 steps:

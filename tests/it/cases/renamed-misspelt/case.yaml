@@ -1,4 +1,4 @@
-title: Nothing goes whose successor is refused, so that nobody loses data for a typing error
+title: A renamed resource is not pruned while its replacement is rejected, so a typo loses no data
 steps:
 - commit: first
 - operation: Succeeded

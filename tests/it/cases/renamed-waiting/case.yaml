@@ -1,4 +1,4 @@
-title: An Application that another one makes goes as soon as its new name has taken over, although that is never healthy
+title: A renamed child Application is deleted once its replacement has taken over, even if that never becomes healthy
 applications:
   renamed-waiting: {spec: {source: {path: apps}, destination: {name: in-cluster, namespace: argocd}}}
 steps:

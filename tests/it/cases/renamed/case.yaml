@@ -1,4 +1,4 @@
-title: Who renames an Application deletes one right after the other was made, and loses nothing
+title: Renaming an Application by creating a new one and deleting the old one keeps its resources
 steps:
 - commit: all
 - operation: Succeeded

@@ -1,4 +1,4 @@
-title: What somebody has set in place of what Git sets goes, where the API takes only one of both
+title: Self-heal removes a field that conflicts with a mutually exclusive field from Git
 steps:
 - commit: all
 - operation: Succeeded

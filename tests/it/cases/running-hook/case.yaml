@@ -1,4 +1,4 @@
-title: A hook that runs ends before a newer commit is taken, which then has its own
+title: A running hook finishes before a newer commit is synced, and that commit runs the hook again
 steps:
 - commit: first
 - expect:

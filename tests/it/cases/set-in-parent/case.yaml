@@ -1,4 +1,4 @@
-title: An Application that holds an ApplicationSet prunes a child
+title: An app-of-apps that contains an ApplicationSet prunes a removed child
 applications:
   set-in-parent: {spec: {source: {path: apps}, destination: {name: in-cluster, namespace: argocd}}}
 steps:

@@ -1,4 +1,4 @@
-title: What argocd-cm says of kinds holds in the cluster
+title: Resource customizations and exclusions in argocd-cm take effect on the agent
 steps:
 - hub: [apply, -f, $folder/argocd-cm.yaml]
 - commit: all

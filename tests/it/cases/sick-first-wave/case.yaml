@@ -1,4 +1,4 @@
-title: A Job that failed long ago in the first wave lets later waves and the hooks after them go on
+title: A Job that already failed in the first wave does not block later waves and hooks of the next commit
 steps:
 - commit: first
 - operation: Failed

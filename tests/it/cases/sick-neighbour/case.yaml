@@ -1,4 +1,4 @@
-title: A workload that is Degraded for another reason fails no commit that leaves it alone, and repeats no migration
+title: An already Degraded workload does not fail a commit that leaves it unchanged, and hooks are not repeated
 applications:
   sick-neighbour: {spec: {syncPolicy: {retry: {limit: 2, backoff: {duration: 1s}}}}}
 steps:

@@ -1,4 +1,4 @@
-title: What leaves Git leaves the cluster also where Argo CD had applied it for an Application of the same name
+title: Fields removed from Git are removed from resources that Argo CD applied for an Application of the same name
 applications:
   taken-from-argo: {spec: {source: {path: annotated}}}
   taken-from-argo-labelled: {spec: {source: {path: labelled}}}
@@ -17,7 +17,7 @@ steps:
   - {get: deployment/web-server, path: ".metadata.annotations['deployment.kubernetes.io/revision']", is: "1"}
   - {get: deployment/web-labelled-client, path: ".metadata.annotations['deployment.kubernetes.io/revision']", is: "1"}
   - {get: deployment/web-labelled-server, path: ".metadata.annotations['deployment.kubernetes.io/revision']", is: "1"}
-# A sync that finds nothing to change takes over all the same.
+# A sync takes over field ownership even if it changes nothing.
 - windlass: [app, sync, taken-from-argo-synced, --timeout, "60"]
 - expect:
   - {get: configmap/prices, path: '.metadata.managedFields[*].manager', is: windlass}

@@ -1,4 +1,4 @@
-title: What was sick before it was taken over fails nothing, and repeats no migration
+title: A resource that was unhealthy before it was taken over does not fail or retry the sync
 steps:
 - kubectl: [create, namespace, taken-over-sick]
 - kubectl: [apply, --namespace=taken-over-sick, -f, $folder/before.yaml]

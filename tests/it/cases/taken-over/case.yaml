@@ -1,4 +1,4 @@
-title: What kubectl made is taken over, and what leaves Git later leaves the cluster
+title: Resources created with kubectl are taken over, and fields later removed from Git are removed from them
 steps:
 - kubectl: [create, namespace, taken-over]
 - kubectl: [apply, --namespace=taken-over, -f, $folder/first/all.yaml]

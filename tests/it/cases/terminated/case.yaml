@@ -1,4 +1,4 @@
-title: A terminated operation ends with its running hooks, says so, and does not begin again
+title: Terminating an operation deletes its running hooks, reports the termination, and does not start it again
 steps:
 - commit: all
 - expect:

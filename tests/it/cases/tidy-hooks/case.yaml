@@ -1,4 +1,4 @@
-title: Hooks of all kinds go as their delete policies say, also after a failure
+title: Hooks of all kinds are deleted according to their delete policies, also after a failure
 applications:
   tidy-hooks: {spec: {source: {path: failing}}}
   tidy-hooks-well: {spec: {source: {path: well}}}

@@ -1,12 +1,14 @@
-//! Commands in the manual, judged by the programs themselves: each is asked for its help with everything in front of it, so that
-//! clap refuses an unknown command, flag or value and nothing is carried out.
+//! Checks the Windlass commands in the documentation.
+//!
+//! Each command is parsed with `--help` appended, so that clap rejects unknown subcommands, flags and values without
+//! running anything.
 
 use super::page::Page;
 
-/// The programs of this workspace, as the manual calls them.
+/// The names of the workspace's binaries.
 const PROGRAMS: [&str; 4] = ["windlass", "windlass-hub", "windlass-agent", "windlass-chaos"];
 
-/// Commands that a program does not take, one sentence each. `ask` runs one for its help, and gives what it says against it.
+/// Returns one violation for each invalid command in the pages. `ask` parses a command and returns its error, if any.
 pub(in super::super) fn check_commands(pages: &[Page], ask: &dyn Fn(&str, &[String]) -> Option<String>) -> Vec<String> {
     let mut violations = Vec::new();
     for page in pages {
@@ -20,7 +22,7 @@ pub(in super::super) fn check_commands(pages: &[Page], ask: &dyn Fn(&str, &[Stri
     violations
 }
 
-/// Every command of a page: in shell blocks, and in texts where a piece of code begins with a program.
+/// Returns the line number and words of every command in a page's `sh` blocks and inline code.
 fn commands(page: &Page) -> Vec<(usize, Vec<String>)> {
     let mut found = Vec::new();
     for block in page.blocks.iter().filter(|block| block.language == "sh") {
@@ -31,7 +33,7 @@ fn commands(page: &Page) -> Vec<(usize, Vec<String>)> {
                 whole = format!("{begun}{}", lines.next().map_or("", |(_, text)| text));
             }
             let words = shlex::split(&whole).unwrap_or_default();
-            // The text of a here-document is no command.
+            // Skip the body of a here-document.
             if let Some(end) = words.iter().find_map(|word| word.strip_prefix("<<")) {
                 lines.by_ref().find(|(_, text)| *text == end);
             }
@@ -44,7 +46,7 @@ fn commands(page: &Page) -> Vec<(usize, Vec<String>)> {
     found
 }
 
-/// The commands of one line, without variables in front of them and without redirections.
+/// Splits a shell line into commands, dropping leading variable assignments and redirections.
 fn split(words: Vec<String>) -> Vec<Vec<String>> {
     let mut commands = vec![Vec::new()];
     let mut is_redirected = false;
@@ -63,11 +65,12 @@ fn split(words: Vec<String>) -> Vec<Vec<String>> {
     commands
 }
 
-/// The program of this workspace that a command runs, with its arguments. `cargo run` runs `windlass`, unless `-p` names another.
+/// Returns the workspace binary that a command runs, and its arguments. `cargo run` runs `windlass` unless `-p` selects
+/// another package.
 fn program(words: &[String]) -> Option<(&str, &[String])> {
     let (first, rest) = words.split_first()?;
     if let Some(program) = PROGRAMS.into_iter().find(|program| program == first) {
-        // A program that is only named is no command.
+        // A binary name without arguments is a mention, not a command.
         return (!rest.is_empty()).then_some((program, rest));
     }
     let end = rest.iter().position(|word| word == "--")?;
@@ -96,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_commands_wherever_they_stand() {
+    fn finds_commands_in_blocks_and_inline_code() {
         for (text, wanted) in [
             ("Say `windlass app list --wrong`, not `windlass`.", &["windlass app list --wrong"][..]),
             ("```sh\nA=b windlass a 'b c' # d\n```", &["windlass a b c"]),

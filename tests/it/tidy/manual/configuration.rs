@@ -1,21 +1,22 @@
-//! The page of the configuration: for each program it names the keys, flags and variables that there are, and no others.
+//! Checks that the configuration reference lists exactly the keys, flags and environment variables that each binary
+//! supports.
 
 use std::collections::BTreeSet;
 
 use super::page::Page;
 
-/// What one program can be told.
+/// The settings that one binary supports.
 #[derive(Debug)]
 pub(in super::super) struct Known {
-    /// The chapter about it.
+    /// The binary's name, which is also the heading of its section in the reference.
     pub(in super::super) program: &'static str,
-    /// Of the file, with their sections: `git.local`.
+    /// The configuration file keys, including their sections, such as `git.local`.
     pub(in super::super) keys: BTreeSet<String>,
-    /// Flags and variables of the environment.
+    /// The command-line flags and environment variables.
     pub(in super::super) flags: BTreeSet<String>,
 }
 
-/// What the page lacks and what it invents, one sentence each.
+/// Returns one violation for each setting that is undocumented, or documented but unsupported.
 pub(in super::super) fn check_configuration(page: &Page, programs: &[Known]) -> Vec<String> {
     let mut violations = Vec::new();
     for Known { program, keys, flags } in programs {
@@ -24,7 +25,7 @@ pub(in super::super) fn check_configuration(page: &Page, programs: &[Known]) -> 
         let written = spans().filter(|span| span.column == Some(0)).map(|span| span.text.clone());
         let mut compare = |known: &BTreeSet<String>, written: BTreeSet<String>| {
             let tell = |name: &String, wrong: &str| format!("{}: {program}: {name} {wrong}", page.path);
-            violations.extend(known.difference(&written).map(|name| tell(name, "is not there")));
+            violations.extend(known.difference(&written).map(|name| tell(name, "is not documented")));
             violations.extend(written.difference(known).map(|name| tell(name, "does not exist")));
         };
         compare(keys, written.collect());
@@ -33,7 +34,7 @@ pub(in super::super) fn check_configuration(page: &Page, programs: &[Known]) -> 
     violations
 }
 
-/// Examples of configuration files that no program takes, one sentence each. `object` says what is wrong with a text.
+/// Returns one violation for each invalid TOML example in the pages. `object` returns the error for an example, if any.
 pub(in super::super) fn check_examples(pages: &[Page], object: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
     let mut violations = Vec::new();
     for page in pages {
@@ -44,12 +45,13 @@ pub(in super::super) fn check_examples(pages: &[Page], object: &dyn Fn(&str) -> 
     violations
 }
 
-/// The keys of a configuration file. A program that is given one that cannot be says which it expects; `refusal` is that sentence.
+/// Discovers all configuration keys from the "unknown field" errors of a binary. `refusal` returns its error for a
+/// configuration.
 pub(in super::super) fn keys(refusal: &dyn Fn(&str) -> String) -> BTreeSet<String> {
     below("", refusal).unwrap_or_default()
 }
 
-/// The keys of a section; `None` for what is no section.
+/// Returns all keys below a section, or `None` if `section` is a plain key.
 fn below(section: &str, refusal: &dyn Fn(&str) -> String) -> Option<BTreeSet<String>> {
     let head = if section.is_empty() { String::new() } else { format!("[{section}]\n") };
     let refused = refusal(&format!("{head}nonsense = 1\n"));
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_what_is_missing_and_what_is_invented() {
+    fn finds_undocumented_and_unsupported_settings() {
         let text = "## `hub`\nOnly `serve` has `--join`.\n\n| key | flag |\n|---|---|\n| `data`, `git.poll` | `--data`, `WINDLASS_DATA` |\n";
         let page = Page::read("a.md", text);
         let known = |keys: &[&str], flags: &[&str]| [Known { program: "hub", keys: set(keys), flags: set(flags) }];
@@ -83,7 +85,7 @@ mod tests {
         assert_eq!(
             check_configuration(&page, &known(&["data", "name"], &["--data", "--join"])),
             [
-                "a.md: hub: name is not there",
+                "a.md: hub: name is not documented",
                 "a.md: hub: git.poll does not exist",
                 "a.md: hub: WINDLASS_DATA does not exist"
             ]
@@ -91,14 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn finds_examples_that_are_refused() {
+    fn finds_invalid_examples() {
         let pages = [Page::read("a.md", "```toml\ndata = 1\n```\n```toml\ndata = ''\n```\n```sh\ndata = 1\n```\n")];
         let object = |text: &str| text.contains('1').then(|| "data is a text".to_owned());
         assert_eq!(check_examples(&pages, &object), ["a.md:2: data is a text"]);
     }
 
     #[test]
-    fn learns_the_keys_from_refusals() {
+    fn discovers_the_keys_from_errors() {
         let refusal = |text: &str| match text {
             "nonsense = 1\n" => "unknown field `nonsense`, expected one of `data`, `git`".to_owned(),
             "[git]\nnonsense = 1\n" => "line 2: unknown field `nonsense`, expected `poll`".to_owned(),

@@ -1,19 +1,19 @@
-//! One page of the manual, taken apart.
+//! Parses a Markdown page into the links, headings and code that the documentation checks need.
 
 use std::{collections::BTreeSet, ops::Range};
 
 use pulldown_cmark::{CodeBlockKind, Event, HeadingLevel, Options, Parser, Tag, TagEnd};
 
-/// What the rules look at.
+/// The links, heading anchors and code of one Markdown page.
 #[derive(Debug, Default)]
 pub(in super::super) struct Page {
-    /// Relative to the root of the checkout.
+    /// The page's path, relative to the repository root.
     pub(in super::super) path: String,
     pub(super) links: Vec<Link>,
-    /// Names of headings, as GitHub makes them.
+    /// The anchors that GitHub generates for the headings.
     pub(super) anchors: BTreeSet<String>,
     pub(super) blocks: Vec<Block>,
-    /// Pieces of code inside of texts.
+    /// The inline code spans.
     pub(super) spans: Vec<Span>,
 }
 
@@ -24,23 +24,23 @@ pub(super) struct Link {
     pub(super) text: String,
 }
 
-/// A block of code.
+/// A code block.
 #[derive(Debug, Default)]
 pub(super) struct Block {
-    /// Of its first line.
+    /// The line number of the first line of code.
     pub(super) line: usize,
     pub(super) language: String,
     pub(super) text: String,
 }
 
-/// A piece of code in a text, and where it stands.
+/// An inline code span and its position in the page.
 #[derive(Debug)]
 pub(super) struct Span {
     pub(super) line: usize,
     pub(super) text: String,
-    /// The heading of the second level above it.
+    /// The nearest level-2 heading above the span.
     pub(super) chapter: String,
-    /// The column of a table, counted from 0; `None` elsewhere, and in the head of a table.
+    /// The zero-based table column, or `None` outside a table body.
     pub(super) column: Option<usize>,
 }
 
@@ -58,7 +58,7 @@ fn line(text: &str, range: &Range<usize>) -> usize {
     text.bytes().take(range.start).filter(|byte| *byte == b'\n').count() + 1
 }
 
-/// Where the reader stands in a page.
+/// The state of the Markdown parser within a page.
 #[derive(Default)]
 struct Reader {
     page: Page,
@@ -124,7 +124,8 @@ impl Reader {
         heading.into_iter().chain(link).chain(block).for_each(|open| open.push_str(text));
     }
 
-    /// Lower case, blanks as dashes, no punctuation; the second of a name gets `-1`.
+    /// Adds a heading's anchor as GitHub builds it: lowercase, dashes for spaces, no punctuation, and `-1`, `-2` for
+    /// duplicates.
     fn add_anchor(&mut self, heading: &str) {
         let kept = heading.to_lowercase().replace(' ', "-");
         let name: String = kept.chars().filter(|it| it.is_alphanumeric() || matches!(it, '-' | '_')).collect();

@@ -1,4 +1,4 @@
-//! What the programs say of themselves: whether they take a command, and what they can be told.
+//! Queries the Windlass binaries for the commands and settings that they accept.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,8 @@ use windlass_tests::Binaries;
 
 use super::configuration::{Known, keys};
 
-/// Why a program refuses a command; `None` when it takes it. Nothing is carried out: only its help is asked for.
+/// Returns the parse error for a command, or `None` if it is valid. The command is not run, because `--help` is
+/// appended.
 pub(in super::super) fn objection(program: &str, arguments: &[String]) -> Option<String> {
     let command = match program {
         "windlass-hub" => windlass_hub::command::Cli::command(),
@@ -26,11 +27,12 @@ pub(in super::super) fn objection(program: &str, arguments: &[String]) -> Option
     match command.try_get_matches_from(words) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => None,
         Err(error) => Some(first_line(&error.to_string())),
-        Ok(_) => Some("takes --help for a value".to_owned()),
+        Ok(_) => Some("--help was parsed as the value of an argument".to_owned()),
     }
 }
 
-/// The command line has no library: the program itself is asked, where it knows no hub.
+/// Parses a command by running the binary with `--help` and no configured hub. This is needed because the CLI is not a
+/// library.
 fn ask(program: &str, arguments: &[String]) -> Result<Option<String>> {
     let home = tempfile::tempdir()?;
     let mut process = Process::new(Binaries::locate()?.path(program)?);
@@ -44,21 +46,21 @@ fn first_line(text: &str) -> String {
     text.lines().next().unwrap_or_default().to_owned()
 }
 
-/// What hub and agent can be told.
+/// Returns the settings that the hub and the agent support.
 pub(in super::super) fn known() -> Result<[Known; 2]> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("file.toml");
     let limits = Limits::NAMES.iter().map(|name| format!("limits.{name}"));
     let agent = keys(&|text| refusal(&file, text, load_agent)).into_iter().chain(limits).collect();
     let serve = windlass_hub::command::Cli::command();
-    let serve = serve.find_subcommand("serve").context("the hub does not serve")?.clone();
+    let serve = serve.find_subcommand("serve").context("windlass-hub has no serve command")?.clone();
     Ok([
         Known { program: "windlass-hub", keys: keys(&|text| refusal(&file, text, load_hub)), flags: flags(&serve) },
         Known { program: "windlass-agent", keys: agent, flags: flags(&windlass_agent::Flags::command()) },
     ])
 }
 
-/// Why neither hub nor agent takes a configuration; `None` when one does.
+/// Returns the hub's error for a configuration that both hub and agent reject, or `None` if either accepts it.
 pub(in super::super) fn configuration_objection(text: &str) -> Option<String> {
     let folder = match tempfile::tempdir() {
         Ok(folder) => folder,
@@ -83,14 +85,14 @@ fn load_agent(file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What a program says against a configuration; nothing when it takes it.
+/// Returns the error from loading `text` as a configuration file, or an empty string if it is valid.
 fn refusal(file: &Path, text: &str, load: Load) -> String {
     let loaded = fs::write(file, text).map_err(anyhow::Error::from).and_then(|()| load(file));
     loaded.err().map(|error| format!("{error:#}")).unwrap_or_default()
 }
 
 fn flags(command: &Command) -> BTreeSet<String> {
-    // A flag that the help does not show is there for a variable, or for old habits.
+    // Hidden flags exist only to bind an environment variable or for compatibility, so they need no documentation.
     let shown = command.get_arguments().filter(|it| !it.is_hide_set());
     let long = shown.filter_map(|it| it.get_long()).map(|name| format!("--{name}"));
     let variables =

@@ -1,16 +1,15 @@
-//! The tokens of a Rust file, as far as names are concerned: comments, strings,
-//! characters and raw literals are recognised in order to be left out.
+//! A minimal Rust tokenizer for finding paths, which skips comments and string and character literals.
 
 use std::{iter::Peekable, str::Chars};
 
-/// A word, `::` or a single mark, with its line.
+/// A word, `::` or one punctuation character, with its line number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Token {
     pub(super) line: usize,
     pub(super) text: String,
 }
 
-/// Words, `::` and single marks; neither comments nor literals.
+/// Splits Rust source into tokens, without comments and string or character literals.
 pub(super) fn tokens(text: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut input = Input { rest: text.chars().peekable(), line: 1 };
@@ -49,7 +48,7 @@ pub(super) fn tokens(text: &str) -> Vec<Token> {
     tokens
 }
 
-/// Characters with their line.
+/// The remaining characters and the current line number.
 struct Input<'a> {
     rest: Peekable<Chars<'a>>,
     line: usize,
@@ -58,7 +57,7 @@ struct Input<'a> {
 impl Input<'_> {
     fn next(&mut self) -> Option<char> {
         let next = self.rest.next();
-        // A token's line is that of its first character, so a break counts afterwards.
+        // Tokens never start with a newline, so counting it here gives them the correct line.
         if next == Some('\n') {
             self.line += 1;
         }
@@ -90,7 +89,7 @@ impl Input<'_> {
         }
     }
 
-    /// After an opening quotation mark.
+    /// Skips the rest of a string literal, after its opening quote.
     fn skip_string(&mut self) {
         while let Some(next) = self.next() {
             match next {
@@ -101,8 +100,7 @@ impl Input<'_> {
         }
     }
 
-    /// After an apostrophe: a character literal, or a lifetime, whose name is left behind
-    /// as a word of its own, which is no path.
+    /// Skips the rest of a character literal, after its apostrophe. A lifetime is left to be read as a word.
     fn skip_quote(&mut self) {
         let mut ahead = self.rest.clone();
         match ahead.next() {
@@ -119,8 +117,8 @@ impl Input<'_> {
         }
     }
 
-    /// The literal after a prefix such as `r`, `b` or `br`; gives whether there was one.
-    /// The prefix of a raw word (`r#use`) is dropped too.
+    /// Skips the literal that follows a prefix such as `r`, `b` or `br`, and returns whether there was one. Also drops
+    /// the `r#` of a raw identifier.
     fn skip_prefixed_literal(&mut self, prefix: &str) -> bool {
         let raw = matches!(prefix, "r" | "br" | "cr");
         if !raw && !matches!(prefix, "b" | "c") {
@@ -145,7 +143,7 @@ impl Input<'_> {
         }
     }
 
-    /// `"..."` or `#"..."#` with any number of marks, after its prefix.
+    /// Skips a raw string literal with any number of `#`, after its prefix.
     fn skip_raw(&mut self) {
         let mut marks = 0;
         while self.rest.next_if_eq(&'#').is_some() {
@@ -157,7 +155,7 @@ impl Input<'_> {
         while let Some(next) = self.next() {
             let closes = next == '"' && self.rest.clone().take(marks).filter(|mark| *mark == '#').count() == marks;
             if closes {
-                return; // the marks that follow are tokens that mean nothing
+                return; // The trailing `#` become tokens, which the parser ignores.
             }
         }
     }

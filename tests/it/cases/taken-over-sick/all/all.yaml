@@ -7,7 +7,7 @@ spec:
     metadata: {labels: {app: web}}
     spec: {containers: [{name: web, image: "shop/web:1", resources: {requests: {cpu: 100m}}}]}
 ---
-# Nobody measures anything here.
+# The test cluster has no metrics API, so the autoscaler is Degraded.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: {name: web}

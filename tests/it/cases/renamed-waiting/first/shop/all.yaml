@@ -1,4 +1,4 @@
-# Nobody provides a volume: it stays Progressing.
+# No volume is provisioned, so the claim stays Progressing.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: ledger}
