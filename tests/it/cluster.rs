@@ -31,7 +31,7 @@ fn a_paused_leader_resumes_without_harm() -> Result<()> {
 }
 
 #[test]
-fn a_partitioned_leader_serves_no_stale_data() -> Result<()> {
+fn a_partitioned_leader_serves_no_consistent_reads_or_writes() -> Result<()> {
     run(Scenario::LeaderPartitioned)
 }
 
