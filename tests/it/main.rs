@@ -43,4 +43,5 @@ mod size;
 mod sources;
 mod strangers;
 mod tidy;
+mod tutorials;
 mod upgrade;
