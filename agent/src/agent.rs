@@ -13,7 +13,7 @@ use crate::{
     clock::SharedTime,
     cluster::{self, ClusterPort, EmbeddedCluster, SecretStore},
     config::{ClusterConfig, Config, IdentityStore},
-    identity::IdentityPlace,
+    identity::IdentityStorage,
     limits::Limits,
     term::TermRunner,
     uplink::Uplink,
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The time allowed at shutdown for notifying the hub that the connection is closed.
-const GOODBYE: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs the agent for the configured cluster until `shutdown` is cancelled.
 ///
@@ -63,7 +63,7 @@ pub async fn run_with_cluster(
 
 async fn assemble(
     config: Config,
-    place: IdentityPlace,
+    place: IdentityStorage,
     port: Arc<dyn ClusterPort>,
     lease_port: Option<Arc<dyn ClusterPort>>,
     shutdown: CancellationToken,
@@ -111,7 +111,7 @@ async fn assemble(
     if let Some(lease) = &lease {
         lease.release().await;
     }
-    let _ = timeout(GOODBYE, dialer.wait_idle()).await;
+    let _ = timeout(CLOSE_TIMEOUT, dialer.wait_idle()).await;
     tracing::info!("agent stopped");
     result
 }

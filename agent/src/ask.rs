@@ -23,11 +23,11 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
-use windlass_engine::sync::Managed;
+use windlass_engine::sync::ManagedObject;
 use windlass_protocol::{
     ask::{
-        ANSWER_SECONDS, ASKS_MAX, AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, AskedAssignment,
-        CREDIT_PARTS, FOLLOW_SECONDS,
+        AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX, CREDIT_PARTS,
+        FIRST_RESPONSE_SECONDS, FOLLOW_SECONDS, RequestedApplication,
     },
     ids::NamespacedName,
     manifest::ResourceKey,
@@ -39,44 +39,48 @@ use windlass_transport::{
 };
 
 pub(crate) use self::scope::AssignmentAccess;
-use self::writer::Writer;
+use self::writer::ResponseWriter;
 use crate::{
     cluster::{ClusterError, ClusterPort, Discovery, Freshness},
-    executor::{Command, Shared},
+    executor::{Command, ExecutorShared},
 };
 
 /// The time allowed for the hub to send a request after opening its stream.
-const QUESTION_DEADLINE: Duration = Duration::from_secs(10);
+const REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 /// The time allowed for preparing a response, before its first part is sent.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(ANSWER_SECONDS);
+const PREPARE_DEADLINE: Duration = Duration::from_secs(FIRST_RESPONSE_SECONDS);
 /// The time allowed for sending a complete response, other than a followed log.
-const WHOLE_DEADLINE: Duration = Duration::from_secs(300);
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(300);
 /// The maximum time for which a log is followed.
 const FOLLOW_DEADLINE: Duration = Duration::from_secs(FOLLOW_SECONDS);
 
 /// The handler for the hub's requests. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Answers {
+pub(crate) struct RequestHandler {
     port: Arc<dyn ClusterPort>,
     commands: mpsc::Sender<Command>,
-    shared: Arc<Shared>,
+    shared: Arc<ExecutorShared>,
     /// The limits of the current request. They permit nothing until [`Self::within`] sets them.
     scope: Arc<AskScope>,
 }
 
 /// The objects that an assignment manages, by resource key.
-pub(crate) type View = BTreeMap<ResourceKey, Managed>;
+pub(crate) type ManagedObjects = BTreeMap<ResourceKey, ManagedObject>;
 
 /// A prepared response that is ready to send.
-enum Ready {
+enum PreparedResponse {
     /// A complete response, as JSON lines.
     Lines(Vec<Vec<u8>>),
     Logs(logs::Logs),
     Live(live::Live),
 }
 
-impl Answers {
-    pub(crate) fn new(port: Arc<dyn ClusterPort>, commands: mpsc::Sender<Command>, shared: Arc<Shared>) -> Self {
+impl RequestHandler {
+    pub(crate) fn new(
+        port: Arc<dyn ClusterPort>,
+        commands: mpsc::Sender<Command>,
+        shared: Arc<ExecutorShared>,
+    ) -> Self {
         Self { port, commands, shared, scope: Arc::default() }
     }
 
@@ -85,17 +89,17 @@ impl Answers {
         let mut streams = JoinSet::new();
         while let Ok((send, receive)) = connection.accept_bi().await {
             while streams.try_join_next().is_some() {}
-            let is_full = streams.len() >= ASKS_MAX;
+            let is_full = streams.len() >= CONCURRENT_REQUESTS_MAX;
             streams.spawn(self.clone().stream(send, receive, is_full));
         }
     }
 
     async fn stream(self, mut send: FrameSender, mut receive: FrameReceiver, is_full: bool) {
         let mut scope = None;
-        let received = match receive.recv_within::<AskRequest>(QUESTION_DEADLINE).await {
+        let received = match receive.recv_within::<AskRequest>(REQUEST_DEADLINE).await {
             Ok(Some(AskRequest::Scope { scope: given, .. })) => {
                 scope = Some(given);
-                receive.recv_within::<AskRequest>(QUESTION_DEADLINE).await
+                receive.recv_within::<AskRequest>(REQUEST_DEADLINE).await
             }
             received => received,
         };
@@ -111,7 +115,7 @@ impl Answers {
         };
         // On a slow link, status reports and the control stream take priority.
         send.set_priority(-1);
-        let credit = Semaphore::new(places(CREDIT_PARTS));
+        let credit = Semaphore::new(permit_count(CREDIT_PARTS));
         let asked = request.name();
         let ended = {
             let answering = self.answer(request, scope, &mut send, &credit, is_full);
@@ -145,16 +149,18 @@ impl Answers {
         is_full: bool,
     ) -> Result<(), AskError> {
         if is_full {
-            let message = format!("the agent is already handling its maximum of {ASKS_MAX} requests; retry later");
+            let message =
+                format!("the agent is already handling its maximum of {CONCURRENT_REQUESTS_MAX} requests; retry later");
             return Err(AskError::new(AskFailure::Limit, message));
         }
         let follows = request.follows();
         let preparing = Box::pin(async { self.within(request.of(), scope).await?.prepare(request).await });
-        let ready = timeout(ANSWER_DEADLINE, preparing).await.map_err(|_| {
-            let message = format!("the cluster's API server did not respond to the agent within {ANSWER_SECONDS} s");
+        let ready = timeout(PREPARE_DEADLINE, preparing).await.map_err(|_| {
+            let message =
+                format!("the cluster's API server did not respond to the agent within {FIRST_RESPONSE_SECONDS} s");
             AskError::new(AskFailure::Timeout, message)
         })??;
-        let mut writer = Writer::new(send, credit, follows);
+        let mut writer = ResponseWriter::new(send, credit, follows);
         writer.accept().await?;
         let writing = async {
             match ready {
@@ -168,7 +174,7 @@ impl Answers {
             }
             writer.flush().await
         };
-        let limit = if follows { FOLLOW_DEADLINE } else { WHOLE_DEADLINE };
+        let limit = if follows { FOLLOW_DEADLINE } else { RESPONSE_DEADLINE };
         timeout(limit, writing).await.unwrap_or_else(|_| {
             let message =
                 format!("the response reached its time limit of {} s; repeat the request to continue", limit.as_secs());
@@ -176,7 +182,7 @@ impl Answers {
         })
     }
 
-    async fn prepare(&self, request: AskRequest) -> Result<Ready, AskError> {
+    async fn prepare(&self, request: AskRequest) -> Result<PreparedResponse, AskError> {
         let view = self.permitted_part(self.view(request.of()).await?);
         match request {
             AskRequest::Logs { query, .. } => self.logs(&view, query).await.map(Ready::Logs),
@@ -203,14 +209,14 @@ impl Answers {
     }
 
     /// Returns the objects that an assignment manages. Fails if the agent does not have the assignment.
-    async fn view(&self, of: &AskedAssignment) -> Result<View, AskError> {
+    async fn view(&self, of: &RequestedApplication) -> Result<ManagedObjects, AskError> {
         self.query_executor(of, |application, uid, reply| Command::Managed { application, uid, reply }).await
     }
 
     /// Sends a command about an assignment to the executor, and returns the reply.
     async fn query_executor<T>(
         &self,
-        of: &AskedAssignment,
+        of: &RequestedApplication,
         command: impl FnOnce(NamespacedName, String, oneshot::Sender<Option<T>>) -> Command,
     ) -> Result<T, AskError> {
         let (reply, answer) = oneshot::channel();
@@ -235,15 +241,15 @@ async fn control(receive: &mut FrameReceiver, credit: &Semaphore) {
     const CREDIT_MAX: usize = 64;
     while let Ok(Some(AskControl::More { parts })) = receive.recv::<AskControl>().await {
         let room = CREDIT_MAX.saturating_sub(credit.available_permits());
-        credit.add_permits(places(parts).min(room));
+        credit.add_permits(permit_count(parts).min(room));
     }
 }
 
-fn places(parts: u32) -> usize {
+fn permit_count(parts: u32) -> usize {
     usize::try_from(parts).unwrap_or(usize::MAX)
 }
 
-fn lines<T: serde::Serialize>(records: &[T]) -> Result<Ready, AskError> {
+fn lines<T: serde::Serialize>(records: &[T]) -> Result<PreparedResponse, AskError> {
     records.iter().map(line).collect::<Result<_, _>>().map(Ready::Lines)
 }
 

@@ -29,7 +29,7 @@ use windlass_protocol::{
 pub(crate) use self::key::{CheckpointKey, external_key};
 use self::{
     blobs::BlobFiles,
-    store::{Scanned, Store},
+    store::{ScannedRecord, Store},
 };
 
 /// The maximum size of a record. It allows an assignment with its policy, or the resume point for 10,000 objects.
@@ -51,7 +51,7 @@ struct Inner {
 
 /// The state that is loaded from the checkpoint when the agent starts or becomes active.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Restored {
+pub(crate) struct RestoredState {
     /// The settings and rules that the hub sent for the cluster and its Applications.
     pub rules: ClusterRules,
     /// The version of the newest stored desired state. It is zero if a record was damaged, so that the hub resends
@@ -64,7 +64,7 @@ pub(crate) struct Restored {
     pub resume: BTreeMap<(NamespacedName, String), ResumePoint>,
 }
 
-impl Restored {
+impl RestoredState {
     /// Returns whether the checkpoint has no desired state.
     pub(crate) fn is_empty(&self) -> bool {
         self.position == Position::default() && self.assignments.is_empty() && self.tombstones.is_empty()
@@ -166,19 +166,21 @@ impl Checkpoint {
         tokio::task::spawn_blocking(work).await.map_err(|_| CheckpointError::Stopping)?
     }
 
-    /// Loads the stored state. If a record is damaged, removes it and sets [`Restored::position`] to zero.
+    /// Loads the stored state. If a record is damaged, removes it and sets [`RestoredState::position`] to zero.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
-    pub(crate) fn restore(&self) -> Result<Restored, CheckpointError> {
-        let mut restored = Restored::default();
+    pub(crate) fn restore(&self) -> Result<RestoredState, CheckpointError> {
+        let mut restored = RestoredState::default();
         let mut damaged = 0_usize;
         let mut forget = |key: &str, error: &CheckpointError| -> Result<(), CheckpointError> {
             tracing::warn!(record = key, %error, "a checkpoint record is damaged; the agent will fetch the full desired state from the hub");
             damaged += 1;
             self.inner.store.commit(&[(key.to_owned(), None)])
         };
-        if let Some(Scanned { key, record: Err(error) }) = self.scan::<StoredPosition>(POSITION)?.into_iter().next() {
+        if let Some(ScannedRecord { key, record: Err(error) }) =
+            self.scan::<StoredPosition>(POSITION)?.into_iter().next()
+        {
             forget(&key, &error)?;
         } else if let Some(StoredPosition::V1(position)) = self.read_record(POSITION)? {
             restored.position = position;
@@ -187,7 +189,7 @@ impl Checkpoint {
             Ok(rules) => restored.rules = rules,
             Err(error) => forget(RULES, &error)?,
         }
-        for Scanned { key, record } in self.scan::<StoredAssignment>("assignment/")? {
+        for ScannedRecord { key, record } in self.scan::<StoredAssignment>("assignment/")? {
             match record {
                 Ok(StoredAssignment::V1 { assignment, orphaned }) => {
                     restored.assignments.push(AssignmentRecord { assignment, orphaned });
@@ -195,13 +197,13 @@ impl Checkpoint {
                 Err(error) => forget(&key, &error)?,
             }
         }
-        for Scanned { key, record } in self.scan::<StoredTombstone>("tombstone/")? {
+        for ScannedRecord { key, record } in self.scan::<StoredTombstone>("tombstone/")? {
             match record {
                 Ok(StoredTombstone::V1(tombstone)) => restored.tombstones.push(tombstone),
                 Err(error) => forget(&key, &error)?,
             }
         }
-        for Scanned { key, record: bytes } in self.inner.store.scan("resume/")? {
+        for ScannedRecord { key, record: bytes } in self.inner.store.scan("resume/")? {
             let point = bytes.and_then(|bytes| {
                 serde_json::from_slice::<StoredResume>(&bytes)
                     .map_err(|error| CheckpointError::Damaged { record: key.clone(), reason: error.to_string() })
@@ -259,12 +261,12 @@ impl Checkpoint {
         let Some(known) = &change.known else { return Ok(Vec::new()) };
         let mut ending: BTreeSet<(NamespacedName, String)> =
             change.tombstones.iter().map(|tombstone| (tombstone.application.clone(), tombstone.uid.clone())).collect();
-        for Scanned { record, .. } in self.scan::<StoredTombstone>("tombstone/")? {
+        for ScannedRecord { record, .. } in self.scan::<StoredTombstone>("tombstone/")? {
             let StoredTombstone::V1(tombstone) = record?;
             ending.insert((tombstone.application, tombstone.uid));
         }
         let mut orphans = Vec::new();
-        for Scanned { record, .. } in self.scan::<StoredAssignment>("assignment/")? {
+        for ScannedRecord { record, .. } in self.scan::<StoredAssignment>("assignment/")? {
             let StoredAssignment::V1 { assignment, .. } = record?;
             let key = (assignment.application.clone(), assignment.uid.clone());
             let named = known.contains(&key.0) || change.assignments.contains_key(&key.0);
@@ -417,7 +419,7 @@ impl Checkpoint {
     /// Fails if a disk operation fails or an assignment record is damaged.
     pub(crate) fn collect_garbage(&self) -> Result<usize, CheckpointError> {
         let mut referenced = BTreeSet::new();
-        for Scanned { record, .. } in self.scan::<StoredAssignment>("assignment/")? {
+        for ScannedRecord { record, .. } in self.scan::<StoredAssignment>("assignment/")? {
             // A damaged record hides which blobs are in use, so stop. The next start fetches the full state from the
             // hub.
             let StoredAssignment::V1 { assignment, .. } = record?;
@@ -425,7 +427,7 @@ impl Checkpoint {
             let named = [&assignment.target, &assignment.released, &assignment.last_good];
             referenced.extend(named.into_iter().flatten().chain(asked).map(|bundle| bundle.digest));
         }
-        for Scanned { record: bytes, .. } in self.inner.store.scan("resume/")? {
+        for ScannedRecord { record: bytes, .. } in self.inner.store.scan("resume/")? {
             if let Ok(stored) = serde_json::from_slice::<StoredResume>(&bytes?) {
                 let ResumePoint { running, applied, farewell, .. } = stored.point;
                 let running = running.map(|running| running.bundle);
@@ -450,12 +452,12 @@ impl Checkpoint {
         self.inner.store.read(key)?.map(|bytes| decode(key, &bytes)).transpose()
     }
 
-    fn scan<T: serde::de::DeserializeOwned>(&self, prefix: &str) -> Result<Vec<Scanned<T>>, CheckpointError> {
+    fn scan<T: serde::de::DeserializeOwned>(&self, prefix: &str) -> Result<Vec<ScannedRecord<T>>, CheckpointError> {
         let records = self.inner.store.scan(prefix)?.into_iter();
         Ok(records
-            .map(|Scanned { key, record }| {
+            .map(|ScannedRecord { key, record }| {
                 let record = record.and_then(|bytes| decode(&key, &bytes));
-                Scanned { key, record }
+                ScannedRecord { key, record }
             })
             .collect())
     }

@@ -17,7 +17,7 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use windlass_protocol::{
-    checks::{CHECK_INTERVAL, CheckAnswer, Question},
+    checks::{CHECK_INTERVAL, CheckDefinition, CheckResult},
     ids::{NamespacedName, Ordinal},
     message::Receipt,
     rules::ClusterRules,
@@ -25,36 +25,40 @@ use windlass_protocol::{
 
 pub use self::config::{EndpointConfig, EndpointConfigError};
 use self::endpoint::Endpoint;
-use crate::executor::Shared;
+use crate::executor::ExecutorShared;
 
 /// The maximum number of concurrent check requests. It is low so that checks do not overload the services that they
 /// monitor.
-const AT_ONCE: usize = 4;
+const CONCURRENT_CHECKS: usize = 4;
 
 /// The Application, and the ordinal of its rolled-out manifests, that a set of checks applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subject {
+pub(crate) struct CheckSubject {
     application: NamespacedName,
     uid: String,
     ordinal: Ordinal,
 }
 
 /// The checks that the hub currently requests, for each Application.
-pub(crate) type Wanted = BTreeMap<Subject, Vec<Question>>;
+pub(crate) type RequestedChecks = BTreeMap<CheckSubject, Vec<CheckDefinition>>;
 
 /// Returns the checks that the cluster rules request.
-pub(crate) fn wanted(rules: &ClusterRules) -> Wanted {
+pub(crate) fn requested_checks(rules: &ClusterRules) -> RequestedChecks {
     let asked = rules.applications.iter().filter_map(|(name, said)| {
         let (asked, (namespace, name)) = (said.asked.as_ref()?, name.split_once('/')?);
         let (application, uid) = (NamespacedName::new(namespace, name), said.uid.clone());
-        Some((Subject { application, uid, ordinal: asked.ordinal }, rules.checks.get(&asked.questions)?.clone()))
+        Some((CheckSubject { application, uid, ordinal: asked.ordinal }, rules.checks.get(&asked.questions)?.clone()))
     });
     asked.collect()
 }
 
 /// Runs the requested checks periodically and queues their results for the hub, until `shutdown` is cancelled.
-pub(crate) async fn run(endpoints: BTreeMap<String, EndpointConfig>, shared: Arc<Shared>, shutdown: CancellationToken) {
-    let mut asker = Asker { endpoints, due: BTreeMap::new() };
+pub(crate) async fn run(
+    endpoints: BTreeMap<String, EndpointConfig>,
+    shared: Arc<ExecutorShared>,
+    shutdown: CancellationToken,
+) {
+    let mut asker = CheckRunner { endpoints, due: BTreeMap::new() };
     let mut news = shared.wanted.subscribe();
     loop {
         let wanted = news.borrow_and_update().clone();
@@ -71,15 +75,15 @@ pub(crate) async fn run(endpoints: BTreeMap<String, EndpointConfig>, shared: Arc
     }
 }
 
-struct Asker {
+struct CheckRunner {
     endpoints: BTreeMap<String, EndpointConfig>,
     /// The time at which each Application's checks run next.
-    due: BTreeMap<Subject, Instant>,
+    due: BTreeMap<CheckSubject, Instant>,
 }
 
-impl Asker {
+impl CheckRunner {
     /// Updates the schedule to match `wanted`, and returns the time at which the next checks are due.
-    fn plan(&mut self, wanted: &Wanted, now: Instant) -> Option<Instant> {
+    fn plan(&mut self, wanted: &RequestedChecks, now: Instant) -> Option<Instant> {
         self.due.retain(|subject, _| wanted.contains_key(subject));
         for subject in wanted.keys().filter(|subject| !self.due.contains_key(*subject)).cloned().collect::<Vec<_>>() {
             self.due.insert(subject, now);
@@ -88,24 +92,26 @@ impl Asker {
     }
 
     /// Runs all checks that are due and returns their results. A check that several Applications share runs only once.
-    async fn round(&mut self, wanted: &Wanted) -> Vec<Receipt> {
+    async fn round(&mut self, wanted: &RequestedChecks) -> Vec<Receipt> {
         let now = Instant::now();
-        let due: Vec<Subject> = self.due.iter().filter(|(_, at)| **at <= now).map(|(it, _)| it.clone()).collect();
-        let questions: BTreeSet<&Question> = due.iter().filter_map(|subject| wanted.get(subject)).flatten().collect();
+        let due: Vec<CheckSubject> = self.due.iter().filter(|(_, at)| **at <= now).map(|(it, _)| it.clone()).collect();
+        let questions: BTreeSet<&CheckDefinition> =
+            due.iter().filter_map(|subject| wanted.get(subject)).flatten().collect();
         let names: BTreeSet<&str> = questions.iter().map(|question| question.endpoint.as_str()).collect();
         let mut endpoints = BTreeMap::new();
         for name in names {
             // Created for each round, because certificates and credentials may have been rotated.
             endpoints.insert(name, self.endpoint(name).await);
         }
-        let asked: Vec<_> = questions.into_iter().map(|question| answer(&endpoints, question)).collect();
-        let answers: BTreeMap<&Question, CheckAnswer> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
+        let asked: Vec<_> = questions.into_iter().map(|question| run_check(&endpoints, question)).collect();
+        let answers: BTreeMap<&CheckDefinition, CheckResult> =
+            stream::iter(asked).buffer_unordered(CONCURRENT_CHECKS).collect().await;
         let next = now + Duration::from_millis(CHECK_INTERVAL.0);
         self.due.extend(due.iter().map(|subject| (subject.clone(), next)));
         let pairs =
             due.iter().flat_map(|subject| wanted.get(subject).into_iter().flatten().map(move |it| (subject, it)));
         let told = pairs.filter_map(|(subject, question)| {
-            let Subject { application, uid, ordinal } = subject.clone();
+            let CheckSubject { application, uid, ordinal } = subject.clone();
             let (check, answer) = (question.name.clone(), answers.get(question)?.clone());
             Some(Receipt::Checked { application, uid, ordinal, check, answer })
         });
@@ -122,14 +128,14 @@ impl Asker {
     }
 }
 
-async fn answer<'a>(
+async fn run_check<'a>(
     endpoints: &BTreeMap<&str, Result<Endpoint, String>>,
-    question: &'a Question,
-) -> (&'a Question, CheckAnswer) {
+    question: &'a CheckDefinition,
+) -> (&'a CheckDefinition, CheckResult) {
     let answer = match endpoints.get(question.endpoint.as_str()) {
-        Some(Ok(endpoint)) => endpoint.ask(question).await,
-        Some(Err(why)) => CheckAnswer::unanswered(why),
-        None => CheckAnswer::unanswered("the check's endpoint is not configured in the agent"),
+        Some(Ok(endpoint)) => endpoint.check(question).await,
+        Some(Err(why)) => CheckResult::unanswered(why),
+        None => CheckResult::unanswered("the check's endpoint is not configured in the agent"),
     };
     (question, answer)
 }

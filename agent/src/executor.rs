@@ -32,7 +32,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_engine::{
-    ActionId, Customizations, End, Environment, Outage, Outcome, Packed, ResumePoint, StatusView, outage,
+    ActionId, Customizations, DeletionProgress, Environment, Outage, Outcome, Packed, ResumePoint, StatusView, outage,
     sync::TimeOfDay,
 };
 use windlass_interpreter::Scripts;
@@ -47,15 +47,15 @@ use windlass_protocol::{
 use self::{
     interest::Interest,
     loading::{LoadedBatch, Loader},
-    search::{Forgotten, Found},
-    slot::{News, Slot},
+    search::{FoundObjects, UntrackedDeletion},
+    slot::{RoutedChange, Slot},
     watches::{WatchUpdate, Watches},
     write_budget::WriteBudget,
 };
 use crate::{
-    ask::{AssignmentAccess, View},
-    checkpoint::{Checkpoint, Restored},
-    checks::{self, Wanted},
+    ask::{AssignmentAccess, ManagedObjects},
+    checkpoint::{Checkpoint, RestoredState},
+    checks::{self, RequestedChecks},
     clock::{Clock, SharedTime},
     cluster::{Change, ClusterError, ClusterPort, Discovery, Freshness},
     limits::Limits,
@@ -83,32 +83,32 @@ pub(crate) enum Command {
     /// Compare an Application with the live state again. A hard refresh also repeats API discovery.
     Refresh { application: NamespacedName, hard: bool },
     /// Return the objects that an assignment manages, with their desired and live state.
-    Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<View>> },
+    Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<ManagedObjects>> },
 }
 
 /// The state that the executor shares with the hub connection.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct ExecutorShared {
     reporter: Mutex<Reporter>,
     /// Notified when status reports are ready to send.
     pub(crate) reports: Notify,
     /// Notified when a blob is missing from the checkpoint, so that the hub must resend the full desired state.
     pub(crate) repair: Notify,
     /// The reason why the agent cannot read the cluster, or `None` if it can.
-    pub(crate) unseen: watch::Sender<Option<String>>,
+    pub(crate) cluster_outage: watch::Sender<Option<String>>,
     /// The rollout checks that the hub currently requests.
-    pub(crate) wanted: watch::Sender<Wanted>,
+    pub(crate) wanted: watch::Sender<RequestedChecks>,
     pub(crate) time: SharedTime,
     scripts: Mutex<Scripts>,
 }
 
-impl Shared {
+impl ExecutorShared {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             reporter: Mutex::new(Reporter::new(limits)),
             reports: Notify::new(),
             repair: Notify::new(),
-            unseen: watch::Sender::default(),
+            cluster_outage: watch::Sender::default(),
             wanted: watch::Sender::default(),
             time: SharedTime::start(),
             scripts: Mutex::default(),
@@ -134,7 +134,7 @@ type Key = (NamespacedName, String);
 pub(crate) struct Executor {
     port: Arc<dyn ClusterPort>,
     checkpoint: Checkpoint,
-    shared: Arc<Shared>,
+    shared: Arc<ExecutorShared>,
     limits: Limits,
     clock: Clock,
     /// The time of day that the assignments use.
@@ -145,12 +145,12 @@ pub(crate) struct Executor {
     /// The error of the last API discovery, if it failed.
     cluster_error: Option<ClusterError>,
     /// The error that is reported for every Application during an API server outage.
-    lost: Option<String>,
+    outage_error: Option<String>,
     slots: BTreeMap<Key, Slot>,
     /// New assignments that wait until an earlier Application with the same name has been deleted.
     waiting: BTreeMap<NamespacedName, Assignment>,
     /// Deleted Applications that are missing from the checkpoint, whose objects must be searched for in the cluster.
-    forgotten: Vec<Forgotten>,
+    forgotten: Vec<UntrackedDeletion>,
     is_searching: bool,
     /// Assignments beyond `limits.assignments`, which wait until another assignment is removed.
     surplus: BTreeMap<Key, Assignment>,
@@ -162,12 +162,12 @@ pub(crate) struct Executor {
     watches: Watches,
     loader: Loader,
     write_budget: Arc<WriteBudget>,
-    tasks: JoinSet<Done>,
+    tasks: JoinSet<TaskResult>,
 }
 
 /// Whether the checkpoint has a complete record of the Applications that the agent deployed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Memory {
+enum CheckpointHistory {
     /// The record is complete, so an unknown Application has no objects in the cluster.
     Whole,
     /// The record may have been lost, so an unknown Application may still have objects in the cluster.
@@ -176,13 +176,13 @@ enum Memory {
 
 /// The result of one of the executor's background tasks.
 #[derive(Debug)]
-enum Done {
+enum TaskResult {
     Outcome { key: Key, action: ActionId, outcome: Outcome<Packed> },
     Bundles(LoadedBatch),
     Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
     Forgotten { key: Key, ok: bool },
-    Found { forgotten: Vec<Forgotten>, found: Result<Found, ClusterError> },
-    Pulse(pulse::Pulse),
+    Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
+    Pulse(pulse::ProbeResult),
     Nothing,
 }
 
@@ -190,7 +190,7 @@ impl Executor {
     pub(crate) fn new(
         port: Arc<dyn ClusterPort>,
         checkpoint: Checkpoint,
-        shared: Arc<Shared>,
+        shared: Arc<ExecutorShared>,
         limits: Limits,
         environment: Environment,
     ) -> (Self, mpsc::Receiver<Change>) {
@@ -210,7 +210,7 @@ impl Executor {
             rules: ClusterRules::default(),
             discovery: None,
             cluster_error: None,
-            lost: None,
+            outage_error: None,
             slots: BTreeMap::new(),
             waiting: BTreeMap::new(),
             forgotten: Vec::new(),
@@ -225,7 +225,7 @@ impl Executor {
     }
 
     /// Loads the rules, assignments and tombstones from a restored checkpoint.
-    pub(crate) fn restore(&mut self, mut restored: Restored) {
+    pub(crate) fn restore(&mut self, mut restored: RestoredState) {
         self.handle_rules(restored.rules);
         for record in restored.assignments {
             let key = key_of(&record.assignment);
@@ -235,7 +235,7 @@ impl Executor {
             if let Some(tombstone) = tombstone.last() {
                 // The assignment arrived together with its tombstone, and the agent stopped before it found the
                 // objects.
-                self.search_for(Forgotten { tombstone, assignment: Some(record.assignment) });
+                self.search_for(UntrackedDeletion { tombstone, assignment: Some(record.assignment) });
                 continue;
             }
             self.insert(record.assignment, resume);
@@ -244,9 +244,9 @@ impl Executor {
             }
         }
         for tombstone in restored.tombstones {
-            self.bury(tombstone, None, Memory::Lost);
+            self.handle_tombstone(tombstone, None, Memory::Lost);
         }
-        self.forget_last_words();
+        self.clear_last_statuses();
     }
 
     /// Runs the executor until `shutdown` is cancelled.
@@ -257,17 +257,17 @@ impl Executor {
         shutdown: CancellationToken,
     ) {
         self.discover(Freshness::Fresh, None, Duration::ZERO);
-        self.feel_pulse();
+        self.schedule_probe();
         let mut garbage = Instant::now() + GARBAGE_INTERVAL;
         let mut time_changes = self.shared.time.subscribe();
         loop {
             // Read first: a wait that ends between these two lines must still wake the loop.
             let provisional_until = self.shared.time.provisional_until();
             self.follow_time_of_day();
-            self.note_lost();
+            self.track_outage();
             self.pump();
             let mut wake = if self.dirty.is_empty() { self.next_wake().min(garbage) } else { Instant::now() };
-            if let Some(due) = self.watches.outage().filter(|_| self.lost.is_none()).and_then(Outage::due) {
+            if let Some(due) = self.watches.outage().filter(|_| self.outage_error.is_none()).and_then(Outage::due) {
                 wake = wake.min(self.clock.instant(due));
             }
             tokio::select! {
@@ -300,7 +300,7 @@ impl Executor {
         self.tasks.abort_all();
     }
 
-    fn handle_ended(&mut self, done: Result<Done, JoinError>) {
+    fn handle_ended(&mut self, done: Result<TaskResult, JoinError>) {
         match done {
             Ok(done) => self.handle_done(done),
             // A panic in a task is a bug. Propagate it, or the reconciler would wait for the result forever.
@@ -311,18 +311,18 @@ impl Executor {
 
     /// Publishes whether the API server is reachable. Reports all Applications again when an outage has lasted too
     /// long, and when it ends.
-    fn note_lost(&mut self) {
+    fn track_outage(&mut self) {
         let now = self.clock.now();
         let lost = self.watches.outage().and_then(|outage| outage.error(now)).map(str::to_owned);
         let unknown = self.cluster_error.as_ref().filter(|_| self.discovery.is_none()).map(ToString::to_string);
-        self.shared.unseen.send_if_modified(|known| {
+        self.shared.cluster_outage.send_if_modified(|known| {
             let unseen = self.watches.authentication_error().or(lost.as_deref()).map(str::to_owned).or(unknown);
             std::mem::replace(known, unseen) != *known
         });
-        if lost.is_some() == self.lost.is_some() {
+        if lost.is_some() == self.outage_error.is_some() {
             return;
         }
-        self.lost = lost;
+        self.outage_error = lost;
         for (key, slot) in &mut self.slots {
             slot.report_at = Some(now);
             self.dirty.insert(key.clone());
@@ -338,7 +338,7 @@ impl Executor {
                 // The hub sends the full state to an agent that has none, so earlier records may have been lost.
                 let memory = if change.known.is_some() { Memory::Lost } else { Memory::Whole };
                 if memory == Memory::Lost {
-                    self.shared.reporter().tell_again();
+                    self.shared.reporter().report_all_again();
                     let now = self.clock.now();
                     for (key, slot) in &mut self.slots {
                         slot.report_at = Some(now);
@@ -348,7 +348,7 @@ impl Executor {
                 for tombstone in change.tombstones {
                     let ended = change.assignments.extract_if(.., |_, assignment| is_end_of(&tombstone, assignment));
                     let assignment = ended.map(|(_, assignment)| assignment).next();
-                    self.bury(tombstone, assignment, memory);
+                    self.handle_tombstone(tombstone, assignment, memory);
                 }
                 for (_, assignment) in change.assignments {
                     self.assign(assignment);
@@ -361,7 +361,7 @@ impl Executor {
                         self.shared.reporter().orphaned(&application, &uid);
                     }
                 }
-                self.forget_last_words();
+                self.clear_last_statuses();
                 self.shared.reports.notify_one();
             }
             Command::Managed { application, uid, reply } => {
@@ -389,7 +389,7 @@ impl Executor {
 
     fn handle_rules(&mut self, rules: ClusterRules) {
         let is_customized_otherwise = rules.settings != self.rules.settings;
-        let wanted = checks::wanted(&rules);
+        let wanted = checks::requested_checks(&rules);
         self.shared.wanted.send_if_modified(|known| std::mem::replace(known, wanted) != *known);
         self.rules = rules;
         if is_customized_otherwise {
@@ -403,14 +403,14 @@ impl Executor {
             if is_customized_otherwise {
                 slot.reconciler.handle_environment(Arc::clone(&self.environment));
             }
-            slot.tell(self.rules.of(&key.0, &key.1), self.clock.now());
+            slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
             self.dirty.insert(key.clone());
         }
     }
 
     /// Drops the last known statuses that the hub included in the rules. They apply only to the assignments that
     /// arrived with those rules.
-    fn forget_last_words(&mut self) {
+    fn clear_last_statuses(&mut self) {
         self.rules.applications.values_mut().for_each(|rules| rules.last = None);
     }
 
@@ -424,7 +424,7 @@ impl Executor {
         let key = key_of(&assignment);
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.reconciler.handle_assignment(assignment);
-            slot.told_at = None;
+            slot.outdated_until = None;
             slot.assigned_at = self.clock.now();
             slot.retry_bundles();
             self.dirty.insert(key);
@@ -473,7 +473,7 @@ impl Executor {
         let resync = Millis::from_secs(self.limits.resync_seconds);
         let mut slot = Slot::new(assignment, resume, Arc::clone(&self.environment), now, resync);
         slot.reconciler.handle_time_of_day(self.time);
-        slot.tell(self.rules.of(&key.0, &key.1), self.clock.now());
+        slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
         if let Some(discovery) = &self.discovery {
             slot.reconciler.handle_kinds(Arc::clone(discovery.kinds()));
         }
@@ -482,7 +482,7 @@ impl Executor {
 
     /// Starts deleting the Application that a tombstone names, or reports the deletion as complete if there is nothing
     /// to delete. `assignment` is the hub's copy, for an agent that has lost its own.
-    fn bury(&mut self, tombstone: Tombstone, assignment: Option<Assignment>, memory: Memory) {
+    fn handle_tombstone(&mut self, tombstone: Tombstone, assignment: Option<Assignment>, memory: CheckpointHistory) {
         let key = (tombstone.application.clone(), tombstone.uid.clone());
         self.surplus.remove(&key);
         if self.waiting.get(&key.0).is_some_and(|assignment| assignment.uid == key.1) {
@@ -499,7 +499,7 @@ impl Executor {
             slot.retry_bundles();
             self.dirty.insert(key);
         } else if memory == Memory::Lost {
-            self.search_for(Forgotten { tombstone, assignment });
+            self.search_for(UntrackedDeletion { tombstone, assignment });
         } else {
             if tombstone.cascade != Cascade::Orphan {
                 tracing::debug!(application = %key.0, "the deleted Application was never deployed by this agent; nothing to delete");
@@ -521,7 +521,7 @@ impl Executor {
         }
     }
 
-    fn handle_done(&mut self, done: Done) {
+    fn handle_done(&mut self, done: TaskResult) {
         let now = self.clock.now();
         match done {
             Done::Outcome { key, action, outcome } => {
@@ -535,7 +535,7 @@ impl Executor {
             Done::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
             Done::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
             Done::Found { forgotten, found } => self.handle_found(forgotten, found),
-            Done::Pulse(pulse) => self.handle_pulse(pulse),
+            Done::Pulse(pulse) => self.handle_probe(pulse),
             Done::Nothing => {}
         }
     }
@@ -608,7 +608,7 @@ impl Executor {
             Some(WatchUpdate::Restarted(resource)) => return self.refresh_unlabelled(&resource),
             None => return,
         };
-        let news = News::new(&resource, &live);
+        let news = RoutedChange::new(&resource, &live);
         let mut concerned = self.interest.of(news.key());
         if let Some(name) = news.tracked_by() {
             let named = self.slots.iter().filter(|(_, slot)| slot.reconciler.assignment().tracking_name == name);
@@ -634,8 +634,8 @@ impl Executor {
         if let (None, Some(error)) = (&self.discovery, &self.cluster_error) {
             view.message = error.to_string();
         }
-        if let Some(error) = &self.lost {
-            outage::blind(&mut view, error);
+        if let Some(error) = &self.outage_error {
+            outage::mark_unobservable(&mut view, error);
         }
         match &view.end {
             // As in Argo CD, the status is not updated while reconciliation is skipped.

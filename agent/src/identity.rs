@@ -14,7 +14,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
     ids::{Digest, Incarnation},
-    message::Enrolled,
+    message::AgentEnrolment,
 };
 use windlass_transport::identity::{Identity, IdentityError, KeyMaterial, TrustBundle};
 
@@ -29,7 +29,7 @@ const WRITE_ATTEMPTS_MAX: usize = 5;
 
 /// The storage for the agent's identity record.
 #[derive(Debug)]
-pub(crate) enum IdentityPlace {
+pub(crate) enum IdentityStorage {
     /// The file `identity.json` in this directory.
     Folder(PathBuf),
     Secret(SecretStore),
@@ -44,7 +44,7 @@ pub(crate) struct IdentityRecord {
     key: String,
     /// The certificate, trusted roots and hub addresses that the hub returned at enrolment.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) enrolled: Option<Enrolled>,
+    pub(crate) enrolled: Option<AgentEnrolment>,
     /// The digest of the last join token that was used. A different token starts a new enrolment.
     #[serde(skip_serializing_if = "Option::is_none")]
     redeemed: Option<Digest>,
@@ -104,7 +104,7 @@ pub(crate) enum RecordError {
     Unusable(#[from] IdentityError),
 }
 
-impl IdentityPlace {
+impl IdentityStorage {
     /// Loads the identity record, or creates one with a new key, and stores it with a higher incarnation number. A
     /// damaged record is replaced if the agent has a join token to enrol with.
     pub(crate) async fn begin(&self, has_token: bool) -> Result<IdentityRecord, RecordError> {
@@ -219,7 +219,7 @@ impl IdentityRecord {
 
     /// Completes an enrolment with the hub's response. Fails if the certificate does not match the key or the roots are
     /// invalid.
-    pub(crate) fn enrol(&mut self, enrolled: Enrolled, token: &Token) -> Result<(), RecordError> {
+    pub(crate) fn enrol(&mut self, enrolled: AgentEnrolment, token: &Token) -> Result<(), RecordError> {
         let key = self.next_key.clone().unwrap_or_else(|| self.key.clone());
         Identity::new(&enrolled.chain, KeyMaterial::from_pem(&key)?)?;
         TrustBundle::from_pem(&enrolled.roots)?;
@@ -258,7 +258,7 @@ impl IdentityRecord {
 
     /// Replaces the certificate, roots and hub addresses with those from a renewal. Fails if the certificate does not
     /// match the key or the roots are invalid.
-    pub(crate) fn renewed(&mut self, enrolled: Enrolled) -> Result<(), RecordError> {
+    pub(crate) fn renewed(&mut self, enrolled: AgentEnrolment) -> Result<(), RecordError> {
         Identity::new(&enrolled.chain, KeyMaterial::from_pem(&self.key)?)?;
         TrustBundle::from_pem(&enrolled.roots)?;
         self.enrolled = Some(enrolled);
@@ -362,7 +362,7 @@ mod tests {
         let token = Token::new("one");
         let mut record = IdentityRecord::default();
         assert!(record.must_enrol(Some(&token)));
-        record.enrolled = Some(Enrolled {
+        record.enrolled = Some(AgentEnrolment {
             cluster: "c".into(),
             cluster_uid: "u".into(),
             chain: String::new(),

@@ -12,7 +12,7 @@ use windlass_agent::{Config, Flags, is_ready, run, telemetry};
 const THREADS: usize = 2;
 
 fn main() -> ExitCode {
-    if let Some(code) = windlass_interpreter::serve_if_asked() {
+    if let Some(code) = windlass_interpreter::serve_if_child() {
         return code;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use windlass_engine::{End, StatusView, sync::RETRYING};
+use windlass_engine::{DeletionProgress, StatusView, sync::RETRYING};
 use windlass_protocol::{
     checks::CHECKS_CAPABILITY,
     clock::ClockOffset,
@@ -39,7 +39,7 @@ const RECEIPT_COST: u64 = 512;
 pub(crate) struct Reporter {
     limits: Limits,
     next: u64,
-    waiting: BTreeMap<ReceiptSeq, Waiting>,
+    waiting: BTreeMap<ReceiptSeq, QueuedReport>,
     /// The total size in bytes of the queued detailed statuses.
     detail_bytes: u64,
     assignments: BTreeMap<NamespacedName, Entry>,
@@ -52,7 +52,7 @@ pub(crate) struct Reporter {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedReport {
     receipt: Receipt,
     detail: Option<(Digest, Vec<u8>)>,
     /// The clock offset that applied when the report was created.
@@ -68,7 +68,7 @@ struct Entry {
     waiting: Option<ReceiptSeq>,
     detail: Option<Digest>,
     detail_at: Option<Millis>,
-    end: Option<EndTold>,
+    end: Option<ReportedDeletion>,
 }
 
 impl Entry {
@@ -78,7 +78,7 @@ impl Entry {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum EndTold {
+enum ReportedDeletion {
     Failing(String),
     Orphaned,
 }
@@ -141,7 +141,7 @@ impl Reporter {
 
     /// Forgets which statuses were reported, so that all are reported again. The hub may have lost them, for example in
     /// a restore.
-    pub(crate) fn tell_again(&mut self) {
+    pub(crate) fn report_all_again(&mut self) {
         for entry in self.assignments.values_mut() {
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
@@ -168,7 +168,7 @@ impl Reporter {
         if let Some(unheard) = unheard.filter(|it| it.assignment().is_some_and(|it| it.uid == view.uid)) {
             receipt.inherit_worst(unheard);
         }
-        if entry.told.as_ref().is_some_and(|told| !receipt.is_news_after(told)) {
+        if entry.told.as_ref().is_some_and(|told| !receipt.needs_sending_after(told)) {
             return due;
         }
         let previous = entry.waiting.take();
@@ -178,7 +178,7 @@ impl Reporter {
             entry.detail_at = Some(now);
         }
         // The replaced report's detailed status may not have reached the hub, so carry it over.
-        let replaced = previous.filter(|seq| !self.tells_an_end(*seq, view));
+        let replaced = previous.filter(|seq| !self.has_requested_result(*seq, view));
         let inherited = replaced.and_then(|seq| self.remove(seq)).and_then(|waiting| waiting.detail);
         let detail = detail.or_else(|| inherited.filter(|(inherited, _)| Some(*inherited) == digest));
         let seq = self.push(receipt, detail);
@@ -190,7 +190,7 @@ impl Reporter {
 
     /// Returns whether the queued report `seq` has the result of a user-requested operation that `newer` no longer
     /// includes. Such a report must not be replaced.
-    fn tells_an_end(&self, seq: ReceiptSeq, newer: &StatusView) -> bool {
+    fn has_requested_result(&self, seq: ReceiptSeq, newer: &StatusView) -> bool {
         let Some(receipt) = self.waiting.get(&seq).and_then(|waiting| waiting.receipt.assignment()) else {
             return false;
         };
@@ -202,7 +202,7 @@ impl Reporter {
 
     /// Reports that the deletion of an Application is failing, unless the same error was already reported. Ignores
     /// other states.
-    pub(crate) fn ending(&mut self, application: &NamespacedName, uid: &str, end: &End) {
+    pub(crate) fn ending(&mut self, application: &NamespacedName, uid: &str, end: &DeletionProgress) {
         let End::Failing(message) = end else { return };
         let message: String = message.chars().take(RECEIPT_MESSAGE_MAX).collect();
         let told = EndTold::Failing(message.clone());
@@ -274,7 +274,7 @@ impl Reporter {
         let mut receipts = Vec::new();
         let (mut sent, mut bytes) = (BTreeSet::new(), 0_usize);
         let takes_checks = cursor.takes_checks;
-        let is_known = |waiting: &Waiting| takes_checks || !matches!(waiting.receipt, Receipt::Checked { .. });
+        let is_known = |waiting: &QueuedReport| takes_checks || !matches!(waiting.receipt, Receipt::Checked { .. });
         for (seq, waiting) in self.waiting.range(from..).filter(|(_, waiting)| is_known(waiting)).take(BATCH) {
             if let Some((digest, content)) = &waiting.detail
                 && sent.insert(*digest)
@@ -366,11 +366,11 @@ impl Reporter {
         self.next = self.next.saturating_add(1);
         let bytes = detail.as_ref().map_or(0, |(_, content)| content.len());
         self.detail_bytes = self.detail_bytes.saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
-        self.waiting.insert(seq, Waiting { receipt, detail, clock_offset: self.clock_offset });
+        self.waiting.insert(seq, QueuedReport { receipt, detail, clock_offset: self.clock_offset });
         seq
     }
 
-    fn remove(&mut self, seq: ReceiptSeq) -> Option<Waiting> {
+    fn remove(&mut self, seq: ReceiptSeq) -> Option<QueuedReport> {
         let waiting = self.waiting.remove(&seq)?;
         let bytes = waiting.detail.as_ref().map_or(0, |(_, content)| content.len());
         self.detail_bytes = self.detail_bytes.saturating_sub(u64::try_from(bytes).unwrap_or(u64::MAX));

@@ -15,12 +15,12 @@ use windlass_engine::{Environment, settings::Settings, writer::Role};
 use windlass_protocol::time::Millis;
 
 use crate::{
-    checkpoint::{Checkpoint, Position, Restored},
+    checkpoint::{Checkpoint, Position, RestoredState},
     checks,
     clock::SharedTime,
     cluster::ClusterPort,
     config::Config,
-    executor::{Command, Executor, Shared},
+    executor::{Command, Executor, ExecutorShared},
     writer::SharedWriter,
 };
 
@@ -35,7 +35,7 @@ const DISCARD_RETRY: Duration = Duration::from_secs(5);
 /// The handles through which the hub connection reaches the executor during one term (a period as the active agent).
 #[derive(Clone, Debug)]
 pub(crate) struct Term {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ExecutorShared>,
     pub(crate) commands: mpsc::Sender<Command>,
     /// The version of the checkpoint's desired state at the start of the term.
     pub(crate) position: Position,
@@ -44,7 +44,7 @@ pub(crate) struct Term {
 impl Term {
     /// Returns a term without an executor, for an uplink that has not had a term yet.
     pub(crate) fn idle(config: &Config) -> Self {
-        let shared = Arc::new(Shared::new(&config.limits));
+        let shared = Arc::new(ExecutorShared::new(&config.limits));
         Self { shared, commands: mpsc::channel(1).0, position: Position::default() }
     }
 }
@@ -91,7 +91,7 @@ impl TermRunner {
     }
 
     /// Runs the executor and the rollout checks until this process is no longer the active agent.
-    async fn serve(&self, restored: Restored) -> anyhow::Result<()> {
+    async fn serve(&self, restored: RestoredState) -> anyhow::Result<()> {
         let position = restored.position;
         tracing::info!(
             assignments = restored.assignments.len(),
@@ -103,7 +103,7 @@ impl TermRunner {
             // The last term may have ended between storing a change and reporting it to the writer.
             self.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
         }
-        let mut shared = Shared::new(&self.config.limits);
+        let mut shared = ExecutorShared::new(&self.config.limits);
         shared.time = self.time.for_new_term();
         let shared = Arc::new(shared);
         let (commands, received) = mpsc::channel(COMMANDS);

@@ -29,15 +29,15 @@ use windlass_transport::{
 };
 
 use self::{
-    renew::{Renewed, is_expired, is_untrusted},
-    round::{Leaving, round},
+    renew::{RenewalResult, is_expired, is_untrusted},
+    round::{ReconnectLimiter, round},
 };
 use crate::{
     checkpoint::{Checkpoint, CheckpointError, Position},
     cluster::ClusterPort,
     config::Config,
-    executor::{Command, Shared},
-    identity::{IdentityPlace, IdentityRecord, RecordError, Revocation},
+    executor::{Command, ExecutorShared},
+    identity::{IdentityRecord, IdentityStorage, RecordError, Revocation},
     term::Term,
     writer::SharedWriter,
 };
@@ -49,10 +49,10 @@ pub(crate) const SOFTWARE: &str = concat!("windlass-agent/", env!("CARGO_PKG_VER
 #[derive(Debug)]
 pub(crate) struct Uplink {
     config: Config,
-    place: IdentityPlace,
+    identity_storage: IdentityStorage,
     port: Arc<dyn ClusterPort>,
     checkpoint: Checkpoint,
-    shared: Arc<Shared>,
+    shared: Arc<ExecutorShared>,
     commands: mpsc::Sender<Command>,
     position: Position,
     random: SystemRandom,
@@ -74,7 +74,7 @@ pub(crate) struct Uplink {
 
 /// The reason why a session with a hub ended.
 #[derive(Debug)]
-enum Ended {
+enum SessionEnd {
     /// The hub rejected this process with a typed reason, such as a revoked identity.
     Dismissed(Dismissal),
     /// The hub requested that the agent connect to another hub.
@@ -89,7 +89,7 @@ enum Ended {
 
 /// The next step after a session or a connection attempt has ended.
 #[derive(Clone, Copy, Debug)]
-enum Next {
+enum NextAttempt {
     /// Try the next hub, or back off if this was the last one.
     Wait,
     /// Reconnect to the same hub immediately.
@@ -103,7 +103,7 @@ enum Next {
 impl Uplink {
     pub(crate) fn new(
         config: Config,
-        place: IdentityPlace,
+        place: IdentityStorage,
         port: Arc<dyn ClusterPort>,
         checkpoint: Checkpoint,
         writer: SharedWriter,
@@ -112,7 +112,7 @@ impl Uplink {
         let random = SystemRandom::new();
         Self {
             config,
-            place,
+            identity_storage: place,
             port,
             checkpoint,
             shared,
@@ -174,7 +174,7 @@ impl Uplink {
             let mut record = self.identity(&mut backoff).await;
             self.adopt_identity(&record);
             if record.must_enrol(self.config.token.as_ref()) {
-                self.look_before_enrolling().await?;
+                self.check_cluster_is_not_a_hub().await?;
             }
             self.is_enrolled = record.enrolled.is_some();
             match self.enrol(dialer, &mut record, &mut backoff).await {
@@ -196,7 +196,7 @@ impl Uplink {
     async fn raise_incarnation(&mut self, record: &mut IdentityRecord) {
         record.raise_incarnation(Incarnation(self.newest.next().0.saturating_add(self.number() % INCARNATION_SPREAD)));
         // A failed write must not delay the session. A later process can learn the incarnation number from a hub.
-        if !matches!(timeout(STORE_DEADLINE, self.place.write(record)).await, Ok(Ok(()))) {
+        if !matches!(timeout(STORE_DEADLINE, self.identity_storage.write(record)).await, Ok(Ok(()))) {
             tracing::warn!(
                 "failed to store the agent's new incarnation number in its identity; connecting to the hub anyway"
             );
@@ -211,7 +211,7 @@ impl Uplink {
         // Each term numbers its status reports from one, which a hub accepts only from a new incarnation.
         self.raise_incarnation(record).await;
         let mut backoff = Backoff::new(BackoffLimits::default());
-        let mut leaving = Leaving::default();
+        let mut leaving = ReconnectLimiter::default();
         let (mut prefer, mut avoid) = (None, None);
         loop {
             let hubs = self.hubs(record);
@@ -222,14 +222,14 @@ impl Uplink {
                 let connect_timeout =
                     if backoff.failures() == 0 && hubs.len() > 1 { FIRST_ATTEMPT } else { LATER_ATTEMPT };
                 let ended = self.session(dialer, &hub, record, connect_timeout).await;
-                next = self.judge(dialer, &hub, record, ended).await;
+                next = self.handle_session_end(dialer, &hub, record, ended).await;
                 match next {
                     Next::Wait => continue,
                     Next::Again => prefer = Some(hub),
                     Next::Reset => backoff.reset(),
                     Next::Leave => {
                         backoff.reset();
-                        if hubs.len() == 1 || !leaving.is_calm(Instant::now()) {
+                        if hubs.len() == 1 || !leaving.may_reconnect_now(Instant::now()) {
                             next = Next::Reset;
                         }
                         avoid = Some(hub);
@@ -246,7 +246,13 @@ impl Uplink {
     }
 
     /// Handles the end of a session, and returns the next step.
-    async fn judge(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord, ended: Ended) -> Next {
+    async fn handle_session_end(
+        &mut self,
+        dialer: &Dialer,
+        hub: &str,
+        record: &mut IdentityRecord,
+        ended: SessionEnd,
+    ) -> NextAttempt {
         match ended {
             Ended::Dismissed(dismissal) => self.handle_dismissal(dialer, hub, record, dismissal).await,
             Ended::Refused { reason, retry: Retry::Never } => {
@@ -285,7 +291,7 @@ impl Uplink {
                 }
                 if connected {
                     // Agents time out on a dead hub at different moments, so they can reconnect without jitter.
-                    return if is_silent(&error) { Next::Leave } else { Next::Reset };
+                    return if is_timeout(&error) { Next::Leave } else { Next::Reset };
                 }
                 if !is_expired(record) && !is_untrusted(&error) {
                     return Next::Wait;
@@ -301,7 +307,7 @@ impl Uplink {
         hub: &str,
         record: &mut IdentityRecord,
         dismissal: Dismissal,
-    ) -> Next {
+    ) -> NextAttempt {
         match dismissal {
             Dismissal::Revoked => self.revoke(Revocation::Revoked),
             Dismissal::Removed => self.revoke(Revocation::Removed),
@@ -332,8 +338,8 @@ impl Uplink {
 
     /// Requests a new certificate, authenticating with the private key alone. The key may still be current if a renewal
     /// response was lost or a backup was restored.
-    async fn renew_certificate(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> Next {
-        match self.renew_as_stranger(dialer, hub, record).await {
+    async fn renew_certificate(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> NextAttempt {
+        match self.renew_without_certificate(dialer, hub, record).await {
             Ok(Renewed::Yes) => {
                 self.has_proven_key = true;
                 return Next::Again;
@@ -351,7 +357,7 @@ impl Uplink {
     /// temporarily unreachable.
     async fn identity(&self, backoff: &mut Backoff) -> IdentityRecord {
         loop {
-            match self.place.begin(self.config.token.is_some()).await {
+            match self.identity_storage.begin(self.config.token.is_some()).await {
                 Ok(record) => {
                     if let Some(path) = &self.config.missing_token {
                         tracing::info!(path = %path.display(), "the join token file does not exist; continuing without a token");
@@ -385,7 +391,7 @@ impl Uplink {
         hub: &str,
         record: &mut IdentityRecord,
         connect_timeout: Duration,
-    ) -> Ended {
+    ) -> SessionEnd {
         let connection = match connect(dialer, hub, record, connect_timeout).await {
             Ok(connection) => connection,
             Err(error) => return Ended::Failed { error, connected: false },
@@ -403,7 +409,7 @@ impl Uplink {
 }
 
 /// Returns whether a session failed because the connection to the hub timed out.
-fn is_silent(error: &anyhow::Error) -> bool {
+fn is_timeout(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| matches!(cause.downcast_ref::<Closed>(), Some(Closed::TimedOut)))
 }
 
@@ -439,8 +445,8 @@ mod tests {
     #[test]
     fn a_timeout_is_distinguished_from_a_closed_session() {
         let ended = |how: Closed| anyhow::Error::from(StreamError::from(how)).context("the control stream");
-        assert!(is_silent(&ended(Closed::TimedOut)));
-        assert!(!is_silent(&ended(Closed::Reset)));
-        assert!(!is_silent(&anyhow::anyhow!("the hub ended the control stream")));
+        assert!(is_timeout(&ended(Closed::TimedOut)));
+        assert!(!is_timeout(&ended(Closed::Reset)));
+        assert!(!is_timeout(&anyhow::anyhow!("the hub ended the control stream")));
     }
 }

@@ -18,14 +18,14 @@ mod rings;
 mod rollouts;
 
 pub(crate) use self::{
-    acknowledged::Acknowledged, apart::Apart, brake::Brake, checks::Checks, deletions::Deletions,
-    generations::Generations, hours::Hours, manual::Manual, operations::Operations, plans::Plans, releases::Releases,
-    replicas::Replicas, requests::Requests, rings::Rings, rollouts::Rollouts,
+    acknowledged::AcknowledgedWrites, apart::AgentIsolation, brake::DeletionBudgets, checks::Checks,
+    deletions::Deletions, generations::Generations, hours::HubTime, manual::ManualSync, operations::Operations,
+    plans::Plans, releases::Releases, replicas::Replicas, requests::Requests, rings::RolloutSteps, rollouts::Rollouts,
 };
 
 /// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
+pub(crate) struct InvariantViolation {
     /// The name of the invariant, as shown in [`Failure`](crate::Failure).
     pub(crate) invariant: &'static str,
     /// A description of the guarantee that was violated.
@@ -37,8 +37,8 @@ pub(crate) struct Finding {
 /// The state of all invariant checkers that keep data between events.
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
-    pub(crate) acknowledged: Acknowledged,
-    pub(crate) brake: Brake,
+    pub(crate) acknowledged: AcknowledgedWrites,
+    pub(crate) brake: DeletionBudgets,
     pub(crate) checks: Checks,
     pub(crate) generations: Generations,
     pub(crate) operations: Operations,

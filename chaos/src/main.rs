@@ -6,7 +6,7 @@ use clap::Parser as _;
 use windlass_chaos::cli::{self, Arguments};
 
 fn main() -> ExitCode {
-    if let Some(code) = windlass_interpreter::serve_if_asked() {
+    if let Some(code) = windlass_interpreter::serve_if_child() {
         return code;
     }
     cli::run(&Arguments::parse())

@@ -58,7 +58,7 @@ pub use self::{
 };
 use crate::{
     Plant, Trouble,
-    invariants::{Finding, Invariants},
+    invariants::{InvariantViolation, Invariants},
 };
 
 /// The complete state of one simulation run.
@@ -68,7 +68,7 @@ pub(crate) struct World {
     plant: Option<Plant>,
     trouble: Option<Trouble>,
     /// The sequence numbers of the status reports that the misbehaving agent forged.
-    made_up: BTreeSet<ReceiptSeq>,
+    forged_reports: BTreeSet<ReceiptSeq>,
     log: Vec<Arc<Envelope>>,
     hubs: BTreeMap<u64, Hub>,
     /// The most recently elected hub. It may be down or may have lost its leader state.
@@ -88,7 +88,7 @@ pub(crate) struct World {
     outboxes: BTreeMap<u64, Outbox>,
     /// The clusters that were removed at some point or whose agent lost its disk. They may have leftover resources that
     /// no Application manages.
-    forgetful: BTreeSet<String>,
+    clusters_with_leftovers: BTreeSet<String>,
     history: History,
     invariants: Invariants,
     coverage: Coverage,
@@ -116,16 +116,16 @@ impl World {
     fn new(options: &Options) -> Self {
         let mut time = Timeline::new(options.seed, options.print);
         if let Some(plant) = options.plant {
-            time.profile.provoke(plant);
+            time.profile.adjust_for_plant(plant);
         }
         if let Some(trouble) = options.trouble {
-            time.profile.suffer(trouble);
+            time.profile.adjust_for_trouble(trouble);
         }
         Self {
             time,
             plant: options.plant,
             trouble: options.trouble,
-            made_up: BTreeSet::new(),
+            forged_reports: BTreeSet::new(),
             log: Vec::new(),
             hubs: BTreeMap::new(),
             leader: 1,
@@ -137,7 +137,7 @@ impl World {
             links: BTreeMap::new(),
             next_link: 0,
             outboxes: BTreeMap::new(),
-            forgetful: BTreeSet::new(),
+            clusters_with_leftovers: BTreeSet::new(),
             history: History::default(),
             invariants: Invariants::default(),
             coverage: Coverage::default(),
@@ -171,7 +171,7 @@ impl World {
         while self.log.is_empty() {
             self.step();
         }
-        self.found();
+        self.register_hubs();
         for name in names {
             self.add_cluster(self.leader, &name);
         }
@@ -204,7 +204,7 @@ impl World {
             Event::Client => self.client(),
             Event::Fault => self.fault(),
             Event::Misbehave => self.misbehave(),
-            Event::TellClock(hub) => self.tell_clock(hub),
+            Event::TellClock(hub) => self.report_clock(hub),
             Event::Restore => self.restore(),
             Event::StartAgent(agent) => self.start_agent(&agent),
             Event::Enrol(agent) => self.enrol(&agent),
@@ -222,7 +222,7 @@ impl World {
             Event::Outcome { agent, incarnation, key, action, outcome } => {
                 self.outcome(&agent, incarnation, &key, action, *outcome);
             }
-            Event::Ask { agent, incarnation } => self.ask(&agent, incarnation),
+            Event::Ask { agent, incarnation } => self.run_checks(&agent, incarnation),
             Event::Watch { agent, incarnation, change } => self.watch(&agent, incarnation, &change),
             Event::Settle { agent, key } => {
                 if let Some(agent) = self.agents.get_mut(&agent) {
@@ -240,8 +240,8 @@ impl World {
     }
 
     /// Records the result of an invariant check. The first violation ends the run.
-    fn judge(&mut self, verdict: Result<(), Finding>) {
-        if let Err(Finding { invariant, rule, message }) = verdict {
+    fn record_check(&mut self, verdict: Result<(), InvariantViolation>) {
+        if let Err(InvariantViolation { invariant, rule, message }) = verdict {
             self.fail(invariant, rule, message);
         }
     }

@@ -32,7 +32,7 @@ use windlass_hub_state::{
 };
 use windlass_protocol::{ids::Digest, resource::Kind, time::Millis};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A single-node hub and its data directory.
 struct Hub {
@@ -103,7 +103,7 @@ impl Hub {
                 revision.changed().await.unwrap();
             }
         };
-        assert!(timeout(PATIENCE, waiting).await.is_ok(), "timed out waiting for {what}");
+        assert!(timeout(WAIT_TIMEOUT, waiting).await.is_ok(), "timed out waiting for {what}");
     }
 
     /// Proposes the next step of a root CA rotation and returns the pin of the root that signs afterwards.
@@ -140,7 +140,7 @@ impl Agent {
     async fn stop(&mut self, hub: &Hub) {
         let (shutdown, task) = self.running.take().unwrap();
         shutdown.cancel();
-        timeout(PATIENCE, task).await.unwrap().unwrap().unwrap();
+        timeout(WAIT_TIMEOUT, task).await.unwrap().unwrap().unwrap();
         hub.wait("the end of a session", |state| self.record(state).session.is_none()).await;
     }
 
@@ -176,14 +176,14 @@ async fn a_root_is_replaced_with_agents_connected_and_one_offline() {
 
     let new = hub.begin_rotation().await;
     assert_ne!(new, old);
-    let told = trust::unready(&hub.node.replica.state()).unwrap();
+    let told = trust::unready_clusters(&hub.node.replica.state()).unwrap();
     assert_eq!(told, (vec!["east".to_owned()], 1), "no agent can have renewed yet");
     hub.wait("a certificate below the new root", |state| east.is_below(state, &new)).await;
     let state = hub.node.replica.state();
     assert_eq!(east.trust(&state)["roots"], json!([new, old]));
     assert_eq!(east.record(&state).incarnation, before.incarnation);
     assert_ne!(east.record(&state).serial, before.serial);
-    assert_eq!(trust::unready(&state).unwrap(), (Vec::new(), 0));
+    assert_eq!(trust::unready_clusters(&state).unwrap(), (Vec::new(), 0));
 
     // This agent knows only the old root, so it connects by way of the cross-signed certificate.
     west.start();
@@ -237,7 +237,7 @@ async fn a_session_outlives_the_certificate_that_it_began_with() {
     let renewed = async |known: &[Option<[u8; 16]>]| {
         let serial = || agent.record(&hub.node.replica.state()).serial;
         let is_new = async || Ok(Some(serial()).filter(|serial| !known.contains(serial)));
-        windlass_chaos::host::wait_until(PATIENCE, "a renewal", is_new).await.unwrap()
+        windlass_chaos::host::wait_until(WAIT_TIMEOUT, "a renewal", is_new).await.unwrap()
     };
     let second = renewed(&[first]).await;
     renewed(&[first, second]).await;
@@ -256,13 +256,15 @@ async fn a_restarting_hub_disconnects_its_agents_and_they_reconnect() {
     node.stop().await;
     assert!(begun.elapsed() < Duration::from_secs(5), "the agent must disconnect promptly after GoAway");
     let port = config.listen_agents;
-    windlass_chaos::host::wait_until(PATIENCE, "the agents' port", async || Ok(Some(std::net::UdpSocket::bind(port)?)))
-        .await
-        .unwrap();
+    windlass_chaos::host::wait_until(WAIT_TIMEOUT, "the agents' port", async || {
+        Ok(Some(std::net::UdpSocket::bind(port)?))
+    })
+    .await
+    .unwrap();
     let node = Node::start(&config).await.unwrap();
     let hub = Hub { config, node, folder };
     let mut status = hub.node.replica.raft().status();
-    timeout(PATIENCE, status.wait_for(|status| status.leader.is_some())).await.unwrap().unwrap();
+    timeout(WAIT_TIMEOUT, status.wait_for(|status| status.leader.is_some())).await.unwrap().unwrap();
     hub.node.replica.read_barrier().await.unwrap();
     hub.wait("the agent to reconnect", |state| agent.record(state).session.is_some()).await;
     agent.stop(&hub).await;

@@ -244,7 +244,7 @@ fn continued(body: &[u8]) -> String {
 }
 
 /// Statistics of the events that all watchers have received.
-struct Seen {
+struct WatchStats {
     begun: Instant,
     events: AtomicU64,
     bytes: AtomicU64,
@@ -261,7 +261,8 @@ async fn watches(hub: &Hub) {
     let list: Value = hub.get(CONFIG_MAPS).send().await.unwrap().json().await.unwrap();
     let revision = list.pointer("/metadata/resourceVersion").and_then(Value::as_str).unwrap().to_owned();
     let lags = (0..BUCKETS).map(|_| AtomicU64::new(0)).collect();
-    let seen = Arc::new(Seen { begun: Instant::now(), events: AtomicU64::new(0), bytes: AtomicU64::new(0), lags });
+    let seen =
+        Arc::new(WatchStats { begun: Instant::now(), events: AtomicU64::new(0), bytes: AtomicU64::new(0), lags });
     let opened = stream::iter(0..watchers).map(|_| async {
         let request = hub.get(&format!("{CONFIG_MAPS}?watch=true&resourceVersion={revision}"));
         request.send().await.unwrap().error_for_status().unwrap()
@@ -305,7 +306,7 @@ async fn watches(hub: &Hub) {
     readers.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
-async fn read(response: reqwest::Response, seen: Arc<Seen>) {
+async fn read(response: reqwest::Response, seen: Arc<WatchStats>) {
     let mut pieces = response.bytes_stream();
     let mut rest = Vec::new();
     while let Some(Ok(piece)) = pieces.next().await {
@@ -324,7 +325,7 @@ async fn read(response: reqwest::Response, seen: Arc<Seen>) {
     }
 }
 
-impl Seen {
+impl WatchStats {
     /// Returns a quantile of the lag histogram, in milliseconds.
     #[allow(clippy::cast_precision_loss, reason = "the result is only printed")]
     fn lag(&self, quantile: f64) -> f64 {

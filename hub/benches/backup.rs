@@ -26,7 +26,7 @@ use windlass_hub::{
 };
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, State,
-    command::{Planned, TargetChange, Write},
+    command::{PlannedChange, TargetChange, Write},
 };
 use windlass_hub_state::{
     blobs::{BundleLimits, Bundles},
@@ -141,7 +141,7 @@ fn fill(bundles: &Bundles, count: usize) -> State {
             let (digest, lease) = bundles.put(&manifests(&name)).unwrap();
             drop(lease);
             let change = change(&name, &cluster, BundleRef { digest, revision: "0".repeat(40) });
-            changes.push(Planned { generation: 1, replaces: None, change });
+            changes.push(PlannedChange { generation: 1, replaces: None, change });
         }
         apply(Command::Write { writes });
         let first = batch.first().copied().unwrap_or_default();

@@ -51,7 +51,7 @@ use self::stage::{Times, create, memory};
 /// The number of single-cluster commits. Several are measured because the hub's periodic tasks affect some of them.
 const ROUNDS: usize = 9;
 /// The timeout of each wait, which is longer than any performance target.
-const PATIENCE: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The shared secret that authenticates webhook requests.
 const SECRET: &str = "bench";
 /// The pause between the background client's requests, and between checks of the state.
@@ -81,7 +81,7 @@ async fn run(count: usize) {
     bench.write(create(Kind::ApplicationSet, "argocd", &set(&url))).await;
     bench.until(|state| targets(state) == count + 1).await;
     bench.end(&measure, "set");
-    client.tell().await;
+    client.stop_and_print().await;
 
     let client = bench.client().await;
     let before = bench.releases();
@@ -90,7 +90,7 @@ async fn run(count: usize) {
     bench.push().await;
     bench.until(|state| releases(state) == before + count as u64 + 1).await;
     bench.end(&measure, "shared");
-    client.tell().await;
+    client.stop_and_print().await;
 
     for cluster in 0..ROUNDS {
         bench.settle().await;
@@ -136,13 +136,13 @@ struct Api {
 }
 
 /// A background client that sends API requests while the hub is planning.
-struct Busy {
+struct BackgroundClient {
     stop: CancellationToken,
     task: tokio::task::JoinHandle<(Times, Times)>,
 }
 
 /// The clock, CPU time and command count at the start of a measurement.
-struct Measure {
+struct Measurement {
     began: Instant,
     cpu: Duration,
     commands: u64,
@@ -154,7 +154,7 @@ impl Bench {
         fs::write(&secret, SECRET).unwrap();
         let config = stage::config(folder, Flags { webhook_secret_file: Some(secret), ..Flags::default() });
         // Poll so rarely that only the webhook triggers a fetch.
-        let config = Config { git_poll: PATIENCE, ..config };
+        let config = Config { git_poll: WAIT_TIMEOUT, ..config };
         let made = init::init(&config).await.unwrap();
         let node = Node::start(&config).await.unwrap();
         let (client, address) = (stage::client(&node.roots), node.api_address);
@@ -184,7 +184,7 @@ impl Bench {
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        tokio::time::timeout(PATIENCE, reached).await.expect("timed out waiting for the hub to plan the change");
+        tokio::time::timeout(WAIT_TIMEOUT, reached).await.expect("timed out waiting for the hub to plan the change");
     }
 
     /// Waits until the process is idle, so that follow-up work is included in the measurement.
@@ -202,11 +202,11 @@ impl Bench {
         releases(&self.node.replica.state())
     }
 
-    fn begin(&self) -> Measure {
-        Measure { began: Instant::now(), cpu: cpu(), commands: self.node.replica.state().meta().applied }
+    fn begin(&self) -> Measurement {
+        Measurement { began: Instant::now(), cpu: cpu(), commands: self.node.replica.state().meta().applied }
     }
 
-    fn end(&self, measure: &Measure, what: &str) {
+    fn end(&self, measure: &Measurement, what: &str) {
         let (took, cpu) = (measure.began.elapsed().as_secs_f64(), (cpu() - measure.cpu).as_secs_f64());
         let commands = self.node.replica.state().meta().applied - measure.commands;
         let memory = memory(std::process::id(), "VmRSS:");
@@ -215,7 +215,7 @@ impl Bench {
     }
 
     /// Starts a client that alternately reads an Application and writes a ConfigMap until it is stopped.
-    async fn client(&self) -> Busy {
+    async fn client(&self) -> BackgroundClient {
         let (api, stop) = (self.api.clone(), CancellationToken::new());
         api.write(true).await;
         let stopped = stop.clone();
@@ -232,7 +232,7 @@ impl Bench {
             }
             (reads, writes)
         });
-        Busy { stop, task }
+        BackgroundClient { stop, task }
     }
 }
 
@@ -254,8 +254,8 @@ impl Api {
     }
 }
 
-impl Busy {
-    async fn tell(self) {
+impl BackgroundClient {
+    async fn stop_and_print(self) {
         self.stop.cancel();
         let (reads, writes) = self.task.await.unwrap();
         println!("         meanwhile GET {}", reads.describe());

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 use serde_json::Value;
-use windlass_engine::sync::Managed;
-use windlass_generate::{GenerateCause, GenerateError, Generated};
+use windlass_engine::sync::ManagedObject;
+use windlass_generate::{GenerateCause, GenerateError, GeneratedApplication};
 use windlass_hub_api::{
-    Answer, ApiContext, ApiLimits, ApiServer, Backend, BackendError, BackupStream, JoinToken, MadeBySet,
-    RepositoryFields, ScopedRequest,
+    AgentResponseStream, ApiContext, ApiLimits, ApiServer, ApplicationSetPreview, Backend, BackendError, BackupStream,
+    JoinToken, RepositoryFields, ScopedRequest,
 };
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord,
-    planner::{Applications, Prepared},
+    planner::{Applications, PreparedApplication},
     projects::SourceRules,
     validate::OBJECT_BYTES_MAX,
 };
@@ -23,7 +23,7 @@ use windlass_hub_planner::{
     polls::Polls,
     previews::Previews,
     providers::Providers,
-    rendering::{Named, Opened, Renderer},
+    rendering::{OpenedSource, Renderer, SourceRef},
 };
 use windlass_hub_state::{
     blobs::Bundles,
@@ -48,9 +48,9 @@ use windlass_transport::identity::RootPin;
 
 use crate::{
     app_of_apps,
-    backup::{BackupDesk, BackupError},
+    backup::{BackupError, OnDemandBackups},
     config::{Config, Limits},
-    gateway::{Questions, Registry, new_join_token},
+    gateway::{AgentRequests, Registry, new_join_token},
 };
 
 /// The components of this hub that the API server uses to handle requests.
@@ -67,7 +67,7 @@ pub(crate) struct NodeBackend {
     /// This hub's addresses for agents, used until the replicated state lists hub addresses.
     pub(crate) hubs: Vec<String>,
     pub(crate) webhook_secret: Option<Vec<u8>>,
-    pub(crate) backups: BackupDesk,
+    pub(crate) backups: OnDemandBackups,
     pub(crate) previews: Previews,
 }
 
@@ -133,7 +133,7 @@ fn preview_error(error: &GenerateError) -> BackendError {
 }
 
 /// Returns an `ApplicationList` as JSON. Each Application is freed once it is serialized, to limit peak memory.
-fn application_list(applications: Vec<Generated>) -> String {
+fn application_list(applications: Vec<GeneratedApplication>) -> String {
     let mut list = String::from(
         r#"{"apiVersion":"argoproj.io/v1alpha1","kind":"ApplicationList","metadata":{"resourceVersion":""},"items":["#,
     );
@@ -153,7 +153,7 @@ impl Backend for NodeBackend {
     fn hub_objects<'a>(
         &'a self,
         application: &'a NamespacedName,
-    ) -> BoxFuture<'a, Result<Vec<(ObjectKey, Managed)>, BackendError>> {
+    ) -> BoxFuture<'a, Result<Vec<(ObjectKey, ManagedObject)>, BackendError>> {
         Box::pin(async move {
             let compared = app_of_apps::compare(&self.replica.state(), &self.bundles, &self.sealer, application).await;
             compared.map_err(|error| BackendError::Unavailable(error.to_string()))
@@ -191,20 +191,20 @@ impl Backend for NodeBackend {
                     return Err(BackendError::Invalid(reasons.join("; ")));
                 }
             };
-            let asked = sources::asked(render.sources.len(), revision, &[]);
+            let asked = sources::requested_revisions(render.sources.len(), revision, &[]);
             let asked = asked.map_err(|error| BackendError::Invalid(error.to_string()))?;
             let git = |error: SourceError| BackendError::Invalid(error.to_string());
-            let named = Named::asked(&render, &asked, &repositories);
+            let named = SourceRef::with_revisions(&render, &asked, &repositories);
             let mut commits = Vec::new();
-            for Named { repository, reference } in &named {
+            for SourceRef { repository, reference } in &named {
                 // A first fetch may take a long time, so check separately that the server responds at all.
                 self.sources.check(repository).await.map_err(git)?;
                 commits.push(self.sources.resolve(repository, reference).await.map_err(git)?);
             }
-            let opened = Opened::all(
+            let opened = OpenedSource::all(
                 &repositories.reader(&self.sources, &render.rules),
                 &named,
-                Named::agreed(&named, &commits),
+                SourceRef::unify(&named, &commits),
             )
             .await
             .map_err(git)?;
@@ -241,7 +241,11 @@ impl Backend for NodeBackend {
         })
     }
 
-    fn generate<'a>(&'a self, namespace: &'a str, set: Value) -> BoxFuture<'a, Result<MadeBySet, BackendError>> {
+    fn generate<'a>(
+        &'a self,
+        namespace: &'a str,
+        set: Value,
+    ) -> BoxFuture<'a, Result<ApplicationSetPreview, BackendError>> {
         Box::pin(async move {
             let state = self.replica.state();
             let invalid = |error: &dyn std::fmt::Display| BackendError::Invalid(error.to_string());
@@ -271,7 +275,7 @@ impl Backend for NodeBackend {
                 });
                 let (run, back) = generating.await.map_err(|error| BackendError::Internal(error.to_string()))?;
                 trees = back;
-                let asked = trees.take_asked();
+                let asked = trees.take_requested();
                 // The loop ends because each round adds Git trees, and their number is limited.
                 let missing = trees.missing(&asked);
                 if missing.is_empty() {
@@ -291,7 +295,7 @@ impl Backend for NodeBackend {
             let generated = run.result.map_err(|error| preview_error(&error))?;
             let writing = tokio::task::spawn_blocking(move || reservation.attach(application_list(generated)));
             let list = writing.await.map_err(|error| BackendError::Internal(error.to_string()))?;
-            Ok(MadeBySet { list, warnings })
+            Ok(ApplicationSetPreview { list, warnings })
         })
     }
 
@@ -302,7 +306,7 @@ impl Backend for NodeBackend {
     ) -> BoxFuture<'a, Result<Option<String>, BackendError>> {
         Box::pin(async move {
             let state = self.replica.state();
-            let repository = Repositories::new(&state, &self.sealer).as_said(url, &given, &state);
+            let repository = Repositories::new(&state, &self.sealer).with_overrides(url, &given, &state);
             Ok(self.sources.check(&repository).await.err().map(|error| error.to_string()))
         })
     }
@@ -359,9 +363,13 @@ impl Backend for NodeBackend {
         self.registry.count()
     }
 
-    fn ask_agent<'a>(&'a self, cluster: &'a str, request: ScopedRequest) -> BoxFuture<'a, Result<Answer, AskError>> {
+    fn ask_agent<'a>(
+        &'a self,
+        cluster: &'a str,
+        request: ScopedRequest,
+    ) -> BoxFuture<'a, Result<AgentResponseStream, AskError>> {
         Box::pin(async move {
-            let questions = Questions::new(self.replica.clone(), Arc::clone(&self.registry));
+            let questions = AgentRequests::new(self.replica.clone(), Arc::clone(&self.registry));
             questions.ask(cluster, request).await
         })
     }

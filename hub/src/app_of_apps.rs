@@ -42,21 +42,21 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use self::slot::Slot;
+use self::slot::ParentSync;
 
-pub(crate) use self::{compare::compare, port::Port};
+pub(crate) use self::{compare::compare, port::HubApiAdapter};
 
 /// The delay after a state change, so that a burst of changes is handled in one pass.
-const GATHER: Duration = Duration::from_millis(10);
+const DEBOUNCE: Duration = Duration::from_millis(10);
 /// The interval at which assignments are reloaded even if no change was signalled.
 const PERIOD: Millis = Millis::from_secs(30);
 /// The delay before a failed status report is retried, and between a new leader's checks for Applications to sync.
 const RETRY: Millis = Millis::from_secs(1);
 /// The maximum number of Applications that are reconciled concurrently.
-const AT_WORK: usize = 8;
+const CONCURRENT_RECONCILERS: usize = 8;
 
 /// Syncs app-of-apps Applications whenever this hub is the leader, until shutdown.
-pub(crate) async fn sync_parents(port: Port, shutdown: CancellationToken) {
+pub(crate) async fn sync_parents(port: HubApiAdapter, shutdown: CancellationToken) {
     let mut effects = port.replica.live().effects();
     let mut status = port.replica.raft().status();
     let mut syncer: Option<Syncer> = None;
@@ -71,7 +71,7 @@ pub(crate) async fn sync_parents(port: Port, shutdown: CancellationToken) {
             },
             () = tokio::time::sleep(wait) => None,
         };
-        if !port.replica.leads() {
+        if !port.replica.is_leader() {
             syncer = None;
             continue;
         }
@@ -80,13 +80,13 @@ pub(crate) async fn sync_parents(port: Port, shutdown: CancellationToken) {
             continue;
         };
         if let Some(received) = received {
-            working.notice(received.as_deref());
-            tokio::time::sleep(GATHER).await;
+            working.handle_effects(received.as_deref());
+            tokio::time::sleep(DEBOUNCE).await;
         }
         loop {
             match effects.try_recv() {
-                Ok(more) => working.notice(Some(&more)),
-                Err(TryRecvError::Lagged(_)) => working.notice(None),
+                Ok(more) => working.handle_effects(Some(&more)),
+                Err(TryRecvError::Lagged(_)) => working.handle_effects(None),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
         }
@@ -112,21 +112,21 @@ impl Clock {
 /// The reconcilers of all app-of-apps Applications. It exists only while this hub is the leader.
 #[derive(Debug)]
 struct Syncer {
-    port: Port,
+    port: HubApiAdapter,
     clock: Clock,
     environment: Arc<Environment>,
     incarnation: Incarnation,
     receipts: ReceiptSeq,
-    slots: BTreeMap<(NamespacedName, String), Slot>,
+    slots: BTreeMap<(NamespacedName, String), ParentSync>,
     /// Whether the assignments may have changed and must be reloaded in the next pass.
-    assigned: bool,
-    look_at: Millis,
+    assignments_changed: bool,
+    reload_at: Millis,
 }
 
 impl Syncer {
     /// Takes over syncing from the previous leader. Returns `None` if there is nothing to sync or the takeover was not
     /// committed.
-    async fn begin(port: &Port) -> Option<Self> {
+    async fn begin(port: &HubApiAdapter) -> Option<Self> {
         let known = port.replica.state().cluster(app_of_apps::CLUSTER)?.incarnation;
         let clock = Clock { wall: wall_clock(), start: Instant::now() };
         let mut syncer = Self {
@@ -136,10 +136,10 @@ impl Syncer {
             incarnation: known.next(),
             receipts: ReceiptSeq::ZERO,
             slots: BTreeMap::new(),
-            assigned: true,
-            look_at: clock.now(),
+            assignments_changed: true,
+            reload_at: clock.now(),
         };
-        syncer.tell(Vec::new()).await.ok()?;
+        syncer.commit_reports(Vec::new()).await.ok()?;
         tracing::info!(incarnation = %syncer.incarnation, "this hub now syncs app-of-apps Applications");
         for (object, application) in hub_objects::managed_settings(&port.replica.state()) {
             let annotation = app_of_apps::HUB_OBJECTS;
@@ -151,29 +151,30 @@ impl Syncer {
 
     /// Returns the time until the next reconciler timer or periodic reload is due.
     fn wait(&self) -> Duration {
-        let due = self.slots.values().filter_map(Slot::next_wake).min().unwrap_or(self.look_at).min(self.look_at);
+        let due =
+            self.slots.values().filter_map(ParentSync::next_wake).min().unwrap_or(self.reload_at).min(self.reload_at);
         Duration::from_millis(due.since(self.clock.now()).0)
     }
 
     /// Passes the effects of an applied command to the reconcilers. `None` means that effects were missed, and
     /// refreshes all Applications.
-    fn notice(&mut self, effects: Option<&Vec<Effect>>) {
+    fn handle_effects(&mut self, effects: Option<&Vec<Effect>>) {
         let Some(effects) = effects else {
-            self.assigned = true;
-            self.slots.values_mut().for_each(Slot::look_again);
+            self.assignments_changed = true;
+            self.slots.values_mut().for_each(ParentSync::refresh);
             return;
         };
         let state = self.port.replica.state();
         for effect in effects {
             match effect {
                 Effect::Object(change) => {
-                    self.assigned |= rules::pause::is_toggled_by(change);
-                    self.slots.values_mut().for_each(|slot| slot.notice(&self.port, &state, change));
+                    self.assignments_changed |= rules::pause::is_toggled_by(change);
+                    self.slots.values_mut().for_each(|slot| slot.handle_change(&self.port, &state, change));
                 }
-                Effect::Desired { cluster, .. } if cluster == app_of_apps::CLUSTER => self.assigned = true,
+                Effect::Desired { cluster, .. } if cluster == app_of_apps::CLUSTER => self.assignments_changed = true,
                 Effect::Refresh { cluster, application, .. } if cluster == app_of_apps::CLUSTER => {
                     let concerned = self.slots.iter_mut().filter(|(key, _)| key.0 == *application);
-                    concerned.for_each(|(_, slot)| slot.look_again());
+                    concerned.for_each(|(_, slot)| slot.refresh());
                 }
                 _ => {}
             }
@@ -183,15 +184,15 @@ impl Syncer {
     /// Runs all reconcilers that have work and reports their status. Returns `false` if another hub has taken over.
     async fn pass(&mut self) -> bool {
         let (state, now) = (self.port.replica.state(), self.clock.now());
-        if std::mem::take(&mut self.assigned) || self.look_at <= now {
-            self.look_at = now.plus(PERIOD);
+        if std::mem::take(&mut self.assignments_changed) || self.reload_at <= now {
+            self.reload_at = now.plus(PERIOD);
             self.assign(&state, now);
         }
         self.slots.values_mut().for_each(|slot| slot.wake(&self.port, &state, now));
         let (port, clock, incarnation) = (&self.port, self.clock, self.incarnation);
         let busy = self.slots.values_mut().filter(|slot| slot.is_dirty());
         let work: Vec<_> = busy.map(|slot| slot.drive(port, clock, incarnation).boxed()).collect();
-        stream::iter(work).buffer_unordered(AT_WORK).collect::<()>().await;
+        stream::iter(work).buffer_unordered(CONCURRENT_RECONCILERS).collect::<()>().await;
         self.report().await
     }
 
@@ -207,9 +208,9 @@ impl Syncer {
             let known = self.slots.remove(&key);
             let mut slot = known.unwrap_or_else(|| {
                 let assignment = tombstone.assignment();
-                Slot::new(assignment, resume(&key.0, &key.1), Arc::clone(&self.environment), now)
+                ParentSync::new(assignment, resume(&key.0, &key.1), Arc::clone(&self.environment), now)
             });
-            slot.follow(rules::of_application(state, &key.0, calendar::moment(state)));
+            slot.set_rules(rules::of_application(state, &key.0, calendar::moment(state)));
             slot.end(tombstone.cascade);
             current.insert(key, slot);
         }
@@ -226,9 +227,11 @@ impl Syncer {
                     slot.assign(assignment);
                     slot
                 }
-                None => Slot::new(assignment, resume(application, &record.uid), Arc::clone(&self.environment), now),
+                None => {
+                    ParentSync::new(assignment, resume(application, &record.uid), Arc::clone(&self.environment), now)
+                }
             };
-            slot.follow(rules::of_application(state, application, calendar::moment(state)));
+            slot.set_rules(rules::of_application(state, application, calendar::moment(state)));
             current.insert(key, slot);
         }
         self.slots = current;
@@ -239,7 +242,7 @@ impl Syncer {
     async fn report(&mut self) -> bool {
         let now = self.clock.now();
         let (mut receipts, mut leases) = (Vec::new(), Vec::new());
-        let due: Vec<&mut Slot> =
+        let due: Vec<&mut ParentSync> =
             self.slots.values_mut().filter(|slot| slot.is_report_due(now)).take(ENVELOPE_OBJECTS_MAX).collect();
         for slot in due {
             if let Some((receipt, lease)) = slot.receipt(&self.port, now).await {
@@ -250,7 +253,7 @@ impl Syncer {
         if receipts.is_empty() {
             return true;
         }
-        let told = self.tell(receipts.clone()).await;
+        let told = self.commit_reports(receipts.clone()).await;
         drop(leases);
         if let Err(error) = &told {
             tracing::warn!(%error, "failed to record the sync status of app-of-apps Applications; retrying");
@@ -267,15 +270,15 @@ impl Syncer {
                 (Err(_), _) => self.slots.get_mut(&key).into_iter().for_each(|slot| slot.report_again(now.plus(RETRY))),
                 (Ok(()), Receipt::Ended { .. }) => {
                     self.slots.remove(&key);
-                    self.assigned = true;
+                    self.assignments_changed = true;
                 }
-                (Ok(()), _) => self.slots.get_mut(&key).into_iter().for_each(|slot| slot.told(&receipt)),
+                (Ok(()), _) => self.slots.get_mut(&key).into_iter().for_each(|slot| slot.reported(&receipt)),
             }
         }
         !matches!(told, Err(CommandError::Rejected(_)))
     }
 
-    async fn tell(&mut self, receipts: Vec<Receipt>) -> Result<(), CommandError> {
+    async fn commit_reports(&mut self, receipts: Vec<Receipt>) -> Result<(), CommandError> {
         let up_to = self.receipts.next();
         let (cluster, incarnation) = (app_of_apps::CLUSTER.to_owned(), self.incarnation);
         let command = Command::Receipts { cluster, incarnation, up_to, receipts };

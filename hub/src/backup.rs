@@ -52,10 +52,10 @@ use self::{
     records::{End, Record, RecordReader, RecordWriter},
 };
 
-pub(crate) use self::{destination::open_source, on_demand::BackupDesk};
+pub(crate) use self::{destination::open_source, on_demand::OnDemandBackups};
 pub use self::{
     error::BackupError,
-    restore::{AdminAccess, Restored, restore},
+    restore::{AdminAccess, RestoreSummary, restore},
     s3::S3Error,
     task::{BACKUP_OBJECT, Backups},
 };

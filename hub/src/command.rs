@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The time that background work may delay the exit of the process.
-const LEFT_BEHIND: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Run a Windlass hub, which computes each cluster's desired state and sends it to the agents.
 #[derive(Debug, Parser)]
@@ -96,7 +96,7 @@ pub fn run(cli: Cli) -> ExitCode {
             }
         });
         // Do not wait for renders or Git fetches that are still running. Their results are no longer needed.
-        runtime.shutdown_timeout(LEFT_BEHIND);
+        runtime.shutdown_timeout(EXIT_TIMEOUT);
         done
     });
     match result {

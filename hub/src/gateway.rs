@@ -26,7 +26,7 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_hub_core::{
     Effect, State,
-    rules::{Concerned, concerned},
+    rules::{AffectedClusters, affected_clusters},
 };
 use windlass_hub_state::{blobs::Bundles, replica::Replica, trust::Trust};
 use windlass_protocol::message::GoAway;
@@ -36,20 +36,20 @@ use windlass_transport::{
 };
 
 use self::{
-    outbox::{GroupLedger, Outbox},
+    outbox::{Outbox, RaftCommandLog},
     rules::RulesCache,
 };
 
 pub(crate) use self::enrol::new_join_token;
 pub use self::{
-    ask::Questions,
+    ask::AgentRequests,
     registry::{Registry, SessionCommand},
 };
 
 /// The QUIC close code that the hub uses when it ends a session.
 pub(crate) const CLOSE_SESSION: CloseCode = CloseCode(CloseCode::FIRST_FREE);
 /// How long to wait for the last frame to be delivered before closing a connection.
-const GOODBYE: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long agents have to disconnect after the hub announces its shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
 /// How long shutdown waits for the last batch of session changes to be committed.
@@ -84,7 +84,7 @@ impl Gateway {
         node: u64,
         hubs: Vec<String>,
     ) -> Self {
-        let ledger = GroupLedger { replica: replica.clone(), subject: format!("hub:{node}") };
+        let ledger = RaftCommandLog { replica: replica.clone(), subject: format!("hub:{node}") };
         let outbox = Arc::new(Outbox::new(node, Box::new(ledger), Arc::clone(&registry)));
         Self {
             replica,
@@ -123,7 +123,7 @@ impl Gateway {
         self.registry.leave(GoAway::Drain, None);
         if tokio::time::timeout(DRAIN, sessions.wait()).await.is_err() {
             force.cancel();
-            let _ = tokio::time::timeout(2 * GOODBYE, sessions.wait()).await;
+            let _ = tokio::time::timeout(2 * CLOSE_TIMEOUT, sessions.wait()).await;
         }
         stop.cancel();
         outbox_stop.cancel();
@@ -136,7 +136,7 @@ impl Gateway {
         let control = listener.control();
         control.close(CloseCode::DONE, "the hub is shutting down");
         // Wait until the agents have been notified and the socket is released.
-        let _ = tokio::time::timeout(GOODBYE, control.wait_idle()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, control.wait_idle()).await;
     }
 
     async fn serve(self, connection: Connection, force: CancellationToken) {
@@ -194,7 +194,7 @@ impl Gateway {
             match batch {
                 Ok(batch) => batch.iter().for_each(|effect| self.route(effect)),
                 Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {
-                    self.registry.send_all(&SessionCommand::Look);
+                    self.registry.send_all(&SessionCommand::StateChanged);
                     self.registry.send_all(&SessionCommand::Trust);
                     self.registry.send_all(&SessionCommand::Rules);
                 }
@@ -205,7 +205,7 @@ impl Gateway {
 
     fn route(&self, effect: &Effect) {
         match effect {
-            Effect::Object(change) => match concerned(&self.replica.state(), change) {
+            Effect::Object(change) => match affected_clusters(&self.replica.state(), change) {
                 Concerned::All => self.registry.send_all(&SessionCommand::Rules),
                 Concerned::These(clusters) => {
                     clusters.iter().for_each(|cluster| self.registry.send(cluster, &SessionCommand::Rules));
@@ -217,7 +217,7 @@ impl Gateway {
             }
             Effect::Hubs | Effect::Trust { .. } => self.registry.send_all(&SessionCommand::Trust),
             Effect::Desired { cluster, .. } | Effect::Admitted { cluster } => {
-                self.registry.send(cluster, &SessionCommand::Look)
+                self.registry.send(cluster, &SessionCommand::StateChanged)
             }
             Effect::Disconnect { cluster, keep_serial, reason } => {
                 let command = SessionCommand::Disconnect { keep_serial: *keep_serial, reason: reason.clone() };

@@ -26,7 +26,7 @@ const FIRST_NODE: u64 = 1;
 
 /// The credentials and file paths that `init` created.
 #[derive(Debug)]
-pub struct Initialized {
+pub struct InitSummary {
     /// The fingerprint of the root CA, which agents use to verify the hub when they enrol.
     pub pin: RootPin,
     pub trust_domain: String,
@@ -42,7 +42,7 @@ pub struct Initialized {
 ///
 /// # Errors
 /// Fails if the directory already contains a hub or an interrupted restore, or if a file cannot be created.
-pub async fn init(config: &Config) -> anyhow::Result<Initialized> {
+pub async fn init(config: &Config) -> anyhow::Result<InitSummary> {
     let store_folder = config.data.join("store");
     if let Some(identity) = Store::peek(&store_folder)? {
         bail!(
@@ -78,14 +78,14 @@ pub async fn init(config: &Config) -> anyhow::Result<Initialized> {
         .await
         .context("the thread that creates the Raft store failed")??;
     let admin_token = AdminToken::new(random_bytes(&random)?);
-    found(config, store, &trust, &trust_domain, &sealer, &admin_token).await?;
+    bootstrap_raft(config, store, &trust, &trust_domain, &sealer, &admin_token).await?;
     let kubeconfig = write_kubeconfig(config, trust.bundle().pem(), &admin_token)?;
     let operator_key = made_key.then(|| config.operator_key_file.clone());
-    Ok(Initialized { pin: trust.pin(), trust_domain, admin_token, kubeconfig, operator_key })
+    Ok(InitSummary { pin: trust.pin(), trust_domain, admin_token, kubeconfig, operator_key })
 }
 
 /// Bootstraps Raft and commits the initial entries: the cluster ID, the root CA, this hub and the admin account.
-async fn found(
+async fn bootstrap_raft(
     config: &Config,
     store: Store,
     trust: &Trust,

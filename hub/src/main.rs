@@ -6,7 +6,7 @@ use clap::Parser as _;
 use windlass_hub::command::{Cli, run};
 
 fn main() -> ExitCode {
-    if let Some(code) = windlass_interpreter::serve_if_asked().or_else(windlass_interpreter::serve_jsonnet_if_asked) {
+    if let Some(code) = windlass_interpreter::serve_if_child().or_else(windlass_interpreter::serve_jsonnet_if_child) {
         return code;
     }
     windlass_transport::install_crypto_provider();

@@ -8,8 +8,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_hub_planner::{
     Planner,
     previews::Previews,
-    providers::{Now, Providers},
-    rendering::{Renderer, Surroundings},
+    providers::{CurrentState, Providers},
+    rendering::{EnvironmentBuilder, Renderer},
 };
 use windlass_hub_state::{
     blobs::{BundleLimits, Bundles, Hubs},
@@ -17,11 +17,11 @@ use windlass_hub_state::{
     membership::{self, SOFTWARE},
     replica::{Replica, wall_clock},
     sealing::Sealer,
-    trust::{Listeners, Trust, keep, operator_key},
+    trust::{Listeners, Trust, follow_trust_bundle, operator_key},
 };
 use windlass_raft::{
     RaftConfig, RaftNode,
-    peers::{Expected, PeerTls, Peers, PeersConfig},
+    peers::{PeerMembership, PeerTls, Peers, PeersConfig},
 };
 use windlass_render::Limits as RenderLimits;
 use windlass_source::{LocalAccess, Remotes, SourceConfig, Sources};
@@ -38,17 +38,17 @@ use windlass_transport::{
 
 use crate::{
     api_backend::{self, NodeBackend},
-    app_of_apps::{Port, sync_parents},
-    backup::{BackupDesk, BackupSource, Backups},
+    app_of_apps::{HubApiAdapter, sync_parents},
+    backup::{BackupSource, Backups, OnDemandBackups},
     config::Config,
     gateway::{Gateway, Registry},
     group::{
         GroupService,
         announce::{announce, announcement},
-        clock::tell_clock,
+        clock::publish_clock,
         compare::compare,
         elections::watch_elections,
-        join::Joins,
+        join::JoinHandler,
         keys::{KeyKeeper, keep_keys},
         members,
     },
@@ -109,7 +109,7 @@ impl Node {
         } else {
             config.advertise.clone()
         };
-        let parts = Parts::build(config, &replica, &trust, &sealer, node, hubs.clone())?;
+        let parts = Components::build(config, &replica, &trust, &sealer, node, hubs.clone())?;
         parts.bundles.join(Arc::new(Hubs { replica: replica.clone(), peers: peers.clone() }));
         replica.raft().gate_snapshots(Arc::new(parts.bundles.clone()));
         // Accept peer requests only now, so that no snapshot is installed before its blobs can be checked.
@@ -126,7 +126,7 @@ impl Node {
             replica: replica.clone(),
         };
         tasks.spawn(keep_keys(keeper, shutdown.clone()));
-        tasks.spawn(keep(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
+        tasks.spawn(follow_trust_bundle(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
         parts.spawn(config, listener, https, &tasks, &shutdown)?;
         let peers_address = peers.local_address()?;
         let mut hub = announcement(config, Some(node), hubs.clone());
@@ -156,7 +156,7 @@ impl Node {
     /// connections.
     pub async fn stop(self) {
         // Transfer leadership first, so that pending writes can still be forwarded to the new leader and completed.
-        if self.replica.leads()
+        if self.replica.is_leader()
             && let Err(reason) = membership::yield_leadership(&self.replica, None).await
         {
             tracing::debug!(reason, "failed to transfer leadership before shutdown");
@@ -173,7 +173,7 @@ impl Node {
 }
 
 /// The hub components that depend on the Raft replica, before their tasks are started.
-struct Parts {
+struct Components {
     replica: Replica,
     gateway: Gateway,
     bundles: Bundles,
@@ -183,7 +183,7 @@ struct Parts {
     backups: Option<Backups>,
 }
 
-impl Parts {
+impl Components {
     fn build(
         config: &Config,
         replica: &Replica,
@@ -219,9 +219,9 @@ impl Parts {
         let remotes = Remotes::new(sources.clone());
         let now = || {
             let replica = replica.clone();
-            Now(Box::new(move || replica.state()))
+            CurrentState(Box::new(move || replica.state()))
         };
-        let surroundings = Surroundings { now: now(), sealer: Arc::clone(sealer) };
+        let surroundings = EnvironmentBuilder { now: now(), sealer: Arc::clone(sealer) };
         let renderer = Renderer::new(bundles.clone(), surroundings, remotes, render_limits, timeout, limits.renderers);
         let providers = Providers::new(now(), Arc::clone(sealer), config.providers.clone(), config.addresses.clone());
         let planner = Planner::new(
@@ -239,7 +239,7 @@ impl Parts {
             BackupSource { replica: replica.clone(), bundles: bundles.clone(), sealer: Arc::clone(sealer) };
         let backups = config.backup.clone().map(|settings| Backups::new(backup_source.clone(), settings));
         let backend = Arc::new(NodeBackend {
-            backups: BackupDesk::new(backup_source),
+            backups: OnDemandBackups::new(backup_source),
             previews: Previews::new(limits.generation()),
             replica: replica.clone(),
             bundles: bundles.clone(),
@@ -259,7 +259,7 @@ impl Parts {
     fn group_service(&self) -> GroupService {
         GroupService {
             replica: self.replica.clone(),
-            joins: Joins { sealer: Arc::clone(&self.sealer) },
+            joins: JoinHandler { sealer: Arc::clone(&self.sealer) },
             registry: Arc::clone(&self.gateway.registry),
             bundles: self.bundles.clone(),
             polls: self.backend.polls(),
@@ -277,9 +277,9 @@ impl Parts {
         tasks.spawn(self.gateway.run(listener, shutdown.clone()));
         tasks.spawn(self.planner.run(shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
-        tasks.spawn(tell_clock(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));
         tasks.spawn(watch_elections(self.replica.clone(), config.heartbeat, shutdown.clone()));
-        tasks.spawn(windlass_hub_planner::listen(self.replica.clone(), config.agent_silence, shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::monitor_agents(self.replica.clone(), config.agent_silence, shutdown.clone()));
         tasks.spawn(windlass_hub_planner::collect_owned(self.replica.clone(), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::write_events(self.replica.clone(), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::repair_blobs(self.bundles.clone(), shutdown.clone()));
@@ -295,7 +295,7 @@ impl Parts {
         let api =
             || api_backend::api(config, self.replica.clone(), Arc::clone(&self.sealer), Arc::clone(&self.backend));
         tasks.spawn(windlass_hub_api::serve(https, api().router(), shutdown.clone()));
-        let port = Port {
+        let port = HubApiAdapter {
             replica: self.replica.clone(),
             bundles: self.backend.bundles.clone(),
             sealer: Arc::clone(&self.sealer),

@@ -50,7 +50,7 @@ impl AgentFeature {
     pub fn missing_from(hello: &Hello) -> Vec<Self> {
         let offers = |capability: &str| hello.capabilities.iter().any(|name| name == capability);
         let is_offered = |feature: Self| match feature {
-            Self::ApplicationRules => session::takes_rules(hello),
+            Self::ApplicationRules => session::supports_rules(hello),
             Self::CompleteCheckResults => offers(COMPLETE_RESULTS_CAPABILITY),
             Self::ScopedRequests => offers(SCOPE_CAPABILITY),
             Self::SingleWriter => offers(DISMISSAL_CAPABILITY),

@@ -43,7 +43,7 @@ pub fn is_operating(application: &Value) -> bool {
 /// can never start. The agent still waits for hooks that are running. A dry run never replaces an automated sync,
 /// because it would have to wait for it to finish.
 #[must_use]
-pub fn gives_way(application: &Value, is_dry_run: bool) -> bool {
+pub fn can_replace_operation(application: &Value, is_dry_run: bool) -> bool {
     let state = ApplicationStatus::of(application).operation_state();
     let message = state.message();
     let is_stuck = message.contains(HOOK_AWAITED) && message.contains(HOOK_STUCK);

@@ -27,7 +27,7 @@ pub const CAPABILITY: &str = "ask";
 /// The handshake capability of agents that accept [`AskRequest::Scope`] and enforce its limits.
 pub const SCOPE_CAPABILITY: &str = "ask-scope";
 /// The maximum number of concurrent requests to one agent. It is also the number of QUIC streams that a hub may open.
-pub const ASKS_MAX: usize = 16;
+pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The maximum number of concurrent requests to one agent that follow a log.
 pub const FOLLOWS_MAX: usize = 8;
 /// The maximum size in bytes of one [`AskReply::Part`].
@@ -36,9 +36,9 @@ pub const PART_BYTES: usize = 64 * 1024;
 /// connection window.
 pub const CREDIT_PARTS: u32 = 4;
 /// The maximum size in bytes of a response, except for followed logs.
-pub const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const AGENT_RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The timeout in seconds for the agent's first response frame.
-pub const ANSWER_SECONDS: u64 = 15;
+pub const FIRST_RESPONSE_SECONDS: u64 = 15;
 /// The time in seconds after which a request is cancelled if its reader consumes nothing.
 pub const STALL_SECONDS: u64 = 60;
 /// The maximum duration in seconds of a followed log stream.
@@ -49,10 +49,10 @@ pub const PODS_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AskRequest {
     /// Requests the logs of one pod, or of all pods of a resource. The response consists of [`LogLine`]s.
-    Logs { of: AskedAssignment, query: LogQuery },
+    Logs { of: RequestedApplication, query: LogQuery },
     /// Requests the Kubernetes Events of a resource. The response consists of core/v1 Events.
     Events {
-        of: AskedAssignment,
+        of: RequestedApplication,
         /// A resource that the Application manages, or one that such a resource owns.
         object: ResourceKey,
         /// The UID that the Events must refer to. Empty matches any UID.
@@ -60,12 +60,12 @@ pub enum AskRequest {
     },
     /// Requests the desired and live state of the resources in `keys`, or of all the Application's resources if it is
     /// empty. The response consists of [`LiveObject`]s.
-    Live { of: AskedAssignment, keys: Vec<ResourceKey> },
+    Live { of: RequestedApplication, keys: Vec<ResourceKey> },
     /// Requests the actions that are available for a resource. The response consists of [`ActionOffer`]s.
-    Actions { of: AskedAssignment, object: ResourceKey },
+    Actions { of: RequestedApplication, object: ResourceKey },
     /// Runs a resource action, such as `restart`. The response has no lines.
     Act {
-        of: AskedAssignment,
+        of: RequestedApplication,
         object: ResourceKey,
         /// The name of the action, as listed in an [`ActionOffer`].
         action: String,
@@ -75,11 +75,11 @@ pub enum AskRequest {
         subject: String,
     },
     /// Requests the Application's resources and all resources that they own. The response consists of [`TreeNode`]s.
-    Tree { of: AskedAssignment },
+    Tree { of: RequestedApplication },
     /// Patches or deletes a live resource on behalf of a user. The response has no lines.
-    Change { of: AskedAssignment, object: ResourceKey, change: ObjectChange, subject: String },
+    Change { of: RequestedApplication, object: ResourceKey, change: ObjectChange, subject: String },
     /// The limits for the request in the next frame. Only for agents with [`SCOPE_CAPABILITY`].
-    Scope { of: AskedAssignment, scope: AskScope },
+    Scope { of: RequestedApplication, scope: AskScope },
 }
 
 /// The limits that an Application's project puts on one request.
@@ -110,7 +110,7 @@ pub enum ObjectChange {
 
 /// The Application that a request refers to. The agent serves only resources that belong to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AskedAssignment {
+pub struct RequestedApplication {
     /// Namespace and name of the Application.
     pub application: NamespacedName,
     pub uid: String,
@@ -307,7 +307,7 @@ pub struct ActionOffer {
 impl AskRequest {
     /// Returns the Application that the request refers to.
     #[must_use]
-    pub const fn of(&self) -> &AskedAssignment {
+    pub const fn of(&self) -> &RequestedApplication {
         match self {
             Self::Logs { of, .. }
             | Self::Events { of, .. }
@@ -344,15 +344,15 @@ impl AskRequest {
 
 /// A buffer that splits the parts of a response into lines.
 #[derive(Debug, Default)]
-pub struct Lines {
+pub struct LineSplitter {
     rest: Vec<u8>,
 }
 
-impl Lines {
+impl LineSplitter {
     /// Appends `content` and returns the lines that it completes, without their newlines.
     ///
     /// # Errors
-    /// Fails if a line exceeds [`ANSWER_BYTES_MAX`].
+    /// Fails if a line exceeds [`AGENT_RESPONSE_BYTES_MAX`].
     pub fn push(&mut self, content: &[u8]) -> Result<Vec<Vec<u8>>, AskError> {
         let mut lines = Vec::new();
         let mut parts = content.split(|byte| *byte == b'\n');
@@ -362,8 +362,9 @@ impl Lines {
             lines.push(std::mem::take(&mut self.rest));
         }
         self.rest.extend_from_slice(last);
-        if self.rest.len() > ANSWER_BYTES_MAX {
-            let message = format!("a line in the agent's response exceeds the limit of {ANSWER_BYTES_MAX} bytes");
+        if self.rest.len() > AGENT_RESPONSE_BYTES_MAX {
+            let message =
+                format!("a line in the agent's response exceeds the limit of {AGENT_RESPONSE_BYTES_MAX} bytes");
             return Err(AskError::new(AskFailure::Limit, message));
         }
         Ok(lines)
@@ -382,7 +383,7 @@ mod tests {
 
     #[test]
     fn a_line_can_span_several_parts() {
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         assert_eq!(lines.push(b"a\nb").unwrap(), [b"a".to_vec()]);
         assert!(!lines.is_whole());
         assert_eq!(lines.push(b"c\n\n").unwrap(), [b"bc".to_vec(), Vec::new()]);
@@ -391,8 +392,8 @@ mod tests {
 
     #[test]
     fn a_line_without_end_is_refused() {
-        let mut lines = Lines::default();
-        let part = vec![b'x'; ANSWER_BYTES_MAX];
+        let mut lines = LineSplitter::default();
+        let part = vec![b'x'; AGENT_RESPONSE_BYTES_MAX];
         assert_eq!(lines.push(&part), Ok(Vec::new()));
         assert_eq!(lines.push(b"x").unwrap_err().reason, AskFailure::Limit);
     }
@@ -403,6 +404,6 @@ mod tests {
         // and other traffic.
         let frame = PART_BYTES + crate::codec::HEADER_LEN + 16;
         let ahead = usize::try_from(CREDIT_PARTS).unwrap() * frame;
-        assert!(ASKS_MAX * ahead < 5 * 1024 * 1024);
+        assert!(CONCURRENT_REQUESTS_MAX * ahead < 5 * 1024 * 1024);
     }
 }

@@ -40,7 +40,7 @@ pub struct Link {
 
 /// The reason why the audit log failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
+pub enum AuditChainError {
     #[error("audit record {0} was modified: its content does not match its hash")]
     Content(u64),
     #[error("audit record {0} does not follow record {1}: records were removed, inserted or replaced")]
@@ -79,8 +79,8 @@ impl Verifier {
     /// Verifies the next record.
     ///
     /// # Errors
-    /// Returns [`Broken`] if the record was modified or does not follow the previous one.
-    pub fn check(&mut self, link: &Link) -> Result<(), Broken> {
+    /// Returns [`AuditChainError`] if the record was modified or does not follow the previous one.
+    pub fn check(&mut self, link: &Link) -> Result<(), AuditChainError> {
         if let Some((number, _)) =
             self.last.filter(|last| (last.0.saturating_add(1), last.1) != (link.number, link.previous))
         {
@@ -99,8 +99,8 @@ impl Verifier {
     /// Finishes verification and returns the number and hash of the last record, if there was one.
     ///
     /// # Errors
-    /// Returns [`Broken::Short`] if the chain ends before the record that the user saved.
-    pub fn finish(self) -> Result<Option<(u64, Digest)>, Broken> {
+    /// Returns [`AuditChainError::Short`] if the chain ends before the record that the user saved.
+    pub fn finish(self) -> Result<Option<(u64, Digest)>, AuditChainError> {
         let last = self.last.map_or(0, |(number, _)| number);
         match self.noted.filter(|(number, _)| *number > last) {
             Some((number, _)) => Err(Broken::Short(number, last)),
@@ -144,7 +144,7 @@ mod tests {
         links
     }
 
-    fn verify(links: &[Link], noted: Option<(u64, Digest)>) -> Result<Option<(u64, Digest)>, Broken> {
+    fn verify(links: &[Link], noted: Option<(u64, Digest)>) -> Result<Option<(u64, Digest)>, AuditChainError> {
         let mut verifier = Verifier::new(noted);
         links.iter().try_for_each(|link| verifier.check(link))?;
         verifier.finish()

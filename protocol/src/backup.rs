@@ -115,7 +115,7 @@ pub enum BackupError {
 
 /// The summary of a backup file that passed the integrity check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outside {
+pub struct BackupFileInfo {
     /// The backup's unencrypted metadata.
     pub header: Header,
     /// The file size in bytes.
@@ -127,13 +127,13 @@ pub struct Outside {
 ///
 /// # Errors
 /// Fails if the file is not a backup, is truncated or corrupted, or has a newer format.
-pub fn check(input: impl Read) -> Result<Outside, BackupError> {
+pub fn check(input: impl Read) -> Result<BackupFileInfo, BackupError> {
     let mut frames = FrameReader::start(input)?;
     let (mut chunk, mut chunks) = (Vec::new(), 0);
     while frames.next(&mut chunk)? {
         chunks += 1;
     }
-    Ok(Outside { bytes: frames.bytes(), header: frames.header, chunks })
+    Ok(BackupFileInfo { bytes: frames.bytes(), header: frames.header, chunks })
 }
 
 /// Returns the file name for a backup that started at `created_at`, in UTC: `20260102-030405.windlass-backup`.
@@ -217,7 +217,7 @@ impl<W: Write> FrameWriter<W> {
 /// A reader for the format that [`FrameWriter`] writes. It treats its input as untrusted.
 #[derive(Debug)]
 pub struct FrameReader<R: Read> {
-    input: Counted<R>,
+    input: HashingReader<R>,
     header: Header,
     associated: Digest,
     ended: bool,
@@ -229,7 +229,7 @@ impl<R: Read> FrameReader<R> {
     /// # Errors
     /// Fails if the file is not a backup, is truncated or corrupted, or has a newer format.
     pub fn start(input: R) -> Result<Self, BackupError> {
-        let mut input = Counted { input, hasher: blake3::Hasher::new(), bytes: 0 };
+        let mut input = HashingReader { input, hasher: blake3::Hasher::new(), bytes: 0 };
         let mut magic = [0; MAGIC.len()];
         match input.fill(&mut magic) {
             Ok(()) if magic == MAGIC => {}
@@ -334,13 +334,13 @@ fn damaged(reason: &str) -> BackupError {
 
 /// A reader that counts and hashes the bytes that it reads.
 #[derive(Debug)]
-struct Counted<R: Read> {
+struct HashingReader<R: Read> {
     input: R,
     hasher: blake3::Hasher,
     bytes: u64,
 }
 
-impl<R: Read> Counted<R> {
+impl<R: Read> HashingReader<R> {
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), BackupError> {
         let mut rest = &mut *buffer;
         while !rest.is_empty() {

@@ -16,13 +16,13 @@ pub const COMPLETE_RESULTS_CAPABILITY: &str = "complete-check-results";
 pub const CHECK_INTERVAL: Millis = Millis::from_secs(15);
 /// The maximum number of characters of an error message or value in a check result, so that it fits into a status
 /// report.
-pub const CHECK_WORDS_MAX: usize = 120;
+pub const CHECK_MESSAGE_MAX: usize = 120;
 /// The name of the default endpoint for queries.
 pub const PROMETHEUS: &str = "prometheus";
 
 /// The definition of a check that an agent runs: a Prometheus query, or an HTTP path to probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Question {
+pub struct CheckDefinition {
     /// The name of the check, which is unique within its step.
     pub name: String,
     /// Name of the endpoint in the agent's configuration.
@@ -36,7 +36,7 @@ pub struct Question {
 /// The checks that an agent must run for one Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Asked {
+pub struct AssignedChecks {
     /// The key of the list of checks in [`ClusterRules::checks`](crate::rules::ClusterRules::checks). Many Applications
     /// share one list.
     pub questions: String,
@@ -46,7 +46,7 @@ pub struct Asked {
 
 /// The result of running one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CheckAnswer {
+pub enum CheckResult {
     /// The lowest and highest value that a query returned, in Prometheus' number format. They are equal for a single
     /// series.
     Values { lowest: String, highest: String },
@@ -58,25 +58,25 @@ pub enum CheckAnswer {
     Unanswered(String),
 }
 
-impl CheckAnswer {
-    /// Creates a failed result, truncating the error message to [`CHECK_WORDS_MAX`] characters.
+impl CheckResult {
+    /// Creates a failed result, truncating the error message to [`CHECK_MESSAGE_MAX`] characters.
     #[must_use]
     pub fn unanswered(why: &str) -> Self {
-        Self::Unanswered(why.chars().take(CHECK_WORDS_MAX).collect())
+        Self::Unanswered(why.chars().take(CHECK_MESSAGE_MAX).collect())
     }
 
-    /// Returns whether the strings in the result are within [`CHECK_WORDS_MAX`].
+    /// Returns whether the strings in the result are within [`CHECK_MESSAGE_MAX`].
     #[must_use]
     pub fn is_short(&self) -> bool {
         match self {
-            Self::Values { lowest, highest } => lowest.len().max(highest.len()) <= CHECK_WORDS_MAX,
+            Self::Values { lowest, highest } => lowest.len().max(highest.len()) <= CHECK_MESSAGE_MAX,
             Self::Status(_) | Self::NoData => true,
-            Self::Unanswered(why) => why.chars().count() <= CHECK_WORDS_MAX,
+            Self::Unanswered(why) => why.chars().count() <= CHECK_MESSAGE_MAX,
         }
     }
 }
 
-impl fmt::Display for CheckAnswer {
+impl fmt::Display for CheckResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Values { lowest, highest } if lowest == highest => f.write_str(lowest),

@@ -36,17 +36,17 @@ pub fn hello(software: &str) -> Hello {
 
 /// The negotiated protocol version and capabilities.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Agreed {
+pub struct NegotiatedProtocol {
     /// The newest protocol version that both sides support.
     pub version: u16,
     /// The capabilities that both sides offer, sorted.
     pub capabilities: Vec<String>,
 }
 
-impl Agreed {
+impl NegotiatedProtocol {
     /// Returns whether both sides offer `capability`.
     #[must_use]
-    pub fn knows(&self, capability: &str) -> bool {
+    pub fn has_capability(&self, capability: &str) -> bool {
         self.capabilities.iter().any(|known| known == capability)
     }
 }
@@ -57,7 +57,7 @@ impl Agreed {
     "incompatible protocol versions: this process supports {ours_min} to {ours_max}, but the peer ({software}) \
      supports {theirs_min} to {theirs_max}; upgrade the older side"
 )]
-pub struct Incompatible {
+pub struct IncompatibleVersions {
     ours_min: u16,
     ours_max: u16,
     theirs_min: u16,
@@ -68,11 +68,11 @@ pub struct Incompatible {
 /// Returns the newest common protocol version and the common capabilities.
 ///
 /// # Errors
-/// Returns [`Incompatible`] if the version ranges do not overlap.
-pub fn agree(ours: &Hello, theirs: &Hello) -> Result<Agreed, Incompatible> {
+/// Returns [`IncompatibleVersions`] if the version ranges do not overlap.
+pub fn negotiate_protocol(ours: &Hello, theirs: &Hello) -> Result<NegotiatedProtocol, IncompatibleVersions> {
     let version = ours.version_max.min(theirs.version_max);
     if version < ours.version_min.max(theirs.version_min) {
-        return Err(Incompatible {
+        return Err(IncompatibleVersions {
             ours_min: ours.version_min,
             ours_max: ours.version_max,
             theirs_min: theirs.version_min,
@@ -83,7 +83,7 @@ pub fn agree(ours: &Hello, theirs: &Hello) -> Result<Agreed, Incompatible> {
     let mut capabilities: Vec<String> =
         ours.capabilities.iter().filter(|name| theirs.capabilities.contains(name)).cloned().collect();
     capabilities.sort();
-    Ok(Agreed { version, capabilities })
+    Ok(NegotiatedProtocol { version, capabilities })
 }
 
 #[cfg(test)]
@@ -97,13 +97,13 @@ mod tests {
 
     #[test]
     fn the_newest_common_version_wins() {
-        let agreed = agree(&peer(1, 3, &["b", "a", "x"]), &peer(2, 5, &["a", "b", "y"]));
-        assert_eq!(agreed, Ok(Agreed { version: 3, capabilities: vec!["a".to_owned(), "b".to_owned()] }));
+        let agreed = negotiate_protocol(&peer(1, 3, &["b", "a", "x"]), &peer(2, 5, &["a", "b", "y"]));
+        assert_eq!(agreed, Ok(NegotiatedProtocol { version: 3, capabilities: vec!["a".to_owned(), "b".to_owned()] }));
     }
 
     #[test]
     fn disjoint_version_ranges_are_rejected() {
-        let error = agree(&peer(1, 1, &[]), &peer(2, 2, &[])).unwrap_err();
+        let error = negotiate_protocol(&peer(1, 1, &[]), &peer(2, 2, &[])).unwrap_err();
         assert!(error.to_string().contains("upgrade the older side"));
     }
 }

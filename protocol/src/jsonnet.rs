@@ -18,7 +18,7 @@ pub trait Evaluator: Debug + Sync {
     ///
     /// # Errors
     /// Fails if the code has an error or exceeds a resource limit.
-    fn evaluate(&self, file: &File, inputs: &Inputs, imports: &mut dyn Imports) -> Result<Value, Failure>;
+    fn evaluate(&self, file: &File, inputs: &JsonnetInputs, imports: &mut dyn Imports) -> Result<Value, Failure>;
 }
 
 /// The file access and cancellation signal of a Jsonnet evaluation, which has no other access to its environment.
@@ -43,7 +43,7 @@ pub struct File {
 
 /// The external variables and top-level arguments of a Jsonnet evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Inputs {
+pub struct JsonnetInputs {
     /// The external variables, which `std.extVar` reads.
     pub variables: BTreeMap<String, Input>,
     /// The top-level arguments, which are passed to a file that evaluates to a function.

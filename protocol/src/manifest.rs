@@ -152,7 +152,7 @@ pub fn is_secret(manifest: &Value) -> bool {
 /// Returns the field name and an error message if a Secret's `data` or `stringData` is not a map. Such a Secret must
 /// not be mistaken for an empty one.
 #[must_use]
-pub fn misshapen_values(secret: &Value) -> Option<(&'static str, String)> {
+pub fn malformed_secret_field(secret: &Value) -> Option<(&'static str, String)> {
     let is_misshapen = |field: &&str| secret.get(*field).is_some_and(|values| !values.is_object() && !values.is_null());
     let field = ["stringData", "data"].into_iter().find(is_misshapen).filter(|_| is_secret(secret))?;
     Some((

@@ -466,7 +466,7 @@ pub enum EnrolRequest {
 /// The hub's response to an [`EnrolRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EnrolReply {
-    Accepted(Enrolled),
+    Accepted(AgentEnrolment),
     /// The request was refused. The reason never reveals which part of an invalid token is wrong.
     Refused {
         reason: String,
@@ -476,7 +476,7 @@ pub enum EnrolReply {
 
 /// The identity that a hub issues to an agent, with the data that it needs to connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Enrolled {
+pub struct AgentEnrolment {
     /// Name of the Cluster object.
     pub cluster: String,
     pub cluster_uid: String,

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    checks::{Asked, Question},
+    checks::{AssignedChecks, CheckDefinition},
     ids::{Digest, NamespacedName},
     message::{OperationReport, Permitted},
     time::Millis,
@@ -41,7 +41,7 @@ pub struct ClusterRules {
     pub newcomers: BTreeMap<String, String>,
     /// The lists of rollout checks, keyed by the name that [`ApplicationRules::asked`] refers to.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub checks: BTreeMap<String, Vec<Question>>,
+    pub checks: BTreeMap<String, Vec<CheckDefinition>>,
 }
 
 /// The rules that the agent must follow for one Application.
@@ -74,10 +74,10 @@ pub struct ApplicationRules {
     pub deletion_approved: Option<Millis>,
     /// The periods in which the project's sync windows block syncs, or `None` if no window applies to the Application.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub windows: Option<Timetable>,
+    pub windows: Option<SyncWindowSchedule>,
     /// The identity that syncs impersonate, or `None` to use the agent's own.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub acts_as: Option<ActsAs>,
+    pub acts_as: Option<SyncIdentity>,
     /// The Application's current project. It is set only during deletion, when the agent's assignment is no longer
     /// updated.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -88,10 +88,10 @@ pub struct ApplicationRules {
     /// The last status that the hub has for the Application. It is sent only to an agent that requests the full state,
     /// for example after losing its disk.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last: Option<Box<LastWord>>,
+    pub last: Option<Box<LastReportedStatus>>,
     /// The rollout checks to run while the Application's step soaks.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub asked: Option<Asked>,
+    pub asked: Option<AssignedChecks>,
     /// The digest of the bundle that a rollback would restore, or has restored. It is a digest and not a flag, because
     /// rules arrive before their assignment and must also be correct for the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -101,7 +101,7 @@ pub struct ApplicationRules {
 /// The last status that an agent reported for an Application, which the hub sends back after the agent loses its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct LastWord {
+pub struct LastReportedStatus {
     /// The digest of the bundle of the last successful full sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied: Option<Digest>,
@@ -116,7 +116,7 @@ pub struct LastWord {
 /// The identity that an Application's syncs impersonate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum ActsAs {
+pub enum SyncIdentity {
     /// A Kubernetes user name, such as `system:serviceaccount:NAMESPACE:NAME`.
     User(String),
     /// Impersonation is required but no identity could be determined, so syncs are blocked. Contains the reason.
@@ -126,9 +126,9 @@ pub enum ActsAs {
 /// The periods in which sync windows block an Application's syncs, precomputed by the hub.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Timetable {
+pub struct SyncWindowSchedule {
     /// The blocked periods, in order. Two periods are adjacent where only their exceptions differ.
-    pub closed: Vec<Closed>,
+    pub closed: Vec<BlockedPeriod>,
     /// The end of the precomputed range. Syncs are blocked after it, because the windows are unknown.
     pub until: Millis,
     /// The error that prevented the hub from evaluating the sync windows. Empty if there was none.
@@ -139,7 +139,7 @@ pub struct Timetable {
 /// A period in which sync windows block automated syncs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Closed {
+pub struct BlockedPeriod {
     /// The start of the period, inclusive.
     pub from: Millis,
     /// The end of the period, exclusive.
@@ -152,12 +152,12 @@ pub struct Closed {
     pub may_end: bool,
 }
 
-impl Timetable {
+impl SyncWindowSchedule {
     /// Returns the blocked period that contains `now`, if any. After the precomputed range, all syncs are blocked.
     #[must_use]
-    pub fn at(&self, now: Millis) -> Option<Closed> {
+    pub fn at(&self, now: Millis) -> Option<BlockedPeriod> {
         if now >= self.until {
-            return Some(Closed { from: self.until, until: Millis(u64::MAX), by_hand: false, may_end: false });
+            return Some(BlockedPeriod { from: self.until, until: Millis(u64::MAX), by_hand: false, may_end: false });
         }
         self.closed.iter().find(|closed| closed.from <= now && now < closed.until).copied()
     }
@@ -178,7 +178,7 @@ impl Timetable {
 
     /// Returns the message that explains why, and until when, a sync window blocks a sync.
     #[must_use]
-    pub fn sentence(&self, now: Millis) -> String {
+    pub fn blocked_message(&self, now: Millis) -> String {
         if !self.problem.is_empty() {
             return format!("{BLOCKED}: {}", self.problem);
         }
@@ -311,7 +311,7 @@ mod tests {
                 project: "p".repeat(253),
                 permitted: None,
                 last: None,
-                asked: Some(Asked { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
+                asked: Some(AssignedChecks { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
                 way_back: Some(Digest::of(b"")),
             };
             rules.applications.insert(name, said);

@@ -58,7 +58,7 @@ impl Version {
         if text.len() > TEXT_BYTES_MAX {
             return Err(VersionError::Form);
         }
-        let Some((written, "")) = Written::read(text) else { return Err(VersionError::Form) };
+        let Some((written, "")) = VersionParts::read(text) else { return Err(VersionError::Form) };
         let number = |digits: Option<&str>| match digits {
             None => Ok(0),
             Some(digits) if !digits.bytes().all(|digit| digit.is_ascii_digit()) => Err(VersionError::Form),
@@ -121,13 +121,13 @@ fn compare_prereleases(own: &str, others: &str) -> Ordering {
 }
 
 /// The unparsed parts of a version. Numbers can be missing or be the wildcards `x`, `X` or `*`.
-struct Written<'t> {
+struct VersionParts<'t> {
     numbers: [Option<&'t str>; 3],
     prerelease: &'t str,
     metadata: &'t str,
 }
 
-impl<'t> Written<'t> {
+impl<'t> VersionParts<'t> {
     /// Splits a version off the start of `text` and returns it with the rest.
     fn read(text: &'t str) -> Option<(Self, &'t str)> {
         let (major, mut rest) = run(text.strip_prefix('v').unwrap_or(text), is_of_number)?;
@@ -229,7 +229,8 @@ impl Constraint {
     pub fn allows(&self, version: &Version) -> bool {
         self.0.iter().any(|group| {
             let prereleases = || group.iter().any(|comparison| !comparison.version.prerelease.is_empty());
-            (version.prerelease.is_empty() || prereleases()) && group.iter().all(|comparison| comparison.holds(version))
+            (version.prerelease.is_empty() || prereleases())
+                && group.iter().all(|comparison| comparison.matches(version))
         })
     }
 }
@@ -240,7 +241,7 @@ fn group(text: &str) -> Result<Vec<Comparison>, ConstraintError> {
     let mut rest = text.trim_start();
     loop {
         let (operator, version) = Operator::read(rest);
-        let (version, after) = Written::read(version.trim_start()).ok_or_else(improper)?;
+        let (version, after) = VersionParts::read(version.trim_start()).ok_or_else(improper)?;
         comparisons.push(Comparison::new(operator, &version)?);
         let next = after.trim_start();
         let comma = next.strip_prefix(',');
@@ -261,7 +262,7 @@ fn without_ranges(text: &str) -> String {
     while let Some((before, after)) = split_at_dash(rest) {
         let start = before.rfind(|next: char| next.is_whitespace() || matches!(next, ',' | '|')).map_or(0, |at| at + 1);
         let (kept, low) = before.split_at_checked(start).unwrap_or((before, ""));
-        let Some((_, behind)) = Written::read(after) else { break };
+        let Some((_, behind)) = VersionParts::read(after) else { break };
         let high = after.get(..after.len() - behind.len()).unwrap_or_default();
         output.push_str(&format!("{}>= {low}, <= {high} ", kept.trim_end()));
         rest = behind.trim_start();
@@ -279,7 +280,7 @@ fn split_at_dash(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Comparison {
-    fn new(operator: Operator, version: &Written<'_>) -> Result<Self, ConstraintError> {
+    fn new(operator: Operator, version: &VersionParts<'_>) -> Result<Self, ConstraintError> {
         let is_wild = |number: &Option<&str>| number.is_none_or(|number| matches!(number, "x" | "X" | "*"));
         let given = version.numbers.iter().position(is_wild).unwrap_or(3);
         let numbers: Vec<&str> =
@@ -290,7 +291,7 @@ impl Comparison {
         Ok(Self { operator, version, given })
     }
 
-    fn holds(&self, version: &Version) -> bool {
+    fn matches(&self, version: &Version) -> bool {
         let order = version.precedence(&self.version);
         let first = |version: &Version, count: usize| version.numbers.into_iter().take(count);
         let same = |count: usize| first(version, count).eq(first(&self.version, count));

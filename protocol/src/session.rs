@@ -28,7 +28,7 @@ pub use self::{
     assembly::BLOB_BYTES_MAX,
     hub::{HubAction, HubSession},
 };
-use crate::{handshake::Incompatible, ids::Digest, message::Hello, rules::RulesDocument};
+use crate::{handshake::IncompatibleVersions, ids::Digest, message::Hello, rules::RulesDocument};
 
 /// The prefix of the capability in which an agent sends the digest of its trusted roots and hub addresses, so that the
 /// hub need not resend them.
@@ -61,12 +61,12 @@ pub fn rules_capability(rules: &RulesDocument) -> String {
 }
 
 /// Returns whether an agent's hello shows that it supports rules documents.
-pub(crate) fn takes_rules(hello: &Hello) -> bool {
-    stated(hello, RULES_CAPABILITY).is_some()
+pub(crate) fn supports_rules(hello: &Hello) -> bool {
+    announced_digest(hello, RULES_CAPABILITY).is_some()
 }
 
 /// Returns the digest in the capability that starts with `prefix`, if the hello has one.
-fn stated(hello: &Hello, prefix: &str) -> Option<Digest> {
+fn announced_digest(hello: &Hello, prefix: &str) -> Option<Digest> {
     hello.capabilities.iter().find_map(|capability| capability.strip_prefix(prefix)?.parse().ok())
 }
 
@@ -82,7 +82,7 @@ pub enum SessionError {
     },
     /// The peers have no protocol version in common.
     #[error(transparent)]
-    Incompatible(#[from] Incompatible),
+    Incompatible(#[from] IncompatibleVersions),
     /// Received content does not match its digest.
     #[error("the received content does not match its digest {0}")]
     WrongContent(Digest),

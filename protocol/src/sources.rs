@@ -13,7 +13,7 @@ const SEPARATOR: &str = ",";
     "expected one revision per source ({sources}), but got {given}: use --revisions with --source-positions to \
      select the sources"
 )]
-pub struct RevisionCount {
+pub struct RevisionCountError {
     pub given: usize,
     pub sources: usize,
 }
@@ -44,7 +44,7 @@ pub fn join<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
 
 /// Joins the revisions that a user requested. Commas inside a version range become spaces, which mean the same there.
 #[must_use]
-pub fn join_asked(revisions: &[String]) -> String {
+pub fn join_requested(revisions: &[String]) -> String {
     revisions.iter().map(|revision| revision.replace(SEPARATOR, " ")).collect::<Vec<_>>().join(SEPARATOR)
 }
 
@@ -59,19 +59,23 @@ pub fn split(text: &str) -> Vec<&str> {
 ///
 /// # Errors
 /// Fails if the number of revisions differs from the number of sources.
-pub fn asked<'a>(sources: usize, revision: &'a str, revisions: &'a [String]) -> Result<Vec<&'a str>, RevisionCount> {
+pub fn requested_revisions<'a>(
+    sources: usize,
+    revision: &'a str,
+    revisions: &'a [String],
+) -> Result<Vec<&'a str>, RevisionCountError> {
     let asked = match revisions {
         // Do not split the revision of a single source, because a version range can contain commas.
         [] if sources == 1 || revision.is_empty() => vec![revision; sources],
         [] => split(revision),
         revisions => revisions.iter().map(String::as_str).collect(),
     };
-    if asked.len() == sources { Ok(asked) } else { Err(RevisionCount { given: asked.len(), sources }) }
+    if asked.len() == sources { Ok(asked) } else { Err(RevisionCountError { given: asked.len(), sources }) }
 }
 
 /// Splits a Helm value file reference of the form `$name/path` into the source's `ref` name and the path.
 #[must_use]
-pub fn referred(file: &str) -> Option<(&str, &str)> {
+pub fn split_source_ref(file: &str) -> Option<(&str, &str)> {
     file.strip_prefix('$')?.split_once('/').filter(|(name, _)| is_ref_name(name))
 }
 
@@ -87,10 +91,10 @@ mod tests {
 
     #[test]
     fn a_request_names_a_revision_for_each_source() {
-        assert_eq!(asked(1, ">=1, <2", &[]), Ok(vec![">=1, <2"]));
-        assert_eq!(asked(2, "", &[]), Ok(vec!["", ""]));
-        assert_eq!(asked(2, ",v1", &[]), Ok(vec!["", "v1"]));
-        assert_eq!(asked(2, "a,b", &["c".to_owned(), "d".to_owned()]), Ok(vec!["c", "d"]));
-        assert_eq!(asked(2, "main", &[]), Err(RevisionCount { given: 1, sources: 2 }));
+        assert_eq!(requested_revisions(1, ">=1, <2", &[]), Ok(vec![">=1, <2"]));
+        assert_eq!(requested_revisions(2, "", &[]), Ok(vec!["", ""]));
+        assert_eq!(requested_revisions(2, ",v1", &[]), Ok(vec!["", "v1"]));
+        assert_eq!(requested_revisions(2, "a,b", &["c".to_owned(), "d".to_owned()]), Ok(vec!["c", "d"]));
+        assert_eq!(requested_revisions(2, "main", &[]), Err(RevisionCountError { given: 1, sources: 2 }));
     }
 }

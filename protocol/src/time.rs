@@ -37,7 +37,7 @@ impl Millis {
 
     /// Formats a duration as kubectl does, such as `3m5s` (`HumanDuration` in `k8s.io/apimachinery/pkg/util/duration`).
     #[must_use]
-    pub fn for_people(self) -> String {
+    pub fn human_duration(self) -> String {
         let seconds = self.as_secs();
         let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
         let two = |big: u64, big_unit: &str, small: u64, small_unit: &str| {
@@ -186,7 +186,7 @@ mod tests {
             (100 * 86_400, "100d"),
             (800 * 86_400, "2y70d"),
         ] {
-            assert_eq!(Millis::from_secs(seconds).for_people(), text);
+            assert_eq!(Millis::from_secs(seconds).human_duration(), text);
         }
     }
 

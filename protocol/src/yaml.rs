@@ -30,7 +30,7 @@ pub use self::{
     emit::{to_yaml, to_yaml_documents, to_yaml_pretty},
     node::{Node, Scalar, Style, Tag},
     number::{json_float, json_number_text, plain_float},
-    outline::{Outline, OutlineContent, Place, outline},
+    outline::{Outline, OutlineContent, SourceRange, outline},
     plain::{Build, Plain},
     resolve::{Resolved, resolve},
 };
@@ -146,7 +146,7 @@ pub struct Error {
 impl Error {
     /// Formats the error as go-yaml would, for output that must match the Go tools.
     #[must_use]
-    pub fn in_go_words(&self) -> String {
+    pub fn go_yaml_message(&self) -> String {
         const UNKNOWN: &str = "found character that cannot start any token";
         let message = self.kind.to_string();
         let told = |text: &str| message.contains(text);

@@ -8,17 +8,17 @@
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use windlass_protocol::{
-    ask::{AskControl, AskFailure, AskReply, AskRequest, AskScope, AskedAssignment, LogQuery, ObjectChange},
-    checks::CheckAnswer,
+    ask::{AskControl, AskFailure, AskReply, AskRequest, AskScope, LogQuery, ObjectChange, RequestedApplication},
+    checks::CheckResult,
     codec,
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, OperationId, Ordinal, ReceiptSeq},
     json::Json,
     manifest::ResourceKey,
     message::{
-        AgentControl, Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BlobReply, BlobRequest, BundleIndex,
-        BundleRef, Cascade, Delta, Dismissal, EnrolReply, EnrolRequest, Enrolled, GoAway, Hello, HubControl,
-        KindPattern, Occupancy, Operation, OperationReport, Permitted, Receipt, ReceiptReply, ReceiptUpload,
-        ReleaseHealth, ResourceRef, Retry, StreamOpen, Tombstone,
+        AgentControl, AgentEnrolment, Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BlobReply,
+        BlobRequest, BundleIndex, BundleRef, Cascade, Delta, Dismissal, EnrolReply, EnrolRequest, GoAway, Hello,
+        HubControl, KindPattern, Occupancy, Operation, OperationReport, Permitted, Receipt, ReceiptReply,
+        ReceiptUpload, ReleaseHealth, ResourceRef, Retry, StreamOpen, Tombstone,
     },
     status::{HealthStatus, OperationPhase, SyncStatus},
     time::Millis,
@@ -183,7 +183,7 @@ fn from_hub(lines: &mut Lines) {
     lines.add("blobs.unavailable", &BlobReply::Unavailable { digest: Digest([1; 32]) });
     lines.add("receipts.committed", &ReceiptReply::Committed { up_to: ReceiptSeq(4) });
     lines.add("receipts.busy", &ReceiptReply::Busy);
-    let enrolled = Enrolled {
+    let enrolled = AgentEnrolment {
         cluster: text("east"),
         cluster_uid: text("c1"),
         chain: text("PEM"),
@@ -197,7 +197,7 @@ fn from_hub(lines: &mut Lines) {
 }
 
 fn questions(lines: &mut Lines) {
-    let of = AskedAssignment { application: application(), uid: text("u1") };
+    let of = RequestedApplication { application: application(), uid: text("u1") };
     let query = LogQuery {
         object: key(),
         pod: text("web-1"),
@@ -239,7 +239,7 @@ fn questions(lines: &mut Lines) {
 fn added(lines: &mut Lines) {
     let part = HubControl::Rules { digest: Digest([5; 32]), offset: 0, total: 2, content: b"{}".to_vec() };
     lines.add("hub.rules", &part);
-    let of = AskedAssignment { application: application(), uid: text("u1") };
+    let of = RequestedApplication { application: application(), uid: text("u1") };
     lines.add("ask.tree", &AskRequest::Tree { of: of.clone() });
     let scope = AskScope { permitted: Permitted::default(), user: Some(text("deployer")) };
     lines.add("ask.scope", &AskRequest::Scope { of: of.clone(), scope });

@@ -61,7 +61,7 @@ impl GitServer {
                 command.arg("-bearer").arg(token);
             }
         }
-        let mut process = Process::start_leashed("githttp", root, command)?;
+        let mut process = Process::start_with_open_stdin("githttp", root, command)?;
         let url = process.wait_for_line("http://127.0.0.1:", START_DEADLINE).await?;
         let root = root.to_path_buf();
         Ok(Self { process, root, url, access })

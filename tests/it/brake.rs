@@ -67,7 +67,7 @@ impl Setting {
                 }},
             },
         });
-        self.group.must(Method::POST, SETS, Some(&set)).await.map(drop)
+        self.group.request_until_accepted(Method::POST, SETS, Some(&set)).await.map(drop)
     }
 
     /// Returns the number of tenant ConfigMaps in the cluster.
@@ -90,7 +90,7 @@ impl Setting {
     /// Git, so their sync status is Unknown.
     async fn keeps(&self, count: usize, known: usize) -> Result<()> {
         wait_until(WAIT_DEADLINE, format!("{count} tenants"), async || {
-            let set = self.group.must(Method::GET, &format!("{SETS}/tenants"), None).await?;
+            let set = self.group.request_until_accepted(Method::GET, &format!("{SETS}/tenants"), None).await?;
             let resources = set.pointer("/status/resources").and_then(Value::as_array).context("no resources")?;
             let of = |status: &str| {
                 resources.iter().filter(|it| it["status"] == status && it["health"]["status"] == "Healthy").count()
@@ -109,7 +109,7 @@ impl Setting {
     /// Waits until the conditions of the object at `path` contain `words`, and returns the object.
     async fn says(&self, path: &str, words: &str) -> Result<Value> {
         wait_until(WAIT_DEADLINE, format!("{path}: {words}"), async || {
-            let object = self.group.must(Method::GET, path, None).await?;
+            let object = self.group.request_until_accepted(Method::GET, path, None).await?;
             let conditions = object.pointer("/status/conditions").cloned().unwrap_or_default();
             ensure!(conditions.to_string().contains(words), "{conditions}");
             Ok(Some(object))
@@ -174,7 +174,7 @@ async fn losing_most(setting: &Setting) -> Result<()> {
 async fn losing_one(setting: &Setting) -> Result<()> {
     let path = format!("{SETS}/tenants");
     wait_until(WAIT_DEADLINE, "the undelete period to be disabled", async || {
-        let mut set = setting.group.must(Method::GET, &path, None).await?;
+        let mut set = setting.group.request_until_accepted(Method::GET, &path, None).await?;
         windlass_protocol::json::set(&mut set, &["metadata", "annotations", "windlass.io/undelete-hold"], json!("0"));
         setting.group.api().send(0, Method::PUT, &path, Some(&set)).await.ok()?;
         Ok(Some(()))
@@ -182,7 +182,7 @@ async fn losing_one(setting: &Setting) -> Result<()> {
     .await?;
     // The ApplicationSet does not delete an Application while it has the `undeleted` annotation from the previous step.
     wait_until(WAIT_DEADLINE, "the removal of the undeleted annotation from t9", async || {
-        let application = setting.group.must(Method::GET, &format!("{APPLICATIONS}/t9"), None).await?;
+        let application = setting.group.request_until_accepted(Method::GET, &format!("{APPLICATIONS}/t9"), None).await?;
         ensure!(application.pointer("/metadata/annotations/windlass.io~1undeleted").is_none(), "{application}");
         Ok(Some(()))
     })
@@ -218,7 +218,7 @@ async fn pruning_most(setting: &Setting) -> Result<()> {
             "syncPolicy": {"automated": {"prune": true, "selfHeal": true}},
         },
     });
-    setting.group.must(Method::POST, APPLICATIONS, Some(&application)).await?;
+    setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&application)).await?;
     let left = async |count: usize| {
         wait_until(WAIT_DEADLINE, format!("{count} resources"), async || {
             let found = names.iter().filter(|name| setting.has(name)).count();

@@ -83,14 +83,14 @@ async fn kubectl(fleet: &mut Fleet, objects: usize, changed: usize) -> Result<Co
     let site = fleet.sites.first_mut().context("a cluster")?;
     // The namespace may already exist.
     let _ = site.plane.kubectl(&["create", "namespace", "theirs"]).await;
-    let (server, children) = (site.plane.api_server().processor_time()?, children()?);
+    let (server, children) = (site.plane.api_server().cpu_time()?, children()?);
     let begun = Instant::now();
     let manifests = manifests("theirs", objects, changed);
     site.plane.kubectl_with_input(&["apply", "--server-side", "-f", "-"], &manifests).await?;
     Ok(Cost {
         wall: begun.elapsed(),
         client: self::children()?.saturating_sub(children),
-        server: site.plane.api_server().processor_time()?.saturating_sub(server),
+        server: site.plane.api_server().cpu_time()?.saturating_sub(server),
     })
 }
 
@@ -120,7 +120,7 @@ async fn agent(fleet: &mut Fleet, repository: &GitRepo, subject: &str, objects: 
         fleet.hub.apply(&application).await?;
     }
     let site = fleet.sites.first_mut().context("a cluster")?;
-    let (server, client) = (site.plane.api_server().processor_time()?, site.agent.processor_time()?);
+    let (server, client) = (site.plane.api_server().cpu_time()?, site.agent.cpu_time()?);
     let begun = Instant::now();
     let (code, text) = fleet.hub.windlass(&["app", "sync", "bench", "--timeout", "300"]).await?;
     ensure!(code == 0, "{text}");
@@ -128,8 +128,8 @@ async fn agent(fleet: &mut Fleet, repository: &GitRepo, subject: &str, objects: 
     fleet.hub.settled("bench", &commit).await?;
     Ok(Cost {
         wall,
-        client: site.agent.processor_time()?.saturating_sub(client),
-        server: site.plane.api_server().processor_time()?.saturating_sub(server),
+        client: site.agent.cpu_time()?.saturating_sub(client),
+        server: site.plane.api_server().cpu_time()?.saturating_sub(server),
     })
 }
 

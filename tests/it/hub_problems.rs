@@ -22,7 +22,7 @@ fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
         let kubeconfig = group.data(0).join("admin.kubeconfig");
         let cluster =
             json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "edge"}, "spec": {}});
-        group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
+        group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
         let leader = group.leader_other_than(None, WAIT_DEADLINE).await?;
         // Keep the first hub, because the kubeconfig points to it.
         let lost: Vec<usize> = (1..4).filter(|hub| *hub != leader).take(2).collect();
@@ -121,13 +121,13 @@ fn sets_beyond_the_byte_limits_get_a_condition_and_keep_their_applications() -> 
         group.ready(0).await?;
         let sets = format!("{ARGO}/applicationsets");
         for name in ["a", "b", "c"] {
-            group.must(Method::POST, &sets, Some(&set(name, 4))).await?;
+            group.request_until_accepted(Method::POST, &sets, Some(&set(name, 4))).await?;
         }
         wait_for_condition(&group, "c", "all ApplicationSets together would exceed the limit of 200000 bytes").await?;
 
         let mut grown = group.api().get(0, &format!("{sets}/a")).await?;
         grown["spec"] = set("a", 6)["spec"].take();
-        group.must(Method::PUT, &format!("{sets}/a"), Some(&grown)).await?;
+        group.request_until_accepted(Method::PUT, &format!("{sets}/a"), Some(&grown)).await?;
         wait_for_condition(&group, "a", "limits.applicationset_bytes = 100000").await?;
         let applications = group.api().get(0, &format!("{ARGO}/applications")).await?;
         ensure!(applications["items"].as_array().map(Vec::len) == Some(8), "Applications were added or removed");
@@ -143,7 +143,7 @@ fn sets_beyond_the_byte_limits_get_a_condition_and_keep_their_applications() -> 
         // When another ApplicationSet shrinks, the blocked one is generated without being modified.
         let mut shrunk = group.api().get(0, &format!("{sets}/b")).await?;
         shrunk["spec"]["template"]["spec"]["source"]["helm"]["values"] = json!("small");
-        group.must(Method::PUT, &format!("{sets}/b"), Some(&shrunk)).await?;
+        group.request_until_accepted(Method::PUT, &format!("{sets}/b"), Some(&shrunk)).await?;
         wait_for_condition(&group, "c", "All applications have been generated successfully").await
     })
 }

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use reqwest::Method;
 use serde_json::{Value, json};
 use windlass_chaos::cluster::{
-    api::Answer,
+    api::ApiResponse,
     fleet::Site,
     group::{Group, GroupOptions, Network},
     programs::Programs,
@@ -72,15 +72,16 @@ impl Setting {
 
     /// Modifies the object at `path`, overwriting concurrent changes.
     async fn edit(&self, path: &str, edit: impl Fn(&mut Value)) -> Result<()> {
-        let mut object = self.group.must(Method::GET, path, None).await?;
+        let mut object = self.group.request_until_accepted(Method::GET, path, None).await?;
         edit(&mut object);
         json::remove(&mut object, &["metadata", "resourceVersion"]);
-        self.group.must(Method::PUT, path, Some(&object)).await.map(drop)
+        self.group.request_until_accepted(Method::PUT, path, Some(&object)).await.map(drop)
     }
 
     async fn until(&self, name: &str, check: impl Fn(&Value) -> Result<()>) -> Result<Value> {
         wait_until(WAIT_DEADLINE, format!("Application {name}"), async || {
-            let application = self.group.must(Method::GET, &format!("{APPLICATIONS}/{name}"), None).await?;
+            let application =
+                self.group.request_until_accepted(Method::GET, &format!("{APPLICATIONS}/{name}"), None).await?;
             let status = application.get("status").cloned().unwrap_or_default();
             check(&application).with_context(|| status.to_string())?;
             Ok(Some(application))
@@ -145,7 +146,7 @@ fn waves_wait_for_health_and_survive_a_leader_change() -> Result<()> {
         setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
         // Keep the load balancer pending, so that `database` does not become healthy.
         setting.site.cluster().with(|cluster| cluster.delays.provision = Millis::from_secs(100_000));
-        setting.group.must(Method::POST, APPLICATIONS, Some(&parent(&setting.url()))).await?;
+        setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&parent(&setting.url()))).await?;
         let waits = |application: &Value| {
             let message = text(application, "/status/operationState/message");
             ensure!(message.contains("healthy state of argoproj.io/Application/database"), "{message}");
@@ -185,10 +186,10 @@ fn a_removed_child_and_claim_are_kept_while_a_rollback_is_possible() -> Result<(
         });
         setting.repository.write("apps/claim.yaml", &claim.to_string())?;
         setting.repository.commit("claim")?;
-        setting.group.must(Method::POST, APPLICATIONS, Some(&parent(&setting.url()))).await?;
+        setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&parent(&setting.url()))).await?;
         setting.settled("platform").await?;
         let policy = json!({"metadata": {"name": "slow"}, "spec": {"soak": "1h"}});
-        setting.group.must(Method::POST, &format!("{OWN}/rolloutpolicies"), Some(&policy)).await?;
+        setting.group.request_until_accepted(Method::POST, &format!("{OWN}/rolloutpolicies"), Some(&policy)).await?;
         let annotate = |name: &'static str, value: &'static str| {
             move |object: &mut Value| json::set(object, &["metadata", "annotations", name], json!(value))
         };
@@ -203,7 +204,7 @@ fn a_removed_child_and_claim_are_kept_while_a_rollback_is_possible() -> Result<(
         let has_claim = || setting.in_cluster("PersistentVolumeClaim", "data").is_some();
         ensure!(has_claim(), "the agent has pruned the claim");
 
-        let rollouts = setting.group.must(Method::GET, &format!("{OWN}/rollouts"), None).await?;
+        let rollouts = setting.group.request_until_accepted(Method::GET, &format!("{OWN}/rollouts"), None).await?;
         let mut all = rollouts["items"].as_array().into_iter().flatten();
         let rollout = all.find(|it| text(it, "/spec/revision") == commit).context("its rollout")?;
         let path = format!("{OWN}/rollouts/{}", text(rollout, "/metadata/name"));
@@ -218,7 +219,10 @@ fn a_removed_child_and_claim_are_kept_while_a_rollback_is_possible() -> Result<(
 /// Checks that the parent's resource tree includes the resources of its child Applications.
 async fn tree(setting: &Setting) -> Result<()> {
     wait_until(WAIT_DEADLINE, "the tree", async || {
-        let tree = setting.group.must(Method::GET, &format!("{APPLICATIONS}/platform/resourcetree"), None).await?;
+        let tree = setting
+            .group
+            .request_until_accepted(Method::GET, &format!("{APPLICATIONS}/platform/resourcetree"), None)
+            .await?;
         let nodes = tree.pointer("/nodes").and_then(Value::as_array).context("nodes")?;
         let service = nodes.iter().find(|node| text(node, "/kind") == "Service").context("a Service")?;
         let parent = nodes.iter().find(|node| text(node, "/uid") == text(service, "/parentRefs/0/uid"));
@@ -256,7 +260,10 @@ async fn changes(setting: &Setting) -> Result<()> {
 
 /// Checks that the parent's diff covers both hub objects and cluster resources, and shows only the edited field.
 async fn differences(setting: &Setting) -> Result<()> {
-    let found = setting.group.must(Method::GET, &format!("{APPLICATIONS}/platform/managedresources"), None).await?;
+    let found = setting
+        .group
+        .request_until_accepted(Method::GET, &format!("{APPLICATIONS}/platform/managedresources"), None)
+        .await?;
     let items = found["items"].as_array().context("items")?;
     let names: Vec<&str> = items.iter().map(|item| text(item, "/name")).collect();
     ensure!(names == ["after", "notes", "database", "web"], "{names:?}");
@@ -272,7 +279,7 @@ async fn differences(setting: &Setting) -> Result<()> {
 
 /// Checks that deleting the parent deletes its child Applications and all resources.
 async fn end(setting: &Setting) -> Result<()> {
-    setting.group.must(Method::DELETE, &format!("{APPLICATIONS}/platform"), None).await?;
+    setting.group.request_until_accepted(Method::DELETE, &format!("{APPLICATIONS}/platform"), None).await?;
     wait_until(WAIT_DEADLINE, "the deletion of the parent and its children", async || {
         for name in ["platform", "database"] {
             ensure!(setting.application(name).await?.is_none(), "Application {name} still exists");
@@ -298,9 +305,9 @@ fn the_guides_platform_is_deployed() -> Result<()> {
             Ok(documents.pop().context("a document")?.value)
         };
         let mut project = object("projects/chatgpt-apps.yaml")?;
-        setting.group.must(Method::POST, PROJECTS, Some(&project)).await?;
+        setting.group.request_until_accepted(Method::POST, PROJECTS, Some(&project)).await?;
         let platform = object("apps/chatgpt-platform/app-of-apps.yaml")?;
-        setting.group.must(Method::POST, APPLICATIONS, Some(&platform)).await?;
+        setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&platform)).await?;
         let denied = "do not match any of the allowed destinations in project 'chatgpt-apps'";
         let check = |application: &Value| {
             is(application, "/status/conditions/0/type", "InvalidSpecError")?;

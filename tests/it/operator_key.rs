@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use windlass_chaos::cluster::{
-    api::{Answer, Api},
+    api::{Api, ApiResponse},
     fleet::{Delivery, Site},
     group::Group,
 };
@@ -43,7 +43,7 @@ fn the_operator_key_is_replaced_under_writes() -> Result<()> {
         fs::write(group.folder().join("repository/secret.yaml"), secret("delivered", "hunter2").to_string())?;
         delivery.commit("green")?;
         let site = Site::join(&group, "edge").await?;
-        group.must(Method::POST, SETS, Some(&set(&group))).await?;
+        group.request_until_accepted(Method::POST, SETS, Some(&set(&group))).await?;
         delivery.settled(&group, &site, "green").await?;
         let before = seen(&group).await?;
         let writer = Writer::start(&group)?;
@@ -111,10 +111,10 @@ async fn every_hub_has(group: &Group, written: &[String]) -> Result<()> {
 
 /// Returns the Application's `random` annotation and the number of Rollouts.
 async fn seen(group: &Group) -> Result<(String, usize)> {
-    let application = group.must(Method::GET, APPLICATION, None).await?;
+    let application = group.request_until_accepted(Method::GET, APPLICATION, None).await?;
     let random = json::text(&application, &["metadata", "annotations", "random"]).to_owned();
     ensure!(random.len() == 20, "{application}");
-    let rollouts = group.must(Method::GET, ROLLOUTS, None).await?;
+    let rollouts = group.request_until_accepted(Method::GET, ROLLOUTS, None).await?;
     Ok((random, rollouts.get("items").and_then(Value::as_array).context("no items")?.len()))
 }
 

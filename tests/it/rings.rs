@@ -54,7 +54,7 @@ impl Fleet {
                 "apiVersion": "windlass.io/v1alpha1", "kind": "Cluster",
                 "metadata": {"name": name, "labels": {"ring": ring}},
             });
-            group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
+            group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
         }
         let [lab, america] = planes;
         let ship = Embedded::join(&group, "ship").await?;
@@ -79,7 +79,7 @@ impl Fleet {
             "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "rings"},
             "spec": {"steps": steps},
         });
-        self.group.must(Method::POST, POLICIES, Some(&policy)).await?;
+        self.group.request_until_accepted(Method::POST, POLICIES, Some(&policy)).await?;
         let set = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
             "metadata": {"name": "web", "annotations": {"windlass.io/rollout-policy": "rings"}},
@@ -96,7 +96,7 @@ impl Fleet {
                 }},
             },
         });
-        self.group.must(Method::POST, SETS, Some(&set)).await.map(drop)
+        self.group.request_until_accepted(Method::POST, SETS, Some(&set)).await.map(drop)
     }
 
     fn commit(&self, tag: &str) -> Result<()> {
@@ -107,7 +107,7 @@ impl Fleet {
     /// Waits until the newest Rollout is in `phase`, and returns it.
     async fn rollout_is(&self, phase: &str) -> Result<Value> {
         wait_until(DEADLINE, format!("a rollout that is {phase}"), async || {
-            let list = self.group.must(Method::GET, ROLLOUTS, None).await?;
+            let list = self.group.request_until_accepted(Method::GET, ROLLOUTS, None).await?;
             let rollouts = list["items"].as_array().cloned().unwrap_or_default();
             let age = |rollout: &Value| {
                 let text = |field: &str| json::text(rollout, &["metadata", field]).to_owned();
@@ -124,7 +124,7 @@ impl Fleet {
     async fn is_held(&self, application: &str, commit: &str) -> Result<()> {
         wait_until(DEADLINE, format!("{commit} to be quarantined"), async || {
             let path = format!("{APPLICATIONS}/{application}");
-            let application = self.group.must(Method::GET, &path, None).await?;
+            let application = self.group.request_until_accepted(Method::GET, &path, None).await?;
             let conditions = application["status"]["conditions"].as_array().cloned().unwrap_or_default();
             let says = |condition: &Value| {
                 let words = json::text(condition, &["message"]);
@@ -167,12 +167,12 @@ impl Fleet {
 
 async fn join(group: &Group, plane: ControlPlane) -> Result<Real> {
     let path = format!("{CLUSTERS}/{}/token", plane.name());
-    let token = group.must(Method::POST, &path, Some(&json!({}))).await?;
+    let token = group.request_until_accepted(Method::POST, &path, Some(&json!({}))).await?;
     let text = |field: &str| json::text(&token, &["status", field]).to_owned();
     let join = Join { token: text("token"), pin: text("rootPin"), hubs: group.agents() };
     let site = Real::start(&join, plane, &AgentOptions::default())?;
     wait_until(START_DEADLINE, format!("the agent of {}", site.name()), async || {
-        let cluster = group.must(Method::GET, &format!("{CLUSTERS}/{}", site.name()), None).await?;
+        let cluster = group.request_until_accepted(Method::GET, &format!("{CLUSTERS}/{}", site.name()), None).await?;
         ensure!(json::text(&cluster, &["status", "phase"]) == "Connected", "{}", cluster["status"]);
         Ok(Some(()))
     })
@@ -236,10 +236,10 @@ fn a_bad_image_stays_in_its_ring_and_is_rolled_back_after_a_leader_change() -> R
 /// Checks that a workload that was already Degraded neither fails good commits nor hides bad ones.
 async fn what_was_sick_hides_nothing(fleet: &Fleet) -> Result<()> {
     let follow = async |annotations: Value| {
-        let mut set = fleet.group.must(Method::GET, &format!("{SETS}/web"), None).await?;
+        let mut set = fleet.group.request_until_accepted(Method::GET, &format!("{SETS}/web"), None).await?;
         json::set(&mut set, &["metadata", "annotations"], annotations);
         json::remove(&mut set, &["metadata", "resourceVersion"]);
-        fleet.group.must(Method::PUT, &format!("{SETS}/web"), Some(&set)).await
+        fleet.group.request_until_accepted(Method::PUT, &format!("{SETS}/web"), Some(&set)).await
     };
     follow(json!({})).await?;
     // This image crashes on both real and simulated clusters, and the name sorts before `web`.
@@ -248,7 +248,7 @@ async fn what_was_sick_hides_nothing(fleet: &Fleet) -> Result<()> {
     fleet.repository.write("web/ancient.yaml", &sick.to_string())?;
     fleet.repository.commit("ancient")?;
     wait_until(DEADLINE, "all to be Degraded", async || {
-        let list = fleet.group.must(Method::GET, APPLICATIONS, None).await?;
+        let list = fleet.group.request_until_accepted(Method::GET, APPLICATIONS, None).await?;
         let all = list["items"].as_array().into_iter().flatten();
         Ok((all.filter(|it| it["status"]["health"]["status"] == "Degraded").count() == 4).then_some(()))
     })

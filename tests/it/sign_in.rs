@@ -64,7 +64,7 @@ impl World {
         ] {
             let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, field: data});
             let path = format!("/api/v1/namespaces/argocd/{}s", kind.to_lowercase());
-            world.group.must(Method::POST, &path, Some(&object)).await?;
+            world.group.request_until_accepted(Method::POST, &path, Some(&object)).await?;
         }
         world.settle().await?;
         Ok(world)

@@ -55,7 +55,7 @@ fn applications() -> Result<()> {
 
         let meter = Meter::begin(&mut site)?;
         for team in 0..repositories {
-            site.group.must(Method::POST, SETS, Some(&set(&site, team, team % rings))).await?;
+            site.group.request_until_accepted(Method::POST, SETS, Some(&set(&site, team, team % rings))).await?;
         }
         site.until(&commits, each).await?;
         print(
@@ -106,7 +106,11 @@ fn files() -> Result<()> {
         let commit = site.git.import("mono", "main", [map("apps/shop/web", "one")])?;
         let meter = Meter::begin(&mut site)?;
         site.group
-            .must(Method::POST, APPLICATIONS, Some(&application(&site, "shop", "mono", "apps/shop", "main")))
+            .request_until_accepted(
+                Method::POST,
+                APPLICATIONS,
+                Some(&application(&site, "shop", "mono", "apps/shop", "main")),
+            )
             .await?;
         site.shows("shop", &commit).await?;
         let what = format!("{files} files, {mib} MiB in each of {commits} commits");
@@ -149,7 +153,7 @@ fn references() -> Result<()> {
         site.add_clusters(1, |_| json!({})).await?;
         let before = site.git.requests()?.len();
         let meter = Meter::begin(&mut site)?;
-        site.group.must(Method::POST, SETS, Some(&set)).await?;
+        site.group.request_until_accepted(Method::POST, SETS, Some(&set)).await?;
         site.until(&commits, 1).await?;
         print(&format!("{references} new Applications, each of its own branch"), &[meter.end(&mut site).await?]);
         let asked = site.git.requests()?.len() - before;

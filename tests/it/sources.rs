@@ -47,8 +47,10 @@ impl Site {
         let (git, running) = (GitServer::start(folder.path()).await?, CancellationToken::new());
         let site = Self { _agent: running.clone().drop_guard(), cluster: EmbeddedCluster::new(1), group, git, folder };
         site.windlass("cluster add east")?.well()?;
-        let join =
-            site.group.must(Method::POST, "/apis/windlass.io/v1alpha1/clusters/east/token", Some(&json!({}))).await?;
+        let join = site
+            .group
+            .request_until_accepted(Method::POST, "/apis/windlass.io/v1alpha1/clusters/east/token", Some(&json!({})))
+            .await?;
         let [token, pin] = ["token", "rootPin"].map(|field| json::text(&join, &["status", field]).to_owned());
         let config = Config::embedded(
             site.folder.path().join("agent"),

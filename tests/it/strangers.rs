@@ -22,7 +22,7 @@ fn a_guessed_token_leaves_nothing_in_the_log() -> Result<()> {
         let before = replica.state().meta().applied;
         for guess in 0..100_u8 {
             let command = Command::RedeemToken { hash: Digest([guess; 32]), key: Digest([1; 32]), serial: [1; 16] };
-            let refused = replica.propose_for_stranger("agent:unknown", "test", command).await;
+            let refused = replica.propose_unauthenticated("agent:unknown", "test", command).await;
             ensure!(matches!(refused, Err(CommandError::Rejected(_))), "{refused:?}");
         }
         // Allow for entries from the hub's own background tasks.

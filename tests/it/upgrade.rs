@@ -10,7 +10,7 @@ use serde_json::json;
 use windlass_chaos::cluster::{
     group::{GroupOptions, Network},
     programs::Programs,
-    stage::Stage,
+    stage::ScenarioFixture,
 };
 use windlass_tests::{Binaries, scenario, skip};
 
@@ -66,7 +66,7 @@ fn hubs_of_two_releases_run_mixed() -> Result<()> {
         let folder = released.parent().context("the hub binary has no parent directory")?.to_path_buf();
         let programs = Programs::within(folder);
         let options = GroupOptions { programs, size: 3, seed: SEED, network: Network::Direct, environment: Vec::new() };
-        let mut stage = Stage::start(&options).await?;
+        let mut stage = ScenarioFixture::start(&options).await?;
         for hub in 0..3 {
             stage.work_for(WORK).await?;
             stage.group.terminate(hub).await?;
@@ -81,7 +81,7 @@ fn hubs_of_two_releases_run_mixed() -> Result<()> {
             stage.group.restart(leader)?;
             stage.group.all_ready().await?;
         }
-        let said = stage.examine().await?;
+        let said = stage.run_final_checks().await?;
         let status = stage.group.api().status(0).await?;
         let (version, newest) = (status.pointer("/stateVersion"), status.pointer("/hubs/0/stateVersion"));
         ensure!(

@@ -20,7 +20,7 @@ const JOB_NAME_MAX: usize = 52;
 
 /// The write that performs a resource action.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Deed {
+pub enum ActionWrite {
     /// A merge patch for the resource.
     Patch(Value),
     /// A Job to create from a CronJob's template.
@@ -29,7 +29,7 @@ pub enum Deed {
 
 /// Returns the built-in actions for a resource, and whether each is currently disabled.
 #[must_use]
-pub fn offers(key: &ResourceKey, live: &Value) -> Vec<ActionOffer> {
+pub fn available_actions(key: &ResourceKey, live: &Value) -> Vec<ActionOffer> {
     let flag = |field: &str| json::at(live, &["spec", field]) == Some(&Value::Bool(true));
     let offer = |name: &str, disabled: bool| ActionOffer { name: name.to_owned(), disabled, params: Vec::new() };
     let scale = || ActionOffer { params: vec!["replicas".to_owned()], ..offer("scale", false) };
@@ -57,13 +57,13 @@ pub fn offers(key: &ResourceKey, live: &Value) -> Vec<ActionOffer> {
 ///
 /// # Errors
 /// Returns a message for the user if the action is unknown, or if a parameter is missing or invalid.
-pub fn deed(
+pub fn plan_action(
     key: &ResourceKey,
     live: &Value,
     action: &str,
     parameters: &[(String, String)],
     now: Millis,
-) -> Result<Deed, String> {
+) -> Result<ActionWrite, String> {
     let spec = match action {
         "restart" => json!({"template": {"metadata": {"annotations": {RESTARTED_AT: now.rfc3339()}}}}),
         "pause" => json!({"paused": true}),
@@ -72,7 +72,7 @@ pub fn deed(
         "resume" => json!({"suspend": false}),
         "suspend" => json!({"suspend": true}),
         "scale" => json!({"replicas": replicas(parameters)?}),
-        "create-job" => return Ok(Deed::Job(job_of(key, live, now))),
+        "create-job" => return Ok(Deed::Job(job_from_cron_job(key, live, now))),
         _ => return Err(format!("{key} has no action {action:?}")),
     };
     // The UID prevents patching a different object that has since been created with the same name.
@@ -89,7 +89,7 @@ fn replicas(parameters: &[(String, String)]) -> Result<u64, String> {
 }
 
 /// Returns a Job built from the CronJob's template, like `kubectl create job --from=cronjob`.
-fn job_of(key: &ResourceKey, cron: &Value, now: Millis) -> Value {
+fn job_from_cron_job(key: &ResourceKey, cron: &Value, now: Millis) -> Value {
     let template = json::at(cron, &["spec", "jobTemplate"]).cloned().unwrap_or_default();
     let stem: String = key.name.chars().take(JOB_NAME_MAX - 11).collect();
     let mut job = json!({
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn available_actions_depend_on_kind_and_state() {
         let names = |kind: &ResourceKey, live: &Value| -> Vec<(String, bool)> {
-            offers(kind, live).into_iter().map(|offer| (offer.name, offer.disabled)).collect()
+            available_actions(kind, live).into_iter().map(|offer| (offer.name, offer.disabled)).collect()
         };
         let all = |list: [(&str, bool); 4]| list.map(|(name, disabled)| (name.to_owned(), disabled)).to_vec();
         let deployment = key("apps", "Deployment");
@@ -140,7 +140,7 @@ mod tests {
         let live = json!({"apiVersion": "apps/v1", "metadata": {"uid": "u"}, "spec": {}});
         let deployment = key("apps", "Deployment");
         let deed = |action: &str, parameters: &[(String, String)]| {
-            deed(&deployment, &live, action, parameters, Millis::from_secs(1_000_000_000))
+            plan_action(&deployment, &live, action, parameters, Millis::from_secs(1_000_000_000))
         };
         let restarted = json!({"metadata": {"uid": "u"}, "spec": {"template": {"metadata": {"annotations": {
             RESTARTED_AT: "2001-09-09T01:46:40Z"}}}}});
@@ -155,7 +155,7 @@ mod tests {
     fn jobs_are_built_from_the_cron_job_template() {
         let cron = json!({"apiVersion": "batch/v1", "metadata": {"uid": "u"}, "spec": {"jobTemplate": {
             "metadata": {"labels": {"a": "b"}}, "spec": {"template": {"spec": {}}}}}});
-        let job = job_of(&key("batch", "CronJob"), &cron, Millis::from_secs(7));
+        let job = job_from_cron_job(&key("batch", "CronJob"), &cron, Millis::from_secs(7));
         assert_eq!(manifest::name(&job), "x-7");
         assert_eq!(manifest::label(&job, "a"), Some("b"));
         assert_eq!(json::text(&job, &["metadata", "annotations", "cronjob.kubernetes.io/instantiate"]), "manual");

@@ -65,9 +65,9 @@ impl Customizations {
             let result = match key.as_str() {
                 "resource.exclusions" => filters(text).map(|filters| read.excluded = filters),
                 "resource.inclusions" => filters(text).map(|filters| read.included = filters),
-                PREFIX => read.together(text),
+                PREFIX => read.parse_combined_key(text),
                 _ => match key.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix('.')) {
-                    Some(rest) => read.single(rest, text),
+                    Some(rest) => read.parse_per_kind_key(rest, text),
                     None => Ok(()),
                 },
             };
@@ -94,7 +94,7 @@ impl Customizations {
     /// Returns the parse error of `resource.exclusions` or `resource.inclusions`, if any. Nothing may be applied in
     /// that case, because any kind might be excluded.
     #[must_use]
-    pub fn objection(&self) -> Option<&str> {
+    pub fn exclusion_error(&self) -> Option<&str> {
         let problem = self.problems.iter().find(|problem| problem.contains("clusions: "));
         problem.filter(|_| self.is_undecided).map(String::as_str)
     }
@@ -141,7 +141,7 @@ impl Customizations {
     }
 
     /// Parses the key `resource.customizations`: one YAML map for all kinds, whose keys may contain wildcards.
-    fn together(&mut self, text: &str) -> Result<(), String> {
+    fn parse_combined_key(&mut self, text: &str) -> Result<(), String> {
         let Value::Object(all) = value(text)? else {
             return Err("expected a YAML map with one entry for each group/Kind".to_owned());
         };
@@ -161,7 +161,7 @@ impl Customizations {
     }
 
     /// Parses a key of the form `resource.customizations.TYPE.GROUP_KIND`. `rest` is `TYPE.GROUP_KIND`.
-    fn single(&mut self, rest: &str, text: &str) -> Result<(), String> {
+    fn parse_per_kind_key(&mut self, rest: &str, text: &str) -> Result<(), String> {
         let Some((what, kind)) = rest.split_once('.') else {
             return Err("the key must end in .GROUP_KIND, or in .KIND for the core group".to_owned());
         };
@@ -209,7 +209,7 @@ fn value(text: &str) -> Result<Value, String> {
     yaml::value(text).map_err(|error| error.to_string())
 }
 
-fn texts(entry: &Value, key: &str) -> Vec<String> {
+fn string_list(entry: &Value, key: &str) -> Vec<String> {
     let items = entry.get(key).and_then(Value::as_array).into_iter().flatten();
     items.filter_map(Value::as_str).map(str::to_owned).collect()
 }
@@ -219,7 +219,7 @@ fn filters(text: &str) -> Result<Vec<Filter>, String> {
         Value::Null => Ok(Vec::new()),
         Value::Array(entries) => Ok(entries
             .iter()
-            .map(|entry| Filter { groups: texts(entry, "apiGroups"), kinds: texts(entry, "kinds") })
+            .map(|entry| Filter { groups: string_list(entry, "apiGroups"), kinds: string_list(entry, "kinds") })
             .collect()),
         _ => Err("expected a YAML list of entries with the fields apiGroups, kinds and clusters".to_owned()),
     }
@@ -252,7 +252,7 @@ fn ignored(name: &str, text: &str) -> Result<Value, String> {
     };
     let mut entry = json!({"group": group, "kind": kind});
     for key in ["jsonPointers", "jqPathExpressions", "managedFieldsManagers"] {
-        json::set(&mut entry, &[key], json!(texts(&value, key)));
+        json::set(&mut entry, &[key], json!(string_list(&value, key)));
     }
     Ok(entry)
 }
@@ -321,7 +321,7 @@ mod tests {
         assert_eq!(read.problems().len(), 4, "{:?}", read.problems());
         assert!(read.problems().iter().all(|problem| problem.starts_with("argocd-cm, resource.")));
         assert!(read.health_script(&object("v1", "ConfigMap")).is_some());
-        assert!(read.objection().is_some_and(|problem| problem.contains("resource.exclusions")));
+        assert!(read.exclusion_error().is_some_and(|problem| problem.contains("resource.exclusions")));
     }
 
     #[test]

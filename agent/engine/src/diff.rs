@@ -19,12 +19,12 @@ use serde_json::{Map, Value};
 use windlass_protocol::{ids::Digest, manifest};
 
 pub use self::{
-    ignore::{IGNORE_FAILED, IgnoreRules, Ignored},
+    ignore::{IGNORE_FAILED, IgnoreRules, IgnoredFields},
     replicas::{REPLICAS, keep_replicas},
-    respect::Writing,
+    respect::WriteMethod,
 };
 pub(crate) use self::{
-    lists::{Doubled, doubled_keys, list_keys},
+    lists::{DuplicateKey, duplicate_keys, list_keys},
     replicas::{changes_replicas, leave_replicas},
 };
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
     prepare, quantity,
 };
 use defaults::Defaults;
-use fields::Owned;
+use fields::OwnedFields;
 
 /// The fields in which a live object differs from its manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub fn compare(desired: &Value, live: &Value, predicted: Option<&Value>, max: us
     let Some(predicted) = predicted else {
         return compare_owned(desired, live, fields::owned_by_us(live), max);
     };
-    let mut walk = Walk::new(live, max);
+    let mut walk = DiffWalker::new(live, max);
     walk.exact(&normalize::stable(predicted), &normalize::stable(live));
     walk.found
 }
@@ -88,11 +88,11 @@ pub fn compare(desired: &Value, live: &Value, predicted: Option<&Value>, max: us
 /// Compares a manifest with an object that another tool created. The fields in `inherited` are treated as owned by
 /// Windlass ([`crate::takeover::inherited`]).
 pub(crate) fn compare_inherited(desired: &Value, live: &Value, inherited: &Value, max: usize) -> Difference {
-    compare_owned(desired, live, Owned::of(inherited), max)
+    compare_owned(desired, live, OwnedFields::of(inherited), max)
 }
 
-fn compare_owned(desired: &Value, live: &Value, owned: Owned<'_>, max: usize) -> Difference {
-    let mut walk = Walk::new(live, max);
+fn compare_owned(desired: &Value, live: &Value, owned: OwnedFields<'_>, max: usize) -> Difference {
+    let mut walk = DiffWalker::new(live, max);
     let (Value::Object(desired_map), Value::Object(live_map)) = (desired, live) else {
         walk.note(Some(live));
         return walk.found;
@@ -105,7 +105,7 @@ fn compare_owned(desired: &Value, live: &Value, owned: Owned<'_>, max: usize) ->
         walk.under(Step::Key(key), |walk| walk.field(key, Some(value), live_map.get(key), owned.child(key), 0));
     }
     walk.removed(desired_map, live_map, owned, 0);
-    let over_us = fields::applied_over_us(live);
+    let over_us = fields::kubectl_applied_fields(live);
     if over_us.is_known() {
         walk.removed(desired_map, live_map, over_us, 0);
         for (key, value) in desired_map.iter().filter(|(key, _)| !matches!(key.as_str(), "apiVersion" | "kind")) {
@@ -122,15 +122,15 @@ fn is_aggregated(desired: &Value) -> bool {
 
 /// One segment of the path to a field.
 #[derive(Clone, Debug)]
-enum Step<'a> {
+enum PathSegment<'a> {
     Key(&'a str),
     Index(usize),
 }
 
 /// The state of a recursive comparison of a manifest with its live object.
 #[derive(Debug)]
-struct Walk<'a> {
-    path: Vec<Step<'a>>,
+struct DiffWalker<'a> {
+    path: Vec<PathSegment<'a>>,
     found: Difference,
     max: usize,
     secret: bool,
@@ -139,7 +139,7 @@ struct Walk<'a> {
     defaults: Defaults,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> DiffWalker<'a> {
     fn new(live: &Value, max: usize) -> Self {
         Self {
             path: Vec::new(),
@@ -151,7 +151,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn under(&mut self, step: Step<'a>, visit: impl FnOnce(&mut Self)) {
+    fn under(&mut self, step: PathSegment<'a>, visit: impl FnOnce(&mut Self)) {
         self.path.push(step);
         visit(self);
         self.path.pop();
@@ -193,7 +193,7 @@ impl<'a> Walk<'a> {
         key: &'a str,
         desired: Option<&'a Value>,
         live: Option<&'a Value>,
-        owned: Owned<'a>,
+        owned: OwnedFields<'a>,
         depth: usize,
     ) {
         let Some(desired) = desired else { return };
@@ -206,7 +206,7 @@ impl<'a> Walk<'a> {
         match (desired, live) {
             (_, None | Some(Value::Null)) => {
                 let text_map = STRING_MAPS.contains(&self.parent_key(1));
-                if text_map || !is_unset(key, desired) || is_chosen(key, desired) {
+                if text_map || !is_unset(key, desired) || is_significant_when_empty(key, desired) {
                     self.note(live);
                 }
             }
@@ -224,7 +224,7 @@ impl<'a> Walk<'a> {
         &mut self,
         desired: &'a Map<String, Value>,
         live: &'a Map<String, Value>,
-        owned: Owned<'a>,
+        owned: OwnedFields<'a>,
         depth: usize,
     ) {
         for (key, value) in desired {
@@ -261,7 +261,7 @@ impl<'a> Walk<'a> {
         &mut self,
         desired: &'a Map<String, Value>,
         live: &'a Map<String, Value>,
-        owned: Owned<'a>,
+        owned: OwnedFields<'a>,
         depth: usize,
     ) {
         if depth > DEPTH_MAX {
@@ -291,7 +291,7 @@ impl<'a> Walk<'a> {
 
     /// Records a live value that Windlass owns but the manifest does not set. Only owned leaf fields are recorded.
     /// `beside` is the map that contains the value.
-    fn leftover(&mut self, live: &'a Value, beside: &'a Map<String, Value>, owned: Owned<'a>, depth: usize) {
+    fn leftover(&mut self, live: &'a Value, beside: &'a Map<String, Value>, owned: OwnedFields<'a>, depth: usize) {
         if self.defaults.has(&self.path, live, beside) {
             return;
         }
@@ -396,10 +396,10 @@ fn is_unset(key: &str, value: &Value) -> bool {
 
 /// Returns whether an empty map is significant by its presence. For example, `emptyDir: {}` selects a volume type and
 /// `podSelector: {}` selects all Pods.
-fn is_chosen(key: &str, value: &Value) -> bool {
+fn is_significant_when_empty(key: &str, value: &Value) -> bool {
     match value {
         Value::Object(map) if map.is_empty() => !STRING_MAPS.contains(&key) && !QUANTITY_MAPS.contains(&key),
-        Value::Object(map) => map.iter().any(|(key, value)| is_chosen(key, value)),
+        Value::Object(map) => map.iter().any(|(key, value)| is_significant_when_empty(key, value)),
         _ => false,
     }
 }

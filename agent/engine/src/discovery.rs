@@ -35,13 +35,13 @@ impl GroupKind {
 /// The kinds that one API server serves, according to API discovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kinds {
-    served: BTreeMap<GroupKind, Facts>,
+    served: BTreeMap<GroupKind, ServedKind>,
     unavailable: BTreeSet<String>,
 }
 
 /// The scope and served versions of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Facts {
+struct ServedKind {
     scope: Scope,
     /// The served versions, with the preferred version first.
     versions: Vec<String>,
@@ -57,7 +57,7 @@ impl Kinds {
     /// Adds a served version of a kind. The first version added becomes the preferred version.
     pub fn insert(&mut self, kind: GroupKind, scope: Scope, version: impl Into<String>) {
         let version = version.into();
-        let facts = self.served.entry(kind).or_insert_with(|| Facts { scope, versions: Vec::new() });
+        let facts = self.served.entry(kind).or_insert_with(|| ServedKind { scope, versions: Vec::new() });
         facts.scope = scope;
         if !facts.versions.contains(&version) {
             facts.versions.push(version);

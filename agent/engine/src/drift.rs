@@ -9,7 +9,7 @@ use crate::settings::Settings;
 
 /// The self-heal backoff state of one Application's resources.
 #[derive(Clone, Debug, Default)]
-pub struct Heals {
+pub struct SelfHealBackoff {
     recent: BTreeMap<ResourceKey, Heal>,
 }
 
@@ -19,7 +19,7 @@ struct Heal {
     last: Millis,
 }
 
-impl Heals {
+impl SelfHealBackoff {
     /// Returns the earliest time at which the resource may be self-healed again.
     #[must_use]
     pub fn due(&self, key: &ResourceKey, settings: &Settings) -> Millis {
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn repeated_self_heals_back_off() {
-        let (mut heals, settings, key) = (Heals::default(), Settings::default(), ResourceKey::default());
+        let (mut heals, settings, key) = (SelfHealBackoff::default(), Settings::default(), ResourceKey::default());
         assert_eq!(heals.due(&key, &settings), Millis(0));
         heals.note([&key], &settings, Millis(10_000));
         assert_eq!(heals.due(&key, &settings), Millis(12_000));

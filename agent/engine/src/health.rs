@@ -23,7 +23,7 @@ pub const WAIT_READY_ANNOTATION: &str = "windlass.io/wait-ready";
 
 /// The source of a health result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Basis {
+pub enum HealthSource {
     /// A built-in or custom health check for the kind.
     Rule,
     /// The `status.conditions` of a kind without a health check. A sync wave waits for such a resource only if it was
@@ -33,7 +33,7 @@ pub enum Basis {
 
 /// Returns the health of a live object, or `None` if its kind has no health status.
 #[must_use]
-pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, Basis)> {
+pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, HealthSource)> {
     if pair::is_terminating(live) {
         return Some((progressing(pending_deletion(live)), Basis::Rule));
     }
@@ -69,7 +69,7 @@ fn pending_deletion(live: &Value) -> String {
 
 /// Returns whether a resource is included in the Application's health.
 #[must_use]
-pub fn counts(object: &impl Metadata) -> bool {
+pub fn affects_application_health(object: &impl Metadata) -> bool {
     object.control_annotation(IGNORE_ANNOTATION) != Some("true")
 }
 

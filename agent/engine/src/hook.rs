@@ -99,7 +99,7 @@ pub fn delete_policy(manifest: &impl Metadata) -> DeletePolicy {
 
 /// Returns whether a hook is only configuration that stays in the cluster, such as a ConfigMap or a Role. Such hooks
 /// run no code, so a rollback can safely apply them again.
-pub(crate) fn is_passive(hook: &impl Metadata) -> bool {
+pub(crate) fn is_configuration_only(hook: &impl Metadata) -> bool {
     let is_read = matches!(
         (hook.group_version().0, hook.kind()),
         ("", "ConfigMap" | "Secret" | "ServiceAccount" | "LimitRange" | "ResourceQuota")
@@ -132,15 +132,15 @@ pub fn instance(manifest: &Value, run: &str) -> Value {
 
 /// Returns whether a live object has the hook finalizer of Windlass or Argo CD.
 #[must_use]
-pub fn is_held(live: &impl Metadata) -> bool {
-    live.finalizers().iter().any(|name| is_of_hooks(name))
+pub fn has_hook_finalizer(live: &impl Metadata) -> bool {
+    live.finalizers().iter().any(|name| is_hook_finalizer(name))
 }
 
 /// Returns the merge patch that removes the hook finalizers. The patch fails if the object has changed since it was
 /// read.
 #[must_use]
-pub fn releasing(live: &Value) -> Value {
-    let kept: Vec<&str> = manifest::finalizers(live).into_iter().filter(|name| !is_of_hooks(name)).collect();
+pub fn finalizer_removal_patch(live: &Value) -> Value {
+    let kept: Vec<&str> = manifest::finalizers(live).into_iter().filter(|name| !is_hook_finalizer(name)).collect();
     json!({"metadata": {
         "uid": json::text(live, &["metadata", "uid"]),
         "resourceVersion": json::text(live, &["metadata", "resourceVersion"]),
@@ -148,13 +148,13 @@ pub fn releasing(live: &Value) -> Value {
     }})
 }
 
-fn is_of_hooks(finalizer: &str) -> bool {
+fn is_hook_finalizer(finalizer: &str) -> bool {
     finalizer == FINALIZER || finalizer == ARGO_FINALIZER
 }
 
 /// Whether a hook's containers have started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub enum HookStart {
     /// A container is running or has run.
     Begun,
     /// No container has run yet, but one may start at any time.
@@ -165,7 +165,7 @@ pub enum Start {
 
 /// Returns whether a hook has started. `pods` are the Pods that it controls; a hook that is itself a Pod needs none.
 #[must_use]
-pub fn start(hook: &Value, pods: &[Arc<Value>]) -> Start {
+pub fn start(hook: &Value, pods: &[Arc<Value>]) -> HookStart {
     let counted = ["succeeded", "failed"]
         .iter()
         .any(|field| json::at(hook, &["status", field]).and_then(Value::as_i64).is_some_and(|count| count > 0));
@@ -173,7 +173,7 @@ pub fn start(hook: &Value, pods: &[Arc<Value>]) -> Start {
         return Start::Begun;
     }
     let own = (manifest::kind(hook) == "Pod").then_some(hook);
-    let starts: Vec<Start> = own.into_iter().chain(pods.iter().map(|pod| &**pod)).map(start_of_pod).collect();
+    let starts: Vec<HookStart> = own.into_iter().chain(pods.iter().map(|pod| &**pod)).map(start_of_pod).collect();
     if starts.contains(&Start::Begun) {
         Start::Begun
     } else if starts.contains(&Start::Stuck) {
@@ -183,7 +183,7 @@ pub fn start(hook: &Value, pods: &[Arc<Value>]) -> Start {
     }
 }
 
-fn start_of_pod(pod: &Value) -> Start {
+fn start_of_pod(pod: &Value) -> HookStart {
     let containers = |field: &str| json::at(pod, &["status", field]).and_then(Value::as_array).into_iter().flatten();
     let all: Vec<&Value> = containers("initContainerStatuses").chain(containers("containerStatuses")).collect();
     let has_run = |container: &&Value| {
@@ -252,15 +252,15 @@ mod tests {
         let mut hook = with(json!({}));
         hook["metadata"]["finalizers"] = json!(["example.com/own"]);
         let mut live = instance(&hook, "shop/7/0/0");
-        assert!(is_held(&live) && !is_held(&hook));
+        assert!(has_hook_finalizer(&live) && !has_hook_finalizer(&hook));
         live["metadata"]["finalizers"].as_array_mut().unwrap().push(json!(ARGO_FINALIZER));
-        assert_eq!(releasing(&live)["metadata"]["finalizers"], json!(["example.com/own"]));
+        assert_eq!(finalizer_removal_patch(&live)["metadata"]["finalizers"], json!(["example.com/own"]));
     }
 
     #[test]
     fn the_start_of_a_hook_is_read_from_its_pods() {
         let job = json!({"kind": "Job", "status": {"active": 1}});
-        let check = |status: Value, expected: Start| {
+        let check = |status: Value, expected: HookStart| {
             let pod = json!({"kind": "Pod", "status": status});
             assert_eq!(start(&job, &[Arc::new(pod.clone())]), expected, "{pod}");
             assert_eq!(start(&pod, &[]), expected, "{pod}");

@@ -55,6 +55,6 @@ pub use self::{
     packed::Packed,
     resume::ResumePoint,
     settings::{Environment, Settings},
-    status::{End, StatusView},
+    status::{DeletionProgress, StatusView},
     sync::Reconciler,
 };

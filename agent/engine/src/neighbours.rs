@@ -10,23 +10,23 @@ use crate::action::{Failure, FailureReason};
 
 /// The delay before a deleted Application's resources are deleted. Renaming an Application deletes one and creates
 /// another, in either order.
-const MOMENT: Millis = Millis::from_secs(2);
+const RENAME_GRACE: Millis = Millis::from_secs(2);
 /// The delay before a resource that may contain data is pruned. If a commit moves it to a new Application, the agent
 /// learns of the removal first.
-const COMMIT: Millis = Millis::from_secs(5);
+const DATA_MOVE_GRACE: Millis = Millis::from_secs(5);
 /// The delay before an automatic prune. The agent learns that another Application cannot be rendered shortly after the
 /// commit that broke it.
-const NEWS: Millis = Millis::from_secs(1);
+const RENDER_ERROR_GRACE: Millis = Millis::from_secs(1);
 
 /// The state of the Application that is about to delete a resource.
 #[derive(Clone, Copy, Debug)]
-pub struct Leaver {
+pub struct DeletingApplication {
     /// The time since the Application's desired state last changed.
     pub unchanged_for: Millis,
     /// The time since the deletion of the Application began, or `None` if it is not being deleted.
-    pub ending_for: Option<Millis>,
+    pub deleting_for: Option<Millis>,
     /// Whether a user requested the sync or the deletion of the Application.
-    pub is_asked_for: bool,
+    pub is_requested: bool,
     /// Whether a user approved pruning for these manifests (`--approve-prune`).
     pub is_approved: bool,
 }
@@ -43,12 +43,12 @@ pub struct Neighbour<'a> {
     /// the manifests are loading.
     pub wants: Option<bool>,
     /// The reason why this Application's current manifests are unknown, if they are.
-    pub ignorance: Option<Ignorance>,
+    pub unknown_reason: Option<UnknownManifestsReason>,
 }
 
 /// The reason why an Application's current manifests are unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ignorance {
+pub enum UnknownManifestsReason {
     /// The Application has never been rendered successfully.
     NeverRead,
     /// The Application's latest commit fails to render.
@@ -60,7 +60,7 @@ pub enum Ignorance {
     Resumed,
 }
 
-impl Ignorance {
+impl UnknownManifestsReason {
     const fn as_str(self) -> &'static str {
         match self {
             Self::NeverRead => "whose manifests have never been rendered successfully",
@@ -73,7 +73,7 @@ impl Ignorance {
 
 /// Whether another Application's manifests contain a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum MoveCheck {
     Yes,
     No,
     /// Not known yet, for a temporary reason. Contains the message for the user.
@@ -82,14 +82,14 @@ pub enum Wanted {
     Perhaps(String),
 }
 
-impl Wanted {
+impl MoveCheck {
     /// Returns the failure that blocks the deletion while the result is unknown. A manual sync fails if a user must
     /// intervene; every other deletion is retried.
     #[must_use]
-    pub fn failure(self, leaver: Leaver) -> Option<Failure> {
+    pub fn failure(self, leaver: DeletingApplication) -> Option<Failure> {
         match self {
             Self::Yes | Self::No => None,
-            Self::Perhaps(message) if leaver.is_asked_for && leaver.ending_for.is_none() => {
+            Self::Perhaps(message) if leaver.is_requested && leaver.deleting_for.is_none() => {
                 Some(Failure::new(FailureReason::Rejected, message))
             }
             Self::Perhaps(message) | Self::Unknown(message) => Some(Failure::new(FailureReason::NotYet, message)),
@@ -110,21 +110,21 @@ pub fn are_siblings(told: &str, other: &str, other_was_told: &str) -> bool {
 /// Returns whether another Application's manifests contain the resource. `newcomers` lists the name and namespace of
 /// each new Application that has not been rendered for this cluster yet.
 #[must_use]
-pub fn wanted<'a>(
+pub fn check_moved<'a>(
     object: &ResourceKey,
-    leaver: Leaver,
+    leaver: DeletingApplication,
     neighbours: impl Iterator<Item = Neighbour<'a>>,
     newcomers: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Wanted {
-    if let Some(why) = newcomer(object, leaver, newcomers) {
+) -> MoveCheck {
+    if let Some(why) = wait_for_new_application(object, leaver, newcomers) {
         return Wanted::Unknown(why);
     }
     let holds_data = may_hold_data(object);
-    let is_held = |ignorance: &Ignorance, is_here: bool| match (ignorance, leaver.ending_for) {
+    let is_held = |ignorance: &UnknownManifestsReason, is_here: bool| match (ignorance, leaver.deleting_for) {
         // The Application's directory may have been renamed, which moves all its resources.
         (Ignorance::NeverRead, Some(_)) => is_here || holds_data,
         (Ignorance::NeverRead, None) => !leaver.is_approved || holds_data,
-        (_, None) => !leaver.is_asked_for || holds_data,
+        (_, None) => !leaver.is_requested || holds_data,
         // The user chose to delete everything. Only data waits, because it may have moved to the Application that fails
         // to render.
         (Ignorance::Unreadable | Ignorance::Resumed, Some(_)) => holds_data,
@@ -143,15 +143,16 @@ pub fn wanted<'a>(
             Some(false) => {
                 let is_here = !object.namespace.is_empty() && other.is_near;
                 // An Application can stay skipped indefinitely, so only resources that may contain data wait for it.
-                let moves = |why: &Ignorance| other.is_sibling && (*why != Ignorance::LeftAlone || holds_data);
-                let holds = |why: &Ignorance| (is_here || moves(why)) && is_held(why, is_here);
-                if let Some(why) = other.ignorance.filter(|why| wanted == Wanted::No && holds(why)) {
+                let moves =
+                    |why: &UnknownManifestsReason| other.is_sibling && (*why != Ignorance::LeftAlone || holds_data);
+                let holds = |why: &UnknownManifestsReason| (is_here || moves(why)) && is_held(why, is_here);
+                if let Some(why) = other.unknown_reason.filter(|why| wanted == Wanted::No && holds(why)) {
                     let mut message = format!(
                         "not deleted: the resource may have moved to Application {}, {}",
                         other.name,
                         why.as_str()
                     );
-                    if leaver.is_asked_for && leaver.ending_for.is_none() && !holds_data {
+                    if leaver.is_requested && leaver.deleting_for.is_none() && !holds_data {
                         message.push_str(". To prune it anyway, sync with --approve-prune");
                     }
                     let passes = why == Ignorance::Resumed;
@@ -164,22 +165,22 @@ pub fn wanted<'a>(
 }
 
 /// Returns a message if the deletion must wait because the resource may belong to a new Application.
-fn newcomer<'a>(
+fn wait_for_new_application<'a>(
     object: &ResourceKey,
-    leaver: Leaver,
+    leaver: DeletingApplication,
     mut newcomers: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Option<String> {
-    let is_early = match leaver.ending_for {
-        Some(ended) => ended < MOMENT,
-        None if may_hold_data(object) => leaver.unchanged_for < COMMIT,
-        None => !leaver.is_asked_for && leaver.unchanged_for < NEWS,
+    let is_early = match leaver.deleting_for {
+        Some(ended) => ended < RENAME_GRACE,
+        None if may_hold_data(object) => leaver.unchanged_for < DATA_MOVE_GRACE,
+        None => !leaver.is_requested && leaver.unchanged_for < RENDER_ERROR_GRACE,
     };
     if is_early {
         // The message is empty because this short delay is not worth reporting.
         return Some(String::new());
     }
     let is_near = |namespace: &str| object.namespace.is_empty() || namespace == object.namespace;
-    let is_held = leaver.ending_for.is_some() || may_hold_data(object);
+    let is_held = leaver.deleting_for.is_some() || may_hold_data(object);
     let (name, _) = newcomers.find(|(_, namespace)| is_held && is_near(namespace))?;
     Some(format!(
         "not deleted: the resource may have moved to the new Application {name}, which has not been rendered yet. \

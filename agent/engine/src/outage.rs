@@ -10,7 +10,7 @@ use crate::status::StatusView;
 
 /// How long the last observed status is still reported during an outage. An API server normally restarts faster than
 /// this.
-pub const TRUSTED: Millis = Millis(45_000);
+pub const STATUS_GRACE: Millis = Millis(45_000);
 
 /// The start time and first error of the current API server outage, if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,18 +36,18 @@ impl Outage {
     /// Returns the time at which the last observed status expires, or `None` if there is no outage.
     #[must_use]
     pub fn due(&self) -> Option<Millis> {
-        self.0.as_ref().map(|(since, _)| since.plus(TRUSTED))
+        self.0.as_ref().map(|(since, _)| since.plus(STATUS_GRACE))
     }
 
-    /// Returns the error of the current outage once it has lasted for [`TRUSTED`].
+    /// Returns the error of the current outage once it has lasted for [`STATUS_GRACE`].
     #[must_use]
     pub fn error(&self, now: Millis) -> Option<&str> {
-        self.0.as_ref().filter(|(since, _)| since.plus(TRUSTED) <= now).map(|(_, error)| &**error)
+        self.0.as_ref().filter(|(since, _)| since.plus(STATUS_GRACE) <= now).map(|(_, error)| &**error)
     }
 }
 
 /// Sets the sync and health status to Unknown and adds `error` as a condition, because the cluster cannot be observed.
-pub fn blind(view: &mut StatusView, error: &str) {
+pub fn mark_unobservable(view: &mut StatusView, error: &str) {
     (view.sync, view.health) = (SyncStatus::Unknown, HealthStatus::Unknown);
     error.clone_into(&mut view.message);
     view.conditions.push(Condition::new(conditions::COMPARISON_ERROR, error));

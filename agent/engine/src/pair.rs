@@ -30,12 +30,12 @@ pub enum Owner {
 /// For cluster-scoped objects any namespace is accepted, because Argo CD writes the destination namespace there.
 #[must_use]
 pub fn tracked_by(live: &impl Metadata) -> Option<&str> {
-    names_itself(live.control_annotation(TRACKING_ANNOTATION)?, &live.key())
+    application_of_tracking_id(live.control_annotation(TRACKING_ANNOTATION)?, &live.key())
 }
 
 /// Returns the Application name from a tracking ID, if the ID refers to the object with this key.
 #[must_use]
-pub fn names_itself<'a>(tracking: &'a str, key: &ResourceKey) -> Option<&'a str> {
+pub fn application_of_tracking_id<'a>(tracking: &'a str, key: &ResourceKey) -> Option<&'a str> {
     let mut parts = tracking.splitn(3, ':');
     let (application, kind, name) = (parts.next()?, parts.next()?, parts.next()?);
     let (group, kind) = kind.split_once('/')?;
@@ -77,7 +77,7 @@ pub fn is_terminating(live: &impl Metadata) -> bool {
 /// Returns the merge patch that removes the tracking annotation, owner label and Windlass finalizers. The patch fails
 /// if the object has changed since it was read. Returns `None` if another Application now tracks the object.
 #[must_use]
-pub fn untracking(live: &Value, application: &str) -> Option<Value> {
+pub fn untracking_patch(live: &Value, application: &str) -> Option<Value> {
     if tracked_by(live).is_some_and(|tracker| tracker != application) {
         return None;
     }
@@ -106,18 +106,18 @@ mod tests {
     #[test]
     fn untracking_keeps_foreign_finalizers() {
         let live = json!({"metadata": {"uid": "u", "resourceVersion": "7", "finalizers": ["a/b", "windlass.io/hook"]}});
-        let patch = untracking(&live, "shop").unwrap();
+        let patch = untracking_patch(&live, "shop").unwrap();
         assert_eq!(patch["metadata"]["finalizers"], json!(["a/b"]));
         assert_eq!(patch["metadata"]["labels"], json!({OWNER_LABEL: null}));
         let live = json!({"metadata": {"uid": "u", "finalizers": ["a/b"]}});
-        assert!(untracking(&live, "shop").unwrap()["metadata"].get("finalizers").is_none());
+        assert!(untracking_patch(&live, "shop").unwrap()["metadata"].get("finalizers").is_none());
     }
 
     #[test]
     fn an_object_tracked_by_another_application_is_not_untracked() {
         let live = tracked("new:/ConfigMap:n/a");
-        assert_eq!(untracking(&live, "old"), None);
-        assert!(untracking(&live, "new").is_some());
+        assert_eq!(untracking_patch(&live, "old"), None);
+        assert!(untracking_patch(&live, "new").is_some());
     }
 
     fn tracked(id: &str) -> Value {

@@ -40,7 +40,7 @@ pub(crate) const POLICY_RULES: [&str; 2] = ["ingress", "egress"];
 
 /// Sets `rollingUpdate` to null if the workload uses another update strategy. The API server defaulted that field for
 /// the previous strategy, and rejects the combination.
-pub fn give_up_defaults(object: &mut Value) {
+pub fn clear_rolling_update(object: &mut Value) {
     let field = match windlass_protocol::manifest::kind(object) {
         "Deployment" => "strategy",
         "DaemonSet" | "StatefulSet" => "updateStrategy",
@@ -56,9 +56,9 @@ pub fn give_up_defaults(object: &mut Value) {
 
 /// Copies cluster-assigned fields from the live object if the manifest omits them. Without them, a replace would be
 /// rejected or would unbind a volume from its claim.
-pub fn keep_given(object: &mut Value, live: &Value) {
+pub fn keep_cluster_assigned_fields(object: &mut Value, live: &Value) {
     let kind = windlass_protocol::manifest::kind(object).to_owned();
-    for (_, path) in GIVEN.iter().filter(|(of, _)| *of == kind) {
+    for (_, path) in CLUSTER_ASSIGNED_FIELDS.iter().filter(|(of, _)| *of == kind) {
         if json::at(object, path).is_none()
             && let Some(value) = json::at(live, path)
         {
@@ -69,7 +69,7 @@ pub fn keep_given(object: &mut Value, live: &Value) {
 
 /// The cluster-assigned fields that a replace must include in Kubernetes 1.36, by kind. Fields that the API server
 /// preserves itself, such as a Service's IP addresses, are not listed.
-const GIVEN: [(&str, &[&str]); 8] = [
+const CLUSTER_ASSIGNED_FIELDS: [(&str, &[&str]); 8] = [
     ("PersistentVolumeClaim", &["spec", "volumeName"]),
     ("PersistentVolumeClaim", &["spec", "storageClassName"]),
     ("PersistentVolume", &["spec", "claimRef"]),

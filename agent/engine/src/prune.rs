@@ -7,7 +7,7 @@ use crate::{metadata::Metadata, options::SyncOptions, pair, settings::Settings};
 
 /// Whether a resource may be pruned or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DeletionPermission {
     /// The resource may be deleted.
     Allowed,
     /// The resource must be kept, for example because of `Prune=false` or because another object controls it.
@@ -18,7 +18,7 @@ pub enum Verdict {
 
 /// Returns whether a resource that is no longer in Git may be pruned, according to its own and the sync's options.
 #[must_use]
-pub fn verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
+pub fn prune_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPermission {
     if pair::is_controlled(live) || helm_keeps(live) {
         return Verdict::Kept;
     }
@@ -32,7 +32,7 @@ pub fn verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
 /// Returns whether a resource may be deleted together with its Application. As in Argo CD, CRDs are kept, because
 /// deleting one deletes every custom resource of its kind.
 #[must_use]
-pub fn delete_verdict(live: &impl Metadata, sync: &SyncOptions) -> Verdict {
+pub fn delete_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPermission {
     let defines = live.kind() == "CustomResourceDefinition";
     if pair::is_controlled(live) || helm_keeps(live) || defines {
         return Verdict::Kept;
@@ -82,16 +82,19 @@ mod tests {
     fn options_and_owners_keep_objects() {
         let none = SyncOptions::default();
         let with = |text: &str| json!({"metadata": {"annotations": {crate::options::OPTIONS_ANNOTATION: text}}});
-        assert_eq!(verdict(&json!({}), &none), Verdict::Allowed);
-        assert_eq!(verdict(&with("Prune=false"), &none), Verdict::Kept);
-        assert_eq!(verdict(&with("Prune=confirm"), &none), Verdict::NeedsConfirmation);
-        assert_eq!(verdict(&json!({"metadata": {"ownerReferences": [{"controller": true}]}}), &none), Verdict::Kept);
-        assert_eq!(delete_verdict(&with("Delete=false"), &none), Verdict::Kept);
+        assert_eq!(prune_permission(&json!({}), &none), Verdict::Allowed);
+        assert_eq!(prune_permission(&with("Prune=false"), &none), Verdict::Kept);
+        assert_eq!(prune_permission(&with("Prune=confirm"), &none), Verdict::NeedsConfirmation);
+        assert_eq!(
+            prune_permission(&json!({"metadata": {"ownerReferences": [{"controller": true}]}}), &none),
+            Verdict::Kept
+        );
+        assert_eq!(delete_permission(&with("Delete=false"), &none), Verdict::Kept);
         let kept = json!({"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}});
-        assert_eq!((verdict(&kept, &none), delete_verdict(&kept, &none)), (Verdict::Kept, Verdict::Kept));
+        assert_eq!((prune_permission(&kept, &none), delete_permission(&kept, &none)), (Verdict::Kept, Verdict::Kept));
         let definition = json!({"kind": "CustomResourceDefinition"});
         assert_eq!(
-            (verdict(&definition, &none), delete_verdict(&definition, &none)),
+            (prune_permission(&definition, &none), delete_permission(&definition, &none)),
             (Verdict::Allowed, Verdict::Kept)
         );
     }

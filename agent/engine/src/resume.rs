@@ -45,13 +45,13 @@ pub struct ResumePoint {
     /// The cascade mode, once the Application is being deleted.
     pub ending: Option<Cascade>,
     /// The current stage of the Application's deletion.
-    pub end_stage: EndStage,
+    pub end_stage: DeletionStage,
     /// The last applied bundle, if it has `PreDelete` or `PostDelete` hooks. Its manifests are kept so that those hooks
     /// can run.
     pub farewell: Option<BundleRef>,
     /// The changes that a rollback of the current rollout must undo.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub undo: Option<Undo>,
+    pub undo: Option<RollbackChanges>,
     /// The resources whose pruning was postponed because the rollout could still be rolled back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<ResourceKey>,
@@ -64,13 +64,13 @@ pub struct ResumePoint {
     pub adopted_after: Option<Digest>,
     /// The resources that were already unhealthy before the latest revision was rolled out.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub sickness: Option<Sickness>,
+    pub sickness: Option<BaselineHealth>,
 }
 
 /// The resources that were already unhealthy when the first revision after the last good one was rolled out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Sickness {
+pub struct BaselineHealth {
     /// The released bundle for which `objects` was recorded.
     pub release: Digest,
     /// The last good bundle at that time. Until it changes, newly unhealthy resources are attributed to the rollouts
@@ -79,12 +79,12 @@ pub struct Sickness {
     /// Whether no unverified revision remains in the cluster, so that the next rollout records a new baseline.
     pub is_settled: bool,
     /// The unhealthy resources and how long each is exempt, sorted by key.
-    pub objects: Vec<(ResourceKey, Excuse)>,
+    pub objects: Vec<(ResourceKey, HealthExemption)>,
 }
 
 /// How long a rollout ignores a resource that was already unhealthy before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Excuse {
+pub enum HealthExemption {
     /// The resource is not ignored, because the rollout changed it.
     Void,
     /// Ignored while it keeps this status: a suspended resource, a Service or Ingress without an address, or a Job
@@ -99,7 +99,7 @@ pub enum Excuse {
 /// The changes of unverified revisions that applying the previous bundle would not revert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Undo {
+pub struct RollbackChanges {
     /// The bundle that a rollback would apply.
     pub to: Digest,
     /// The resources that the unverified revisions created.
@@ -110,7 +110,7 @@ pub struct Undo {
 
 /// The stages of deleting an Application, in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum EndStage {
+pub enum DeletionStage {
     /// The `PreDelete` hooks are running.
     PreDelete,
     /// The resources are being deleted.
@@ -185,12 +185,12 @@ pub struct RunningPoint {
     pub prunes_last: bool,
     /// The reason why the operation must stop early, if it must.
     #[serde(default)]
-    pub stop: Option<Stop>,
+    pub stop: Option<StopReason>,
 }
 
 /// The reason why an operation is stopped before it completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stop {
+pub enum StopReason {
     /// A user terminated the operation.
     Terminated,
     /// Another operation was requested.
@@ -199,7 +199,7 @@ pub enum Stop {
     Released,
 }
 
-impl Stop {
+impl StopReason {
     /// Returns the final message of the stopped operation.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

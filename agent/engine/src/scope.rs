@@ -17,7 +17,7 @@ use windlass_protocol::{
 
 use crate::{
     customizations::Customizations,
-    diff::{self, Doubled},
+    diff::{self, DuplicateKey},
     discovery::{GroupKind, Kinds, Scope},
     hook::{self, Role},
     metadata::Metadata as _,
@@ -29,7 +29,7 @@ use crate::{
 
 /// One manifest of a bundle, resolved for the destination cluster.
 #[derive(Clone, PartialEq)]
-pub struct Item {
+pub struct ResolvedManifest {
     /// The resource's key. The name is empty for a hook with `generateName`, which gets a name for each run.
     pub key: ResourceKey,
     /// The manifest's API version, without the group.
@@ -42,7 +42,7 @@ pub struct Item {
     pub is_forbidden: bool,
 }
 
-impl fmt::Debug for Item {
+impl fmt::Debug for ResolvedManifest {
     /// Omits the manifest, which may be a Secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Item").field("key", &self.key).field("denied", &self.denied).finish_non_exhaustive()
@@ -51,11 +51,11 @@ impl fmt::Debug for Item {
 
 /// A bundle's manifests, resolved for the destination cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Placed {
+pub struct ResolvedBundle {
     /// The resources that are not hooks.
-    pub items: BTreeMap<ResourceKey, Item>,
+    pub items: BTreeMap<ResourceKey, ResolvedManifest>,
     /// The hooks and their phases, in the order in which they were rendered.
-    pub hooks: Vec<(Item, Vec<Phase>)>,
+    pub hooks: Vec<(ResolvedManifest, Vec<Phase>)>,
     /// The manifests that are neither applied nor pruned.
     pub skipped: Vec<ResourceKey>,
     /// The workloads that a HorizontalPodAutoscaler in this bundle targets.
@@ -74,7 +74,7 @@ pub struct Placed {
 
 /// The destination and the rules used to resolve a bundle's manifests.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct ResolveContext<'a> {
     /// The Application's destination namespace.
     pub namespace: &'a str,
     /// The Application's name in tracking annotations.
@@ -88,13 +88,13 @@ pub struct Place<'a> {
 
 /// Resolves a bundle's manifests for the destination cluster.
 #[must_use]
-pub fn place(manifests: &[Value], place: &Place<'_>) -> Placed {
-    place_packed(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place)
+pub fn resolve_bundle(manifests: &[Value], place: &ResolveContext<'_>) -> ResolvedBundle {
+    resolve_packed_bundle(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place)
 }
 
-/// Resolves packed manifests like [`place`], parsing only one at a time to limit memory.
-pub(crate) fn place_packed(manifests: &[Packed], place: &Place<'_>) -> Placed {
-    let mut placed = Placed { complete: true, permitted: place.permitted.clone(), ..Placed::default() };
+/// Resolves packed manifests like [`resolve_bundle`], parsing only one at a time to limit memory.
+pub(crate) fn resolve_packed_bundle(manifests: &[Packed], place: &ResolveContext<'_>) -> ResolvedBundle {
+    let mut placed = ResolvedBundle { complete: true, permitted: place.permitted.clone(), ..ResolvedBundle::default() };
     placed.defines = manifests.iter().filter_map(Packed::defined_kind).cloned().collect();
     for manifest in manifests {
         add(&mut placed, manifest, place);
@@ -121,7 +121,7 @@ pub(crate) fn autoscaled(object: &Value) -> Option<ResourceKey> {
     })
 }
 
-fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
+fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>) {
     let (raw, manifest) = (packed.key(), packed.parse());
     let (_, version) = packed.group_version();
     let role = hook::role(packed);
@@ -138,7 +138,7 @@ fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
     let defined = placed.defines.get(&kind).copied();
     // As in Argo CD, an unknown kind is assumed to be namespaced.
     let scope = place.kinds.scope(&kind).or(defined).unwrap_or(Scope::Namespaced);
-    let misshapen = manifest::misshapen_values(&manifest).map(|(_, words)| words);
+    let misshapen = manifest::malformed_secret_field(&manifest).map(|(_, words)| words);
     let mut object = normalize::into_desired(manifest);
     match scope {
         Scope::Cluster => {
@@ -159,9 +159,9 @@ fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
         placed.skipped.push(key);
         return;
     }
-    placed.conditions.extend(doubled(&key, &object));
+    placed.conditions.extend(duplicate_key_warning(&key, &object));
     let checked = place.permitted.check(&key.group, &key.kind, scope, &key.namespace);
-    let objection = place.customizations.objection().map(str::to_owned);
+    let objection = place.customizations.exclusion_error().map(str::to_owned);
     placed.complete &= objection.is_none();
     let is_known = place.kinds.scope(&kind).is_some() || defined.is_some();
     let homeless = (is_known && scope == Scope::Namespaced && key.namespace.is_empty()).then(|| {
@@ -169,8 +169,13 @@ fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
     });
     let is_forbidden = checked.is_err();
     let denied = objection.or(homeless).or(misshapen).or_else(|| checked.err().map(|denied| denied.to_string()));
-    let item =
-        Item { key: key.clone(), version: version.to_owned(), manifest: packed.repack(&object), denied, is_forbidden };
+    let item = ResolvedManifest {
+        key: key.clone(),
+        version: version.to_owned(),
+        manifest: packed.repack(&object),
+        denied,
+        is_forbidden,
+    };
     match role {
         Role::Skipped => placed.skipped.push(key),
         Role::Hook(phases) => placed.hooks.push((item, phases)),
@@ -185,9 +190,9 @@ fn add(placed: &mut Placed, packed: &Packed, place: &Place<'_>) {
 
 /// Returns a warning if a list has duplicate merge keys. Merge keys are known only for built-in types, so groups with a
 /// dot are not checked.
-fn doubled(key: &ResourceKey, object: &Value) -> Option<Condition> {
-    let lists = if key.group.contains('.') { Vec::new() } else { diff::doubled_keys(object) };
-    let Doubled { list, key: twice } = lists.first()?;
+fn duplicate_key_warning(key: &ResourceKey, object: &Value) -> Option<Condition> {
+    let lists = if key.group.contains('.') { Vec::new() } else { diff::duplicate_keys(object) };
+    let DuplicateKey { list, key: twice } = lists.first()?;
     let more = if lists.len() > 1 { format!(" (and {} more lists)", lists.len() - 1) } else { String::new() };
     let text = format!("{key}: {list} has duplicate entries for key {twice}, which server-side apply refuses{more}");
     Some(Condition::new(conditions::SOURCE_WARNING, text))
@@ -216,10 +221,13 @@ mod tests {
         }
     }
 
-    fn placed(bundle: &[Value], permitted: &Permitted) -> Placed {
+    fn placed(bundle: &[Value], permitted: &Permitted) -> ResolvedBundle {
         let (kinds, customizations) = (kinds(), Customizations::default());
         let (namespace, tracking_name) = ("dest", "shop");
-        place(bundle, &Place { namespace, tracking_name, permitted, kinds: &kinds, customizations: &customizations })
+        resolve_bundle(
+            bundle,
+            &ResolveContext { namespace, tracking_name, permitted, kinds: &kinds, customizations: &customizations },
+        )
     }
 
     fn object(api: &str, kind: &str, namespace: &str) -> Value {
@@ -232,9 +240,9 @@ mod tests {
         let place_in = |namespace: &str| {
             let bundle = [object("v1", "ConfigMap", "")];
             let tracking_name = "shop";
-            place(
+            resolve_bundle(
                 &bundle,
-                &Place {
+                &ResolveContext {
                     namespace,
                     tracking_name,
                     permitted: &permitted,
@@ -243,7 +251,7 @@ mod tests {
                 },
             )
         };
-        let denied = |placed: Placed| placed.items.into_values().next().unwrap().denied.unwrap_or_default();
+        let denied = |placed: ResolvedBundle| placed.items.into_values().next().unwrap().denied.unwrap_or_default();
         assert!(denied(place_in("")).starts_with("Namespace for x v1, Kind=ConfigMap is missing"));
         assert_eq!(denied(place_in("web")), "");
     }

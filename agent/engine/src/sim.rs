@@ -21,7 +21,7 @@ use windlass_protocol::{
 };
 
 pub use self::faults::{Delays, Faults};
-use self::{controllers::Rest, store::Store};
+use self::{controllers::IdleState, store::Store};
 use crate::{
     action::{Apply, ApplyMode, DryRun, Failure, FailureReason, LiveChange, Outcome, Propagation, Work},
     diff,
@@ -37,7 +37,7 @@ pub struct SimulatedCluster {
     /// The kinds that CRDs have added.
     custom: BTreeSet<GroupKind>,
     /// The state at which the controllers were last idle, used to skip needless passes.
-    rest: Option<Rest>,
+    rest: Option<IdleState>,
     /// The injected faults.
     pub faults: Faults,
     /// The simulated durations, such as the time until a Pod is ready.
@@ -292,7 +292,8 @@ impl SimulatedCluster {
             return Ok(Outcome::Gone);
         }
         let mut object = (*live).clone();
-        let kept = json::at(&hook::releasing(&live), &["metadata", "finalizers"]).cloned().unwrap_or_default();
+        let kept =
+            json::at(&hook::finalizer_removal_patch(&live), &["metadata", "finalizers"]).cloned().unwrap_or_default();
         json::set(&mut object, &["metadata", "finalizers"], kept);
         let written = self.write(key, object, DryRun::No);
         Ok(if self.store.get(key).is_some() { Outcome::Applied(written) } else { Outcome::Gone })

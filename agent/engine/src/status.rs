@@ -47,12 +47,12 @@ pub struct StatusView {
     /// The container images of the live resources, sorted.
     pub images: Vec<String>,
     /// The progress of the Application's deletion, or `None` if it is not being deleted.
-    pub end: Option<End>,
+    pub end: Option<DeletionProgress>,
 }
 
 /// The progress of an Application's deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum DeletionProgress {
     /// The deletion is in progress. The message names the resource or hook that it is waiting for.
     Pending(String),
     /// The deletion is blocked and is retried with backoff. The message gives the reason.
@@ -90,7 +90,10 @@ impl StatusView {
     /// Returns the short status report for the hub, with long messages truncated.
     #[must_use]
     pub fn receipt(&self, observed_at: Millis, detail: Option<Digest>) -> Receipt {
-        let release = self.release.clone().map(|release| ReleaseHealth { message: cut(&release.message), ..release });
+        let release = self
+            .release
+            .clone()
+            .map(|release| ReleaseHealth { message: truncate_message(&release.message), ..release });
         let receipt = AssignmentReceipt {
             application: self.application.clone(),
             uid: self.uid.clone(),
@@ -100,11 +103,11 @@ impl StatusView {
             sync: self.sync,
             health: self.health,
             worst_health: self.worst_health,
-            message: cut(&self.message),
+            message: truncate_message(&self.message),
             operation: self
                 .operation
                 .clone()
-                .map(|operation| OperationReport { message: cut(&operation.message), ..operation }),
+                .map(|operation| OperationReport { message: truncate_message(&operation.message), ..operation }),
             detail,
             observed_at,
         };
@@ -147,7 +150,7 @@ const VALUE_CHARS: usize = 10;
 
 /// Shortens a message to fit a status report. It keeps the start, which names the resource, and the end, which gives
 /// the cause or the next step.
-fn cut(text: &str) -> String {
+fn truncate_message(text: &str) -> String {
     if text.chars().count() <= RECEIPT_MESSAGE_MAX {
         return text.to_owned();
     }
@@ -208,12 +211,12 @@ mod tests {
     #[test]
     fn long_messages_keep_their_end() {
         let long = "ü ".repeat(RECEIPT_MESSAGE_MAX / 2);
-        assert_eq!(cut(&long), long);
-        let retried = cut(&format!("{long}. {RETRYING}2 in 10s."));
+        assert_eq!(truncate_message(&long), long);
+        let retried = truncate_message(&format!("{long}. {RETRYING}2 in 10s."));
         assert!(retried.contains(" … ") && retried.ends_with(&format!("{RETRYING}2 in 10s.")), "{retried}");
-        let stuck = cut(&format!("{HOOK_AWAITED} batch/Job/{long}{HOOK_STUCK}"));
+        let stuck = truncate_message(&format!("{HOOK_AWAITED} batch/Job/{long}{HOOK_STUCK}"));
         assert!(stuck.starts_with(HOOK_AWAITED) && stuck.ends_with(HOOK_STUCK), "{stuck}");
-        for text in [retried, stuck, cut(&format!("{long}more"))] {
+        for text in [retried, stuck, truncate_message(&format!("{long}more"))] {
             assert!(text.chars().count() <= RECEIPT_MESSAGE_MAX, "{text}");
         }
     }
@@ -224,6 +227,6 @@ mod tests {
         let refused =
             format!("Job.batch \"migrate\" is invalid: spec.template: Invalid value: {template}: field is immutable");
         let expected = "Job.batch \"migrate\" is invalid: spec.template: Invalid value: {\"labels\":…x\":null}}: field is immutable";
-        assert_eq!(cut(&refused), expected);
+        assert_eq!(truncate_message(&refused), expected);
     }
 }

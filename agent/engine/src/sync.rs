@@ -73,13 +73,13 @@ use windlass_protocol::{
 
 use self::{
     compare::Comparison,
-    end::{EndStep, Ending},
+    end::{DeletionState, DeletionStep},
     outcome::Purpose,
     run::Operation,
-    world::World,
+    world::LiveCache,
 };
 pub use self::{
-    managed::{DesiredManifest, Managed},
+    managed::{DesiredManifest, ManagedObject},
     run::RETRYING,
     time_of_day::TimeOfDay,
 };
@@ -87,11 +87,11 @@ use crate::{
     action::{Action, ActionId, LiveChange, Outcome, Work},
     diff::IgnoreRules,
     discovery::Kinds,
-    drift::Heals,
+    drift::SelfHealBackoff,
     metadata::Metadata as _,
     packed::Packed,
     pair,
-    resume::{Baseline, Cause, EndStage, InventoryItem, RESULTS_KEPT_MAX, ResumePoint},
+    resume::{Baseline, Cause, DeletionStage, InventoryItem, RESULTS_KEPT_MAX, ResumePoint},
     settings::Environment,
 };
 
@@ -108,7 +108,7 @@ pub struct Reconciler {
     oversized: BTreeMap<Digest, Vec<ResourceKey>>,
     is_observation_deferred: bool,
     comparisons: BTreeMap<Digest, Comparison>,
-    world: World,
+    world: LiveCache,
     /// The state to persist, except for the inventory and baselines, which are in `world`.
     record: ResumePoint,
     record_changed: bool,
@@ -123,23 +123,23 @@ pub struct Reconciler {
     ended: Vec<OperationReport>,
     /// The per-resource results of the last finished operation.
     results: Vec<SyncResultResource>,
-    heals: Heals,
+    heals: SelfHealBackoff,
     /// The resources that have been in sync with the released bundle. After a failed sync, only these are self-healed.
     settled: BTreeSet<ResourceKey>,
     /// The bundle for which `settled` was computed.
     settled_with: Option<Digest>,
     /// The attempt count and next retry time for each hook whose finalizer could not be removed.
-    letting_go: BTreeMap<ResourceKey, (u32, Millis)>,
+    finalizer_retries: BTreeMap<ResourceKey, (u32, Millis)>,
     /// The time after which resources that were kept for a possible rollback may be pruned.
     spared_until: Option<Millis>,
-    ending: Option<Ending>,
+    ending: Option<DeletionState>,
     guard: Option<Condition>,
     /// The reason why an automatic sync is blocked, such as a sync window.
-    withheld: Option<String>,
+    blocked_reason: Option<String>,
     /// The results of inspecting the Pods of each unhealthy workload.
-    pods: BTreeMap<ResourceKey, pods::Seen>,
+    pods: BTreeMap<ResourceKey, pods::PodInspection>,
     /// The readiness of the Pods that each Service selects.
-    behind: BTreeMap<ResourceKey, endpoints::Behind>,
+    service_pods: BTreeMap<ResourceKey, endpoints::ServicePodCheck>,
     /// The time of the last poll.
     seen_at: Millis,
     time: TimeOfDay,
@@ -156,7 +156,7 @@ pub struct Reconciler {
     /// Like `worst`, but ignoring resources that were already unhealthy before the rollout.
     worst_of_release: Option<HealthStatus>,
     /// The bundle that, according to the hub, made no resource unhealthy. Set after the agent has lost its disk.
-    blameless: Option<Digest>,
+    bundle_without_new_failures: Option<Digest>,
     timeout: Option<Millis>,
 }
 
@@ -185,11 +185,11 @@ impl Reconciler {
         let mut record = resume.unwrap_or_default();
         record.uid.clone_from(&assignment.uid);
         let inventory = std::mem::take(&mut record.inventory).into_iter().map(|item| (item.key, item.uid));
-        let world = World::new(inventory, std::mem::take(&mut record.baselines));
+        let world = LiveCache::new(inventory, std::mem::take(&mut record.baselines));
         let results = std::mem::take(&mut record.results);
         let ignore = ignore_rules(&assignment, &environment);
         let operation = record.running.as_ref().map(|_| Operation::resumed());
-        let ending = record.ending.map(Ending::new);
+        let ending = record.ending.map(DeletionState::new);
         Self {
             environment,
             assignment,
@@ -209,16 +209,16 @@ impl Reconciler {
             results,
             ended: Vec::new(),
             is_blank,
-            heals: Heals::default(),
+            heals: SelfHealBackoff::default(),
             settled: BTreeSet::new(),
             settled_with: None,
-            letting_go: BTreeMap::new(),
+            finalizer_retries: BTreeMap::new(),
             spared_until: None,
             ending,
             guard: None,
-            withheld: None,
+            blocked_reason: None,
             pods: BTreeMap::new(),
-            behind: BTreeMap::new(),
+            service_pods: BTreeMap::new(),
             seen_at: Millis(0),
             time: TimeOfDay::default(),
             began_at: None,
@@ -230,7 +230,7 @@ impl Reconciler {
             look_at: None,
             worst: None,
             worst_of_release: None,
-            blameless: None,
+            bundle_without_new_failures: None,
             timeout: None,
         }
     }
@@ -303,14 +303,14 @@ impl Reconciler {
 
     /// Returns whether a requested operation has finished and its result is saved, so that it can be reported.
     #[must_use]
-    pub fn has_answer(&self) -> bool {
+    pub fn has_finished_request(&self) -> bool {
         !self.ended.is_empty() && !self.record_changed && !self.is_persisting()
     }
 
     /// Returns whether the current deletions come from a requested sync or from deleting the Application, as opposed to
     /// an automatic sync.
     #[must_use]
-    pub fn is_asked_for(&self) -> bool {
+    pub fn is_deletion_requested(&self) -> bool {
         self.ending.is_some()
             || self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Asked(_)))
     }
@@ -333,7 +333,7 @@ impl Reconciler {
         self.ignore = ignore_rules(&self.assignment, &self.environment);
         self.comparisons.clear();
         self.looked = None;
-        self.with_world(World::assess_again);
+        self.with_world(LiveCache::assess_again);
         self.note_health();
     }
 
@@ -383,9 +383,9 @@ impl Reconciler {
     /// `tracking` is the value of its tracking annotation. Passing other events to [`Self::handle_live`] is harmless.
     #[must_use]
     pub fn wants(&self, key: &ResourceKey, tracking: Option<&str>) -> bool {
-        let tracked = tracking.and_then(|tracking| pair::names_itself(tracking, key));
+        let tracked = tracking.and_then(|tracking| pair::application_of_tracking_id(tracking, key));
         tracked == Some(&self.assignment.tracking_name)
-            || self.world.asked(key)
+            || self.world.was_requested(key)
             || self.world.get(key).is_some()
             || self.world.inventory().contains_key(key)
     }
@@ -416,7 +416,7 @@ impl Reconciler {
     /// Lists all observed kinds again, so that every resource is compared with fresh data.
     pub fn handle_refresh(&mut self) {
         self.world.forget(None);
-        self.behind.clear();
+        self.service_pods.clear();
     }
 
     /// Starts deleting the Application. [`crate::StatusView::end`] becomes `Done` when the deletion is complete. This
@@ -428,7 +428,7 @@ impl Reconciler {
             }
             self.record.ending = Some(cascade);
             self.record_changed = true;
-            self.ending = Some(Ending::new(cascade));
+            self.ending = Some(DeletionState::new(cascade));
             self.looked = None;
         }
     }
@@ -463,7 +463,7 @@ impl Reconciler {
                 self.wake(self.unavailable.until);
                 return None;
             }
-            if let Some(action) = self.poll_letting_go(now) {
+            if let Some(action) = self.poll_finalizer_removal(now) {
                 return Some(action);
             }
             if self.ending.is_some() {
@@ -473,7 +473,7 @@ impl Reconciler {
                     EndStep::Operate => {}
                 }
             } else {
-                self.note_sickness();
+                self.record_baseline_health();
                 self.decide(now);
             }
             match self.step(now) {

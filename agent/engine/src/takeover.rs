@@ -53,7 +53,7 @@ pub fn takeover(live: &Value, desired: &Value) -> Option<Value> {
         if is_applied_over {
             // A user has since run `kubectl apply`. Take over those fields, so that the ones that are not in Git are
             // removed.
-        } else if !was_merged || diff::doubled_keys(live).is_empty() || !diff::doubled_keys(desired).is_empty() {
+        } else if !was_merged || diff::duplicate_keys(live).is_empty() || !diff::duplicate_keys(desired).is_empty() {
             return None;
         }
     }

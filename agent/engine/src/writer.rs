@@ -25,7 +25,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use self::lease::{LeaseState, Sighting};
+use self::lease::{LeaseState, ObservedRenewal};
 
 /// How long a hub's report that no agent is connected is ignored after all hubs were unreachable. The active agent
 /// waits up to 30 s between attempts to reconnect.
@@ -95,7 +95,7 @@ pub struct Writer {
     is_refused: bool,
     deferral: Option<Deferral>,
     lease: LeaseState,
-    sighting: Option<Sighting>,
+    sighting: Option<ObservedRenewal>,
     /// The time since which the API server has denied every request for the Lease.
     denied_since: Option<Millis>,
     /// The newest desired-state version seen in the Lease.

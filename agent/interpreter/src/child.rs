@@ -15,7 +15,7 @@ use rustix::{
 };
 use serde_json::Value;
 
-use crate::{InterpreterError, LIMIT, Question, frame, jq::Filters, lua};
+use crate::{InterpreterError, LIMIT, ScriptRequest, frame, jq::Filters, lua};
 
 /// The command-line argument that makes the binary run as the Lua and jq child process.
 pub(crate) const ARGUMENT: &str = "--answer-scripts";
@@ -29,7 +29,7 @@ const WALL_MAX: Duration = Duration::from_secs(10);
 /// Runs the Lua and jq child process and returns its exit code, if this process was started as one. Otherwise returns
 /// `None`. Call it at the start of `main`.
 #[must_use]
-pub fn serve_if_asked() -> Option<ExitCode> {
+pub fn serve_if_child() -> Option<ExitCode> {
     serve_with(ARGUMENT, serve)
 }
 
@@ -59,16 +59,16 @@ fn serve() -> io::Result<()> {
         };
         let watcher_is_gone = |_| io::Error::other("the thread that enforces the script time limit has stopped");
         events.send(Event::Begun).map_err(watcher_is_gone)?;
-        let answer = answer(question, &mut filters);
+        let answer = handle_request(question, &mut filters);
         events.send(Event::Ended).map_err(watcher_is_gone)?;
         frame::write(&mut answers, &answer)?;
     }
 }
 
 /// The response to a request. An error consists of a flag that marks a syntax error, and a message.
-pub(crate) type Answer = Result<Value, (bool, String)>;
+pub(crate) type ScriptResponse = Result<Value, (bool, String)>;
 
-fn answer(question: Question, filters: &mut Filters) -> Answer {
+fn handle_request(question: ScriptRequest, filters: &mut Filters) -> ScriptResponse {
     let answered = match question {
         Question::Health { script, object } => lua::health(&script, &object),
         Question::Offers { script, object } => lua::offers(&script, &object),
@@ -86,13 +86,13 @@ enum Event {
 /// Exits the process when a request exceeds its CPU time or wall-clock limit.
 fn watch(events: &Receiver<Event>) {
     while let Ok(Event::Begun) = events.recv() {
-        let (begun, used) = (Instant::now(), processor_time());
+        let (begun, used) = (Instant::now(), cpu_time());
         loop {
             match events.recv_timeout(LIMIT) {
                 Ok(Event::Ended) => break,
                 Ok(Event::Begun) | Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
-                    if processor_time().saturating_sub(used) >= LIMIT || begun.elapsed() >= WALL_MAX {
+                    if cpu_time().saturating_sub(used) >= LIMIT || begun.elapsed() >= WALL_MAX {
                         std::process::exit(i32::from(TOO_LONG));
                     }
                 }
@@ -101,6 +101,6 @@ fn watch(events: &Receiver<Event>) {
     }
 }
 
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }

@@ -26,7 +26,7 @@ use std::{
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use windlass_protocol::jsonnet::{Evaluator, Failure, File, Imports, Inputs};
+use windlass_protocol::jsonnet::{Evaluator, Failure, File, Imports, JsonnetInputs};
 
 use crate::{child::serve_with, frame, parent::Process};
 
@@ -35,10 +35,10 @@ const ARGUMENT: &str = "--evaluate-jsonnet";
 /// The maximum size in bytes of one Jsonnet file or result. It equals the limit for all manifests of an Application.
 const TEXT_MAX: u32 = 64 << 20;
 /// The interval at which the parent checks whether the rendering was cancelled, in order to kill the child process.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const CANCELLATION_POLL: Duration = Duration::from_millis(20);
 
 /// A Jsonnet evaluator with CPU and memory limits that the kernel enforces. The binary must call
-/// [`serve_jsonnet_if_asked`] in `main`.
+/// [`serve_jsonnet_if_child`] in `main`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Jsonnet {
     pub processor_seconds: u64,
@@ -47,23 +47,23 @@ pub struct Jsonnet {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Order {
+struct EvaluationRequest {
     bounds: Jsonnet,
     path: String,
-    inputs: Inputs,
+    inputs: JsonnetInputs,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Said {
+enum ChildMessage {
     Import { from: String, path: String },
     Done,
     Failed(Failure),
 }
 
 /// Runs the Jsonnet child process and returns its exit code, if this process was started as one. Otherwise returns
-/// `None`. It is separate from [`crate::serve_if_asked`] so that the agent binary does not include Jsonnet.
+/// `None`. It is separate from [`crate::serve_if_child`] so that the agent binary does not include Jsonnet.
 #[must_use]
-pub fn serve_jsonnet_if_asked() -> Option<ExitCode> {
+pub fn serve_jsonnet_if_child() -> Option<ExitCode> {
     serve_with(ARGUMENT, child::serve)
 }
 
@@ -73,7 +73,7 @@ impl Jsonnet {
     pub const BOUNDED: Self = Self { processor_seconds: 90, memory_bytes: 1 << 30 };
 
     /// Kills the child process and returns a message that explains why it produced no result.
-    fn epitaph(self, child: &mut Child) -> String {
+    fn exit_reason(self, child: &mut Child) -> String {
         // The result is no longer needed, so kill the process in case it is still running.
         let _ = child.kill();
         let status = match child.wait() {
@@ -98,33 +98,33 @@ impl Jsonnet {
 }
 
 impl Evaluator for Jsonnet {
-    fn evaluate(&self, file: &File, inputs: &Inputs, imports: &mut dyn Imports) -> Result<Value, Failure> {
+    fn evaluate(&self, file: &File, inputs: &JsonnetInputs, imports: &mut dyn Imports) -> Result<Value, Failure> {
         let unavailable = |error: io::Error| failure(format!("cannot start the Jsonnet evaluator: {error}"));
         let mut process = Process::start(ARGUMENT).map_err(unavailable)?;
-        let Process { child, questions, answers } = &mut process;
-        let order = Order { bounds: *self, path: file.path.clone(), inputs: inputs.clone() };
+        let Process { child, requests: questions, responses: answers } = &mut process;
+        let order = EvaluationRequest { bounds: *self, path: file.path.clone(), inputs: inputs.clone() };
         let talked = thread::scope(|scope| {
             let (_talking, over) = mpsc::channel();
             if let Some(given_up) = imports.given_up() {
                 thread::Builder::new().spawn_scoped(scope, move || watch(child, &given_up, &over))?;
             }
-            Ok(talk(questions, answers, &order, file, imports))
+            Ok(exchange_with_child(questions, answers, &order, file, imports))
         });
         let text = talked.map_err(unavailable)?.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidInput => {
                 failure(format!("a Jsonnet file or import is larger than the limit of {TEXT_MAX} bytes"))
             }
-            _ => failure(self.epitaph(&mut process.child)),
+            _ => failure(self.exit_reason(&mut process.child)),
         })??;
         serde_json::from_slice(&text)
             .map_err(|error| failure(format!("cannot parse the Jsonnet output as JSON: {error}")))
     }
 }
 
-fn talk(
+fn exchange_with_child(
     to: &mut impl Write,
     child: &mut impl Read,
-    order: &Order,
+    order: &EvaluationRequest,
     file: &File,
     imports: &mut dyn Imports,
 ) -> io::Result<Result<Vec<u8>, Failure>> {
@@ -148,7 +148,7 @@ fn talk(
 
 /// Kills the child process if the rendering is cancelled. Returns when the sender of `over` is dropped.
 fn watch(child: &mut Child, given_up: &AtomicBool, over: &Receiver<()>) {
-    while over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+    while over.recv_timeout(CANCELLATION_POLL) == Err(RecvTimeoutError::Timeout) {
         if given_up.load(Ordering::Relaxed) {
             // The process may already have exited.
             let _ = child.kill();

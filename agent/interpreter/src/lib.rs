@@ -27,8 +27,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::{
-    child::serve_if_asked,
-    jsonnet::{Jsonnet, serve_jsonnet_if_asked},
+    child::serve_if_child,
+    jsonnet::{Jsonnet, serve_jsonnet_if_child},
     parent::Interpreter,
     scripts::{Change, Scripts, merge_patch},
 };
@@ -37,7 +37,7 @@ pub use self::{
 pub const LIMIT: std::time::Duration = std::time::Duration::from_secs(1);
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Question {
+enum ScriptRequest {
     /// Run a health script on an object. The result is a table or null.
     Health { script: String, object: Value },
     /// Run a discovery script, which lists the actions available for an object.
@@ -48,7 +48,7 @@ enum Question {
     Paths { expression: String, object: Value },
 }
 
-impl Question {
+impl ScriptRequest {
     const fn object(&self) -> &Value {
         match self {
             Self::Health { object, .. }

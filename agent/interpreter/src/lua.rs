@@ -68,10 +68,10 @@ pub(crate) fn act(
 }
 
 fn run(script: &str, object: &Value, parameters: &BTreeMap<String, String>) -> Result<Value, InterpreterError> {
-    let failed = |error: mlua::Error| InterpreterError::Failed(words(&error));
+    let failed = |error: mlua::Error| InterpreterError::Failed(error_message(&error));
     let lua = sandbox().map_err(failed)?;
     let chunk = lua.load(script).set_name("=script").set_mode(ChunkMode::Text);
-    let function: Function = chunk.into_function().map_err(|error| InterpreterError::Syntax(words(&error)))?;
+    let function: Function = chunk.into_function().map_err(|error| InterpreterError::Syntax(error_message(&error)))?;
     let answer = || -> mlua::Result<Value> {
         let options = SerializeOptions::new().serialize_none_to_null(false).serialize_unit_to_null(false);
         lua.globals().set("obj", lua.to_value_with(object, options)?)?;
@@ -91,7 +91,7 @@ fn sandbox() -> mlua::Result<Lua> {
 }
 
 /// Returns the first line of a Lua error without its prefix. The other lines are a stack trace.
-fn words(error: &mlua::Error) -> String {
+fn error_message(error: &mlua::Error) -> String {
     let text = error.to_string();
     let text = text.strip_prefix("runtime error: ").or_else(|| text.strip_prefix("syntax error: ")).unwrap_or(&text);
     text.lines().next().unwrap_or_default().to_owned()

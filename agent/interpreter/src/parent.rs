@@ -14,8 +14,8 @@ use serde_json::Value;
 use windlass_protocol::ids::Digest;
 
 use crate::{
-    InterpreterError, LIMIT, Question,
-    child::{ARGUMENT, Answer, TOO_LONG},
+    InterpreterError, LIMIT, ScriptRequest,
+    child::{ARGUMENT, ScriptResponse, TOO_LONG},
     frame,
 };
 
@@ -26,7 +26,7 @@ const PENALTY: Duration = Duration::from_secs(60);
 const STOPS_MAX: usize = 5;
 
 /// Runs Lua scripts and jq expressions in a child process, one at a time. The binary must call
-/// [`crate::serve_if_asked`] in `main`.
+/// [`crate::serve_if_child`] in `main`.
 #[derive(Debug, Default)]
 pub struct Interpreter {
     state: Mutex<State>,
@@ -43,8 +43,8 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) child: Child,
-    pub(crate) questions: ChildStdin,
-    pub(crate) answers: ChildStdout,
+    pub(crate) requests: ChildStdin,
+    pub(crate) responses: ChildStdout,
 }
 
 impl Interpreter {
@@ -53,7 +53,7 @@ impl Interpreter {
     /// # Errors
     /// Fails if the script is invalid, raises an error, exceeds a limit or cannot be started.
     pub fn health(&self, script: &str, object: &Value) -> Result<Value, InterpreterError> {
-        self.ask(script, Question::Health { script: script.to_owned(), object: object.clone() })
+        self.evaluate(script, Question::Health { script: script.to_owned(), object: object.clone() })
     }
 
     /// Runs a discovery script on a live object. Returns the available actions, keyed by name.
@@ -61,7 +61,7 @@ impl Interpreter {
     /// # Errors
     /// Fails if the script is invalid, raises an error, exceeds a limit or cannot be started.
     pub fn offers(&self, script: &str, object: &Value) -> Result<Value, InterpreterError> {
-        self.ask(script, Question::Offers { script: script.to_owned(), object: object.clone() })
+        self.evaluate(script, Question::Offers { script: script.to_owned(), object: object.clone() })
     }
 
     /// Runs an action script on a live object. Returns the modified object, or a list of objects to create or patch.
@@ -76,7 +76,7 @@ impl Interpreter {
     ) -> Result<Value, InterpreterError> {
         let question =
             Question::Act { script: script.to_owned(), object: object.clone(), parameters: parameters.clone() };
-        self.ask(script, question)
+        self.evaluate(script, question)
     }
 
     /// Returns the JSON pointers of the values that a jq path expression selects in an object. As in Argo CD, an
@@ -86,7 +86,7 @@ impl Interpreter {
     /// Fails if the expression is invalid, exceeds a limit or cannot be started.
     pub fn paths(&self, expression: &str, object: &Value) -> Result<Vec<String>, InterpreterError> {
         let question = Question::Paths { expression: expression.to_owned(), object: object.clone() };
-        match self.ask(expression, question) {
+        match self.evaluate(expression, question) {
             Ok(paths) => serde_json::from_value(paths).map_err(|error| InterpreterError::Failed(error.to_string())),
             Err(InterpreterError::Failed(_)) => Ok(Vec::new()),
             Err(error) => Err(error),
@@ -95,7 +95,7 @@ impl Interpreter {
 
     /// Sends a request to the child process and blocks until it responds. A script that never finishes blocks for about
     /// [`LIMIT`].
-    fn ask(&self, script: &str, question: Question) -> Result<Value, InterpreterError> {
+    fn evaluate(&self, script: &str, question: ScriptRequest) -> Result<Value, InterpreterError> {
         let script = Digest::of(script.as_bytes());
         let object = Digest::of(&serde_json::to_vec(question.object()).unwrap_or_default());
         let mut state = self.state();
@@ -110,7 +110,7 @@ impl Interpreter {
             Some(process) => process,
             None => Process::start(ARGUMENT).map_err(|error| InterpreterError::Unavailable(error.to_string()))?,
         };
-        match process.ask(&question) {
+        match process.send_request(&question) {
             Ok(answer) => {
                 state.process = Some(process);
                 answer.map_err(|(is_syntax, message)| {
@@ -123,7 +123,7 @@ impl Interpreter {
                 Err(InterpreterError::Failed(error.to_string()))
             }
             Err(_) => {
-                let error = InterpreterError::Stopped(process.epitaph());
+                let error = InterpreterError::Stopped(process.exit_reason());
                 state.stopped.insert((script, object), (Instant::now() + PENALTY, error.clone()));
                 Err(error)
             }
@@ -146,16 +146,16 @@ impl Process {
             .spawn()?;
         let (questions, answers) = (child.stdin.take(), child.stdout.take());
         let missing = || io::Error::other("the interpreter process has no input or output pipe");
-        Ok(Self { questions: questions.ok_or_else(missing)?, answers: answers.ok_or_else(missing)?, child })
+        Ok(Self { requests: questions.ok_or_else(missing)?, responses: answers.ok_or_else(missing)?, child })
     }
 
-    fn ask(&mut self, question: &Question) -> io::Result<Answer> {
-        frame::write(&mut self.questions, question)?;
-        frame::read(&mut self.answers)
+    fn send_request(&mut self, question: &ScriptRequest) -> io::Result<ScriptResponse> {
+        frame::write(&mut self.requests, question)?;
+        frame::read(&mut self.responses)
     }
 
     /// Kills the child process and returns a message that explains why it did not respond.
-    fn epitaph(&mut self) -> String {
+    fn exit_reason(&mut self) -> String {
         // The result is no longer needed, so kill the process in case it is still running.
         let _ = self.child.kill();
         match self.child.wait() {

@@ -9,11 +9,11 @@ use std::{
 };
 
 use serde_json::json;
-use windlass_interpreter::{Interpreter, InterpreterError, Jsonnet, serve_if_asked, serve_jsonnet_if_asked};
-use windlass_protocol::jsonnet::{Evaluator as _, File, Imports, Inputs};
+use windlass_interpreter::{Interpreter, InterpreterError, Jsonnet, serve_if_child, serve_jsonnet_if_child};
+use windlass_protocol::jsonnet::{Evaluator as _, File, Imports, JsonnetInputs};
 
 fn main() -> ExitCode {
-    if let Some(code) = serve_if_asked().or_else(serve_jsonnet_if_asked) {
+    if let Some(code) = serve_if_child().or_else(serve_jsonnet_if_child) {
         return code;
     }
     // nextest lists the tests of a binary before it runs them. This binary is one test.
@@ -75,7 +75,7 @@ impl Imports for Nothing {
 fn jsonnet_ends_at_its_bounds() {
     let evaluate = |bounds: Jsonnet, code: &str, is_given_up| {
         let file = File { path: "a.jsonnet".to_owned(), content: code.as_bytes().into() };
-        bounds.evaluate(&file, &Inputs::default(), &mut Nothing(is_given_up))
+        bounds.evaluate(&file, &JsonnetInputs::default(), &mut Nothing(is_given_up))
     };
     let endless = "local f(n) = if n == 0 then 1 else f(n - 1) + f(n - 1); f(99)";
     let growing = "local f(text, n) = if n == 0 then text else f(text + text, n - 1); f('a', 40)";

@@ -1,26 +1,26 @@
 //! Lists and runs the resource actions of an object, both built-in and user-defined.
 
-use windlass_engine::actions::{Deed, deed};
+use windlass_engine::actions::{ActionWrite, plan_action};
 use windlass_protocol::{
     ask::{ActionOffer, AskError, AskFailure},
     manifest::{self, ResourceKey},
 };
 
-use super::{Answers, View, failure, redacted};
+use super::{ManagedObjects, RequestHandler, failure, redacted};
 use crate::{
     clock,
     cluster::{Write, WriteOptions},
 };
 
-impl Answers {
-    pub(super) async fn offers(&self, view: &View, key: &ResourceKey) -> Result<Vec<ActionOffer>, AskError> {
+impl RequestHandler {
+    pub(super) async fn offers(&self, view: &ManagedObjects, key: &ResourceKey) -> Result<Vec<ActionOffer>, AskError> {
         let live = self.owned(view, key).await?;
         self.offered(key, &live).await
     }
 
     pub(super) async fn act(
         &self,
-        view: &View,
+        view: &ManagedObjects,
         key: &ResourceKey,
         action: &str,
         parameters: &[(String, String)],
@@ -40,7 +40,8 @@ impl Answers {
             let done = self.run(key, live.clone(), script.clone(), parameters).await;
             return done.map_err(|error| redacted(error, key, &[&live]));
         }
-        let (mut target, deed) = (self.target(key, None).await?, deed(key, &live, action, parameters, clock::wall()));
+        let (mut target, deed) =
+            (self.target(key, None).await?, plan_action(key, &live, action, parameters, clock::wall()));
         let deed = deed.map_err(invalid)?;
         let options = WriteOptions { dry_run: false, strict: false };
         let written = match &deed {

@@ -8,13 +8,18 @@ use windlass_protocol::{
     manifest::ResourceKey,
 };
 
-use super::{Answers, View, failure, redacted};
+use super::{ManagedObjects, RequestHandler, failure, redacted};
 use crate::cluster::{DeleteOptions, Write, WriteOptions};
 
-impl Answers {
+impl RequestHandler {
     /// Patches or deletes an object of the Application. The write is conditional on the uid whose ownership was
     /// checked.
-    pub(super) async fn change(&self, view: &View, key: &ResourceKey, change: &ObjectChange) -> Result<(), AskError> {
+    pub(super) async fn change(
+        &self,
+        view: &ManagedObjects,
+        key: &ResourceKey,
+        change: &ObjectChange,
+    ) -> Result<(), AskError> {
         let live = self.owned(view, key).await?;
         let uid = json::text(&live, &["metadata", "uid"]);
         let target = self.target(key, None).await?;

@@ -12,16 +12,16 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-use super::{Answers, failure};
+use super::{RequestHandler, failure};
 use crate::cluster::{Write, WriteOptions};
 
-const WRITTEN: WriteOptions = WriteOptions { dry_run: false, strict: false };
+const WRITE_OPTIONS: WriteOptions = WriteOptions { dry_run: false, strict: false };
 
-impl Answers {
+impl RequestHandler {
     /// Returns the actions available for an object. Custom actions replace the built-in actions of their kind, unless
     /// they are configured to merge with them.
     pub(super) async fn offered(&self, key: &ResourceKey, live: &Value) -> Result<Vec<ActionOffer>, AskError> {
-        let built_in = actions::offers(key, live);
+        let built_in = actions::available_actions(key, live);
         let scripts = self.shared.scripts();
         let Some(own) = scripts.customizations().actions(live).cloned() else { return Ok(built_in) };
         let (with_built_in, live) = (own.with_built_in, live.clone());
@@ -72,7 +72,7 @@ impl Answers {
             return Err(AskError::new(AskFailure::Forbidden, message));
         }
         let target = self.target(&key, Some(manifest::group_version(object).1)).await?;
-        self.port.write(&target, Write::Create(object), WRITTEN).await.map(drop).map_err(|error| failure(&error))
+        self.port.write(&target, Write::Create(object), WRITE_OPTIONS).await.map(drop).map_err(|error| failure(&error))
     }
 
     /// Patches the fields in which `object` differs from `live`. Writes `status` first if it is a subresource.
@@ -82,7 +82,7 @@ impl Answers {
         let uid = json::text(live, &["metadata", "uid"]);
         if let Some(status) = patch.get("status").cloned() {
             let only = json!({"metadata": {"uid": uid}, "status": status});
-            match self.port.write(&target, Write::MergeStatus(&only), WRITTEN).await {
+            match self.port.write(&target, Write::MergeStatus(&only), WRITE_OPTIONS).await {
                 Ok(_) => json::remove(&mut patch, &["status"]),
                 Err(error) if error.is_not_found() => None,
                 Err(error) => return Err(failure(&error)),
@@ -92,7 +92,7 @@ impl Answers {
             return Ok(());
         }
         json::set(&mut patch, &["metadata", "uid"], Value::from(uid));
-        self.port.write(&target, Write::Merge(&patch), WRITTEN).await.map(drop).map_err(|error| failure(&error))
+        self.port.write(&target, Write::Merge(&patch), WRITE_OPTIONS).await.map(drop).map_err(|error| failure(&error))
     }
 }
 

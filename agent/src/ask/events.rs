@@ -9,15 +9,20 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-use super::{Answers, View, failure, owned::not_ours};
+use super::{ManagedObjects, RequestHandler, failure, owned::not_ours};
 
 /// The maximum number of Events in a response. Older Events are omitted.
 const EVENTS_MAX: usize = 500;
 
-impl Answers {
+impl RequestHandler {
     /// Returns the Events for an object, oldest first. If the key has no kind, as in requests from Argo CD clients, the
     /// object is matched by namespace and name.
-    pub(super) async fn events(&self, view: &View, object: ResourceKey, uid: &str) -> Result<Vec<Value>, AskError> {
+    pub(super) async fn events(
+        &self,
+        view: &ManagedObjects,
+        object: ResourceKey,
+        uid: &str,
+    ) -> Result<Vec<Value>, AskError> {
         let mut events = self.events_about(&object, uid).await?;
         let mut about = BTreeSet::new();
         if object.kind.is_empty() {

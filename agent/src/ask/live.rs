@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_engine::{Packed, sync::Managed, takeover::takeover};
+use windlass_engine::{Packed, sync::ManagedObject, takeover::takeover};
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
     ask::{AskError, LiveObject},
@@ -11,7 +11,7 @@ use windlass_protocol::{
     manifest::ResourceKey,
 };
 
-use super::{Answers, View, line, owned::not_ours, owned_tree::MADE, writer::Writer};
+use super::{ManagedObjects, RequestHandler, line, owned::not_ours, owned_tree::CHILD_KINDS, writer::ResponseWriter};
 use crate::{
     cluster::{ClusterPort, Freshness, Target, Write, WriteOptions},
     executor::{merge, perform::Performer},
@@ -24,32 +24,32 @@ const PREDICTIONS_MAX: usize = 200;
 pub(super) struct Live {
     port: Arc<dyn ClusterPort>,
     scripts: Scripts,
-    objects: Vec<Managed>,
+    objects: Vec<ManagedObject>,
     /// Objects that managed objects own, such as Pods. They have no desired state.
     owned: Vec<LiveObject>,
 }
 
-impl Answers {
+impl RequestHandler {
     /// Returns the objects with the given keys, or all managed objects if `keys` is empty.
-    pub(super) async fn live(&self, mut view: View, keys: &[ResourceKey]) -> Result<Live, AskError> {
+    pub(super) async fn live(&self, mut view: ManagedObjects, keys: &[ResourceKey]) -> Result<Live, AskError> {
         let mut owned = Vec::new();
         for key in keys.iter().filter(|key| !view.contains_key(*key)) {
             // Allow only the kinds that the resource tree shows. For example, a Secret that an operator created must
             // not be readable.
-            if !MADE.contains(&(key.group.as_str(), key.kind.as_str())) {
+            if !CHILD_KINDS.contains(&(key.group.as_str(), key.kind.as_str())) {
                 return Err(not_ours(key));
             }
             let live = Some(self.owned(&view, key).await?);
             owned.push(LiveObject { key: key.clone(), live, ..LiveObject::default() });
         }
         view.retain(|key, _| keys.is_empty() || keys.contains(key));
-        let objects: Vec<Managed> = self.readable_part(view).await?.into_values().collect();
+        let objects: Vec<ManagedObject> = self.readable_part(view).await?.into_values().collect();
         Ok(Live { port: Arc::clone(&self.port), scripts: self.shared.scripts(), objects, owned })
     }
 }
 
 impl Live {
-    pub(super) async fn write(self, writer: &mut Writer<'_>) -> Result<(), AskError> {
+    pub(super) async fn write(self, writer: &mut ResponseWriter<'_>) -> Result<(), AskError> {
         let mut predictions = 0;
         for managed in &self.objects {
             let predict = managed.modified && managed.withheld.is_empty() && predictions < PREDICTIONS_MAX;
@@ -63,7 +63,7 @@ impl Live {
         Ok(())
     }
 
-    async fn object(&self, managed: &Managed, predict: bool) -> LiveObject {
+    async fn object(&self, managed: &ManagedObject, predict: bool) -> LiveObject {
         let predicted = match &managed.target {
             Some(target) if predict => self.predicted(managed, &target.parse()).await,
             _ => None,
@@ -72,7 +72,7 @@ impl Live {
     }
 
     /// Returns the predicted state of an object after a sync, using a server-side dry run.
-    async fn predicted(&self, managed: &Managed, target: &Value) -> Option<Value> {
+    async fn predicted(&self, managed: &ManagedObject, target: &Value) -> Option<Value> {
         let discovery = self.port.discovery(Freshness::Cached).await.ok()?;
         let resource = discovery.find(&managed.key.group, &managed.key.kind, Some(&managed.version)).ok()?.clone();
         let place = Target { resource, namespace: managed.key.namespace.clone(), name: managed.key.name.clone() };
@@ -106,7 +106,7 @@ impl Live {
                 // Only the status code is logged: the message may quote a Secret.
                 tracing::debug!(key = %managed.key, code = error.code(), "the dry-run apply failed; predicting the result locally");
                 let mut laid = live?;
-                merge::lay_over(&mut laid, target);
+                merge::overlay(&mut laid, target);
                 Some(laid)
             }
         }

@@ -17,14 +17,14 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answers, View, failure, line,
+    ManagedObjects, RequestHandler, failure, line,
     owned::{not_ours, owner_uids, uid},
-    writer::Writer,
+    writer::ResponseWriter,
 };
 use crate::cluster::{ClusterError, LogLines, LogRequest};
 
 /// How long lines of a followed log are buffered, so that they are sent in batches.
-const GATHER: Duration = Duration::from_millis(100);
+const FLUSH_DELAY: Duration = Duration::from_millis(100);
 /// The annotation that selects a Pod's default container.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 /// The groups and kinds whose Pods are included when a request names no kind.
@@ -52,9 +52,9 @@ struct Filter {
     negated: bool,
 }
 
-impl Answers {
+impl RequestHandler {
     /// Opens the logs of all Pods that match `query`.
-    pub(super) async fn logs(&self, view: &View, query: LogQuery) -> Result<Logs, AskError> {
+    pub(super) async fn logs(&self, view: &ManagedObjects, query: LogQuery) -> Result<Logs, AskError> {
         let pods = self.pods(view, &query).await?;
         let mut open = Vec::new();
         let mut trouble: Option<ClusterError> = None;
@@ -92,7 +92,7 @@ impl Answers {
     }
 
     /// Returns the Pods that match `query`, sorted by namespace and name.
-    async fn pods(&self, view: &View, query: &LogQuery) -> Result<Vec<Value>, AskError> {
+    async fn pods(&self, view: &ManagedObjects, query: &LogQuery) -> Result<Vec<Value>, AskError> {
         let roots = self.roots(view, query).await?;
         let mut pods: BTreeMap<(String, String), Value> = BTreeMap::new();
         let mut namespaces: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
@@ -130,8 +130,8 @@ impl Answers {
     }
 
     /// Returns the objects that `query` selects, such as Deployments, whose Pods' logs are read.
-    async fn roots(&self, view: &View, query: &LogQuery) -> Result<Vec<Arc<Value>>, AskError> {
-        let object = &meant(view, &query.object);
+    async fn roots(&self, view: &ManagedObjects, query: &LogQuery) -> Result<Vec<Arc<Value>>, AskError> {
+        let object = &complete_key(view, &query.object);
         if !object.kind.is_empty() && !object.name.is_empty() {
             return Ok(vec![Arc::new(self.owned(view, object).await?)]);
         }
@@ -186,7 +186,7 @@ impl Answers {
 
 /// Completes a partial key, because users often omit the group and namespace. Returns `object` unchanged unless exactly
 /// one managed object matches.
-fn meant(view: &View, object: &ResourceKey) -> ResourceKey {
+fn complete_key(view: &ManagedObjects, object: &ResourceKey) -> ResourceKey {
     let fits = |pattern: &str, text: &str| pattern.is_empty() || pattern == text;
     let mut found = view.keys().filter(|key| {
         key.kind == object.kind
@@ -236,12 +236,12 @@ impl Filter {
 }
 
 impl Logs {
-    pub(super) async fn write(self, writer: &mut Writer<'_>) -> Result<(), AskError> {
+    pub(super) async fn write(self, writer: &mut ResponseWriter<'_>) -> Result<(), AskError> {
         if self.follow { self.follow(writer).await } else { self.merge(writer).await }
     }
 
     /// Writes the logs merged in timestamp order. The lines of each Pod keep their order.
-    async fn merge(self, writer: &mut Writer<'_>) -> Result<(), AskError> {
+    async fn merge(self, writer: &mut ResponseWriter<'_>) -> Result<(), AskError> {
         let mut heads: Vec<(LogLine, LogLines)> = Vec::new();
         for (pod, mut lines) in self.pods {
             if let Some(head) = next(&pod, &mut lines).await? {
@@ -264,7 +264,7 @@ impl Logs {
     }
 
     /// Writes log lines as they arrive.
-    async fn follow(self, writer: &mut Writer<'_>) -> Result<(), AskError> {
+    async fn follow(self, writer: &mut ResponseWriter<'_>) -> Result<(), AskError> {
         let mut all = SelectAll::new();
         for (pod, lines) in self.pods {
             all.push(lines.map(move |text| (pod.clone(), text)).boxed());
@@ -278,15 +278,15 @@ impl Logs {
                     if !self.filter.passes(&entry.content) {
                         continue;
                     }
-                    if !writer.waits() {
-                        flush_at = Instant::now() + GATHER;
+                    if !writer.has_buffered() {
+                        flush_at = Instant::now() + FLUSH_DELAY;
                     }
                     writer.line(line(&entry)?).await?;
-                    if writer.waits() && Instant::now() >= flush_at {
+                    if writer.has_buffered() && Instant::now() >= flush_at {
                         writer.flush().await?;
                     }
                 }
-                () = sleep_until(flush_at), if writer.waits() => writer.flush().await?,
+                () = sleep_until(flush_at), if writer.has_buffered() => writer.flush().await?,
             }
         }
     }

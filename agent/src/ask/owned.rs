@@ -9,15 +9,15 @@ use windlass_protocol::{
     manifest::{self, ResourceKey, Scope},
 };
 
-use super::{Answers, View, failure};
+use super::{ManagedObjects, RequestHandler, failure};
 use crate::cluster::Target;
 
 /// The maximum number of owner references to follow. Going from a Pod to its Deployment or CronJob takes two.
 const LEVELS_MAX: usize = 5;
 
-impl Answers {
+impl RequestHandler {
     /// Returns the live object if the Application manages it or one of its owners. Otherwise fails with `NotFound`.
-    pub(super) async fn owned(&self, view: &View, key: &ResourceKey) -> Result<Value, AskError> {
+    pub(super) async fn owned(&self, view: &ManagedObjects, key: &ResourceKey) -> Result<Value, AskError> {
         let live = self.fetch(key, None).await?.ok_or_else(|| not_ours(key))?;
         let (mut object, mut levels) = (live.clone(), 0);
         loop {
@@ -70,7 +70,7 @@ impl Answers {
 }
 
 /// Returns whether the Application directly manages this live object, matched by key and uid.
-pub(super) fn is_managed(view: &View, object: &Value) -> bool {
+pub(super) fn is_managed(view: &ManagedObjects, object: &Value) -> bool {
     let managed = view.get(&ResourceKey::of(object)).filter(|managed| managed.ours);
     let known = managed.and_then(|managed| managed.live.as_ref());
     known.is_some_and(|known| windlass_engine::pair::uid(known) == uid(object))

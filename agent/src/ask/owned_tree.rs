@@ -10,11 +10,11 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-use super::{Answers, View, owned::owner_uids};
+use super::{ManagedObjects, RequestHandler, owned::owner_uids};
 
 /// The kinds that built-in controllers create, which the resource tree includes. Owners come before the kinds that they
 /// own.
-pub(super) const MADE: [(&str, &str); 5] = [
+pub(super) const CHILD_KINDS: [(&str, &str); 5] = [
     ("batch", "Job"),
     ("apps", "ReplicaSet"),
     ("apps", "ControllerRevision"),
@@ -26,9 +26,9 @@ const CORE_OWNERS: [&str; 3] = ["Service", "ReplicationController", "Pod"];
 /// The maximum number of nodes in a resource tree.
 const NODES_MAX: usize = 5_000;
 
-impl Answers {
+impl RequestHandler {
     /// Returns the nodes of the resource tree: the managed objects that exist, followed by the objects that they own.
-    pub(super) async fn tree(&self, view: &View) -> Result<Vec<TreeNode>, AskError> {
+    pub(super) async fn tree(&self, view: &ManagedObjects) -> Result<Vec<TreeNode>, AskError> {
         let scripts = self.shared.scripts();
         let node = |object: &Value, owner: Option<TreeOwner>| TreeNode {
             key: ResourceKey::of(object),
@@ -47,7 +47,7 @@ impl Answers {
         let mut known: BTreeMap<String, ResourceKey> =
             nodes.iter().map(|node| (node.uid.clone(), node.key.clone())).collect();
         for namespace in namespaces {
-            for (group, kind) in MADE {
+            for (group, kind) in CHILD_KINDS {
                 let objects = match self.list(group, kind, &namespace, "").await {
                     // The tree shows the part that the project's service account may list.
                     Err(error) if error.reason == AskFailure::Forbidden && self.scope.user.is_some() => continue,

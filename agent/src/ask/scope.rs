@@ -7,25 +7,25 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use windlass_protocol::{
-    ask::{AskError, AskFailure, AskScope, AskedAssignment},
+    ask::{AskError, AskFailure, AskScope, RequestedApplication},
     manifest::ResourceKey,
     message::Permitted,
-    rules::ActsAs,
+    rules::SyncIdentity,
 };
 
-use super::{Answers, View, failure};
+use super::{ManagedObjects, RequestHandler, failure};
 use crate::executor::Command;
 
 /// The project rules of an assignment, and the user that it acts as.
-pub(crate) type AssignmentAccess = (Permitted, Option<ActsAs>);
+pub(crate) type AssignmentAccess = (Permitted, Option<SyncIdentity>);
 
 /// The number of concurrent read permission checks. It matches the number of concurrent reads when the executor reads
 /// live objects.
 const PARALLEL_CHECKS: usize = 8;
 
-impl Answers {
+impl RequestHandler {
     /// Returns a handler for one request. If the hub sent no scope, the scope comes from the assignment.
-    pub(super) async fn within(&self, of: &AskedAssignment, scope: Option<AskScope>) -> Result<Self, AskError> {
+    pub(super) async fn within(&self, of: &RequestedApplication, scope: Option<AskScope>) -> Result<Self, AskError> {
         let scope = match scope {
             Some(scope) => scope,
             None => self.assigned_scope(of).await?,
@@ -34,7 +34,7 @@ impl Answers {
         Ok(Self { port, scope: Arc::new(scope), ..self.clone() })
     }
 
-    async fn assigned_scope(&self, of: &AskedAssignment) -> Result<AskScope, AskError> {
+    async fn assigned_scope(&self, of: &RequestedApplication) -> Result<AskScope, AskError> {
         let command = |application, uid, reply| Command::Access { application, uid, reply };
         let (permitted, acts_as) = self.query_executor(of, command).await?;
         match acts_as {
@@ -45,7 +45,7 @@ impl Answers {
     }
 
     /// Returns the view without the live objects that the project does not permit.
-    pub(super) fn permitted_part(&self, mut view: View) -> View {
+    pub(super) fn permitted_part(&self, mut view: ManagedObjects) -> ManagedObjects {
         view.retain(|key, managed| match self.scope.permitted.check_key(key) {
             Ok(()) => true,
             Err(denied) => managed.withhold(denied.to_string()),
@@ -54,7 +54,7 @@ impl Answers {
     }
 
     /// Returns the view without the live objects that the project's service account may not read.
-    pub(super) async fn readable_part(&self, mut view: View) -> Result<View, AskError> {
+    pub(super) async fn readable_part(&self, mut view: ManagedObjects) -> Result<ManagedObjects, AskError> {
         if self.scope.user.is_none() {
             return Ok(view);
         }

@@ -6,7 +6,7 @@ use tokio::{
     sync::Semaphore,
     time::{Instant, sleep_until, timeout},
 };
-use windlass_protocol::ask::{ANSWER_BYTES_MAX, AskError, AskFailure, AskReply, PART_BYTES, STALL_SECONDS};
+use windlass_protocol::ask::{AGENT_RESPONSE_BYTES_MAX, AskError, AskFailure, AskReply, PART_BYTES, STALL_SECONDS};
 use windlass_transport::stream::FrameSender;
 
 /// The rate limit for a followed log. Above it, the agent pauses reading from the API server.
@@ -15,7 +15,7 @@ const FOLLOW_BYTES_PER_SECOND: usize = 1024 * 1024;
 const STALL: Duration = Duration::from_secs(STALL_SECONDS);
 
 /// A buffered writer for the parts of one response.
-pub(super) struct Writer<'a> {
+pub(super) struct ResponseWriter<'a> {
     send: &'a mut FrameSender,
     credit: &'a Semaphore,
     follows: bool,
@@ -25,7 +25,7 @@ pub(super) struct Writer<'a> {
     second: Instant,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> ResponseWriter<'a> {
     pub(super) fn new(send: &'a mut FrameSender, credit: &'a Semaphore, follows: bool) -> Self {
         Self { send, credit, follows, buffer: Vec::new(), sent: 0, second: Instant::now() }
     }
@@ -38,10 +38,10 @@ impl<'a> Writer<'a> {
     /// Appends a line to the response, and flushes once the buffer contains a full part.
     pub(super) async fn line(&mut self, line: Vec<u8>) -> Result<(), AskError> {
         let after = self.sent.saturating_add(self.buffer.len()).saturating_add(line.len());
-        if !self.follows && after > ANSWER_BYTES_MAX {
+        if !self.follows && after > AGENT_RESPONSE_BYTES_MAX {
             let message = format!(
                 "the response exceeds the limit of {} MiB; request fewer resources or log lines",
-                ANSWER_BYTES_MAX >> 20
+                AGENT_RESPONSE_BYTES_MAX >> 20
             );
             return Err(AskError::new(AskFailure::Invalid, message));
         }
@@ -51,7 +51,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns whether the buffer has data for [`Self::flush`] to send.
-    pub(super) const fn waits(&self) -> bool {
+    pub(super) const fn has_buffered(&self) -> bool {
         !self.buffer.is_empty()
     }
 

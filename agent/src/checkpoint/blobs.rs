@@ -31,13 +31,13 @@ const EXTENSION: &str = "enc";
 pub(super) struct BlobFiles {
     folder: PathBuf,
     key: CheckpointKey,
-    contents: Mutex<Contents>,
+    contents: Mutex<BlobIndex>,
 }
 
 /// The in-memory index of the stored blobs, and the open pack files.
 #[derive(Debug, Default)]
-struct Contents {
-    places: HashMap<Digest, Place>,
+struct BlobIndex {
+    locations: HashMap<Digest, BlobLocation>,
     /// The number of the next pack file.
     next: u64,
     /// The number and writer of the pack file with the blobs added since the last sync.
@@ -48,7 +48,7 @@ struct Contents {
 
 /// The location of a blob: its pack file and its position in that file.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct BlobLocation {
     file: u64,
     entry: Entry,
 }
@@ -86,14 +86,14 @@ impl BlobFiles {
     }
 
     pub(super) fn contains(&self, digest: Digest) -> bool {
-        self.contents().places.contains_key(&digest)
+        self.contents().locations.contains_key(&digest)
     }
 
     /// Returns a blob after verifying it. If it is damaged or was encrypted with another key, drops it and returns
     /// `None`, so that it is fetched from the hub again.
     pub(super) fn read(&self, digest: Digest) -> Result<Option<Vec<u8>>, CheckpointError> {
         let mut contents = self.contents();
-        let Some(place) = contents.places.get(&digest).copied() else { return Ok(None) };
+        let Some(place) = contents.locations.get(&digest).copied() else { return Ok(None) };
         let file = self
             .file(&mut contents, place.file)
             .map_err(|error| self.failed("cannot read from the manifest cache", error))?;
@@ -108,7 +108,7 @@ impl BlobFiles {
             Err(error) => return Err(self.failed("cannot read from the manifest cache", error)),
         };
         tracing::warn!(%digest, "a blob in the manifest cache {problem}; it will be fetched from the hub again");
-        self.contents().places.remove(&digest);
+        self.contents().locations.remove(&digest);
         Ok(None)
     }
 
@@ -121,8 +121,8 @@ impl BlobFiles {
     }
 
     /// Scans the directory and returns the index of its blobs.
-    fn find(&self) -> io::Result<Contents> {
-        let (mut contents, mut packs) = (Contents::default(), BTreeSet::new());
+    fn find(&self) -> io::Result<BlobIndex> {
+        let (mut contents, mut packs) = (BlobIndex::default(), BTreeSet::new());
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();
             let (name, extension) = (path.file_stem(), path.extension().and_then(|extension| extension.to_str()));
@@ -137,15 +137,15 @@ impl BlobFiles {
         // Entries in later files override damaged copies in earlier files.
         for number in packs {
             for (digest, entry) in pack::entries(&File::open(self.path(number))?)? {
-                contents.places.insert(digest, Place { file: number, entry });
+                contents.locations.insert(digest, BlobLocation { file: number, entry });
             }
             contents.next = number.saturating_add(1);
         }
         Ok(contents)
     }
 
-    fn append(&self, contents: &mut Contents, digest: Digest, content: &[u8]) -> io::Result<()> {
-        let Contents { places, next, unsynced, .. } = contents;
+    fn append(&self, contents: &mut BlobIndex, digest: Digest, content: &[u8]) -> io::Result<()> {
+        let BlobIndex { locations: places, next, unsynced, .. } = contents;
         let (file, pack) = match unsynced {
             Some(unsynced) => unsynced,
             None => {
@@ -156,11 +156,11 @@ impl BlobFiles {
             }
         };
         let entry = pack.append(digest, content)?;
-        places.insert(digest, Place { file: *file, entry });
+        places.insert(digest, BlobLocation { file: *file, entry });
         Ok(())
     }
 
-    fn keep(&self, contents: &mut Contents) -> io::Result<()> {
+    fn keep(&self, contents: &mut BlobIndex) -> io::Result<()> {
         let Some((number, pack)) = &contents.unsynced else { return Ok(()) };
         pack.sync()?;
         fs::rename(self.temporary(*number), self.path(*number))?;
@@ -169,14 +169,14 @@ impl BlobFiles {
         Ok(())
     }
 
-    fn clear(&self, contents: &mut Contents, referenced: &BTreeSet<Digest>) -> io::Result<usize> {
+    fn clear(&self, contents: &mut BlobIndex, referenced: &BTreeSet<Digest>) -> io::Result<usize> {
         let unsynced = contents.unsynced.as_ref().map(|(number, _)| *number);
-        let before = contents.places.len();
+        let before = contents.locations.len();
         let mut files: BTreeMap<u64, Vec<(Digest, Entry)>> = BTreeMap::new();
-        for (digest, place) in &contents.places {
+        for (digest, place) in &contents.locations {
             files.entry(place.file).or_default().push((*digest, place.entry));
         }
-        contents.places.retain(|digest, place| Some(place.file) == unsynced || referenced.contains(digest));
+        contents.locations.retain(|digest, place| Some(place.file) == unsynced || referenced.contains(digest));
         let mut emptied = Vec::new();
         for (number, mut entries) in files.into_iter().filter(|(number, _)| Some(*number) != unsynced) {
             entries.retain(|(digest, _)| referenced.contains(digest));
@@ -189,12 +189,12 @@ impl BlobFiles {
             for (digest, entry) in entries {
                 match entry.read(&file)? {
                     Some(content) => self.append(contents, digest, &content)?,
-                    None => drop(contents.places.remove(&digest)),
+                    None => drop(contents.locations.remove(&digest)),
                 }
             }
             emptied.push(number);
         }
-        let after = contents.places.len();
+        let after = contents.locations.len();
         if !emptied.is_empty() {
             self.keep(contents)?;
             contents.last = None;
@@ -203,7 +203,7 @@ impl BlobFiles {
         Ok(before.saturating_sub(after))
     }
 
-    fn file(&self, contents: &mut Contents, number: u64) -> io::Result<Arc<File>> {
+    fn file(&self, contents: &mut BlobIndex, number: u64) -> io::Result<Arc<File>> {
         if let Some((_, file)) = contents.last.as_ref().filter(|(last, _)| *last == number) {
             return Ok(Arc::clone(file));
         }
@@ -214,7 +214,7 @@ impl BlobFiles {
         Ok(file)
     }
 
-    fn contents(&self) -> MutexGuard<'_, Contents> {
+    fn contents(&self) -> MutexGuard<'_, BlobIndex> {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

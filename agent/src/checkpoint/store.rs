@@ -22,7 +22,7 @@ const HEADER: usize = 16 + 8;
 
 /// One result of a prefix scan. Each record has its own `Result`, so a damaged record does not hide the others.
 #[derive(Debug)]
-pub(super) struct Scanned<T> {
+pub(super) struct ScannedRecord<T> {
     pub(super) key: String,
     pub(super) record: Result<T, CheckpointError>,
 }
@@ -49,7 +49,7 @@ impl Store {
             .mode(sled::Mode::LowSpace)
             // Each commit syncs explicitly.
             .flush_every_ms(None);
-        let database = match open_patiently(&config) {
+        let database = match open_with_retries(&config) {
             Err(error) if is_damage(&error) => {
                 // Starting empty is safe: the hub resends the desired state, and live objects are read from the
                 // cluster.
@@ -58,7 +58,7 @@ impl Store {
                      the hub");
                 let moved = remove(&aside).and_then(|()| fs::rename(path, &aside)).and_then(|()| make_private(path));
                 moved.map_err(|error| failed("cannot move aside the damaged checkpoint", error.into()))?;
-                open_patiently(&config)
+                open_with_retries(&config)
             }
             opened => opened,
         };
@@ -76,7 +76,7 @@ impl Store {
     pub(super) fn commit(&self, records: &[(String, Option<Vec<u8>>)]) -> Result<(), CheckpointError> {
         let mut batch = sled::Batch::default();
         for (key, record) in records {
-            let chunks: Vec<Vec<u8>> = record.as_deref().map(sealed).unwrap_or_default();
+            let chunks: Vec<Vec<u8>> = record.as_deref().map(to_checksummed_chunks).unwrap_or_default();
             for (number, chunk) in chunks.iter().enumerate() {
                 batch.insert(chunk_key(key, number), chunk.as_slice());
             }
@@ -98,11 +98,11 @@ impl Store {
         for chunk in self.database.scan_prefix(chunk_prefix(key)).values() {
             whole.extend_from_slice(&chunk.map_err(|error| self.failed("cannot read the checkpoint", error))?);
         }
-        if whole.is_empty() { Ok(None) } else { opened(key, &whole).map(Some) }
+        if whole.is_empty() { Ok(None) } else { verify_record(key, &whole).map(Some) }
     }
 
     /// Returns all records whose keys start with `prefix`, sorted by key. Each record is verified separately.
-    pub(super) fn scan(&self, prefix: &str) -> Result<Vec<Scanned<Vec<u8>>>, CheckpointError> {
+    pub(super) fn scan(&self, prefix: &str) -> Result<Vec<ScannedRecord<Vec<u8>>>, CheckpointError> {
         let mut records: Vec<(String, Vec<u8>)> = Vec::new();
         for entry in self.database.scan_prefix(prefix) {
             let (key, chunk) = entry.map_err(|error| self.failed("cannot read the checkpoint", error))?;
@@ -114,8 +114,8 @@ impl Store {
             }
         }
         let checked = records.into_iter().map(|(key, whole)| {
-            let record = opened(&key, &whole);
-            Scanned { key, record }
+            let record = verify_record(&key, &whole);
+            ScannedRecord { key, record }
         });
         Ok(checked.collect())
     }
@@ -158,7 +158,7 @@ fn remove(folder: &Path) -> std::io::Result<()> {
 }
 
 /// Opens the database, retrying while it is locked. The previous agent process may still be shutting down.
-fn open_patiently(config: &sled::Config) -> sled::Result<sled::Db> {
+fn open_with_retries(config: &sled::Config) -> sled::Result<sled::Db> {
     for _ in 1..LOCK_ATTEMPTS {
         match config.open() {
             Err(sled::Error::Io(error)) if error.to_string().contains("could not acquire lock") => {
@@ -175,7 +175,7 @@ const LOCK_ATTEMPTS: u32 = 40;
 const LOCK_WAIT: std::time::Duration = std::time::Duration::from_millis(250);
 
 /// Prepends a checksum and length to a record, and splits the result into chunks.
-fn sealed(record: &[u8]) -> Vec<Vec<u8>> {
+fn to_checksummed_chunks(record: &[u8]) -> Vec<Vec<u8>> {
     let mut whole = Vec::with_capacity(HEADER.saturating_add(record.len()));
     let length = u64::try_from(record.len()).unwrap_or(u64::MAX).to_le_bytes();
     whole.extend(blake3::hash(record).as_bytes().iter().take(16));
@@ -184,7 +184,7 @@ fn sealed(record: &[u8]) -> Vec<Vec<u8>> {
     whole.chunks(CHUNK).map(<[u8]>::to_vec).collect()
 }
 
-fn opened(key: &str, whole: &[u8]) -> Result<Vec<u8>, CheckpointError> {
+fn verify_record(key: &str, whole: &[u8]) -> Result<Vec<u8>, CheckpointError> {
     let damaged = |reason: &str| CheckpointError::Damaged { record: key.to_owned(), reason: reason.to_owned() };
     let (header, record) = whole.split_at_checked(HEADER).ok_or_else(|| damaged("it is too short"))?;
     let (sum, length) = header.split_at(16);

@@ -10,7 +10,7 @@ use reqwest::{
     header::{AUTHORIZATION, HeaderMap},
     redirect::Policy,
 };
-use windlass_protocol::checks::{CheckAnswer, Question};
+use windlass_protocol::checks::{CheckDefinition, CheckResult};
 use windlass_transport::outgoing;
 
 use super::{
@@ -52,11 +52,11 @@ impl Endpoint {
         Ok(Self { url, client })
     }
 
-    pub(super) async fn ask(&self, question: &Question) -> CheckAnswer {
-        self.answer(question).await.unwrap_or_else(|why| CheckAnswer::unanswered(&why))
+    pub(super) async fn check(&self, question: &CheckDefinition) -> CheckResult {
+        self.try_check(question).await.unwrap_or_else(|why| CheckResult::unanswered(&why))
     }
 
-    async fn answer(&self, question: &Question) -> Result<CheckAnswer, String> {
+    async fn try_check(&self, question: &CheckDefinition) -> Result<CheckResult, String> {
         let request = self.client.get(address(&self.url, question)?);
         let mut response = request.send().await.map_err(describe)?;
         let status = response.status().as_u16();
@@ -75,7 +75,7 @@ impl Endpoint {
 }
 
 /// Returns the URL for a check. Fails if the check's path would lead outside the endpoint's origin or base path.
-fn address(endpoint: &Url, question: &Question) -> Result<Url, String> {
+fn address(endpoint: &Url, question: &CheckDefinition) -> Result<Url, String> {
     let mut base = endpoint.clone();
     base.set_query(None);
     let base = base.as_str().trim_end_matches('/');
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn check_urls_stay_within_their_endpoint() {
         let at = |endpoint: &str, path: &str| {
-            let question = Question { path: path.to_owned(), ..Question::default() };
+            let question = CheckDefinition { path: path.to_owned(), ..CheckDefinition::default() };
             address(&Url::parse(endpoint).unwrap(), &question).map(String::from)
         };
         assert_eq!(at("http://shop", "/healthz?full=1").unwrap(), "http://shop/healthz?full=1");
@@ -180,7 +180,7 @@ mod tests {
         for path in ["/../admin", "/%2e%2e/admin", "@other/", ":81/x", "x"] {
             assert!(at("http://shop/api", path).unwrap_err().contains("outside the endpoint"), "{path}");
         }
-        let question = Question { query: "sum(rate(a[5m])) / 2".to_owned(), ..Question::default() };
+        let question = CheckDefinition { query: "sum(rate(a[5m])) / 2".to_owned(), ..CheckDefinition::default() };
         let url = address(&Url::parse("http://p:9090/prefix").unwrap(), &question).unwrap();
         assert_eq!(url.path(), "/prefix/api/v1/query");
         assert_eq!(url.query_pairs().next().unwrap().1, "sum(rate(a[5m])) / 2");

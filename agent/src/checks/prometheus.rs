@@ -1,11 +1,11 @@
 //! Parses the response of Prometheus to an instant query.
 //!
 //! Invariant: a response yields values, or "no data", only if it is complete and every sample in it is a number. Anything else is
-//! [`CheckAnswer::Unanswered`], which never passes a check. The part that is missing or unreadable may be the part with the errors.
+//! [`CheckResult::Unanswered`], which never passes a check. The part that is missing or unreadable may be the part with the errors.
 
 use serde::Deserialize;
 use serde_json::Value;
-use windlass_protocol::checks::CheckAnswer;
+use windlass_protocol::checks::CheckResult;
 
 #[derive(Deserialize)]
 struct QueryResponse {
@@ -51,10 +51,10 @@ enum UnusableResponse {
 }
 
 /// Parses a response from `/api/v1/query` and returns the lowest and highest values of its series.
-pub(super) fn read(status: u16, body: &[u8]) -> CheckAnswer {
+pub(super) fn read(status: u16, body: &[u8]) -> CheckResult {
     let mut samples = match parse_samples(status, body) {
         Ok(samples) => samples,
-        Err(unusable) => return CheckAnswer::unanswered(&unusable.to_string()),
+        Err(unusable) => return CheckResult::unanswered(&unusable.to_string()),
     };
     samples.sort_by(|(a, _), (b, _)| a.total_cmp(b));
     match (samples.first(), samples.last()) {

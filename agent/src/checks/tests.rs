@@ -7,7 +7,7 @@ use tokio::{
     net::TcpListener,
 };
 use windlass_protocol::{
-    checks::{Asked, CheckAnswer, Question},
+    checks::{AssignedChecks, CheckDefinition, CheckResult},
     message::ReceiptUpload,
     rules::{ApplicationRules, ClusterRules},
 };
@@ -43,14 +43,14 @@ fn at(url: &str) -> EndpointConfig {
     EndpointConfig { url: url.to_owned(), ..EndpointConfig::default() }
 }
 
-fn question(endpoint: &str, query: &str, path: &str) -> Question {
+fn question(endpoint: &str, query: &str, path: &str) -> CheckDefinition {
     let text = str::to_owned;
-    Question { name: format!("of-{endpoint}"), endpoint: text(endpoint), query: text(query), path: text(path) }
+    CheckDefinition { name: format!("of-{endpoint}"), endpoint: text(endpoint), query: text(query), path: text(path) }
 }
 
 /// Returns cluster rules that request the same checks for each of `applications`.
-fn rules(applications: &[&str], questions: Vec<Question>) -> ClusterRules {
-    let asked = Asked { questions: "q".to_owned(), ordinal: Ordinal(7) };
+fn rules(applications: &[&str], questions: Vec<CheckDefinition>) -> ClusterRules {
+    let asked = AssignedChecks { questions: "q".to_owned(), ordinal: Ordinal(7) };
     let said = ApplicationRules { uid: "u".to_owned(), asked: Some(asked), ..ApplicationRules::default() };
     ClusterRules {
         applications: applications.iter().map(|name| (format!("argocd/{name}"), said.clone())).collect(),
@@ -75,12 +75,12 @@ async fn each_check_result_is_reported_once_per_application() {
         ("prometheus".to_owned(), EndpointConfig { token_file: Some(token_file), ..at(&prometheus) }),
         ("shop".to_owned(), at(&shop)),
     ]);
-    let shared = Arc::new(Shared::new(&Limits::default()));
+    let shared = Arc::new(ExecutorShared::new(&Limits::default()));
     let shutdown = CancellationToken::new();
     let running = tokio::spawn(run(endpoints, Arc::clone(&shared), shutdown.clone()));
     let questions =
         vec![question("prometheus", "rate(a[5m])", ""), question("shop", "", "/ok"), question("mimir", "a", "")];
-    shared.wanted.send_replace(wanted(&rules(&["a", "b"], questions)));
+    shared.wanted.send_replace(requested_checks(&rules(&["a", "b"], questions)));
     shared.reports.notified().await;
     assert!(shared.reporter().next_upload(&mut Cursor::new(|_| false)).is_none(), "an older hub cannot read them");
     let uploads = shared.reporter().next_upload(&mut Cursor::new(|_| true)).unwrap();
@@ -121,7 +121,7 @@ async fn a_request_carries_the_parameters_headers_and_basic_authentication_of_it
         header_files: BTreeMap::from([("X-Api-Key".to_owned(), secret)]),
         ..at(&format!("{thanos}/thanos?partial_response=false"))
     };
-    let answer = Endpoint::new(&config).await.unwrap().ask(&question("a", "up", "")).await;
+    let answer = Endpoint::new(&config).await.unwrap().check(&question("a", "up", "")).await;
     assert_eq!(answer.to_string(), "1");
     let mut lines = seen.lock().unwrap().clone();
     lines.sort();
@@ -139,13 +139,13 @@ async fn an_oversized_response_is_rejected() {
     windlass_transport::install_crypto_provider();
     let (large, _) = server(200, " ".repeat((1 << 20) + 1)).await;
     let endpoint = Endpoint::new(&at(&large)).await.unwrap();
-    let answer = endpoint.ask(&question("a", "a", "")).await;
+    let answer = endpoint.check(&question("a", "a", "")).await;
     assert!(matches!(&answer, CheckAnswer::Unanswered(why) if why.contains("1048576 bytes")), "{answer}");
 }
 
 #[test]
 fn a_newer_result_replaces_an_unsent_one() {
-    let shared = Shared::new(&Limits::default());
+    let shared = ExecutorShared::new(&Limits::default());
     let answer = |check: &str, status: u16| Receipt::Checked {
         application: NamespacedName::new("argocd", "a"),
         uid: "u".to_owned(),

@@ -6,7 +6,7 @@ use tokio::{sync::watch, time::Instant};
 use windlass_engine::sync::TimeOfDay;
 use windlass_protocol::{
     clock::{CLOCK_SKEW, ClockOffset, SKEW_TOLERATED, TIME_CAPABILITY},
-    handshake::Agreed,
+    handshake::NegotiatedProtocol,
     json,
     time::Millis,
 };
@@ -92,8 +92,8 @@ impl SessionTime {
 
     /// Records that the hub has accepted the session. Stops waiting for the hub's time if the hub is too old to send
     /// it.
-    pub(crate) fn connected(&self, agreed: &Agreed) {
-        if !agreed.knows(TIME_CAPABILITY) {
+    pub(crate) fn connected(&self, agreed: &NegotiatedProtocol) {
+        if !agreed.has_capability(TIME_CAPABILITY) {
             self.time.source.send_modify(TimeSource::stop_waiting);
         }
     }

@@ -56,11 +56,11 @@ pub struct KubernetesCluster {
     client: Client,
     /// The user to impersonate in requests for objects, if any.
     user: Option<Arc<str>>,
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
 }
 
 /// The request limits and discovery cache that all clones of a [`KubernetesCluster`] share.
-struct Shared {
+struct ClientState {
     requests: Semaphore,
     discovery: Mutex<Option<Arc<Discovery>>>,
     request_deadline: Duration,
@@ -78,7 +78,7 @@ impl KubernetesCluster {
     /// Wraps a kube client, applying the request limits in `limits`.
     #[must_use]
     pub fn new(client: Client, limits: &Limits) -> Self {
-        let shared = Shared {
+        let shared = ClientState {
             requests: Semaphore::new(Limits::count(limits.api_requests)),
             discovery: Mutex::new(None),
             request_deadline: Limits::seconds(limits.api_request_seconds),

@@ -12,7 +12,7 @@ use windlass_engine::{
 use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef};
 
 use super::{
-    Done, Executor, Key, cgroup,
+    Executor, Key, TaskResult, cgroup,
     memory::{BundleSize, MemoryExceeded, MemoryLedger},
 };
 use crate::{

@@ -72,7 +72,7 @@ pub(super) fn ports(live: &Value, desired: &Value) -> Option<Value> {
     for (key, value) in map {
         let inner = live.get(key).unwrap_or(&Value::Null);
         let found = match value {
-            Value::Array(list) if key == "ports" => Some(whole(inner, list)),
+            Value::Array(list) if key == "ports" => Some(replace_ports(inner, list)),
             Value::Object(_) => ports(inner, value),
             Value::Array(items) if CONTAINERS.contains(&key.as_str()) => {
                 let items = items.iter().filter_map(|item| {
@@ -95,7 +95,7 @@ pub(super) fn ports(live: &Value, desired: &Value) -> Option<Value> {
 /// does not allow.
 pub(super) fn strategy(desired: &Value) -> Option<Value> {
     let mut desired = desired.clone();
-    prepare::give_up_defaults(&mut desired);
+    prepare::clear_rolling_update(&mut desired);
     let field =
         ["strategy", "updateStrategy"].into_iter().find(|field| json::at(&desired, &["spec", field]).is_some())?;
     Some(json!({"spec": {field: json::at(&desired, &["spec", field])}}))
@@ -157,11 +157,11 @@ pub(crate) fn without_former(object: &mut Value, live: &Value, patch: &Value, de
 }
 
 /// Overlays the fields of `desired` on `object`. Lists are replaced as a whole.
-pub(crate) fn lay_over(object: &mut Value, desired: &Value) {
+pub(crate) fn overlay(object: &mut Value, desired: &Value) {
     match (object, desired) {
         (Value::Object(object), Value::Object(desired)) => {
             for (name, value) in desired {
-                lay_over(object.entry(name.clone()).or_insert(Value::Null), value);
+                overlay(object.entry(name.clone()).or_insert(Value::Null), value);
             }
         }
         (object, desired) => *object = desired.clone(),
@@ -274,10 +274,10 @@ fn merge(last: &Value, live: &Value, desired: &Value, lists: Lists) -> Value {
 
 fn merge_list(list: &str, last: &Value, live: &Value, desired: &[Value]) -> Value {
     if list == "ports" {
-        return whole(live, desired);
+        return replace_ports(live, desired);
     }
     let Some((_, key)) = KEYS.iter().find(|(name, _)| *name == list) else { return Value::from(desired.to_vec()) };
-    if is_doubled(key, desired) || live.as_array().is_some_and(|live| is_doubled(key, live)) {
+    if has_duplicate_key(key, desired) || live.as_array().is_some_and(|live| has_duplicate_key(key, live)) {
         let replace = json!({"$patch": "replace"});
         return std::iter::once(&replace).chain(desired).cloned().collect();
     }
@@ -298,7 +298,7 @@ fn merge_list(list: &str, last: &Value, live: &Value, desired: &[Value]) -> Valu
 }
 
 /// Returns whether two elements of a list have the same value for `key`. Merging by that key would combine them.
-fn is_doubled(key: &str, list: &[Value]) -> bool {
+fn has_duplicate_key(key: &str, list: &[Value]) -> bool {
     let keys = || list.iter().filter_map(|item| item.get(key));
     keys().enumerate().any(|(index, value)| keys().skip(index + 1).any(|other| other == value))
 }
@@ -310,7 +310,7 @@ fn find(list: &Value, key: &str, value: &Value) -> Value {
 }
 
 /// Returns a patch that replaces a port list with `desired`, keeping the node ports that the cluster allocated.
-fn whole(live: &Value, desired: &[Value]) -> Value {
+fn replace_ports(live: &Value, desired: &[Value]) -> Value {
     let mut items = vec![json!({"$patch": "replace"})];
     for port in desired {
         let mut port = port.clone();

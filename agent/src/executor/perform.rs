@@ -148,7 +148,7 @@ impl Performer {
             return written;
         }
         let live = self.port.get(target).await?;
-        let Some(patch) = live.and_then(|live| rivals::removed(&live, object, message)) else { return written };
+        let Some(patch) = live.and_then(|live| rivals::removal_patch(&live, object, message)) else { return written };
         let patched = self.port.write(target, Write::Operations(&patch), options).await?;
         if options.dry_run { Ok(patched) } else { self.write_as(target, apply, object, options, None).await }
     }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use windlass_protocol::time::Millis;
 
-use super::{Done, Executor};
+use super::{Executor, TaskResult};
 use crate::cluster::{ClusterError, Freshness};
 
 /// The interval between probes of the API server.
@@ -16,14 +16,14 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 /// The result of one probe of the API server.
 #[derive(Debug)]
-pub(super) struct Pulse {
+pub(super) struct ProbeResult {
     asked_at: Millis,
     error: Option<ClusterError>,
 }
 
 impl Executor {
     /// Schedules the next probe of the API server. Its result arrives as a task result in the executor's loop.
-    pub(super) fn feel_pulse(&mut self) {
+    pub(super) fn schedule_probe(&mut self) {
         let (port, clock) = (Arc::clone(&self.port), self.clock);
         self.tasks.spawn(async move {
             sleep(INTERVAL).await;
@@ -32,14 +32,14 @@ impl Executor {
                 Ok(facts) => facts.err(),
                 Err(_) => Some(ClusterError::Timeout(DEADLINE.as_secs())),
             };
-            Done::Pulse(Pulse { asked_at, error })
+            Done::Pulse(ProbeResult { asked_at, error })
         });
     }
 
-    pub(super) fn handle_pulse(&mut self, pulse: Pulse) {
+    pub(super) fn handle_probe(&mut self, pulse: ProbeResult) {
         match pulse.error {
             Some(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => {
-                self.watches.silent(&error, pulse.asked_at);
+                self.watches.record_no_response(&error, pulse.asked_at);
             }
             Some(error) if error.is_unauthorized() => self.watches.rejected(&error, pulse.asked_at),
             // Any other error shows that the API server is up and has authenticated the agent.
@@ -50,6 +50,6 @@ impl Executor {
                 }
             }
         }
-        self.feel_pulse();
+        self.schedule_probe();
     }
 }

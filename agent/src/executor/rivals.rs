@@ -8,13 +8,13 @@ use windlass_protocol::json;
 use super::merge::same_entry;
 
 /// The error types that follow a field path in the API server's validation messages.
-const COMPLAINTS: [&str; 4] = ["Forbidden", "Invalid value", "Required value", "Duplicate value"];
+const FIELD_ERROR_TYPES: [&str; 4] = ["Forbidden", "Invalid value", "Required value", "Duplicate value"];
 /// The `replicas` field, which is never removed. Scaling sets it, and it conflicts with no other field.
 const REPLICAS: &str = "replicas";
 
 /// Returns a JSON patch that replaces the conflicting live fields named in the validation error `refusal` with the
 /// manifest's fields. Returns `None` if the error has another cause.
-pub(super) fn removed(live: &Value, desired: &Value, refusal: &str) -> Option<Value> {
+pub(super) fn removal_patch(live: &Value, desired: &Value, refusal: &str) -> Option<Value> {
     let mut patch = Patch::default();
     for field in fields(refusal) {
         patch.follow(live, desired, &field, "", "");
@@ -32,7 +32,7 @@ pub(super) fn removed(live: &Value, desired: &Value, refusal: &str) -> Option<Va
 fn fields(refusal: &str) -> Vec<Vec<&str>> {
     let named = refusal.match_indices(": ").filter_map(|(at, colon)| {
         let (before, after) = (refusal.get(..at)?, refusal.get(at + colon.len()..)?);
-        let is_complaint = COMPLAINTS.iter().any(|words| after.starts_with(words));
+        let is_complaint = FIELD_ERROR_TYPES.iter().any(|words| after.starts_with(words));
         let path = before.rsplit(char::is_whitespace).next().filter(|_| is_complaint)?;
         let steps = path.trim_start_matches('[').split('.').map(|step| step.split('[').next().unwrap_or(step));
         Some(steps.collect())
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     fn patched(live: &Value, desired: &Value, refusal: &str) -> Vec<String> {
-        let patch = removed(live, desired, refusal).unwrap_or_default();
+        let patch = removal_patch(live, desired, refusal).unwrap_or_default();
         let operations = patch.as_array().into_iter().flatten().skip(1);
         operations
             .map(|operation| format!("{} {}", json::text(operation, &["op"]), json::text(operation, &["path"])))
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn other_errors_produce_no_patch() {
         let live = json!({"spec": {"replicas": 3, "template": {"a": 1}}});
-        let refused = |desired: Value, refusal: &str| assert_eq!(removed(&live, &desired, refusal), None);
+        let refused = |desired: Value, refusal: &str| assert_eq!(removal_patch(&live, &desired, refusal), None);
         refused(
             json!({"spec": {"template": {"a": "x"}}}),
             "D \"d\" is invalid: spec.template.a: Invalid value: \"x\": must be a number",

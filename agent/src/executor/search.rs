@@ -12,18 +12,18 @@ use windlass_protocol::{
     message::{Assignment, Tombstone, tracking_name},
 };
 
-use super::{DISCOVERY_RETRY, Done, Executor, slot::Slot};
+use super::{DISCOVERY_RETRY, Executor, TaskResult, slot::Slot};
 use crate::cluster::{ClusterError, ClusterPort, Discovery};
 
 /// The maximum number of Applications per search. Their owner labels are combined in one label selector.
 const LABELS_MAX: usize = 100;
 
 /// The objects that a search found, keyed by the tracking name of their Application.
-pub(super) type Found = BTreeMap<String, Vec<InventoryItem>>;
+pub(super) type FoundObjects = BTreeMap<String, Vec<InventoryItem>>;
 
 /// A deleted Application for which the checkpoint has no record of deployed objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Forgotten {
+pub(super) struct UntrackedDeletion {
     pub(super) tombstone: Tombstone,
     /// The hub's copy of the assignment, with its deletion policy and the manifests of its deletion hooks. Older hubs
     /// do not send it.
@@ -33,10 +33,10 @@ pub(super) struct Forgotten {
 impl Executor {
     /// Queues a search for a deleted Application's remaining objects. The deletion is not reported as complete before
     /// then.
-    pub(super) fn search_for(&mut self, mut forgotten: Forgotten) {
+    pub(super) fn search_for(&mut self, mut forgotten: UntrackedDeletion) {
         let (application, uid) = (&forgotten.tombstone.application, &forgotten.tombstone.uid);
         let is_same =
-            |known: &mut Forgotten| known.tombstone.application == *application && known.tombstone.uid == *uid;
+            |known: &mut UntrackedDeletion| known.tombstone.application == *application && known.tombstone.uid == *uid;
         let known = self.forgotten.extract_if(.., is_same).last();
         forgotten.assignment = forgotten.assignment.or_else(|| known?.assignment);
         self.forgotten.push(forgotten);
@@ -46,7 +46,7 @@ impl Executor {
     /// Starts searching for the queued Applications, unless a search is running or API discovery has not completed.
     pub(super) fn search(&mut self) {
         let Some(discovery) = self.discovery.clone().filter(|_| !self.is_searching) else { return };
-        let forgotten: Vec<Forgotten> = self.forgotten.iter().take(LABELS_MAX).cloned().collect();
+        let forgotten: Vec<UntrackedDeletion> = self.forgotten.iter().take(LABELS_MAX).cloned().collect();
         if forgotten.is_empty() {
             return;
         }
@@ -65,7 +65,11 @@ impl Executor {
     }
 
     /// Starts deleting the objects that a search found. If an Application has none, its deletion is complete.
-    pub(super) fn handle_found(&mut self, forgotten: Vec<Forgotten>, found: Result<Found, ClusterError>) {
+    pub(super) fn handle_found(
+        &mut self,
+        forgotten: Vec<UntrackedDeletion>,
+        found: Result<FoundObjects, ClusterError>,
+    ) {
         self.is_searching = false;
         let mut found = match found {
             Ok(found) => found,
@@ -76,7 +80,7 @@ impl Executor {
             }
         };
         self.forgotten.retain(|known| !forgotten.contains(known));
-        for Forgotten { tombstone, assignment } in forgotten {
+        for UntrackedDeletion { tombstone, assignment } in forgotten {
             let items = found.remove(&tracking_name(&tombstone.application)).unwrap_or_default();
             // If a newer assignment has the same name, it has taken over the objects.
             if items.is_empty() || !self.uids(&tombstone.application).is_empty() {
@@ -86,14 +90,19 @@ impl Executor {
             tracing::info!(application = %tombstone.application, objects = items.len(), "found resources of a deleted Application that was missing from the checkpoint; finishing its \
                  deletion");
             let key = (tombstone.application.clone(), tombstone.uid.clone());
-            let slot = self.remembered(&tombstone, assignment, items);
+            let slot = self.deletion_slot(&tombstone, assignment, items);
             self.slots.insert(key.clone(), slot);
             self.dirty.insert(key);
         }
         self.search();
     }
 
-    fn remembered(&self, tombstone: &Tombstone, assignment: Option<Assignment>, inventory: Vec<InventoryItem>) -> Slot {
+    fn deletion_slot(
+        &self,
+        tombstone: &Tombstone,
+        assignment: Option<Assignment>,
+        inventory: Vec<InventoryItem>,
+    ) -> Slot {
         let assignment = assignment.unwrap_or_else(|| tombstone.assignment());
         let farewell = assignment.released.clone();
         let resume = ResumePoint { uid: tombstone.uid.clone(), inventory, farewell, ..ResumePoint::default() };
@@ -105,11 +114,15 @@ impl Executor {
 }
 
 /// Returns the objects of any kind that have the owner label and tracking name of one of these Applications.
-async fn find(port: &dyn ClusterPort, discovery: &Discovery, forgotten: &[Forgotten]) -> Result<Found, ClusterError> {
+async fn find(
+    port: &dyn ClusterPort,
+    discovery: &Discovery,
+    forgotten: &[UntrackedDeletion],
+) -> Result<FoundObjects, ClusterError> {
     let names: Vec<String> = forgotten.iter().map(|it| tracking_name(&it.tombstone.application)).collect();
     let labels: Vec<String> = names.iter().map(|name| owner_label(name)).collect();
     let selector = format!("{OWNER_LABEL} in ({})", labels.join(","));
-    let mut found = Found::new();
+    let mut found = FoundObjects::new();
     for resource in discovery.preferred().filter(|resource| resource.watchable) {
         let objects = match port.list_packed(resource, "", &selector, |object| object.without_content()).await {
             Ok(objects) => objects,

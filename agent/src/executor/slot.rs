@@ -8,7 +8,7 @@ use std::{
 use windlass_engine::{
     ActionId, Environment, GroupKind, LiveChange, Metadata as _, Outcome, Packed, Reconciler, ResumePoint,
     hook::{self, Role},
-    pair::names_itself,
+    pair::application_of_tracking_id,
 };
 use windlass_protocol::{
     ids::Digest,
@@ -60,13 +60,13 @@ pub(super) struct Slot {
     resync: Millis,
     /// The time until which the manifests may still be outdated after `skip-reconcile` was removed or a render error
     /// was fixed.
-    pub(super) told_at: Option<Millis>,
+    pub(super) outdated_until: Option<Millis>,
     /// Whether the Application's current manifests are unknown, because reconciliation is skipped or rendering fails.
     is_unknown: bool,
-    is_left_alone: bool,
+    is_skipped: bool,
     /// The last Application from the same repository that failed to render. It is remembered because the hub reports
     /// its recovery shortly before its new manifests arrive.
-    pub(super) beside: String,
+    pub(super) failed_sibling: String,
     /// The time at which the assignment last changed.
     pub(super) assigned_at: Millis,
     /// Whether the Application is being deleted.
@@ -79,10 +79,10 @@ pub(super) struct Slot {
 
 /// How long to wait for new manifests after `skip-reconcile` is removed. If none arrive, the existing manifests are
 /// assumed to be current.
-const PLANNED: Millis = Millis::from_secs(60);
+const RESUME_GRACE: Millis = Millis::from_secs(60);
 /// How long to wait for new manifests after the hub reports that an Application renders again. They arrive shortly
 /// after that report.
-const TOLD: Millis = Millis::from_secs(10);
+const RECOVERY_GRACE: Millis = Millis::from_secs(10);
 
 impl Slot {
     pub(super) fn new(
@@ -110,10 +110,10 @@ impl Slot {
             wakes_at: None,
             resync_at: now.plus(resync).plus(Millis(spread)),
             resync,
-            told_at: None,
+            outdated_until: None,
             is_unknown: false,
-            is_left_alone: false,
-            beside: String::new(),
+            is_skipped: false,
+            failed_sibling: String::new(),
             assigned_at: now,
             ending: false,
             ending_since: None,
@@ -123,7 +123,7 @@ impl Slot {
 
     /// Returns the latest time at which a change that happens at `now` should be reported.
     pub(super) fn report_due(&self, now: Millis) -> Millis {
-        if self.reconciler.has_answer() {
+        if self.reconciler.has_finished_request() {
             return now;
         }
         let soon = now.plus(REPORT_DELAY);
@@ -140,16 +140,16 @@ impl Slot {
 
     /// Passes the hub's rules for this Application to the reconciler, and tracks whether its manifests are currently
     /// unknown.
-    pub(super) fn tell(&mut self, rules: ApplicationRules, now: Millis) {
+    pub(super) fn handle_rules(&mut self, rules: ApplicationRules, now: Millis) {
         if !rules.unread_beside.is_empty() {
-            self.beside.clone_from(&rules.unread_beside);
+            self.failed_sibling.clone_from(&rules.unread_beside);
         }
-        let (was_unknown, was_left_alone) = (self.is_unknown, self.is_left_alone);
+        let (was_unknown, was_left_alone) = (self.is_unknown, self.is_skipped);
         self.is_unknown = rules.skip_reconcile || rules.unread;
-        self.is_left_alone = rules.skip_reconcile;
+        self.is_skipped = rules.skip_reconcile;
         self.reconciler.handle_rules(rules);
         if was_unknown && !self.is_unknown {
-            self.told_at = Some(now.plus(if was_left_alone { PLANNED } else { TOLD }));
+            self.outdated_until = Some(now.plus(if was_left_alone { RESUME_GRACE } else { RECOVERY_GRACE }));
         }
     }
 
@@ -181,8 +181,8 @@ impl Slot {
     }
 
     /// Passes a watch event to the reconciler if it is relevant to this assignment, and returns whether it was.
-    pub(super) fn route(&mut self, news: &News<'_>) -> bool {
-        let News { resource, kind, key, tracking, change } = news;
+    pub(super) fn route(&mut self, news: &RoutedChange<'_>) -> bool {
+        let RoutedChange { resource, kind, key, tracking, change } = news;
         if self.observed.get(kind) != Some(*resource) || !self.reconciler.wants(key, *tracking) {
             return false;
         }
@@ -222,7 +222,7 @@ fn reduce_for_deletion(object: Packed) -> Packed {
 
 /// A watch event with its kind, key and tracking annotation extracted once, so that each reconciler can test it
 /// cheaply.
-pub(super) struct News<'a> {
+pub(super) struct RoutedChange<'a> {
     resource: &'a ResourceType,
     kind: GroupKind,
     key: ResourceKey,
@@ -230,7 +230,7 @@ pub(super) struct News<'a> {
     change: &'a LiveChange<Packed>,
 }
 
-impl<'a> News<'a> {
+impl<'a> RoutedChange<'a> {
     pub(super) fn new(resource: &'a ResourceType, change: &'a LiveChange<Packed>) -> Self {
         let (key, tracking) = match change {
             LiveChange::Present(object) => (object.key(), object.control_annotation(TRACKING_ANNOTATION)),
@@ -245,6 +245,6 @@ impl<'a> News<'a> {
 
     /// Returns the Application named in the object's tracking annotation, if the annotation refers to this object.
     pub(super) fn tracked_by(&self) -> Option<&str> {
-        names_itself(self.tracking?, &self.key)
+        application_of_tracking_id(self.tracking?, &self.key)
     }
 }

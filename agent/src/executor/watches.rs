@@ -16,17 +16,17 @@ use tokio::{sync::mpsc, task::JoinSet};
 use windlass_engine::{GroupKind, LiveChange, Outage, Outcome, Packed};
 use windlass_protocol::time::Millis;
 
-use super::{Done, Executor, interest::Interest, perform};
+use super::{Executor, TaskResult, interest::Interest, perform};
 use crate::cluster::{Change, ClusterError, ClusterPort, ResourceType, WatchGuard};
 
 /// A read of live objects that starts once the watches for its type are running.
-pub(super) struct Pending {
-    pub(super) begin: Box<dyn FnOnce() -> BoxFuture<'static, Done> + Send>,
+pub(super) struct PendingRead {
+    pub(super) begin: Box<dyn FnOnce() -> BoxFuture<'static, TaskResult> + Send>,
     /// Completes the read with a failure if the type cannot be watched.
-    pub(super) fail: Box<dyn FnOnce(Outcome<Packed>) -> Done + Send>,
+    pub(super) fail: Box<dyn FnOnce(Outcome<Packed>) -> TaskResult + Send>,
 }
 
-impl std::fmt::Debug for Pending {
+impl std::fmt::Debug for PendingRead {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Pending")
     }
@@ -47,20 +47,20 @@ pub(super) struct Watches {
     port: Arc<dyn ClusterPort>,
     changes: mpsc::Sender<Change>,
     interest: Interest,
-    open: BTreeMap<ResourceType, Watched>,
+    open: BTreeMap<ResourceType, WatchedType>,
     outage: Outage,
     /// Whether the last probe of the API server got no response.
-    is_silent: bool,
+    is_unresponsive: bool,
     /// The outage that lasts while the agent cannot authenticate. Open watches keep delivering events during it, so an
     /// event does not end it.
     unauthorized: Outage,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct WatchedType {
     labelled: WatchState,
     unlabelled: WatchState,
-    pending: Vec<Pending>,
+    pending: Vec<PendingRead>,
 }
 
 #[derive(Debug)]
@@ -90,12 +90,12 @@ impl WatchState {
     }
 }
 
-impl Watched {
+impl WatchedType {
     const fn has_started(&self) -> bool {
         self.labelled.has_started && self.unlabelled.has_started
     }
 
-    fn begin_pending(&mut self, tasks: &mut JoinSet<Done>) {
+    fn begin_pending(&mut self, tasks: &mut JoinSet<TaskResult>) {
         if self.has_started() {
             for pending in self.pending.drain(..) {
                 tasks.spawn((pending.begin)());
@@ -103,7 +103,7 @@ impl Watched {
         }
     }
 
-    fn fail_pending(&mut self, error: &ClusterError, tasks: &mut JoinSet<Done>) {
+    fn fail_pending(&mut self, error: &ClusterError, tasks: &mut JoinSet<TaskResult>) {
         for pending in self.pending.drain(..) {
             let done = (pending.fail)(Outcome::Failed(perform::failure(error)));
             tasks.spawn(async move { done });
@@ -114,12 +114,12 @@ impl Watched {
 impl Watches {
     pub(super) fn new(port: Arc<dyn ClusterPort>, changes: mpsc::Sender<Change>, interest: Interest) -> Self {
         let (outage, unauthorized) = (Outage::default(), Outage::default());
-        Self { port, changes, interest, open: BTreeMap::new(), outage, is_silent: false, unauthorized }
+        Self { port, changes, interest, open: BTreeMap::new(), outage, is_unresponsive: false, unauthorized }
     }
 
     /// Starts the watches for a type if necessary, and starts the pending read once both are running.
-    pub(super) fn observe(&mut self, resource: &ResourceType, pending: Pending, tasks: &mut JoinSet<Done>) {
-        let watched = self.open.entry(resource.clone()).or_insert_with(|| Watched {
+    pub(super) fn observe(&mut self, resource: &ResourceType, pending: PendingRead, tasks: &mut JoinSet<TaskResult>) {
+        let watched = self.open.entry(resource.clone()).or_insert_with(|| WatchedType {
             labelled: WatchState::new(self.port.watch(resource, self.changes.clone())),
             unlabelled: WatchState::new(self.port.watch_unlabelled(
                 resource,
@@ -138,7 +138,8 @@ impl Watches {
         if self.unauthorized.reason().is_some() {
             return Some(&self.unauthorized);
         }
-        (self.is_silent || self.open.values().all(|watched| watched.labelled.is_interrupted)).then_some(&self.outage)
+        (self.is_unresponsive || self.open.values().all(|watched| watched.labelled.is_interrupted))
+            .then_some(&self.outage)
     }
 
     /// Returns why the agent cannot authenticate, if that is so.
@@ -147,27 +148,27 @@ impl Watches {
     }
 
     /// Records that the API server did not respond to a probe sent at `asked_at`.
-    pub(super) fn silent(&mut self, error: &ClusterError, asked_at: Millis) {
-        self.is_silent = true;
+    pub(super) fn record_no_response(&mut self, error: &ClusterError, asked_at: Millis) {
+        self.is_unresponsive = true;
         self.outage.begin(&error.to_string(), asked_at);
     }
 
     /// Records that a request sent at `asked_at` failed with 401.
     pub(super) fn rejected(&mut self, error: &ClusterError, asked_at: Millis) {
-        self.heard();
+        self.record_response();
         let reason = format!("authentication failed: {error}. Check the credentials of the agent");
         self.unauthorized.begin(&reason, asked_at);
     }
 
     /// Records that the API server has accepted a new request.
     pub(super) fn accepted(&mut self) {
-        self.heard();
+        self.record_response();
         self.unauthorized.end();
     }
 
     /// Records that the API server has responded, which ends an outage that a probe detected.
-    fn heard(&mut self) {
-        if std::mem::take(&mut self.is_silent) {
+    fn record_response(&mut self) {
+        if std::mem::take(&mut self.is_unresponsive) {
             self.outage.end();
         }
     }
@@ -178,9 +179,14 @@ impl Watches {
     }
 
     /// Handles a report of a watch, and returns the update for the assignments if there is one.
-    pub(super) fn handle(&mut self, change: Change, tasks: &mut JoinSet<Done>, now: Millis) -> Option<WatchUpdate> {
+    pub(super) fn handle(
+        &mut self,
+        change: Change,
+        tasks: &mut JoinSet<TaskResult>,
+        now: Millis,
+    ) -> Option<WatchUpdate> {
         if !matches!(change, Change::Interrupted { .. } | Change::UnlabelledInterrupted { .. }) {
-            self.heard();
+            self.record_response();
         }
         match change {
             Change::Present { resource, object } => Some(WatchUpdate::Changed(resource, LiveChange::Present(object))),
@@ -234,7 +240,7 @@ impl Executor {
 
 #[cfg(test)]
 mod tests {
-    use windlass_engine::outage::TRUSTED;
+    use windlass_engine::outage::STATUS_GRACE;
     use windlass_protocol::manifest::ResourceKey;
 
     use super::*;
@@ -249,7 +255,7 @@ mod tests {
         let event = Change::Gone { resource: ResourceType::default(), key, uid: String::new() };
         watches.handle(event, &mut JoinSet::new(), Millis(1));
         assert!(watches.authentication_error().unwrap().contains("Unauthorized"));
-        assert!(watches.outage().unwrap().error(TRUSTED).is_some(), "the Applications become Unknown");
+        assert!(watches.outage().unwrap().error(STATUS_GRACE).is_some(), "the Applications become Unknown");
         watches.accepted();
         assert_eq!((watches.authentication_error(), watches.outage().and_then(Outage::due)), (None, None));
     }

@@ -6,16 +6,16 @@ use serde_json::Value;
 use tokio::time::sleep;
 use windlass_engine::{
     Action, ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Work,
-    hook::releasing,
-    neighbours::{Ignorance, Leaver, Neighbour, Wanted, are_siblings, wanted},
-    pair::untracking,
+    hook::finalizer_removal_patch,
+    neighbours::{DeletingApplication, MoveCheck, Neighbour, UnknownManifestsReason, are_siblings, check_moved},
+    pair::untracking_patch,
 };
-use windlass_protocol::{manifest::ResourceKey, rules::ActsAs, time::Millis};
+use windlass_protocol::{manifest::ResourceKey, rules::SyncIdentity, time::Millis};
 
 use super::{
-    Done, Executor, Key,
+    Executor, Key, TaskResult,
     perform::{self, Performer},
-    watches::Pending,
+    watches::PendingRead,
 };
 use crate::cluster::{ClusterError, Freshness};
 
@@ -153,7 +153,7 @@ impl Executor {
             }
             Work::Untrack { key: object, uid } => self.untrack(key, id, performer, object, uid),
             Work::LetGo { key: object, uid } => {
-                let patch = |live: &Value| Some(releasing(live));
+                let patch = |live: &Value| Some(finalizer_removal_patch(live));
                 self.perform(key, id, async move { performer.patch(&object, uid.as_deref(), patch).await });
             }
             Work::Pods { owner, uid, selector } => {
@@ -177,39 +177,39 @@ impl Executor {
 
     /// Returns whether another Application in this cluster has `object` in its manifests, or has an object that would
     /// be deleted with it.
-    fn is_wanted_elsewhere(&self, key: &Key, leaver: Leaver, object: &ResourceKey) -> Wanted {
-        let goes_with = self.goes_with(object);
+    fn is_wanted_elsewhere(&self, key: &Key, leaver: DeletingApplication, object: &ResourceKey) -> MoveCheck {
+        let goes_with = self.deleted_with(object);
         let is_such = |other: &ResourceKey| other == object || goes_with(other);
-        let beside = self.slots.get(key).map(|slot| slot.beside.as_str()).unwrap_or_default();
+        let beside = self.slots.get(key).map(|slot| slot.failed_sibling.as_str()).unwrap_or_default();
         let others = self.slots.iter().filter(|(other, slot)| *other != key && !slot.ending);
         let neighbours = others.map(|(other, slot)| Neighbour {
             name: &other.0,
             is_near: slot.reconciler.assignment().namespace == object.namespace
                 || slot.reconciler.desires(&|other| other.namespace == object.namespace) == Some(true),
-            is_sibling: are_siblings(beside, &other.0.to_string(), &slot.beside),
+            is_sibling: are_siblings(beside, &other.0.to_string(), &slot.failed_sibling),
             wants: slot.reconciler.desires(&is_such),
-            ignorance: self.ignorance(other),
+            unknown_reason: self.unknown_state_reason(other),
         });
         // A new Application whose assignment has arrived is already included in `neighbours`.
         let has_arrived =
             |name: &str| self.slots.iter().any(|(other, slot)| !slot.ending && other.0.to_string() == name);
         let newcomers = self.rules.newcomers.iter().filter(|(name, _)| !has_arrived(name));
         let newcomers = newcomers.map(|(name, namespace)| (name.as_str(), namespace.as_str()));
-        wanted(object, leaver, neighbours, newcomers)
+        check_moved(object, leaver, neighbours, newcomers)
     }
 
-    fn leaver(&self, key: &Key) -> Leaver {
+    fn leaver(&self, key: &Key) -> DeletingApplication {
         let (slot, now) = (self.slots.get(key), self.clock.now());
-        Leaver {
+        DeletingApplication {
             unchanged_for: slot.map(|slot| now.since(slot.assigned_at)).unwrap_or_default(),
-            ending_for: slot.and_then(|slot| slot.ending_since).map(|since| now.since(since)),
-            is_asked_for: slot.is_some_and(|slot| slot.reconciler.is_asked_for()),
+            deleting_for: slot.and_then(|slot| slot.ending_since).map(|since| now.since(since)),
+            is_requested: slot.is_some_and(|slot| slot.reconciler.is_deletion_requested()),
             is_approved: slot.is_some_and(|slot| slot.reconciler.has_prune_approval()),
         }
     }
 
     /// Returns the reason why an Application's current manifests are unknown, or `None` if they are known.
-    fn ignorance(&self, other: &Key) -> Option<Ignorance> {
+    fn unknown_state_reason(&self, other: &Key) -> Option<UnknownManifestsReason> {
         let rules = self.rules.of(&other.0, &other.1);
         let assignment = self.slots.get(other)?.reconciler.assignment();
         if assignment.target.is_none() && assignment.released.is_none() {
@@ -219,13 +219,13 @@ impl Executor {
         } else if rules.skip_reconcile {
             Some(Ignorance::LeftAlone)
         } else {
-            (self.clock.now() < self.slots.get(other)?.told_at?).then_some(Ignorance::Resumed)
+            (self.clock.now() < self.slots.get(other)?.outdated_until?).then_some(Ignorance::Resumed)
         }
     }
 
     /// Returns a predicate for the objects that are deleted together with `object`: the contents of a Namespace, or the
     /// instances of a CRD.
-    fn goes_with(&self, object: &ResourceKey) -> impl Fn(&ResourceKey) -> bool {
+    fn deleted_with(&self, object: &ResourceKey) -> impl Fn(&ResourceKey) -> bool {
         let is_namespace = object.kind == "Namespace" && object.group.is_empty();
         let defined = (object.kind == "CustomResourceDefinition").then(|| object.name.split_once('.')).flatten();
         let defined = defined.and_then(|(plural, group)| self.discovery.as_ref()?.kind_of(group, plural));
@@ -239,7 +239,7 @@ impl Executor {
     fn untrack(&mut self, key: &Key, id: ActionId, performer: Performer, object: ResourceKey, uid: Option<String>) {
         let Some(slot) = self.slots.get(key) else { return };
         let name = slot.reconciler.assignment().tracking_name.clone();
-        let patch = move |live: &Value| untracking(live, &name);
+        let patch = move |live: &Value| untracking_patch(live, &name);
         self.perform(key, id, async move { performer.patch(&object, uid.as_deref(), patch).await });
     }
 
@@ -263,7 +263,7 @@ impl Executor {
         let reduce = slot.reducer();
         slot.observe(id, kind, resource.clone());
         let (failed_key, begun_key, begun_resource) = (key.clone(), key.clone(), resource.clone());
-        let pending = Pending {
+        let pending = PendingRead {
             begin: Box::new(move || {
                 Box::pin(async move {
                     let outcome = performer.observe(&begun_resource, &owner, keys, reduce).await;

@@ -209,7 +209,7 @@ fn statuses_are_reported_again_to_a_restored_hub() {
     reporter.committed(ReceiptSeq(1));
     reporter.offer(&view(HealthStatus::Healthy), Millis(2));
     assert_eq!(sent(&reporter), []);
-    reporter.tell_again();
+    reporter.report_all_again();
     reporter.offer(&view(HealthStatus::Healthy), Millis(3));
     assert_eq!(sent(&reporter).len(), 1);
 }

@@ -24,7 +24,7 @@ const REPLY_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The timeout for API discovery before enrolment. If it expires, the agent enrols anyway and waits for the cluster
 /// afterwards.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(5);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Uplink {
     /// Checks that the kubeconfig does not point to a hub. This runs before enrolment, so that the join token can still
@@ -32,8 +32,8 @@ impl Uplink {
     ///
     /// # Errors
     /// Fails if the kubeconfig points to a hub.
-    pub(super) async fn look_before_enrolling(&self) -> anyhow::Result<()> {
-        match timeout(LOOK_TIME_MAX, self.port.discovery(Freshness::Cached)).await {
+    pub(super) async fn check_cluster_is_not_a_hub(&self) -> anyhow::Result<()> {
+        match timeout(DISCOVERY_TIMEOUT, self.port.discovery(Freshness::Cached)).await {
             Ok(Err(error @ ClusterError::Hub)) => Err(error).context("cannot enrol (the join token has not been used)"),
             _ => Ok(()),
         }
@@ -71,7 +71,7 @@ impl Uplink {
             bail!("cannot enrol without a hub address: pass --hub HOST:PORT");
         }
         let key = record.enrolment_key()?;
-        self.place.write(record).await?;
+        self.identity_storage.write(record).await?;
         let request = EnrolRequest::V1 {
             token: token.reveal().to_owned(),
             signing_request: key.signing_request()?,
@@ -86,7 +86,7 @@ impl Uplink {
                         record
                             .enrol(enrolled, &token)
                             .context("cannot use the hub's response to the enrolment request")?;
-                        self.place.write(record).await?;
+                        self.identity_storage.write(record).await?;
                         return Ok(());
                     }
                     Ok(EnrolReply::Refused { reason, retry: Retry::Never }) if record.enrolled.is_some() => {
@@ -96,7 +96,7 @@ impl Uplink {
                             "the hub rejected the join token; the agent keeps its existing identity"
                         );
                         record.give_up(&token);
-                        self.place.write(record).await?;
+                        self.identity_storage.write(record).await?;
                         return Ok(());
                     }
                     Ok(EnrolReply::Refused { reason, retry: Retry::Never }) => {

@@ -13,7 +13,7 @@ use crate::{clock, identity::IdentityRecord};
 
 /// The result of a certificate renewal request.
 #[derive(Debug)]
-pub(super) enum Renewed {
+pub(super) enum RenewalResult {
     /// The hub issued a new certificate, which is now in the identity record.
     Yes,
     /// The hub permanently rejected the request, because this key is not the cluster's current key.
@@ -22,12 +22,12 @@ pub(super) enum Renewed {
 
 impl Uplink {
     /// Requests a new certificate from one hub, over a connection without a client certificate.
-    pub(super) async fn renew_as_stranger(
+    pub(super) async fn renew_without_certificate(
         &self,
         dialer: &Dialer,
         hub: &str,
         record: &mut IdentityRecord,
-    ) -> anyhow::Result<Renewed> {
+    ) -> anyhow::Result<RenewalResult> {
         let (identity, bundle) = record.identity()?.context("this agent has not enrolled yet")?;
         let enrolled = record.enrolled.as_ref().context("this agent has not enrolled yet")?;
         let request = EnrolRequest::Renew {
@@ -39,7 +39,7 @@ impl Uplink {
         match exchange(dialer, hub, &tls, &request).await? {
             EnrolReply::Accepted(enrolled) => {
                 record.renewed(enrolled)?;
-                self.place.write(record).await?;
+                self.identity_storage.write(record).await?;
                 tracing::info!(hub, "certificate renewed using the agent's private key");
                 Ok(Renewed::Yes)
             }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// The minimum time between redirects for an immediate reconnect. An agent that is redirected sooner waits first, so
 /// that hubs cannot cause a reconnection storm.
-const CALM: Duration = Duration::from_secs(10);
+const REDIRECT_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Returns the hubs in random order, with `prefer` first and `avoid` last.
 pub(super) fn round(hubs: &[String], mut random: u64, prefer: Option<&str>, avoid: Option<&str>) -> Vec<String> {
@@ -31,15 +31,15 @@ pub(super) fn round(hubs: &[String], mut random: u64, prefer: Option<&str>, avoi
 
 /// The time at which the agent last left a hub, used to rate-limit reconnections.
 #[derive(Debug, Default)]
-pub(super) struct Leaving {
+pub(super) struct ReconnectLimiter {
     last: Option<Instant>,
 }
 
-impl Leaving {
+impl ReconnectLimiter {
     /// Records that the agent is leaving a hub, and returns whether it may connect to the next one immediately.
-    pub(super) fn is_calm(&mut self, now: Instant) -> bool {
+    pub(super) fn may_reconnect_now(&mut self, now: Instant) -> bool {
         let last = self.last.replace(now);
-        last.is_none_or(|last| now.saturating_duration_since(last) >= CALM)
+        last.is_none_or(|last| now.saturating_duration_since(last) >= REDIRECT_INTERVAL_MIN)
     }
 }
 
@@ -76,9 +76,9 @@ mod tests {
     #[tokio::test]
     async fn an_agent_that_is_redirected_repeatedly_waits() {
         let start = Instant::now();
-        let mut leaving = Leaving::default();
-        assert!(leaving.is_calm(start));
-        assert!(!leaving.is_calm(start + Duration::from_secs(2)));
-        assert!(leaving.is_calm(start + Duration::from_secs(13)));
+        let mut leaving = ReconnectLimiter::default();
+        assert!(leaving.may_reconnect_now(start));
+        assert!(!leaving.may_reconnect_now(start + Duration::from_secs(2)));
+        assert!(leaving.may_reconnect_now(start + Duration::from_secs(13)));
     }
 }

@@ -27,12 +27,12 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use super::{Ended, HELLO_DEADLINE, SOFTWARE, Uplink};
+use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink};
 use crate::{
-    ask::Answers,
+    ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
     clock::{Clock, SessionTime},
-    executor::{Command, Shared},
+    executor::{Command, ExecutorShared},
     identity::IdentityRecord,
     reporter::Cursor,
 };
@@ -87,7 +87,12 @@ impl Drop for Uploads {
 }
 
 /// Runs a session on a new connection, and returns the reason why it ended.
-pub(super) async fn run(uplink: &mut Uplink, connection: &Connection, hub: &str, record: &mut IdentityRecord) -> Ended {
+pub(super) async fn run(
+    uplink: &mut Uplink,
+    connection: &Connection,
+    hub: &str,
+    record: &mut IdentityRecord,
+) -> SessionEnd {
     let opened = async {
         let control = open(connection, StreamOpen::Control).await?;
         let blobs = open(connection, StreamOpen::Blobs).await?;
@@ -139,7 +144,7 @@ pub(super) async fn run(uplink: &mut Uplink, connection: &Connection, hub: &str,
 /// Returns the hub's reason for ending the session, if the rest of the control stream has one.
 ///
 /// Streams are not ordered among each other, so the end of another stream can overtake the reason.
-async fn last_frame(control: &mut FrameReceiver) -> Option<Ended> {
+async fn last_frame(control: &mut FrameReceiver) -> Option<SessionEnd> {
     loop {
         match control.recv::<HubControl>().await.ok()?? {
             HubControl::Dismissed(dismissal) => return Some(Ended::Dismissed(dismissal)),
@@ -164,7 +169,7 @@ impl Session<'_> {
         control: &mut FrameReceiver,
         mut blobs: FrameReceiver,
         mut receipts: FrameReceiver,
-    ) -> anyhow::Result<Ended> {
+    ) -> anyhow::Result<SessionEnd> {
         let clock = Clock::start();
         let shared = Arc::clone(&self.uplink.shared);
         let hello_by = Instant::now() + HELLO_DEADLINE;
@@ -175,7 +180,7 @@ impl Session<'_> {
         };
         let facts = ask();
         tokio::pin!(facts);
-        let (mut unseen, mut notice) = (shared.unseen.subscribe(), self.uplink.writer.notice.subscribe());
+        let (mut unseen, mut notice) = (shared.cluster_outage.subscribe(), self.uplink.writer.notice.subscribe());
         let (mut asked, mut facts_known) = (Instant::now(), false);
         loop {
             if let Some(ended) = self.perform().await? {
@@ -183,7 +188,7 @@ impl Session<'_> {
             }
             let timer = self.machine.poll_timeout().map(|at| clock.instant(at));
             tokio::select! {
-                Ok(()) = notice.changed(), if facts_known => self.tell_facts().await?,
+                Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
                 () = shared.repair.notified() => {
                     self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
                     self.uplink.position = Position::default();
@@ -211,7 +216,7 @@ impl Session<'_> {
                     facts_known = true;
                     let known = answer.ok().and_then(Result::ok).or_else(|| self.uplink.facts.take());
                     self.uplink.facts = Some(known.unwrap_or_else(|| serde_json::json!({})));
-                    self.tell_facts().await?;
+                    self.send_facts().await?;
                 }
                 Ok(()) = unseen.changed(), if facts_known => {
                     if unseen.borrow_and_update().is_none() {
@@ -219,7 +224,7 @@ impl Session<'_> {
                         facts.set(ask());
                         facts_known = false;
                     }
-                    self.tell_facts().await?;
+                    self.send_facts().await?;
                 }
                 () = sleep_until(self.renewal), if self.connected => {
                     self.renewal = Instant::now() + RENEWAL_CHECK;
@@ -238,13 +243,13 @@ impl Session<'_> {
     }
 
     /// Performs the pending actions of the session state machine. Returns the reason if one of them ends the session.
-    async fn perform(&mut self) -> anyhow::Result<Option<Ended>> {
+    async fn perform(&mut self) -> anyhow::Result<Option<SessionEnd>> {
         while let Some(action) = self.machine.poll() {
             match action {
                 AgentAction::Control(message) => self.control.send(&message).await?,
                 AgentAction::Blobs(request) => self.blobs.send(&request).await?,
                 AgentAction::Connected { hub, agreed } => {
-                    let cursor = Cursor::new(|capability| agreed.knows(capability));
+                    let cursor = Cursor::new(|capability| agreed.has_capability(capability));
                     tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected to the hub");
                     self.connected = true;
                     self.time.connected(&agreed);
@@ -252,10 +257,10 @@ impl Session<'_> {
                     self.uplink.writer.update(|writer, _| writer.handle_admitted());
                     if self.uplink.disk_error.is_some() {
                         // Report the disk error now, because it may end this session too.
-                        self.tell_facts().await?;
+                        self.send_facts().await?;
                     }
                     let Uplink { port, commands, shared, .. } = &self.uplink;
-                    let answers = Answers::new(Arc::clone(port), commands.clone(), Arc::clone(shared));
+                    let answers = RequestHandler::new(Arc::clone(port), commands.clone(), Arc::clone(shared));
                     self.answers = Some(AbortOnDropHandle::new(tokio::spawn(answers.serve(self.connection.clone()))));
                     if let Some(sender) = self.receipts.take() {
                         self.uploads = Some(Uploads::start(sender, Arc::clone(&self.uplink.shared), cursor));
@@ -278,18 +283,18 @@ impl Session<'_> {
                 }
                 AgentAction::Certificate(chain) => {
                     self.record.renew(chain)?;
-                    self.uplink.place.write(self.record).await?;
+                    self.uplink.identity_storage.write(self.record).await?;
                     self.renewal_asked = false;
                     tracing::info!("certificate renewed");
-                    self.tell_facts().await?;
+                    self.send_facts().await?;
                 }
                 AgentAction::Trust { roots, hubs } => {
                     self.record.trust(roots, hubs)?;
-                    self.uplink.place.write(self.record).await?;
+                    self.uplink.identity_storage.write(self.record).await?;
                     tracing::info!("received updated root certificates and hub addresses");
                     // A new root requires new certificates. Add jitter so that agents do not all renew at once.
                     self.renewal = Instant::now() + RENEWAL_SPREAD.mul_f64(fraction(self.uplink.number()));
-                    self.tell_facts().await?;
+                    self.send_facts().await?;
                 }
                 AgentAction::Rules(document) => self.follow(document).await?,
                 AgentAction::Time(now) => self.follow_time(now).await?,
@@ -324,7 +329,7 @@ impl Session<'_> {
         self.command(Command::Desired(Box::new(change), orphaned)).await?;
         self.machine.handle_checkpointed();
         if self.uplink.disk_error.take().is_some() {
-            self.tell_facts().await?;
+            self.send_facts().await?;
         }
         Ok(())
     }
@@ -361,18 +366,18 @@ impl Session<'_> {
 
     /// Resends the cluster facts if `has_changed` is true or the clock skew has changed.
     async fn update_facts(&mut self, has_changed: bool) -> anyhow::Result<()> {
-        if has_changed || self.time.has_new_skew() { self.tell_facts().await } else { Ok(()) }
+        if has_changed || self.time.has_new_skew() { self.send_facts().await } else { Ok(()) }
     }
 
     /// Sends the cluster facts to the hub, with the agent's version, errors and trusted roots. The hub uses the roots
     /// to determine when an old root can be removed.
-    async fn tell_facts(&mut self) -> anyhow::Result<()> {
+    async fn send_facts(&mut self) -> anyhow::Result<()> {
         let Some(mut facts) = self.uplink.facts.clone() else { return Ok(()) };
         json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
         // Send the list even if it is empty, because its presence shows that this agent supports checks.
         let endpoints: Vec<&str> = self.uplink.config.endpoints.keys().map(String::as_str).collect();
         json::set(&mut facts, &["endpoints"], endpoints.into());
-        if let Some(error) = &*self.uplink.shared.unseen.borrow() {
+        if let Some(error) = &*self.uplink.shared.cluster_outage.borrow() {
             json::set(&mut facts, &[API_SERVER_ERROR], error.as_str().into());
         }
         self.time.add_skew(&mut facts);
@@ -416,7 +421,7 @@ fn fraction(random: u64) -> f64 {
 }
 
 impl Uploads {
-    fn start(mut sender: FrameSender, shared: Arc<Shared>, beginning: Cursor) -> Self {
+    fn start(mut sender: FrameSender, shared: Arc<ExecutorShared>, beginning: Cursor) -> Self {
         let again = Arc::new(Notify::new());
         let restart = Arc::clone(&again);
         let task = tokio::spawn(async move {

@@ -18,7 +18,7 @@ use windlass_transport::{
 
 use super::{
     FIRST_ATTEMPT, HELLO_DEADLINE, SOFTWARE, Uplink, connect,
-    renew::{Renewed, is_expired, is_untrusted},
+    renew::{RenewalResult, is_expired, is_untrusted},
     round::round,
     session::open,
 };
@@ -84,7 +84,7 @@ impl Uplink {
     /// Reloads the identity from the shared Secret, in which another replica may have stored a certificate, an
     /// enrolment or a revocation.
     pub(super) async fn reload_identity(&mut self, record: &mut IdentityRecord) {
-        let Ok(Ok(Some(stored))) = timeout(RELOAD_DEADLINE, self.place.reload()).await else { return };
+        let Ok(Ok(Some(stored))) = timeout(RELOAD_DEADLINE, self.identity_storage.reload()).await else { return };
         let is_other_key = !stored.has_key_of(record);
         // A revocation that could not be stored still applies.
         if is_other_key || self.revocation.is_none() || self.revocation == record.revocation {
@@ -99,7 +99,7 @@ impl Uplink {
         }
         let mut changed = record.clone();
         changed.revocation = self.revocation;
-        match self.place.write(&changed).await {
+        match self.identity_storage.write(&changed).await {
             Ok(()) => *record = changed,
             Err(error) => tracing::warn!(%error, "failed to store whether the identity is revoked"),
         }
@@ -146,7 +146,7 @@ impl Uplink {
 
     /// Requests a new certificate, which a hub issues only for the cluster's current key.
     async fn prove_key(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> anyhow::Result<()> {
-        match self.renew_as_stranger(dialer, hub, record).await? {
+        match self.renew_without_certificate(dialer, hub, record).await? {
             Renewed::Yes => self.reinstate(record).await,
             Renewed::Never(reason) => {
                 tracing::warn!(hub, reason, "the hub refused to renew the certificate for this agent's key");

@@ -1,4 +1,4 @@
-//! A test client for the hub API. Each request returns one [`Answer`]; the client never retries or hides a failure.
+//! A test client for the hub API. Each request returns one [`ApiResponse`]; the client never retries or hides a failure.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,24 +9,24 @@ use serde_json::Value;
 
 /// The timeout of one request. It is longer than a leader election but shorter than the hub's own timeout, so that a
 /// paused hub does not block a client for long.
-pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The response header with which a hub marks a read as possibly stale.
 const READ_HEADER: &str = "windlass-read";
 
 /// The addresses and credentials of all hubs in a hub cluster. It is cheap to clone and contains no connections.
 #[derive(Clone, Debug)]
-pub struct Access {
-    inner: Arc<Inner>,
+pub struct HubAccess {
+    inner: Arc<AccessInner>,
 }
 
-struct Inner {
+struct AccessInner {
     roots: Vec<Certificate>,
     token: String,
     hubs: Vec<String>,
 }
 
-impl std::fmt::Debug for Inner {
+impl std::fmt::Debug for AccessInner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Keep the token out of logs.
         f.debug_struct("Inner").field("hubs", &self.hubs).finish_non_exhaustive()
@@ -36,13 +36,13 @@ impl std::fmt::Debug for Inner {
 /// An HTTP client for all hubs in a hub cluster.
 #[derive(Clone, Debug)]
 pub struct Api {
-    access: Access,
+    access: HubAccess,
     client: Client,
 }
 
 /// The result of one API request.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum ApiResponse {
     /// The request succeeded.
     Ok {
         body: Value,
@@ -64,7 +64,7 @@ pub enum Answer {
     Unknown(String),
 }
 
-impl Access {
+impl HubAccess {
     /// Reads the credentials from the admin kubeconfig. `hubs` lists the `host:port` address of every hub.
     ///
     /// # Errors
@@ -82,7 +82,7 @@ impl Access {
         let roots = Certificate::from_pem_bundle(&roots)
             .context("certificate-authority-data in the kubeconfig is not a PEM certificate")?;
         let token = text("/users/0/user/token").context("failed to read the user's token")?.to_owned();
-        Ok(Self { inner: Arc::new(Inner { roots, token, hubs }) })
+        Ok(Self { inner: Arc::new(AccessInner { roots, token, hubs }) })
     }
 
     /// Returns the number of hubs.
@@ -98,8 +98,8 @@ impl Access {
     pub fn connect(&self) -> Result<Api> {
         let client = Client::builder()
             .tls_certs_only(self.inner.roots.clone())
-            .connect_timeout(ANSWER_TIME_MAX)
-            .timeout(ANSWER_TIME_MAX)
+            .connect_timeout(REQUEST_TIMEOUT)
+            .timeout(REQUEST_TIMEOUT)
             .build()
             .context("failed to create the HTTP client")?;
         Ok(Api { access: self.clone(), client })
@@ -114,7 +114,7 @@ impl Api {
     }
 
     /// Sends one request to the hub with the zero-based index `hub`.
-    pub async fn send(&self, hub: usize, method: Method, path: &str, body: Option<&Value>) -> Answer {
+    pub async fn send(&self, hub: usize, method: Method, path: &str, body: Option<&Value>) -> ApiResponse {
         let Some(address) = self.access.inner.hubs.get(hub) else {
             return Answer::NotDone(format!("there is no hub {hub}"));
         };
@@ -186,7 +186,7 @@ impl Api {
     }
 }
 
-impl Answer {
+impl ApiResponse {
     /// Returns the body of a successful response, or an error that describes the failure.
     pub fn ok(self) -> Result<Value> {
         match self {
@@ -200,7 +200,7 @@ impl Answer {
     }
 }
 
-fn classify(code: StatusCode, body: Value, label: Option<String>) -> Answer {
+fn classify(code: StatusCode, body: Value, label: Option<String>) -> ApiResponse {
     let text = |field: &str| body.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (reason, message) = (text("reason"), text("message"));
     if code.is_success() {

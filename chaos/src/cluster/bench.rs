@@ -18,11 +18,11 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::{
-    api::{Answer, Api},
-    figures::Times,
+    api::{Api, ApiResponse},
+    figures::Latencies,
     group::{Group, GroupOptions},
     register::COLLECTION,
-    stage::Stage,
+    stage::ScenarioFixture,
 };
 
 /// The numbers of concurrent clients for which write throughput is measured.
@@ -40,8 +40,8 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// # Errors
 /// Fails if the hub cluster does not recover.
 pub async fn failover(options: &GroupOptions, runs: u64) -> Result<String> {
-    let mut stage = Stage::start(options).await?;
-    let mut times = Times::default();
+    let mut stage = ScenarioFixture::start(options).await?;
+    let mut times = Latencies::default();
     for run in 1..=runs {
         let leader = stage.leader().await?;
         let killed = Instant::now();
@@ -50,7 +50,7 @@ pub async fn failover(options: &GroupOptions, runs: u64) -> Result<String> {
         stage.group.restart(leader)?;
         stage.group.all_ready().await?;
     }
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     Ok(format!("failover, from the kill of the leader to the next acknowledged write: {times}\n{end}"))
 }
 
@@ -77,14 +77,14 @@ pub async fn writes(options: &GroupOptions, time: Duration) -> Result<String> {
 }
 
 /// Runs `clients` writers for `time`. Returns the number of writes, the duration and the write latencies.
-async fn measure(group: &Group, clients: usize, time: Duration) -> Result<(u64, Duration, Times)> {
+async fn measure(group: &Group, clients: usize, time: Duration) -> Result<(u64, Duration, Latencies)> {
     let (start, counted) = (Instant::now() + WARM_UP, Arc::new(AtomicU64::new(0)));
     let mut set = JoinSet::new();
     for number in 0..clients {
         let (api, hub) = (group.access().connect()?, number % group.size());
         set.spawn(write(api, hub, number, start, start + time, Arc::clone(&counted)));
     }
-    let mut latency = Times::default();
+    let mut latency = Latencies::default();
     while let Some(ended) = set.join_next().await {
         for one in ended.context("a client task failed")?? {
             latency.push(one);

@@ -4,9 +4,9 @@ use std::{fmt, time::Duration};
 
 /// A set of measured durations.
 #[derive(Clone, Debug, Default)]
-pub struct Times(Vec<Duration>);
+pub struct Latencies(Vec<Duration>);
 
-impl Times {
+impl Latencies {
     pub fn push(&mut self, time: Duration) {
         self.0.push(time);
     }
@@ -26,7 +26,7 @@ impl Times {
     }
 }
 
-impl fmt::Display for Times {
+impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.percentile(50), self.percentile(99), self.percentile(100)) {
             (Some(median), Some(p99), Some(most)) => write!(
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn percentiles_by_nearest_rank() {
-        let mut times = Times::default();
+        let mut times = Latencies::default();
         assert_eq!((times.percentile(50), times.to_string()), (None, "n 0".to_owned()));
         for millis in (1..=100).rev() {
             times.push(Duration::from_millis(millis));

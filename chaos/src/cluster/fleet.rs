@@ -36,8 +36,9 @@ impl Site {
         let cluster = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name},
         });
-        group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
-        let token = group.must(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
+        group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
+        let token =
+            group.request_until_accepted(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
         let text = |pointer: &str| {
             token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
         };
@@ -173,7 +174,7 @@ impl Delivery {
                 "syncPolicy": {"automated": {"prune": true, "selfHeal": true}},
             },
         });
-        group.must(Method::POST, APPLICATIONS, Some(&application)).await?;
+        group.request_until_accepted(Method::POST, APPLICATIONS, Some(&application)).await?;
         self.settled(group, site, color).await
     }
 
@@ -182,7 +183,7 @@ impl Delivery {
         site.has_color(color).await?;
         let path = format!("{APPLICATIONS}/{}", site.name);
         wait_until(WAIT_DEADLINE, format!("Application {}", site.name), async || {
-            let application = group.must(Method::GET, &path, None).await?;
+            let application = group.request_until_accepted(Method::GET, &path, None).await?;
             let status = ApplicationStatus::of(&application);
             let (sync, health) = (status.sync().status_text(), status.health().status_text());
             ensure!(sync == "Synced" && health == "Healthy", "{sync}, {health}");

@@ -16,7 +16,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::{
-    api::{Access, Answer, Api},
+    api::{Api, ApiResponse, HubAccess},
     links::Links,
     programs::Programs,
 };
@@ -52,7 +52,7 @@ pub enum Network {
 pub struct Group {
     hubs: Vec<Hub>,
     links: Option<Links>,
-    access: Access,
+    access: HubAccess,
     api: Api,
     options: GroupOptions,
     program: PathBuf,
@@ -71,7 +71,7 @@ struct Hub {
 }
 
 /// The addresses on which a hub will listen.
-struct Place {
+struct HubAddresses {
     api: SocketAddr,
     peers: SocketAddr,
 }
@@ -86,8 +86,9 @@ impl Group {
         let program = options.programs.path("windlass-hub")?;
         let dir = Workdir::new("cluster")?;
         let address = || Ok::<_, anyhow::Error>(SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?)));
-        let places: Vec<Place> =
-            (0..options.size).map(|_| Ok(Place { api: address()?, peers: address()? })).collect::<Result<_>>()?;
+        let places: Vec<HubAddresses> = (0..options.size)
+            .map(|_| Ok(HubAddresses { api: address()?, peers: address()? }))
+            .collect::<Result<_>>()?;
         let links = match options.network {
             Network::Direct => None,
             Network::Proxied => {
@@ -111,7 +112,7 @@ impl Group {
         run(&program, "init", &first.config)?;
         let kubeconfig = std::fs::read_to_string(data(&dir, 0).join("admin.kubeconfig"))
             .context("failed to read admin.kubeconfig")?;
-        let access = Access::new(&kubeconfig, places.iter().map(|place| place.api.to_string()).collect())?;
+        let access = HubAccess::new(&kubeconfig, places.iter().map(|place| place.api.to_string()).collect())?;
         let api = access.connect()?;
         let mut group = Self { hubs, links, access, api, options, program, dir };
         group.serve(0, &[])?;
@@ -129,7 +130,7 @@ impl Group {
 
     /// Returns the API addresses and credentials, for clients that need their own connections.
     #[must_use]
-    pub const fn access(&self) -> &Access {
+    pub const fn access(&self) -> &HubAccess {
         &self.access
     }
 
@@ -280,7 +281,7 @@ impl Group {
     ///
     /// # Errors
     /// Fails if no hub accepts the request in time.
-    pub async fn must(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
+    pub async fn request_until_accepted(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
         let mut hub = 0;
         wait_until(WAIT_DEADLINE, format!("{method} {path}"), async || {
             hub = (hub + 1) % self.size();
@@ -360,7 +361,8 @@ impl Group {
             .and_then(Value::as_u64)
             .context("the hub status has no `node` field")?;
         self.kill(hub)?;
-        self.must(Method::POST, &format!("/apis/windlass.io/v1alpha1/hubs/{node}/remove"), None).await?;
+        self.request_until_accepted(Method::POST, &format!("/apis/windlass.io/v1alpha1/hubs/{node}/remove"), None)
+            .await?;
         std::fs::remove_dir_all(self.data(hub)).context("failed to delete the hub's data directory")?;
         self.join(hub, member).await
     }
@@ -402,9 +404,9 @@ fn data(dir: &Workdir, hub: usize) -> PathBuf {
 }
 
 /// Returns the TOML configuration of one hub. `front` is the address that it advertises to its peers.
-fn configuration(dir: &Workdir, hub: usize, place: &Place, front: SocketAddr) -> String {
+fn configuration(dir: &Workdir, hub: usize, place: &HubAddresses, front: SocketAddr) -> String {
     let (data, key) = (data(dir, hub), dir.join("operator.key"));
-    let Place { api, peers } = place;
+    let HubAddresses { api, peers } = place;
     format!(
         "data = {data:?}\noperator_key_file = {key:?}\n\
          listen_agents = \"{api}\"\nlisten_api = \"{api}\"\nadvertise = [\"{api}\"]\n\

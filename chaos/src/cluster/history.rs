@@ -63,11 +63,11 @@ pub struct Acknowledgement {
 #[derive(Debug)]
 pub struct Recorder {
     start: Instant,
-    inner: Mutex<Inner>,
+    inner: Mutex<RecorderState>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct RecorderState {
     operations: BTreeMap<String, Vec<Operation>>,
     acknowledgements: Vec<Acknowledgement>,
     counts: Counts,
@@ -121,17 +121,17 @@ impl Recorder {
     }
 
     /// Counts a read that the hub marked as possibly stale.
-    pub fn labelled(&self) {
+    pub fn count_stale_read(&self) {
         self.lock().counts.labelled += 1;
     }
 
     /// Counts a retried attempt.
-    pub fn retry(&self) {
+    pub fn count_retry(&self) {
         self.lock().counts.retries += 1;
     }
 
     /// Counts an operation that failed after all retries.
-    pub fn abandon(&self) {
+    pub fn count_abandoned(&self) {
         self.lock().counts.abandoned += 1;
     }
 
@@ -166,7 +166,7 @@ impl Recorder {
         gaps.max().unwrap_or_default()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, RecorderState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

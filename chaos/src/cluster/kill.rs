@@ -11,10 +11,10 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use super::{
-    figures::Times,
+    figures::Latencies,
     group::{Group, GroupOptions},
     history::Counts,
-    workload::{Workload, same_everywhere},
+    workload::{Workload, wait_for_equal_replicas},
 };
 use crate::{host::WAIT_DEADLINE, sim::Random};
 
@@ -41,8 +41,8 @@ pub struct KillReport {
     operations: usize,
     entries: usize,
     objects: usize,
-    failover: Times,
-    cold: Times,
+    failover: Latencies,
+    cold: Latencies,
     took: Duration,
 }
 
@@ -69,7 +69,7 @@ pub async fn kill(options: &KillOptions) -> Result<KillReport> {
     }
     workload.finish().await?;
     report.operations = workload.check_history()?;
-    same_everywhere(&group).await?;
+    wait_for_equal_replicas(&group).await?;
     // Restart all hubs, so that the state must be recovered from disk.
     for hub in 0..group.size() {
         group.kill(hub)?;
@@ -78,7 +78,7 @@ pub async fn kill(options: &KillOptions) -> Result<KillReport> {
         group.restart(hub)?;
     }
     group.all_ready().await?;
-    report.objects = same_everywhere(&group).await?;
+    report.objects = wait_for_equal_replicas(&group).await?;
     for hub in 0..group.size() {
         report.entries = workload.check_ledger(group.api(), hub).await?;
     }

@@ -58,7 +58,7 @@ pub fn check_key(key: &str, operations: &[Operation]) -> Result<(), Violation> {
 
 /// Applies `operation` to a register that contains `content` and returns the new content. Returns `None` if the
 /// observed outcome is impossible for that content.
-fn step(operation: &Operation, content: Option<u64>) -> Option<Option<u64>> {
+fn apply_operation(operation: &Operation, content: Option<u64>) -> Option<Option<u64>> {
     let (fits, after) = match operation.action {
         Action::Read => (true, content),
         Action::Create(value) => (content.is_none(), Some(value)),
@@ -88,14 +88,14 @@ struct Search {
     /// The index of the first operation with a known outcome that has not been placed in the order yet.
     first: usize,
     known_done: usize,
-    path: Vec<Taken>,
+    path: Vec<PlacedOperation>,
     set: u128,
     content: Option<u64>,
     seen: HashSet<(u128, Option<u64>)>,
 }
 
 /// An operation that the search has placed, with the previous register content for backtracking.
-struct Taken {
+struct PlacedOperation {
     place: usize,
     content: Option<u64>,
 }
@@ -146,7 +146,7 @@ impl Search {
                 if self.seen.insert((self.set, self.content)) {
                     from = 0;
                 } else {
-                    self.give_back();
+                    self.backtrack();
                     from = place + 1;
                 }
                 continue;
@@ -155,7 +155,7 @@ impl Search {
                 longest = self.known_done;
                 stuck = self.around();
             }
-            match self.give_back() {
+            match self.backtrack() {
                 Some(place) => from = place + 1,
                 None => {
                     let (key, around) = (key.to_owned(), stuck.join("\n"));
@@ -179,7 +179,7 @@ impl Search {
             }
             answered = answered.min(operation.returned);
             if place >= from
-                && let Some(after) = step(operation, self.content)
+                && let Some(after) = apply_operation(operation, self.content)
             {
                 return Some((place, after));
             }
@@ -187,16 +187,16 @@ impl Search {
         let open = self.by_need.get(&self.content)?.iter().filter(|place| **place >= from && !self.is_done(**place));
         open.filter_map(|place| Some((*place, self.operation(*place)?)))
             .find(|(_, operation)| operation.invoked <= answered)
-            .and_then(|(place, operation)| Some((place, step(operation, self.content)?)))
+            .and_then(|(place, operation)| Some((place, apply_operation(operation, self.content)?)))
     }
 
     fn take(&mut self, place: usize, after: Option<u64>) {
-        self.path.push(Taken { place, content: self.content });
+        self.path.push(PlacedOperation { place, content: self.content });
         self.content = after;
         self.flip(place, true);
     }
 
-    fn give_back(&mut self) -> Option<usize> {
+    fn backtrack(&mut self) -> Option<usize> {
         let taken = self.path.pop()?;
         self.content = taken.content;
         self.flip(taken.place, false);

@@ -31,8 +31,8 @@ use tokio_util::{
 };
 
 use self::{
-    delay::{DelayLine, Delayed},
-    owner::Owners,
+    delay::{DelayLine, DelayedDatagram},
+    owner::PortOwners,
 };
 use crate::sim::Random;
 
@@ -43,7 +43,7 @@ const DATAGRAM_BYTES_MAX: usize = 65_536;
 
 /// The faults applied to datagrams in one direction of a link. The default forwards everything immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Weather {
+pub struct LinkFaults {
     pub blocked: bool,
     /// The share of datagrams to drop, per 1,000.
     pub lost: u64,
@@ -57,7 +57,7 @@ pub struct Weather {
     pub delay_max: Duration,
 }
 
-impl Weather {
+impl LinkFaults {
     pub const BLOCKED: Self =
         Self { blocked: true, lost: 0, doubled: 0, reordered: 0, delay_min: Duration::ZERO, delay_max: Duration::ZERO };
 }
@@ -71,30 +71,30 @@ pub struct Traffic {
     /// The number of datagrams that were dropped or blocked.
     pub dropped: u64,
     /// The number of datagrams that were dropped because the sending hub could not be identified.
-    pub strangers: u64,
+    pub unknown_senders: u64,
 }
 
 /// The proxies in front of all hubs. Dropping this value stops them.
 #[derive(Debug)]
 pub struct Links {
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
     fronts: Vec<SocketAddr>,
     _tasks: DropGuard,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ProxyState {
     /// The faults of each link, keyed by the zero-based (sender, receiver) hub indices.
-    weather: Mutex<BTreeMap<(usize, usize), Weather>>,
+    faults: Mutex<BTreeMap<(usize, usize), LinkFaults>>,
     random: Mutex<Random>,
-    owners: Mutex<Owners>,
+    owners: Mutex<PortOwners>,
     delays: DelayLine,
     stop: CancellationToken,
     tracker: TaskTracker,
     received: AtomicU64,
     forwarded: AtomicU64,
     dropped: AtomicU64,
-    strangers: AtomicU64,
+    unknown_senders: AtomicU64,
 }
 
 impl Links {
@@ -107,17 +107,17 @@ impl Links {
         let guard = stop.clone().drop_guard();
         let tracker = TaskTracker::new();
         let delays = DelayLine::start(&tracker, stop.clone());
-        let shared = Arc::new(Shared {
-            weather: Mutex::default(),
+        let shared = Arc::new(ProxyState {
+            faults: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
-            owners: Mutex::new(Owners::new(peer_ports)),
+            owners: Mutex::new(PortOwners::new(peer_ports)),
             delays,
             stop,
             tracker: tracker.clone(),
             received: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
-            strangers: AtomicU64::new(0),
+            unknown_senders: AtomicU64::new(0),
         });
         let mut fronts = Vec::new();
         for (number, port) in peer_ports.iter().enumerate() {
@@ -125,7 +125,7 @@ impl Links {
             front.writable().await.context("the proxy socket did not become writable")?;
             fronts.push(front.local_addr().context("failed to read the address of a proxy socket")?);
             let target = SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
-            tracker.spawn(Front::new(Arc::clone(&shared), number, target, front).run());
+            tracker.spawn(HubProxy::new(Arc::clone(&shared), number, target, front).run());
         }
         Ok(Self { shared, fronts, _tasks: guard })
     }
@@ -142,11 +142,11 @@ impl Links {
     }
 
     /// Sets the faults for datagrams from one hub to another.
-    pub fn set(&self, from: usize, to: usize, weather: Weather) {
-        lock(&self.shared.weather).insert((from, to), weather);
+    pub fn set(&self, from: usize, to: usize, weather: LinkFaults) {
+        lock(&self.shared.faults).insert((from, to), weather);
     }
 
-    pub fn set_all(&self, weather: Weather) {
+    pub fn set_all(&self, weather: LinkFaults) {
         for from in 0..self.fronts.len() {
             for to in (0..self.fronts.len()).filter(|to| *to != from) {
                 self.set(from, to, weather);
@@ -157,14 +157,14 @@ impl Links {
     /// Blocks all traffic between `hub` and the other hubs, in both directions.
     pub fn isolate(&self, hub: usize) {
         for other in (0..self.fronts.len()).filter(|other| *other != hub) {
-            self.set(hub, other, Weather::BLOCKED);
-            self.set(other, hub, Weather::BLOCKED);
+            self.set(hub, other, LinkFaults::BLOCKED);
+            self.set(other, hub, LinkFaults::BLOCKED);
         }
     }
 
     /// Removes all network faults.
     pub fn heal(&self) {
-        lock(&self.shared.weather).clear();
+        lock(&self.shared.faults).clear();
     }
 
     #[must_use]
@@ -175,14 +175,14 @@ impl Links {
             received: load(&shared.received),
             forwarded: load(&shared.forwarded),
             dropped: load(&shared.dropped),
-            strangers: load(&shared.strangers),
+            unknown_senders: load(&shared.unknown_senders),
         }
     }
 }
 
 /// The proxy in front of one hub.
-struct Front {
-    shared: Arc<Shared>,
+struct HubProxy {
+    shared: Arc<ProxyState>,
     hub: usize,
     target: SocketAddr,
     socket: Arc<UdpSocket>,
@@ -201,8 +201,8 @@ struct Flow {
     _answers: DropGuard,
 }
 
-impl Front {
-    fn new(shared: Arc<Shared>, hub: usize, target: SocketAddr, socket: UdpSocket) -> Self {
+impl HubProxy {
+    fn new(shared: Arc<ProxyState>, hub: usize, target: SocketAddr, socket: UdpSocket) -> Self {
         Self { shared, hub, target, socket: Arc::new(socket), flows: BTreeMap::new(), clock: 0 }
     }
 
@@ -220,7 +220,7 @@ impl Front {
             self.clock += 1;
             match self.flow(source).await {
                 Some((sender, back)) => self.shared.forward((sender, self.hub), &back, None, datagram),
-                None => drop(self.shared.strangers.fetch_add(1, Ordering::Relaxed)),
+                None => drop(self.shared.unknown_senders.fetch_add(1, Ordering::Relaxed)),
             }
             self.shared.received.fetch_add(1, Ordering::Release);
         }
@@ -248,7 +248,7 @@ impl Front {
             oldest.and_then(|source| self.flows.remove(&source));
         }
         let end = self.shared.stop.child_token();
-        let answers = Answers {
+        let answers = ResponseForwarder {
             shared: Arc::clone(&self.shared),
             pair: (self.hub, sender),
             back: Arc::clone(&back),
@@ -264,8 +264,8 @@ impl Front {
 }
 
 /// The task that forwards the hub's responses back to the sender of one flow.
-struct Answers {
-    shared: Arc<Shared>,
+struct ResponseForwarder {
+    shared: Arc<ProxyState>,
     pair: (usize, usize),
     back: Arc<UdpSocket>,
     front: Arc<UdpSocket>,
@@ -273,7 +273,7 @@ struct Answers {
     end: CancellationToken,
 }
 
-impl Answers {
+impl ResponseForwarder {
     async fn run(self) {
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
         loop {
@@ -290,10 +290,10 @@ impl Answers {
     }
 }
 
-impl Shared {
+impl ProxyState {
     /// Forwards a datagram, applying the faults that are configured for this pair of hubs.
     fn forward(&self, pair: (usize, usize), socket: &Arc<UdpSocket>, to: Option<SocketAddr>, datagram: &[u8]) {
-        let weather = lock(&self.weather).get(&pair).copied().unwrap_or_default();
+        let weather = lock(&self.faults).get(&pair).copied().unwrap_or_default();
         let (lost, copies, delays) = {
             let mut random = lock(&self.random);
             let lost = weather.blocked || random.chance(weather.lost);
@@ -313,7 +313,7 @@ impl Shared {
                 sent.is_ok()
             } else {
                 let bytes = datagram.to_vec();
-                self.delays.push(Delayed { due: Instant::now() + delay, socket: Arc::clone(socket), to, bytes })
+                self.delays.push(DelayedDatagram { due: Instant::now() + delay, socket: Arc::clone(socket), to, bytes })
             };
             let counter = if sent { &self.forwarded } else { &self.dropped };
             counter.fetch_add(1, Ordering::Relaxed);
@@ -321,16 +321,16 @@ impl Shared {
     }
 }
 
-fn delay(weather: &Weather, random: &mut Random) -> Duration {
+fn delay(weather: &LinkFaults, random: &mut Random) -> Duration {
     let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     let most = weather.delay_max.max(weather.delay_min);
-    let held = if random.chance(weather.reordered) { HELD_BACK } else { Duration::ZERO };
+    let held = if random.chance(weather.reordered) { REORDER_DELAY } else { Duration::ZERO };
     Duration::from_micros(random.between(micros(weather.delay_min), micros(most))) + held
 }
 
 /// The extra delay of a reordered datagram. It is much longer than the gap between datagrams in a burst, so later ones
 /// overtake it.
-const HELD_BACK: Duration = Duration::from_millis(20);
+const REORDER_DELAY: Duration = Duration::from_millis(20);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -13,7 +13,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{
-    api::{Answer, Api},
+    api::{Api, ApiResponse},
     history::{Acknowledgement, Action, Operation, Outcome, Recorder},
 };
 use crate::sim::Random;
@@ -29,7 +29,7 @@ pub const LABEL: &str = "chaos.windlass.io/register";
 
 /// A register's value together with its resource version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct RegisterValue {
     pub value: u64,
     /// The `metadata.resourceVersion`, which the next write uses as its precondition.
     pub version: String,
@@ -48,16 +48,16 @@ pub struct RegisterClient {
 
 /// The client's knowledge of a register after an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum RegisterKnowledge {
     /// The operation succeeded, and this is the register's current value (`None` if it does not exist).
-    Known(Option<Seen>),
+    Known(Option<RegisterValue>),
     /// The register's value is unknown after a conflict or failure, so the client must read it again.
     Lost,
 }
 
 /// The consistency guarantee of a read from one hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trust {
+pub enum ReadConsistency {
     /// The hub returned the read as linearizable.
     Linearizable,
     /// The hub marked the read as possibly stale.
@@ -78,26 +78,26 @@ impl RegisterClient {
     }
 
     /// Sends one ConfigMap `POST` request to the client's current hub.
-    pub(super) async fn post(&self, body: &Value) -> Answer {
+    pub(super) async fn post(&self, body: &Value) -> ApiResponse {
         self.api.send(self.hub, Method::POST, COLLECTION, Some(body)).await
     }
 
     /// Reads a register, retrying until a hub returns a linearizable result. If none does, the read is left out of the
     /// history.
-    pub async fn read(&mut self, key: &str) -> Ended {
+    pub async fn read(&mut self, key: &str) -> RegisterKnowledge {
         let path = path(key);
         for attempt in 0..ATTEMPTS_MAX {
             let sent = Instant::now();
             let seen = match self.api.send(self.hub, Method::GET, &path, None).await {
                 Answer::Ok { label: Some(_), .. } | Answer::Refused { label: Some(_), .. } => {
-                    self.recorder.labelled();
-                    self.elsewhere(attempt).await;
+                    self.recorder.count_stale_read();
+                    self.switch_hub(attempt).await;
                     continue;
                 }
-                Answer::Ok { body, label: None } => seen(&body),
+                Answer::Ok { body, label: None } => parse_register(&body),
                 Answer::Refused { code: 404, .. } => None,
                 Answer::Refused { .. } | Answer::NotDone(_) | Answer::Unknown(_) => {
-                    self.elsewhere(attempt).await;
+                    self.switch_hub(attempt).await;
                     continue;
                 }
             };
@@ -105,45 +105,47 @@ impl RegisterClient {
             self.record(key, Action::Read, outcome, sent);
             return Ended::Known(seen);
         }
-        self.recorder.abandon();
+        self.recorder.count_abandoned();
         Ended::Lost
     }
 
     /// Creates a register. An attempt of unknown outcome is not retried, because another client could delete the
     /// register in between and it would be created twice.
-    pub async fn create(&mut self, key: &str) -> Ended {
-        let value = self.fresh();
+    pub async fn create(&mut self, key: &str) -> RegisterKnowledge {
+        let value = self.unique_value();
         let body = object(key, value, None);
         for attempt in 0..ATTEMPTS_MAX {
             let sent = Instant::now();
             match self.post(&body).await {
-                Answer::Ok { body, .. } => return self.done(key, Action::Create(value), sent, sent, seen(&body)),
+                Answer::Ok { body, .. } => {
+                    return self.done(key, Action::Create(value), sent, sent, parse_register(&body));
+                }
                 Answer::Refused { reason, .. } if reason == "AlreadyExists" => {
                     self.record(key, Action::Create(value), Outcome::Refused, sent);
                     return Ended::Lost;
                 }
                 Answer::Unknown(_) => {
                     self.record(key, Action::Create(value), Outcome::Unknown, sent);
-                    self.elsewhere(attempt).await;
+                    self.switch_hub(attempt).await;
                     return Ended::Lost;
                 }
-                Answer::NotDone(_) | Answer::Refused { .. } => self.elsewhere(attempt).await,
+                Answer::NotDone(_) | Answer::Refused { .. } => self.switch_hub(attempt).await,
             }
         }
-        self.recorder.abandon();
+        self.recorder.count_abandoned();
         Ended::Lost
     }
 
     /// Writes a new value if the register is still at the `expected` version.
-    pub async fn swap(&mut self, key: &str, expected: &Seen) -> Ended {
-        let value = self.fresh();
+    pub async fn swap(&mut self, key: &str, expected: &RegisterValue) -> RegisterKnowledge {
+        let value = self.unique_value();
         let body = object(key, value, Some(&expected.version));
         let action = Action::Swap { expected: expected.value, value };
         self.change(key, action, Method::PUT, &body).await
     }
 
     /// Deletes the register if it is still at the `expected` version.
-    pub async fn delete(&mut self, key: &str, expected: &Seen) -> Ended {
+    pub async fn delete(&mut self, key: &str, expected: &RegisterValue) -> RegisterKnowledge {
         let body = json!({
             "apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"resourceVersion": expected.version},
         });
@@ -151,14 +153,14 @@ impl RegisterClient {
     }
 
     /// Sends a write with a version precondition, with retries. Retrying is safe because versions are never reused.
-    async fn change(&mut self, key: &str, action: Action, method: Method, body: &Value) -> Ended {
+    async fn change(&mut self, key: &str, action: Action, method: Method, body: &Value) -> RegisterKnowledge {
         let (path, invoked) = (path(key), Instant::now());
         let mut open = false;
         for attempt in 0..ATTEMPTS_MAX {
             let sent = Instant::now();
             match self.api.send(self.hub, method.clone(), &path, Some(body)).await {
                 Answer::Ok { body, .. } => {
-                    let now = if method == Method::DELETE { None } else { seen(&body) };
+                    let now = if method == Method::DELETE { None } else { parse_register(&body) };
                     return self.done(key, action, invoked, sent, now);
                 }
                 Answer::Refused { code: 404 | 409, .. } => {
@@ -170,25 +172,25 @@ impl RegisterClient {
                 Answer::Unknown(_) => open = true,
                 Answer::NotDone(_) | Answer::Refused { .. } => {}
             }
-            self.elsewhere(attempt).await;
+            self.switch_hub(attempt).await;
         }
         if open {
             self.record(key, action, Outcome::Unknown, invoked);
         }
-        self.recorder.abandon();
+        self.recorder.count_abandoned();
         Ended::Lost
     }
 
     /// Reads once from `hub` and returns the consistency of the result. Only a linearizable read is added to the
     /// history.
-    pub async fn read_at(&mut self, hub: usize, key: &str) -> Trust {
+    pub async fn read_at(&mut self, hub: usize, key: &str) -> ReadConsistency {
         let sent = Instant::now();
         let seen = match self.api.send(hub, Method::GET, &path(key), None).await {
             Answer::Ok { label: Some(_), .. } | Answer::Refused { label: Some(_), .. } => {
-                self.recorder.labelled();
+                self.recorder.count_stale_read();
                 return Trust::Labelled;
             }
-            Answer::Ok { body, label: None } => seen(&body),
+            Answer::Ok { body, label: None } => parse_register(&body),
             Answer::Refused { code: 404, .. } => None,
             Answer::Refused { .. } | Answer::NotDone(_) | Answer::Unknown(_) => return Trust::Nothing,
         };
@@ -197,8 +199,8 @@ impl RegisterClient {
     }
 
     /// Sends one compare-and-swap to `hub` without retries and records its outcome.
-    pub async fn swap_at(&mut self, hub: usize, key: &str, expected: &Seen) -> Outcome {
-        let (sent, value) = (Instant::now(), self.fresh());
+    pub async fn swap_at(&mut self, hub: usize, key: &str, expected: &RegisterValue) -> Outcome {
+        let (sent, value) = (Instant::now(), self.unique_value());
         let body = object(key, value, Some(&expected.version));
         let outcome = match self.api.send(hub, Method::PUT, &path(key), Some(&body)).await {
             Answer::Ok { .. } => Outcome::Done,
@@ -210,7 +212,14 @@ impl RegisterClient {
         outcome
     }
 
-    fn done(&self, key: &str, action: Action, invoked: Instant, sent: Instant, now: Option<Seen>) -> Ended {
+    fn done(
+        &self,
+        key: &str,
+        action: Action,
+        invoked: Instant,
+        sent: Instant,
+        now: Option<RegisterValue>,
+    ) -> RegisterKnowledge {
         self.record(key, action, Outcome::Done, invoked);
         self.recorder.acknowledge(Acknowledgement { sent, answered: Instant::now() });
         Ended::Known(now)
@@ -222,8 +231,8 @@ impl RegisterClient {
     }
 
     /// Switches to the next hub and pauses for a random time that grows with `attempt`.
-    pub(super) async fn elsewhere(&mut self, attempt: u32) {
-        self.recorder.retry();
+    pub(super) async fn switch_hub(&mut self, attempt: u32) {
+        self.recorder.count_retry();
         self.hub = (self.hub + 1) % self.api.hubs().max(1);
         let most = PAUSE_MIN.saturating_mul(attempt.saturating_add(1)).min(PAUSE_MAX);
         let millis = u64::try_from(most.as_millis()).unwrap_or(u64::MAX);
@@ -231,7 +240,7 @@ impl RegisterClient {
     }
 
     /// Returns a value that no other operation writes.
-    fn fresh(&mut self) -> u64 {
+    fn unique_value(&mut self) -> u64 {
         self.values += 1;
         (self.number as u64 + 1) << 32 | self.values
     }
@@ -253,15 +262,15 @@ fn object(key: &str, value: u64, version: Option<&str>) -> Value {
 
 /// Returns a unique value and the ConfigMap for a write-once register.
 pub(super) fn ledger_entry(client: &mut RegisterClient, name: &str) -> (u64, Value) {
-    let value = client.fresh();
+    let value = client.unique_value();
     (value, object(name, value, None))
 }
 
 /// Extracts the value and version from a register's ConfigMap.
 #[must_use]
-pub fn seen(object: &Value) -> Option<Seen> {
+pub fn parse_register(object: &Value) -> Option<RegisterValue> {
     let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
-    Some(Seen {
+    Some(RegisterValue {
         value: text("/data/value").and_then(|value| value.parse().ok())?,
         version: text("/metadata/resourceVersion")?.to_owned(),
     })

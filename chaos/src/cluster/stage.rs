@@ -10,8 +10,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use super::{
     group::{Group, GroupOptions},
     history::{Counts, Outcome},
-    register::{Ended, RegisterClient, Seen, Trust},
-    workload::{Workload, same_everywhere},
+    register::{ReadConsistency, RegisterClient, RegisterKnowledge, RegisterValue},
+    workload::{Workload, wait_for_equal_replicas},
 };
 use crate::host::{WAIT_DEADLINE, wait_until};
 
@@ -19,12 +19,12 @@ use crate::host::{WAIT_DEADLINE, wait_until};
 const CLIENTS: usize = 4;
 
 #[derive(Debug)]
-pub struct Stage {
+pub struct ScenarioFixture {
     pub group: Group,
     pub workload: Workload,
 }
 
-impl Stage {
+impl ScenarioFixture {
     /// Starts a hub cluster and its clients. Returns once a write has been acknowledged.
     pub async fn start(options: &GroupOptions) -> Result<Self> {
         let group = Group::start(options.clone()).await?;
@@ -65,7 +65,7 @@ impl Stage {
 
     /// Stops the clients and runs the final checks: all hubs are ready, a write succeeds, all acknowledged writes are
     /// present, the history is linearizable, and the replicas are equal.
-    pub async fn examine(&mut self) -> Result<String> {
+    pub async fn run_final_checks(&mut self) -> Result<String> {
         self.group.all_ready().await?;
         self.workload.acknowledged_after(Instant::now()).await?;
         self.workload.finish().await?;
@@ -74,7 +74,7 @@ impl Stage {
         for hub in 0..self.group.size() {
             entries = self.workload.check_ledger(self.group.api(), hub).await?;
         }
-        same_everywhere(&self.group).await?;
+        wait_for_equal_replicas(&self.group).await?;
         let Counts { writes, unknown, labelled, .. } = self.workload.recorder().counts();
         Ok(format!(
             "history of {operations} operations is linearizable ({writes} writes, {unknown} of unknown outcome, \
@@ -88,7 +88,7 @@ impl Stage {
 #[derive(Debug)]
 pub struct Prober {
     client: RegisterClient,
-    seen: Option<Seen>,
+    seen: Option<RegisterValue>,
 }
 
 impl Prober {
@@ -119,7 +119,7 @@ impl Prober {
     }
 
     /// Reads the prober's register from `hub` and returns the consistency of the result.
-    pub async fn read_at(&mut self, hub: usize) -> Trust {
+    pub async fn read_at(&mut self, hub: usize) -> ReadConsistency {
         self.client.read_at(hub, REGISTER).await
     }
 
@@ -128,7 +128,7 @@ impl Prober {
     ///
     /// # Errors
     /// Fails if the hub serves a linearizable read or acknowledges a write.
-    pub async fn must_be_silent(&mut self, hub: usize, time: Duration) -> Result<u32> {
+    pub async fn check_no_quorum(&mut self, hub: usize, time: Duration) -> Result<u32> {
         let (end, mut labelled) = (Instant::now() + time, 0);
         while Instant::now() < end {
             match self.read_at(hub).await {

@@ -19,11 +19,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    api::{Access, Answer, Api},
+    api::{Api, ApiResponse, HubAccess},
     group::Group,
     history::{Acknowledgement, Recorder},
     linearizable,
-    register::{COLLECTION, Ended, LABEL, RegisterClient, Seen, ledger_entry, seen},
+    register::{COLLECTION, LABEL, RegisterClient, RegisterKnowledge, RegisterValue, ledger_entry, parse_register},
 };
 use crate::host::{WAIT_DEADLINE, wait_until};
 
@@ -39,13 +39,13 @@ const DELETE_PER_MILLE: u64 = 80;
 /// A set of running clients. Dropping it stops them.
 #[derive(Debug)]
 pub struct Workload {
-    shared: Arc<Shared>,
+    shared: Arc<WorkloadState>,
     clients: JoinSet<Result<()>>,
     stop: CancellationToken,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct WorkloadState {
     recorder: Arc<Recorder>,
     /// A counter that is part of the register names. Raising it starts new registers, which keeps each history short
     /// and fast to check.
@@ -59,8 +59,8 @@ impl Workload {
     ///
     /// # Errors
     /// Fails if TLS cannot be set up.
-    pub fn start(access: &Access, clients: usize, seed: u64) -> Result<Self> {
-        let shared = Arc::new(Shared {
+    pub fn start(access: &HubAccess, clients: usize, seed: u64) -> Result<Self> {
+        let shared = Arc::new(WorkloadState {
             recorder: Arc::new(Recorder::default()),
             generation: AtomicU64::new(0),
             ledger: Mutex::default(),
@@ -83,7 +83,7 @@ impl Workload {
     ///
     /// # Errors
     /// Fails if TLS cannot be set up.
-    pub fn client(&self, access: &Access, number: usize) -> Result<RegisterClient> {
+    pub fn client(&self, access: &HubAccess, number: usize) -> Result<RegisterClient> {
         Ok(RegisterClient::new(number, access.connect()?, Arc::clone(&self.shared.recorder), number as u64))
     }
 
@@ -151,7 +151,7 @@ impl Drop for Workload {
 
 /// Waits until every hub's local replica has the same registers at the same versions, and returns their number. Clients
 /// must have stopped writing.
-pub async fn same_everywhere(group: &Group) -> Result<usize> {
+pub async fn wait_for_equal_replicas(group: &Group) -> Result<usize> {
     wait_until(WAIT_DEADLINE, "equal replicas", async || {
         let mut all = Vec::new();
         for hub in 0..group.size() {
@@ -187,15 +187,15 @@ async fn state_hashes(group: &Group) -> Result<()> {
 }
 
 fn difference(first: &Value, other: &Value) -> String {
-    let named = |items: &Value| -> BTreeMap<String, Option<Seen>> {
+    let named = |items: &Value| -> BTreeMap<String, Option<RegisterValue>> {
         let items = items.as_array().into_iter().flatten();
-        items.map(|item| (name(item).to_owned(), seen(item))).collect()
+        items.map(|item| (name(item).to_owned(), parse_register(item))).collect()
     };
     let (first, other) = (named(first), named(other));
     let names = first.keys().chain(other.keys());
     let differing = names.filter(|name| first.get(*name) != other.get(*name)).take(5);
-    let describe = |register: Option<&Option<Seen>>| match register {
-        Some(Some(Seen { value, version })) => format!("value {value} at version {version}"),
+    let describe = |register: Option<&Option<RegisterValue>>| match register {
+        Some(Some(RegisterValue { value, version })) => format!("value {value} at version {version}"),
         Some(None) => "unreadable".to_owned(),
         None => "missing".to_owned(),
     };
@@ -205,14 +205,14 @@ fn difference(first: &Value, other: &Value) -> String {
     lines.join("; ")
 }
 
-async fn list(api: &Api, hub: usize) -> Result<BTreeMap<String, Seen>> {
+async fn list(api: &Api, hub: usize) -> Result<BTreeMap<String, RegisterValue>> {
     let path = format!("{COLLECTION}?labelSelector={LABEL}");
     match api.send(hub, Method::GET, &path, None).await {
         Answer::Ok { label: Some(label), .. } => bail!("the hub marked the list as possibly stale ({label})"),
         Answer::Ok { body, label: None } => {
             let items =
                 body.get("items").and_then(Value::as_array).context("the list response has no `items` field")?;
-            Ok(items.iter().filter_map(|item| Some((name(item).to_owned(), seen(item)?))).collect())
+            Ok(items.iter().filter_map(|item| Some((name(item).to_owned(), parse_register(item)?))).collect())
         }
         Answer::Refused { code, reason, message, .. } => bail!("{code} {reason}: {message}"),
         Answer::NotDone(cause) | Answer::Unknown(cause) => bail!("{cause}"),
@@ -223,8 +223,13 @@ fn name(object: &Value) -> &str {
     object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default()
 }
 
-async fn run(mut client: RegisterClient, number: usize, shared: Arc<Shared>, stop: CancellationToken) -> Result<()> {
-    let mut known: BTreeMap<String, Seen> = BTreeMap::new();
+async fn run(
+    mut client: RegisterClient,
+    number: usize,
+    shared: Arc<WorkloadState>,
+    stop: CancellationToken,
+) -> Result<()> {
+    let mut known: BTreeMap<String, RegisterValue> = BTreeMap::new();
     let mut entries = 0_u64;
     while !stop.is_cancelled() {
         if client.random().chance(LEDGER_PER_MILLE) {
@@ -255,7 +260,7 @@ async fn run(mut client: RegisterClient, number: usize, shared: Arc<Shared>, sto
 }
 
 /// Writes a ledger entry without retries, and records it only if the write is acknowledged.
-async fn write_entry(client: &mut RegisterClient, shared: &Shared, name: String) -> Result<()> {
+async fn write_entry(client: &mut RegisterClient, shared: &WorkloadState, name: String) -> Result<()> {
     let (value, body) = ledger_entry(client, &name);
     let sent = Instant::now();
     match client.post(&body).await {
@@ -266,7 +271,7 @@ async fn write_entry(client: &mut RegisterClient, shared: &Shared, name: String)
         Answer::Refused { code, reason, message, .. } => {
             bail!("the hub rejected ledger entry {name}: {code} {reason}: {message}")
         }
-        Answer::NotDone(_) | Answer::Unknown(_) => client.elsewhere(0).await,
+        Answer::NotDone(_) | Answer::Unknown(_) => client.switch_hub(0).await,
     }
     Ok(())
 }

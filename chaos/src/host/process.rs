@@ -16,7 +16,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use super::{scenario::leave_ending, wait::wait_until};
+use super::{scenario::save_log_tail, wait::wait_until};
 
 /// The number of log lines to print after a failure.
 const TAIL_LINES: usize = 40;
@@ -36,13 +36,13 @@ pub struct Process {
     log: PathBuf,
     /// The length of the log in bytes when the process was last started.
     started_at: usize,
-    input: Input,
+    input: StdinMode,
     tail_lines: usize,
 }
 
 /// The standard input of a child process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Input {
+enum StdinMode {
     Nothing,
     /// A pipe that stays open and empty, for a process that exits when its standard input closes.
     Leash,
@@ -68,7 +68,7 @@ impl Process {
     }
 
     /// Like [`Self::start`], but keeps standard input open, for a process that exits when it closes.
-    pub fn start_leashed(name: &str, directory: &Path, command: Command) -> Result<Self> {
+    pub fn start_with_open_stdin(name: &str, directory: &Path, command: Command) -> Result<Self> {
         Self::start_with(name, directory, command, Input::Leash)
     }
 
@@ -79,7 +79,7 @@ impl Process {
         self
     }
 
-    fn start_with(name: &str, directory: &Path, command: Command, input: Input) -> Result<Self> {
+    fn start_with(name: &str, directory: &Path, command: Command, input: StdinMode) -> Result<Self> {
         let mut process = Self {
             name: name.to_owned(),
             command,
@@ -201,7 +201,7 @@ impl Process {
     }
 
     /// Returns the CPU time used by the process and its exited children.
-    pub fn processor_time(&self) -> Result<Duration> {
+    pub fn cpu_time(&self) -> Result<Duration> {
         /// Clock ticks per second (`USER_HZ`), which is the same on every Linux system.
         const TICKS: u64 = 100;
         let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
@@ -265,7 +265,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         // Keep the log even if the kill fails.
         let _ = self.kill();
-        leave_ending(&self.name, self.tail());
+        save_log_tail(&self.name, self.tail());
     }
 }
 

@@ -9,12 +9,12 @@ use anyhow::{Context as _, Result};
 use tokio::{runtime::Builder, task_local};
 
 task_local! {
-    static ENDINGS: RefCell<Vec<Ending>>;
+    static ENDINGS: RefCell<Vec<LogTail>>;
 }
 
 /// The last log lines of a process.
 #[derive(Debug)]
-struct Ending {
+struct LogTail {
     name: String,
     tail: String,
 }
@@ -41,8 +41,8 @@ where
 
 /// Saves the last log lines of a dropped process. During a panic they are printed immediately, because the harness will
 /// not get to print them.
-pub(super) fn leave_ending(name: &str, tail: String) {
-    let ending = Ending { name: name.to_owned(), tail };
+pub(super) fn save_log_tail(name: &str, tail: String) {
+    let ending = LogTail { name: name.to_owned(), tail };
     if std::thread::panicking() {
         print(&ending);
     } else {
@@ -51,6 +51,6 @@ pub(super) fn leave_ending(name: &str, tail: String) {
     }
 }
 
-fn print(ending: &Ending) {
+fn print(ending: &LogTail) {
     eprintln!("---- last lines of {} ----\n{}", ending.name, ending.tail);
 }

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use windlass_hub_core::{Rejection, Reply};
 use windlass_protocol::ids::RequestId;
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The log index of each acknowledged request.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledged {
+pub(crate) struct AcknowledgedWrites {
     places: BTreeMap<RequestId, usize>,
 }
 
-impl Acknowledged {
+impl AcknowledgedWrites {
     /// Records that the request at log index `index` was acknowledged to a client.
     pub(crate) fn acknowledge(&mut self, request: RequestId, index: usize) {
         self.places.entry(request).or_insert(index);
@@ -30,7 +30,7 @@ impl Acknowledged {
         index: usize,
         request: RequestId,
         result: &Result<Reply, Rejection>,
-    ) -> Result<(), Finding> {
+    ) -> Result<(), InvariantViolation> {
         match (self.places.get(&request), result) {
             (Some(place), Err(rejection)) if index >= *place => Err(finding(format!(
                 "hub {hub} rejected acknowledged request {request:?} at log index {index}: {rejection}"
@@ -40,7 +40,7 @@ impl Acknowledged {
     }
 
     /// Checks that every acknowledged request is still at its index in the final log.
-    pub(crate) fn in_log(&self, log: &[RequestId]) -> Result<(), Finding> {
+    pub(crate) fn in_log(&self, log: &[RequestId]) -> Result<(), InvariantViolation> {
         let lost = self.places.iter().find(|(request, place)| log.get(**place) != Some(request));
         lost.map_or(Ok(()), |(request, place)| {
             Err(finding(format!("acknowledged request {request:?} is missing from log index {place}")))
@@ -48,7 +48,7 @@ impl Acknowledged {
     }
 }
 
-const fn finding(message: String) -> Finding {
+const fn finding(message: String) -> InvariantViolation {
     let rule = "a write that was acknowledged to a client must survive every fault";
-    Finding { invariant: "acknowledged writes are durable", rule, message }
+    InvariantViolation { invariant: "acknowledged writes are durable", rule, message }
 }

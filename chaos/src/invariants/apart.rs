@@ -8,13 +8,13 @@ use windlass_protocol::{
     resource::Kind,
 };
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The checker for the invariant that a misbehaving agent cannot affect other clusters.
 #[derive(Debug)]
-pub(crate) struct Apart;
+pub(crate) struct AgentIsolation;
 
-impl Apart {
+impl AgentIsolation {
     /// Checks that a log entry affects other clusters in the same way with and without the misbehaving agent's status
     /// reports. `cluster` is that agent's cluster UID, and `made_up` lists the sequence numbers of its forged reports.
     pub(crate) fn applied(
@@ -22,7 +22,7 @@ impl Apart {
         envelope: &Envelope,
         before: &State,
         after: &State,
-    ) -> Result<(), Finding> {
+    ) -> Result<(), InvariantViolation> {
         let Command::Batch { hub, sessions, receipts } = &envelope.command else { return Ok(()) };
         let is_honest = |batch: &&ReceiptBatch| batch.cluster != cluster && !made_up.contains(&batch.up_to);
         let honest: Vec<_> = receipts.iter().filter(is_honest).cloned().collect();
@@ -36,7 +36,7 @@ impl Apart {
             .or_else(|| assignments(cluster, &without, after))
             .or_else(|| clusters(cluster, after, &without));
         let Some(what) = found else { return Ok(()) };
-        Err(Finding {
+        Err(InvariantViolation {
             invariant: "agents are isolated",
             rule: "messages from one agent must not change the state of another cluster",
             message: format!("status reports from the agent of cluster {cluster} changed {what}"),

@@ -17,11 +17,11 @@ use windlass_protocol::{
     resource::{APPROVED_ANNOTATION, Kind},
 };
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The deletions by each ApplicationSet. They never expire, because a run is shorter than the budget's time window.
 #[derive(Debug, Default)]
-pub(crate) struct Brake {
+pub(crate) struct DeletionBudgets {
     /// The approval values that users set on ApplicationSets. Each covers exactly the deletions that it was computed
     /// from.
     approved: BTreeSet<String>,
@@ -32,9 +32,14 @@ pub(crate) struct Brake {
     sets: BTreeMap<String, (usize, Vec<String>)>,
 }
 
-impl Brake {
+impl DeletionBudgets {
     /// Checks the deletion budgets after a log entry is applied for the first time.
-    pub(crate) fn applied(&mut self, envelope: &Envelope, effects: &[Effect], state: &State) -> Result<(), Finding> {
+    pub(crate) fn applied(
+        &mut self,
+        envelope: &Envelope,
+        effects: &[Effect],
+        state: &State,
+    ) -> Result<(), InvariantViolation> {
         self.note_approvals(envelope);
         let approved = match &envelope.command {
             Command::Withdraw { parts, .. } => self.approved.contains(&brake::approval(parts)),
@@ -59,7 +64,7 @@ impl Brake {
             }
             let budget = (*size / 10).max(1);
             if taken.len() > budget {
-                return Err(Finding {
+                return Err(InvariantViolation {
                     invariant: "ApplicationSets stay within their deletion budget",
                     rule: "without approval, an ApplicationSet may delete at most 10 % of its Applications, or one \
                          if that is more",

@@ -15,50 +15,61 @@ use windlass_protocol::{
     status::HealthStatus,
 };
 
-use super::Finding;
+use super::InvariantViolation;
 use crate::sim::is_good;
 
 /// The number of consecutive failed check results that fail a rollout member.
 const BAD_MAX: u32 = 3;
 
 /// Identifies a check by Application, release ordinal and check name.
-type Subject = (NamespacedName, Ordinal, String);
+type CheckKey = (NamespacedName, Ordinal, String);
 
 /// The check results in the log, tracked independently of the hub state.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    heard: BTreeMap<Subject, Heard>,
+    heard: BTreeMap<CheckKey, CheckResults>,
 }
 
 /// The latest result of one check and its number of consecutive failures.
 #[derive(Clone, Copy, Debug, Default)]
-struct Heard {
+struct CheckResults {
     is_good: bool,
     bad: u32,
 }
 
 impl Checks {
-    pub(crate) fn applied(&mut self, envelope: &Envelope, before: &State, state: &State) -> Result<(), Finding> {
+    pub(crate) fn applied(
+        &mut self,
+        envelope: &Envelope,
+        before: &State,
+        state: &State,
+    ) -> Result<(), InvariantViolation> {
         let batches = match &envelope.command {
             Command::Batch { receipts, .. } => receipts.as_slice(),
             _ => &[],
         };
-        for batch in batches.iter().filter(|batch| is_taken(batch, before, state)) {
+        for batch in batches.iter().filter(|batch| was_accepted(batch, before, state)) {
             for receipt in &batch.receipts {
-                self.hear(&batch.cluster, receipt, before, state)?;
+                self.check_report(&batch.cluster, receipt, before, state)?;
             }
         }
         // A write may be a user's decision to promote the step without waiting.
         match &envelope.command {
             Command::Write { .. } => Ok(()),
-            _ => self.judge_steps(before, state),
+            _ => self.check_completed_steps(before, state),
         }
     }
 
-    fn hear(&mut self, cluster: &str, receipt: &Receipt, before: &State, state: &State) -> Result<(), Finding> {
+    fn check_report(
+        &mut self,
+        cluster: &str,
+        receipt: &Receipt,
+        before: &State,
+        state: &State,
+    ) -> Result<(), InvariantViolation> {
         match receipt {
-            Receipt::V1(receipt) => self.hear_health(receipt, receipt.health, before),
-            Receipt::V2(receipt, release) => self.hear_health(receipt, release.health, before),
+            Receipt::V1(receipt) => self.record_health(receipt, receipt.health, before),
+            Receipt::V2(receipt, release) => self.record_health(receipt, release.health, before),
             Receipt::Checked { application, uid, ordinal, check, answer } => {
                 let record = before.assignment(application);
                 if record.is_none_or(|it| it.cluster != cluster || it.uid != *uid || it.ordinal != *ordinal) {
@@ -71,7 +82,7 @@ impl Checks {
                     Some(false) => heard.bad += 1,
                     None => {}
                 }
-                if heard.bad >= BAD_MAX && is_proven_now(application, state) {
+                if heard.bad >= BAD_MAX && is_verified_in_current_step(application, state) {
                     let bad = heard.bad;
                     return Err(finding(format!(
                         "{application} is treated as verified after {bad} consecutive failures of check {check}"
@@ -85,7 +96,7 @@ impl Checks {
 
     /// Resets an Application's failure counts when it reports its health, and discards passing results if it is
     /// unhealthy. The hub may restart the checks after such a report.
-    fn hear_health(&mut self, receipt: &AssignmentReceipt, health: HealthStatus, before: &State) {
+    fn record_health(&mut self, receipt: &AssignmentReceipt, health: HealthStatus, before: &State) {
         let record = before.assignment(&receipt.application).filter(|record| record.ordinal == receipt.ordinal);
         if record.is_none_or(|record| record.rollout.is_none()) {
             return;
@@ -93,11 +104,11 @@ impl Checks {
         let is_well = health == HealthStatus::Healthy;
         let own = self.heard.iter_mut().filter(|((application, ..), _)| *application == receipt.application);
         for (_, heard) in own {
-            *heard = Heard { is_good: heard.is_good && is_well, bad: 0 };
+            *heard = CheckResults { is_good: heard.is_good && is_well, bad: 0 };
         }
     }
 
-    fn judge_steps(&self, before: &State, state: &State) -> Result<(), Finding> {
+    fn check_completed_steps(&self, before: &State, state: &State) -> Result<(), InvariantViolation> {
         for (name, gates, rollout) in before.gated().filter(|(_, gates, _)| gates.stage == Stage::Releasing) {
             let Some(rules) = gates.rule(rollout.step).filter(|rules| !rules.checks.is_empty() && !gates.is_promoted)
             else {
@@ -131,13 +142,13 @@ impl Checks {
 
 /// Returns whether the hub accepted a batch of status reports. It ignores duplicates and batches from an earlier agent
 /// process.
-fn is_taken(batch: &ReceiptBatch, before: &State, state: &State) -> bool {
+fn was_accepted(batch: &ReceiptBatch, before: &State, state: &State) -> bool {
     let known = |state: &State| state.cluster(&batch.cluster).map(|record| (record.incarnation, record.receipts));
     known(state) == Some((batch.incarnation, batch.up_to)) && known(before) != known(state)
 }
 
 /// Returns whether an Application is marked as verified in the rollout step that is in progress.
-fn is_proven_now(application: &NamespacedName, state: &State) -> bool {
+fn is_verified_in_current_step(application: &NamespacedName, state: &State) -> bool {
     let name = state.assignment(application).and_then(|record| record.rollout.as_ref());
     name.and_then(|name| state.gates(name).zip(state.rollout(name))).is_some_and(|(gates, rollout)| {
         gates.stage == Stage::Releasing
@@ -146,8 +157,8 @@ fn is_proven_now(application: &NamespacedName, state: &State) -> bool {
     })
 }
 
-const fn finding(message: String) -> Finding {
+const fn finding(message: String) -> InvariantViolation {
     let rule = "a step completes only when every Application passes every check, and three consecutive failures fail an \
          Application";
-    Finding { invariant: "rollout checks are enforced", rule, message }
+    InvariantViolation { invariant: "rollout checks are enforced", rule, message }
 }

@@ -4,7 +4,7 @@
 use serde_json::Value;
 use windlass_protocol::{ids::Digest, manifest::ResourceKey};
 
-use super::Finding;
+use super::InvariantViolation;
 use crate::sim::{History, Key, tracked_by};
 
 /// The checker that compares each deletion by an agent with the assignment's history in the log.
@@ -20,13 +20,13 @@ impl Deletions {
         object: &ResourceKey,
         live: &Value,
         names: impl Fn(Digest, &ResourceKey) -> bool,
-    ) -> Result<(), Finding> {
+    ) -> Result<(), InvariantViolation> {
         let (application, uid) = key;
         let finding = |why: &str| {
             let message = format!("Application {application} ({uid}) deleted {object}: {why}");
             let rule = "an agent deletes resources only for a tombstone or a permitted prune, never because an \
                  assignment is missing";
-            Err(Finding { invariant: "deletions are authorized", rule, message })
+            Err(InvariantViolation { invariant: "deletions are authorized", rule, message })
         };
         if tracked_by(live) != application.name {
             return finding("the resource is not tracked by this Application");

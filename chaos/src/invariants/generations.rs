@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use windlass_hub_core::State;
 use windlass_protocol::ids::{Epoch, Generation};
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The highest (epoch, generation) seen for each cluster UID.
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ pub(crate) struct Generations {
 
 impl Generations {
     /// Checks that the position on an agent's disk has not decreased.
-    pub(crate) fn on_disk(&mut self, cluster: &str, position: (Epoch, Generation)) -> Result<(), Finding> {
+    pub(crate) fn on_disk(&mut self, cluster: &str, position: (Epoch, Generation)) -> Result<(), InvariantViolation> {
         advance(&mut self.disks, cluster, position, "the agent's disk")
     }
 
@@ -26,7 +26,7 @@ impl Generations {
     }
 
     /// Checks that no cluster's position in the hub state has decreased.
-    pub(crate) fn in_state(&mut self, state: &State) -> Result<(), Finding> {
+    pub(crate) fn in_state(&mut self, state: &State) -> Result<(), InvariantViolation> {
         let epoch = state.meta().epoch;
         state
             .clusters()
@@ -39,11 +39,11 @@ fn advance(
     cluster: &str,
     position: (Epoch, Generation),
     place: &str,
-) -> Result<(), Finding> {
+) -> Result<(), InvariantViolation> {
     let newest = known.entry(cluster.to_owned()).or_insert(position);
     if position < *newest {
         let ((old_epoch, old), (epoch, new)) = (*newest, position);
-        return Err(Finding {
+        return Err(InvariantViolation {
             invariant: "generations never decrease",
             rule: "a cluster's desired state is ordered by (epoch, generation), and an older one must never be \
                  accepted",

@@ -3,19 +3,24 @@
 use windlass_hub_core::{State, state::CLOCKS_DIFFER_MAX};
 use windlass_protocol::time::Millis;
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The extra tolerance for normal clock skew and for message delays.
 const SLACK: Millis = Millis::from_secs(180);
 
 /// The checker that compares the hubs' time with the true simulated time.
 #[derive(Debug)]
-pub(crate) struct Hours;
+pub(crate) struct HubTime;
 
-impl Hours {
+impl HubTime {
     /// Checks that the replicated time, and the time that a hub derives from its clock `own`, are close to `truth`.
     /// Applies only after all hubs have reported their clocks.
-    pub(crate) fn in_state(before: &State, state: &State, own: Millis, truth: Millis) -> Result<(), Finding> {
+    pub(crate) fn in_state(
+        before: &State,
+        state: &State,
+        own: Millis,
+        truth: Millis,
+    ) -> Result<(), InvariantViolation> {
         if (1..=3).any(|node| before.clock(node).is_none() || state.clock(node).is_none()) {
             return Ok(());
         }
@@ -31,7 +36,7 @@ impl Hours {
     }
 
     /// Checks that a newly issued certificate is valid at the true time.
-    pub(crate) fn issued((from, until): (Millis, Millis), truth: Millis) -> Result<(), Finding> {
+    pub(crate) fn issued((from, until): (Millis, Millis), truth: Millis) -> Result<(), InvariantViolation> {
         if from <= truth && truth < until {
             return Ok(());
         }
@@ -40,12 +45,12 @@ impl Hours {
     }
 
     /// Returns the violation for a valid join token that a hub rejected.
-    pub(crate) fn refused(agent: &str, why: &str) -> Finding {
+    pub(crate) fn refused(agent: &str, why: &str) -> InvariantViolation {
         finding(format!("the valid join token of agent {agent} was rejected: {why}"))
     }
 }
 
-fn finding(message: String) -> Finding {
+fn finding(message: String) -> InvariantViolation {
     let rule = "one wrong clock must not make a valid token, certificate or window expire early";
-    Finding { invariant: "the hub cluster keeps the correct time", rule, message }
+    InvariantViolation { invariant: "the hub cluster keeps the correct time", rule, message }
 }

@@ -5,21 +5,25 @@
 
 use windlass_engine::resume::{Cause, ResumePoint};
 
-use super::Finding;
+use super::InvariantViolation;
 use crate::sim::{History, Key};
 
 /// The checker that requires a requested or automated sync for each write by an agent.
 #[derive(Debug)]
-pub(crate) struct Manual;
+pub(crate) struct ManualSync;
 
-impl Manual {
+impl ManualSync {
     /// Checks that an agent may write a resource for the assignment `key`, given the resume point on its disk.
-    pub(crate) fn written(history: &History, key: &Key, resume: Option<&ResumePoint>) -> Result<(), Finding> {
+    pub(crate) fn written(
+        history: &History,
+        key: &Key,
+        resume: Option<&ResumePoint>,
+    ) -> Result<(), InvariantViolation> {
         let (application, uid) = key;
         let finding = |why: String| {
             let message = format!("a resource of Application {application} ({uid}) was written, but {why}");
             let rule = "without `automated`, nothing is applied until a user requests a sync";
-            Err(Finding { invariant: "manual applications are untouched", rule, message })
+            Err(InvariantViolation { invariant: "manual applications are untouched", rule, message })
         };
         let Some(running) = resume.and_then(|resume| resume.running.as_ref()) else {
             return finding("no operation is stored on the agent's disk".to_owned());

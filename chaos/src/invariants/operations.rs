@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use windlass_engine::resume::{Cause, ResumePoint};
 use windlass_protocol::ids::OperationId;
 
-use super::Finding;
+use super::InvariantViolation;
 use crate::sim::Key;
 
 /// The sequence number under which each operation ran, keyed by cluster, assignment and operation ID.
@@ -17,7 +17,12 @@ pub(crate) struct Operations {
 
 impl Operations {
     /// Checks that the resume point that an agent persists does not start an operation a second time.
-    pub(crate) fn persisted(&mut self, cluster: &str, key: &Key, point: &ResumePoint) -> Result<(), Finding> {
+    pub(crate) fn persisted(
+        &mut self,
+        cluster: &str,
+        key: &Key,
+        point: &ResumePoint,
+    ) -> Result<(), InvariantViolation> {
         let Some(running) = &point.running else { return Ok(()) };
         let Cause::Asked(operation) = &running.cause else { return Ok(()) };
         let id = operation.id;
@@ -30,7 +35,7 @@ impl Operations {
         if *first == running.sequence {
             return Ok(());
         }
-        Err(Finding {
+        Err(InvariantViolation {
             invariant: "operations run once",
             rule: "an operation must not run twice, even if a process crashes while it runs",
             message: format!(

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use windlass_hub_core::{Command, Envelope, ObjectKey, ObjectRecord, State, command::Planned};
+use windlass_hub_core::{Command, Envelope, ObjectKey, ObjectRecord, State, command::PlannedChange};
 use windlass_protocol::resource::{ApplicationSpec, parse};
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The checker that compares each plan with the Applications at the time it is applied.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Plans;
 
 impl Plans {
     /// Checks the planned changes in a command that was applied successfully.
-    pub(crate) fn applied(envelope: &Envelope, before: &State, state: &State) -> Result<(), Finding> {
+    pub(crate) fn applied(envelope: &Envelope, before: &State, state: &State) -> Result<(), InvariantViolation> {
         let changes = match &envelope.command {
             Command::Activate { changes, .. } => changes.as_slice(),
             Command::Proceed { plan, part } => before.staged(plan, *part).unwrap_or_default(),
@@ -27,13 +27,13 @@ impl Plans {
         placed.into_iter().try_for_each(|planned| Self::fits(planned, before, state))
     }
 
-    fn fits(planned: &Planned, before: &State, state: &State) -> Result<(), Finding> {
+    fn fits(planned: &PlannedChange, before: &State, state: &State) -> Result<(), InvariantViolation> {
         let name = &planned.change.application;
         let key = ObjectKey::application(name);
         let found = |message: String| {
             let rule = "a plan takes effect only on the object versions that it was computed from; an outdated plan must \
                  be ignored";
-            Err(Finding { invariant: "outdated plans have no effect", rule, message })
+            Err(InvariantViolation { invariant: "outdated plans have no effect", rule, message })
         };
         let target = before.assignment(name).and_then(|record| record.target.as_ref()).map(|bundle| bundle.digest);
         let object = before.object(&key).filter(|object| object.uid == planned.change.uid && !object.deleting);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_hub_core::State;
 use windlass_protocol::ids::{Digest, Ordinal};
 
-use super::Finding;
+use super::InvariantViolation;
 use crate::sim::History;
 
 /// The highest release ordinal of each assignment, keyed by Application UID and cluster UID.
@@ -25,7 +25,7 @@ impl Releases {
         state: &State,
         history: &History,
         crashing: &BTreeSet<Digest>,
-    ) -> Result<(), Finding> {
+    ) -> Result<(), InvariantViolation> {
         let mut now = BTreeMap::new();
         for (name, record) in state.assignments() {
             let key = (record.uid.clone(), record.cluster.clone());
@@ -58,7 +58,12 @@ impl Releases {
     }
 
     /// Checks that an Application's ordinal on an agent's disk has not decreased.
-    pub(crate) fn on_disk(&mut self, cluster: &str, application: &str, ordinal: Ordinal) -> Result<(), Finding> {
+    pub(crate) fn on_disk(
+        &mut self,
+        cluster: &str,
+        application: &str,
+        ordinal: Ordinal,
+    ) -> Result<(), InvariantViolation> {
         let newest = self.disks.entry((application.to_owned(), cluster.to_owned())).or_default();
         if ordinal < *newest {
             return Err(finding(format!(
@@ -76,8 +81,8 @@ impl Releases {
     }
 }
 
-const fn finding(message: String) -> Finding {
+const fn finding(message: String) -> InvariantViolation {
     let rule = "the ordinal increases whenever the released bundle changes, and that bundle was a target or was verified \
          by another Application";
-    Finding { invariant: "releases are ordered and valid", rule, message }
+    InvariantViolation { invariant: "releases are ordered and valid", rule, message }
 }

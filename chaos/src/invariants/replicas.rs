@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use windlass_hub_core::{Rejection, Reply, State, snapshot};
 use windlass_protocol::ids::Digest;
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The number of log entries between state hash comparisons, raised for large fleets. Command results are compared at
 /// every entry.
@@ -27,7 +27,7 @@ impl Replicas {
         index: usize,
         result: &Result<Reply, Rejection>,
         state: &State,
-    ) -> Result<(), Finding> {
+    ) -> Result<(), InvariantViolation> {
         let (first, answer) = self.answers.entry(index).or_insert_with(|| (hub, result.clone()));
         if answer != result {
             return Err(finding(format!(
@@ -42,7 +42,7 @@ impl Replicas {
     }
 
     /// Checks that a replica's state hash at `index` matches that of the other replicas.
-    pub(crate) fn equal(&mut self, hub: u64, index: usize, state: &State) -> Result<(), Finding> {
+    pub(crate) fn equal(&mut self, hub: u64, index: usize, state: &State) -> Result<(), InvariantViolation> {
         let hash = snapshot::hash(state);
         let (first, known) = self.hashes.entry(index).or_insert((hub, hash));
         if *known == hash {
@@ -56,7 +56,7 @@ impl Replicas {
     }
 }
 
-const fn finding(message: String) -> Finding {
+const fn finding(message: String) -> InvariantViolation {
     let rule = "the same log must produce the same results and byte-identical state on every replica";
-    Finding { invariant: "replicas are equal", rule, message }
+    InvariantViolation { invariant: "replicas are equal", rule, message }
 }

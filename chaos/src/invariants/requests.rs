@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use windlass_hub_core::{Rejection, Reply, apply::Applied};
 use windlass_protocol::ids::{RequestId, StateRevision};
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The log index and first result of each request, without object bodies.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ impl Requests {
         request: RequestId,
         applied: &Applied,
         (before, after): (StateRevision, StateRevision),
-    ) -> Result<(), Finding> {
+    ) -> Result<(), InvariantViolation> {
         // Ignore object bodies: the hub does not store them per request, so a duplicate returns the current ones.
         let result = applied.result.clone().map(|reply| Reply { bodies: Vec::new(), ..reply });
         let (first, answer) = self.answers.entry(request).or_insert_with(|| (index, result.clone()));
@@ -32,7 +32,7 @@ impl Requests {
         if repeated {
             return Ok(());
         }
-        Err(Finding {
+        Err(InvariantViolation {
             invariant: "requests are applied once",
             rule: "a duplicate request must return the first result and change nothing",
             message: format!(

@@ -6,16 +6,20 @@ use std::collections::BTreeSet;
 use windlass_hub_core::{State, state::MemberState};
 use windlass_protocol::{ids::Digest, resource::RolloutMember, status::HealthStatus};
 
-use super::Finding;
+use super::InvariantViolation;
 
 /// The checker for the bundles that each log entry rolls out.
 #[derive(Debug)]
-pub(crate) struct Rings;
+pub(crate) struct RolloutSteps;
 
-impl Rings {
+impl RolloutSteps {
     /// Checks that a log entry neither verifies a crashing bundle nor rolls it out past the first step. `crashing`
     /// lists the bundles that never become healthy.
-    pub(crate) fn applied(crashing: &BTreeSet<Digest>, before: &State, state: &State) -> Result<(), Finding> {
+    pub(crate) fn applied(
+        crashing: &BTreeSet<Digest>,
+        before: &State,
+        state: &State,
+    ) -> Result<(), InvariantViolation> {
         if before.meta().revision == state.meta().revision {
             return Ok(());
         }
@@ -59,7 +63,7 @@ impl Rings {
 
     /// Checks that a step updates no further Application while `maxUpdate` Applications are in progress. An updated
     /// Application is in progress whenever it is not reported healthy, for example again after an agent restart.
-    fn in_flight(before: &State, state: &State) -> Result<(), Finding> {
+    fn in_flight(before: &State, state: &State) -> Result<(), InvariantViolation> {
         for (name, gates, rollout) in state.gated() {
             let most = gates.rule(rollout.step).and_then(|rules| rules.max_update);
             let (Some(most), Some(step)) = (most, rollout.spec.steps.get(rollout.step)) else { continue };
@@ -86,8 +90,8 @@ impl Rings {
     }
 }
 
-const fn finding(message: String) -> Finding {
+const fn finding(message: String) -> InvariantViolation {
     let rule =
         "a step starts only after the previous step is verified, and updates at most maxUpdate Applications at a time";
-    Finding { invariant: "a bad commit stays in the first rollout step", rule, message }
+    InvariantViolation { invariant: "a bad commit stays in the first rollout step", rule, message }
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use windlass_protocol::{
     handshake,
     ids::{Epoch, Generation, Incarnation},
-    message::{BlobReply, EnrolReply, EnrolRequest, Enrolled, HubControl, ReceiptReply, StreamOpen},
+    message::{AgentEnrolment, BlobReply, EnrolReply, EnrolRequest, HubControl, ReceiptReply, StreamOpen},
     session::{AgentAction, AgentSession, trust_capability},
 };
 use windlass_transport::{
@@ -18,21 +18,21 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use super::crowd::Seen;
+use super::crowd::AgentStatistics;
 
 /// The software version that the agent reports to hubs.
 const SOFTWARE: &str = "windlass-chaos/load";
 /// The handshake timeout in the first round of attempts, while there are other hubs to try.
-const PATIENCE: Duration = Duration::from_secs(3);
-const PATIENCE_MAX: Duration = Duration::from_secs(40);
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 /// The timeout for the hub's hello or enrolment response after the handshake.
-const HELLO: Duration = Duration::from_secs(15);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An enrolled agent that is ready to connect.
 #[derive(Debug)]
 pub struct Agent {
     key: KeyMaterial,
-    enrolled: Enrolled,
+    enrolled: AgentEnrolment,
     hubs: Vec<String>,
     epoch: Epoch,
     generation: Generation,
@@ -68,7 +68,7 @@ impl Agent {
         send.send(&StreamOpen::Enrol).await?;
         send.send(&request).await?;
         let reply = receive
-            .recv_within::<EnrolReply>(HELLO)
+            .recv_within::<EnrolReply>(HELLO_TIMEOUT)
             .await?
             .context("the hub closed the enrolment stream without a response")?;
         connection.close(CloseCode::DONE, "enrolled");
@@ -88,7 +88,7 @@ impl Agent {
     }
 
     /// Keeps a session with one of the hubs, reconnecting with backoff, until the future is dropped.
-    pub async fn run(mut self, dialer: Dialer, seen: Seen) {
+    pub async fn run(mut self, dialer: Dialer, seen: AgentStatistics) {
         let mut backoff = Backoff::new(BackoffLimits::default());
         loop {
             let mut hubs = self.hubs.clone();
@@ -110,17 +110,24 @@ impl Agent {
     }
 
     /// Runs one session. Returns `Ok` when the hub sends GoAway.
-    async fn session(&mut self, dialer: &Dialer, hub: &str, seen: &Seen, backoff: &mut Backoff) -> Result<()> {
+    async fn session(
+        &mut self,
+        dialer: &Dialer,
+        hub: &str,
+        seen: &AgentStatistics,
+        backoff: &mut Backoff,
+    ) -> Result<()> {
         let identity = Identity::new(&self.enrolled.chain, self.key.clone())?;
         let tls = ClientTls::enrolled(TrustBundle::from_pem(&self.enrolled.roots)?, identity);
-        let patience = if backoff.failures() == 0 && self.hubs.len() > 1 { PATIENCE } else { PATIENCE_MAX };
+        let patience =
+            if backoff.failures() == 0 && self.hubs.len() > 1 { FIRST_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         let connection =
             timeout(patience, dialer.dial(hub, &tls)).await.context("timed out connecting to the hub")??;
         let mut streams = open(&connection).await?;
         let mut hello = handshake::hello(SOFTWARE);
         hello.capabilities.push(trust_capability(&self.enrolled.roots, &self.enrolled.hubs));
         let mut machine = AgentSession::new(hello, self.incarnation, self.epoch, self.generation);
-        let present = timeout(HELLO, self.greet(&mut machine, &mut streams, seen, &connection)).await;
+        let present = timeout(HELLO_TIMEOUT, self.greet(&mut machine, &mut streams, seen, &connection)).await;
         let _present = present.context("timed out waiting for the hub's hello")??;
         backoff.reset();
         let ended = self.stay(&mut machine, &mut streams, seen).await;
@@ -133,9 +140,9 @@ impl Agent {
         &mut self,
         machine: &mut AgentSession,
         streams: &mut Streams,
-        seen: &Seen,
+        seen: &AgentStatistics,
         connection: &Connection,
-    ) -> Result<super::crowd::Present> {
+    ) -> Result<super::crowd::SessionGuard> {
         loop {
             if self.perform(machine, streams).await? {
                 return Ok(seen.connected(self.index, connection));
@@ -145,7 +152,7 @@ impl Agent {
         }
     }
 
-    async fn stay(&mut self, machine: &mut AgentSession, streams: &mut Streams, seen: &Seen) -> Result<()> {
+    async fn stay(&mut self, machine: &mut AgentSession, streams: &mut Streams, seen: &AgentStatistics) -> Result<()> {
         loop {
             seen.has(self.index, &self.commit);
             tokio::select! {

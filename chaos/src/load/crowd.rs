@@ -20,16 +20,16 @@ use super::agent::Agent;
 use crate::cluster::group::Group;
 
 /// The number of concurrent enrolments. It stays below a hub's limit of 256 unauthenticated connections.
-const AT_A_TIME: usize = 48;
+const CONCURRENT_ENROLMENTS: usize = 48;
 /// The number of agents that share a UDP socket. Its buffers can absorb a burst from this many.
 const AGENTS_PER_SOCKET: usize = 250;
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
 /// Statistics of all load-test agents. Clones share the same data.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct AgentStatistics {
     connected: Arc<watch::Sender<usize>>,
-    /// Each agent's latest connection since [`Seen::begin`].
+    /// Each agent's latest connection since [`AgentStatistics::begin`].
     connections: Arc<Mutex<BTreeMap<u64, Connection>>>,
     failures: Arc<AtomicU64>,
     last_failure: Arc<Mutex<String>>,
@@ -39,17 +39,17 @@ pub struct Seen {
 
 /// A guard that counts a session as connected until it is dropped.
 #[derive(Debug)]
-pub struct Present {
+pub struct SessionGuard {
     connected: Arc<watch::Sender<usize>>,
 }
 
-impl Drop for Present {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         self.connected.send_modify(|count| *count = count.saturating_sub(1));
     }
 }
 
-impl Default for Seen {
+impl Default for AgentStatistics {
     fn default() -> Self {
         Self {
             connected: Arc::new(watch::Sender::new(0)),
@@ -61,13 +61,13 @@ impl Default for Seen {
     }
 }
 
-impl Seen {
+impl AgentStatistics {
     /// Records that `agent` has established a session on `connection`.
     #[must_use]
-    pub fn connected(&self, agent: u64, connection: &Connection) -> Present {
+    pub fn connected(&self, agent: u64, connection: &Connection) -> SessionGuard {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).insert(agent, connection.clone());
         self.connected.send_modify(|count| *count += 1);
-        Present { connected: Arc::clone(&self.connected) }
+        SessionGuard { connected: Arc::clone(&self.connected) }
     }
 
     /// Records a failed connection attempt or session.
@@ -138,14 +138,14 @@ impl Seen {
     }
 }
 
-/// A set of enrolled agents, which [`Crowd::start`] runs.
+/// A set of enrolled agents, which [`AgentPool::start`] runs.
 #[derive(Debug)]
-pub struct Crowd {
+pub struct AgentPool {
     agents: Vec<Agent>,
     dialers: Vec<Dialer>,
 }
 
-impl Crowd {
+impl AgentPool {
     /// Registers `count` clusters and enrols an agent for each.
     ///
     /// # Errors
@@ -158,7 +158,7 @@ impl Crowd {
                 let dialer = dialers.get(number / AGENTS_PER_SOCKET).cloned();
                 async move { enrol(group, dialer.context("no socket was allocated for the agent")?, number).await }
             })
-            .buffered(AT_A_TIME)
+            .buffered(CONCURRENT_ENROLMENTS)
             .try_collect()
             .await?;
         Ok(Self { agents, dialers })
@@ -166,7 +166,7 @@ impl Crowd {
 
     /// Runs all agents until the result is dropped.
     #[must_use]
-    pub fn start(self, seen: &Seen) -> JoinSet<()> {
+    pub fn start(self, seen: &AgentStatistics) -> JoinSet<()> {
         let mut running = JoinSet::new();
         for (number, agent) in self.agents.into_iter().enumerate() {
             if let Some(dialer) = self.dialers.get(number / AGENTS_PER_SOCKET) {
@@ -180,8 +180,9 @@ impl Crowd {
 async fn enrol(group: &Group, dialer: Dialer, number: usize) -> Result<Agent> {
     let name = format!("load-{number}");
     let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}});
-    group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
-    let token = group.must(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
+    group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
+    let token =
+        group.request_until_accepted(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
     let text = |pointer: &str| {
         token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
     };

@@ -9,14 +9,14 @@ use tokio::time::sleep;
 use windlass_protocol::{application_status::ApplicationStatus, manifest::ResourceKey};
 
 use super::{
-    crowd::{Crowd, Seen},
+    crowd::{AgentPool, AgentStatistics},
     measure::resident,
-    stage::Stage,
+    stage::LoadFixture,
 };
 use crate::{cluster::group::GroupOptions, host::wait_until};
 
 /// The timeout for each phase of a measurement.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The pause between two requests that list all Applications.
 const BETWEEN_LISTS: Duration = Duration::from_millis(200);
 /// The number of commits to measure after the initial deployment.
@@ -28,8 +28,8 @@ fn map(value: &str) -> Value {
 }
 
 /// Returns the number of Applications with the given sync status.
-async fn applications(stage: &Stage, status: &str) -> Result<usize> {
-    let list = stage.group.must(Method::GET, APPLICATIONS, None).await?;
+async fn applications(stage: &LoadFixture, status: &str) -> Result<usize> {
+    let list = stage.group.request_until_accepted(Method::GET, APPLICATIONS, None).await?;
     let items = list.get("items").and_then(Value::as_array).context("the list response has no `items` field")?;
     let is = |item: &&Value| ApplicationStatus::of(item).sync().status_text() == status;
     Ok(items.iter().filter(is).count())
@@ -40,23 +40,23 @@ async fn applications(stage: &Stage, status: &str) -> Result<usize> {
 /// # Errors
 /// Fails if an agent does not receive a commit in time.
 pub async fn commit(options: GroupOptions, count: usize) -> Result<String> {
-    let mut stage = Stage::start(options).await?;
-    let crowd = Crowd::enrol(&stage.group, count).await?;
-    let seen = Seen::default();
+    let mut stage = LoadFixture::start(options).await?;
+    let crowd = AgentPool::enrol(&stage.group, count).await?;
+    let seen = AgentStatistics::default();
     let _running = crowd.start(&seen);
-    seen.wait(count, PATIENCE).await?;
+    seen.wait(count, PHASE_TIMEOUT).await?;
     let idle = resident(&mut stage.group)?;
     let first = stage.commit(&map("0"))?;
     let begun = Instant::now();
     stage.create_set(json!({}), json!({"clusters": {}}), ["{{name}}", "{{name}}", "load"]).await?;
-    seen.delivered(count, &first, PATIENCE).await?;
+    seen.delivered(count, &first, PHASE_TIMEOUT).await?;
     let set = begun.elapsed();
     let mut times = Vec::new();
     for number in 1..=COMMITS {
         let commit = stage.commit(&map(&number.to_string()))?;
         let begun = Instant::now();
         stage.announce().await?;
-        seen.delivered(count, &commit, PATIENCE).await?;
+        seen.delivered(count, &commit, PHASE_TIMEOUT).await?;
         times.push(begun.elapsed().as_millis());
     }
     let full = resident(&mut stage.group)?;
@@ -75,7 +75,7 @@ pub async fn commit(options: GroupOptions, count: usize) -> Result<String> {
 /// # Errors
 /// Fails if the hub does not show the change in time.
 pub async fn reports(options: GroupOptions, count: usize) -> Result<String> {
-    let stage = Stage::start(options).await?;
+    let stage = LoadFixture::start(options).await?;
     stage.commit(&map("0"))?;
     let (cluster, _agent) = stage.embedded("one", json!({}), 1).await?;
     let elements: Vec<Value> = (0..count).map(|number| json!({"number": number.to_string()})).collect();
@@ -100,8 +100,8 @@ pub async fn reports(options: GroupOptions, count: usize) -> Result<String> {
     ))
 }
 
-async fn until(stage: &Stage, count: usize, status: &str) -> Result<()> {
-    wait_until(PATIENCE, format!("{count} Applications to be {status}"), async || {
+async fn until(stage: &LoadFixture, count: usize, status: &str) -> Result<()> {
+    wait_until(PHASE_TIMEOUT, format!("{count} Applications to be {status}"), async || {
         let found = applications(stage, status).await?;
         if found != count {
             // Listing without a pause would dominate the hub's load.

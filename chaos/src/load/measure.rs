@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::sleep;
 
-use super::crowd::{Crowd, Seen};
+use super::crowd::{AgentPool, AgentStatistics};
 use crate::{
     cluster::group::{Group, GroupOptions},
     host::{Signal, wait_until},
 };
 
 /// The timeout for all agents to connect, or for all hubs to exit.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause before memory is measured, so that temporary allocations from start-up or a connection burst are released.
 const SETTLE: Duration = Duration::from_secs(15);
 
@@ -32,7 +32,7 @@ pub enum Restart {
 /// Fails if the hubs do not start or the agents do not connect.
 pub async fn sessions(options: GroupOptions, count: usize) -> Result<String> {
     let mut group = Group::start(options).await?;
-    let crowd = Crowd::enrol(&group, count).await?;
+    let crowd = AgentPool::enrol(&group, count).await?;
     // Restart the hubs, because memory left over from enrolment would hide the cost of sessions.
     for hub in 0..group.size() {
         group.terminate(hub).await?;
@@ -41,10 +41,10 @@ pub async fn sessions(options: GroupOptions, count: usize) -> Result<String> {
     group.all_ready().await?;
     sleep(SETTLE).await;
     let before = resident(&mut group)?;
-    let seen = Seen::default();
+    let seen = AgentStatistics::default();
     let begun = Instant::now();
     let running = crowd.start(&seen);
-    seen.wait(count, PATIENCE).await?;
+    seen.wait(count, PHASE_TIMEOUT).await?;
     let connected = begun.elapsed();
     sleep(SETTLE).await;
     let after = resident(&mut group)?;
@@ -71,10 +71,10 @@ pub async fn sessions(options: GroupOptions, count: usize) -> Result<String> {
 /// Fails if an agent does not reconnect in time.
 pub async fn reconnect(options: GroupOptions, count: usize, how: Restart) -> Result<String> {
     let mut group = Group::start(options).await?;
-    let crowd = Crowd::enrol(&group, count).await?;
-    let seen = Seen::default();
+    let crowd = AgentPool::enrol(&group, count).await?;
+    let seen = AgentStatistics::default();
     let running = crowd.start(&seen);
-    seen.wait(count, PATIENCE).await?;
+    seen.wait(count, PHASE_TIMEOUT).await?;
     sleep(SETTLE).await;
     seen.begin();
     let begun = Instant::now();
@@ -84,7 +84,7 @@ pub async fn reconnect(options: GroupOptions, count: usize, how: Restart) -> Res
             Restart::Kill => group.kill(hub)?,
         }
     }
-    wait_until(PATIENCE, "all hubs to exit", async || {
+    wait_until(PHASE_TIMEOUT, "all hubs to exit", async || {
         for hub in 0..group.size() {
             ensure!(!group.is_running(hub)?, "hub {} is still running", hub + 1);
         }
@@ -97,7 +97,7 @@ pub async fn reconnect(options: GroupOptions, count: usize, how: Restart) -> Res
     }
     group.all_ready().await?;
     let ready = begun.elapsed();
-    seen.wait(count, PATIENCE).await?;
+    seen.wait(count, PHASE_TIMEOUT).await?;
     let back = begun.elapsed();
     let (sent, received) = seen.traffic();
     let (failures, last) = seen.failures();

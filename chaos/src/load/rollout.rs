@@ -7,13 +7,13 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::stage::Stage;
+use super::stage::LoadFixture;
 use crate::{cluster::group::GroupOptions, host::wait_until};
 
 /// The timeout for each rollout.
-const PATIENCE: Duration = Duration::from_secs(600);
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of concurrent enrolments.
-const AT_A_TIME: usize = 16;
+const CONCURRENT_ENROLMENTS: usize = 16;
 /// The number of rollout steps. The clusters are divided evenly among them.
 const STEPS: usize = 3;
 /// The number of commits to measure after the initial deployment.
@@ -27,19 +27,19 @@ const POLICIES: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpoli
 /// # Errors
 /// Fails if a Rollout does not reach the expected phase in time.
 pub async fn steps(options: GroupOptions, count: usize) -> Result<String> {
-    let stage = Stage::start(options).await?;
+    let stage = LoadFixture::start(options).await?;
     let agents = stream::iter(0..count).map(|number| {
         let (stage, name) = (&stage, format!("load-{number}"));
         let seed = u64::try_from(number).unwrap_or_default();
         async move { stage.embedded(&name, json!({"step": (number % STEPS).to_string()}), seed).await }
     });
-    let _agents: Vec<_> = agents.buffered(AT_A_TIME).try_collect().await?;
+    let _agents: Vec<_> = agents.buffered(CONCURRENT_ENROLMENTS).try_collect().await?;
     let step = |number: usize| json!({"clusters": {"matchLabels": {"step": number.to_string()}}});
     let policy = json!({
         "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "load"},
         "spec": {"steps": (0..STEPS).map(step).collect::<Vec<_>>()},
     });
-    stage.group.must(Method::POST, POLICIES, Some(&policy)).await?;
+    stage.group.request_until_accepted(Method::POST, POLICIES, Some(&policy)).await?;
     let first = stage.commit(&deployment("load:0"))?;
     let annotations = json!({"windlass.io/rollout-policy": "load"});
     stage.create_set(annotations, json!({"clusters": {}}), ["{{name}}", "{{name}}", "load"]).await?;
@@ -85,9 +85,9 @@ fn has_phase(phase: &'static str) -> impl Fn(&Value) -> bool {
 }
 
 /// Waits until the Rollout of `commit` satisfies `is`. `what` describes that state for the timeout error.
-async fn until(stage: &Stage, commit: &str, what: &str, is: impl Fn(&Value) -> bool) -> Result<()> {
-    wait_until(PATIENCE, format!("the Rollout of commit {commit} to be {what}"), async || {
-        let list = stage.group.must(Method::GET, ROLLOUTS, None).await?;
+async fn until(stage: &LoadFixture, commit: &str, what: &str, is: impl Fn(&Value) -> bool) -> Result<()> {
+    wait_until(ROLLOUT_TIMEOUT, format!("the Rollout of commit {commit} to be {what}"), async || {
+        let list = stage.group.request_until_accepted(Method::GET, ROLLOUTS, None).await?;
         let items = list.get("items").and_then(Value::as_array).context("the list response has no `items` field")?;
         let of_commit = |item: &&Value| item.pointer("/spec/revision").and_then(Value::as_str) == Some(commit);
         let rollout = items.iter().find(of_commit).context("the Rollout does not exist")?;

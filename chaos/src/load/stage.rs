@@ -16,12 +16,12 @@ const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
 /// A hub cluster and the Git repository that it deploys.
-pub(super) struct Stage {
+pub(super) struct LoadFixture {
     pub(super) group: Group,
     url: String,
 }
 
-impl Stage {
+impl LoadFixture {
     pub(super) async fn start(mut options: GroupOptions) -> Result<Self> {
         let secret = tempfile::NamedTempFile::new()?;
         std::fs::write(secret.path(), SECRET)?;
@@ -66,15 +66,18 @@ impl Stage {
                 "syncPolicy": {"automated": {}, "syncOptions": ["CreateNamespace=true"]},
             }}},
         });
-        self.group.must(Method::POST, SETS, Some(&set)).await.map(drop)
+        self.group.request_until_accepted(Method::POST, SETS, Some(&set)).await.map(drop)
     }
 
     /// Starts a complete agent on a simulated cluster. The agent stops when the returned guard is dropped.
     pub(super) async fn embedded(&self, name: &str, labels: Value, seed: u64) -> Result<(EmbeddedCluster, DropGuard)> {
         let metadata = json!({"name": name, "labels": labels});
         let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata});
-        self.group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
-        let token = self.group.must(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
+        self.group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
+        let token = self
+            .group
+            .request_until_accepted(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({})))
+            .await?;
         let text = |pointer: &str| {
             token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
         };

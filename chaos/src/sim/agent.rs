@@ -102,7 +102,7 @@ impl World {
         self.time.note(format_args!("agent {name} starts as {incarnation} at {} {}", position.0, position.1));
         if let Some(uid) = agent.cluster_uid().map(ToOwned::to_owned) {
             let finding = self.invariants.generations.on_disk(&uid, position);
-            self.judge(finding);
+            self.record_check(finding);
         }
         let agent = name.to_owned();
         self.time.after(Millis(5), Event::Dial { agent, incarnation });

@@ -3,7 +3,7 @@
 
 use windlass_hub_core::{Command, Envelope, rules::CommonRules, windows::Moment};
 use windlass_protocol::{
-    checks::CheckAnswer,
+    checks::CheckResult,
     ids::{Incarnation, NamespacedName, Ordinal},
     json,
     message::Receipt,
@@ -18,11 +18,11 @@ use crate::{Plant, Trouble};
 pub(crate) const ERRORS: &str = "errors";
 pub(crate) const ERRORS_MAX: f64 = 0.01;
 /// The interval between runs of a check. It is shorter than on real agents because simulated rollouts take seconds.
-const ASK: Millis = Millis(1_500);
+const CHECK_INTERVAL: Millis = Millis(1_500);
 
 /// The rollout checks that an agent must run, and the results that it has not reported yet.
 #[derive(Debug, Default)]
-pub(crate) struct Asker {
+pub(crate) struct CheckRunner {
     /// The rules document as received from the hub.
     pub(super) rules: RulesDocument,
     wanted: Vec<(NamespacedName, String, Ordinal, String)>,
@@ -30,7 +30,7 @@ pub(crate) struct Asker {
     is_due: bool,
 }
 
-impl Asker {
+impl CheckRunner {
     fn follow(&mut self, document: RulesDocument) {
         let rules = document.rules().unwrap_or_default();
         let asked = rules.applications.iter().filter_map(|(name, said)| {
@@ -47,7 +47,7 @@ impl Asker {
 impl World {
     /// Sends the rules document, which lists the rollout checks, to the agent on link `id`. Only runs with gated
     /// rollouts need it.
-    pub(super) fn tell_rules(&mut self, id: u64) {
+    pub(super) fn send_rules(&mut self, id: u64) {
         let Some(link) = self.links.get_mut(&id).filter(|_| self.trouble.is_some_and(Trouble::is_in_rings)) else {
             return;
         };
@@ -60,19 +60,19 @@ impl World {
 
     pub(super) fn follow_rules(&mut self, name: &str, document: RulesDocument) {
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process.as_mut()) else { return };
-        process.asker.follow(document);
-        if !std::mem::replace(&mut process.asker.is_due, true) {
+        process.check_runner.follow(document);
+        if !std::mem::replace(&mut process.check_runner.is_due, true) {
             let (agent, incarnation) = (name.to_owned(), process.incarnation);
             self.time.after(Millis(1), Event::Ask { agent, incarnation });
         }
     }
 
     /// Runs an agent's rollout checks and reports the results, delaying some until the next run.
-    pub(super) fn ask(&mut self, name: &str, incarnation: Incarnation) {
+    pub(super) fn run_checks(&mut self, name: &str, incarnation: Incarnation) {
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process(incarnation)) else { return };
-        let wanted = process.asker.wanted.clone();
-        let mut told = std::mem::take(&mut process.asker.late);
-        process.asker.is_due = !wanted.is_empty();
+        let wanted = process.check_runner.wanted.clone();
+        let mut told = std::mem::take(&mut process.check_runner.late);
+        process.check_runner.is_due = !wanted.is_empty();
         if wanted.is_empty() {
             return;
         }
@@ -85,17 +85,17 @@ impl World {
         }
         self.coverage.answers += told.len() as u64;
         if let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process(incarnation)) {
-            process.asker.late = late;
+            process.check_runner.late = late;
             told.into_iter().for_each(|receipt| process.reports.checked(receipt));
         }
         self.upload(name);
-        self.time.after(ASK, Event::Ask { agent: name.to_owned(), incarnation });
+        self.time.after(CHECK_INTERVAL, Event::Ask { agent: name.to_owned(), incarnation });
     }
 
     /// Returns the simulated Prometheus result for an Application on the cluster `name`.
-    fn check_answer(&mut self, name: &str, application: &NamespacedName) -> CheckAnswer {
+    fn check_answer(&mut self, name: &str, application: &NamespacedName) -> CheckResult {
         if self.time.fault(120) {
-            return CheckAnswer::unanswered("connection refused");
+            return CheckResult::unanswered("connection refused");
         }
         if self.time.fault(60) {
             return CheckAnswer::NoData;
@@ -111,7 +111,7 @@ impl World {
 }
 
 /// Returns a copy of a log entry with its check results altered by the planted bug.
-pub(super) fn misheard(plant: Plant, envelope: &Envelope) -> Envelope {
+pub(super) fn with_altered_results(plant: Plant, envelope: &Envelope) -> Envelope {
     let mut envelope = envelope.clone();
     let Command::Batch { receipts, .. } = &mut envelope.command else { return envelope };
     for receipt in receipts.iter_mut().flat_map(|batch| &mut batch.receipts) {
@@ -128,7 +128,7 @@ pub(super) fn misheard(plant: Plant, envelope: &Envelope) -> Envelope {
 }
 
 /// Returns whether a check result is within its limits, or `None` if it has no value.
-pub(crate) fn is_good(answer: &CheckAnswer) -> Option<bool> {
+pub(crate) fn is_good(answer: &CheckResult) -> Option<bool> {
     match answer {
         CheckAnswer::Values { highest, .. } => Some(highest.parse().is_ok_and(|highest: f64| highest <= ERRORS_MAX)),
         CheckAnswer::Status(status) => Some((200..300).contains(status)),

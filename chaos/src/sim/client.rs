@@ -238,7 +238,7 @@ impl World {
             None => self.add_cluster(hub, &name),
             Some(record) if self.time.random.chance(150) => {
                 self.coverage.clusters_removed += 1;
-                self.forgetful.insert(name);
+                self.clusters_with_leftovers.insert(name);
                 let precondition = Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: None };
                 self.write(hub, Write::Delete { key }, vec![precondition]);
             }

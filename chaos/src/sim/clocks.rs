@@ -9,14 +9,14 @@ use super::{
     event::Event,
     hub::{Hub, WALL, Waiter},
 };
-use crate::{Plant, Trouble, invariants::Hours};
+use crate::{Plant, Trouble, invariants::HubTime};
 
 /// The ID of the hub that bootstraps the hub cluster and later restores it from a backup.
 pub(crate) const FOUNDER: u64 = 1;
 /// The offset of the wrong clock.
 pub(crate) const YEAR: Millis = Millis::from_secs(365 * 24 * 3600);
 /// The interval at which a hub checks its clock, the same as in the real hub.
-const LOOK: Millis = Millis(5_000);
+const CLOCK_CHECK_INTERVAL: Millis = Millis(5_000);
 /// The time after the start at which the backup is restored.
 const RESTORE_AFTER: Millis = Millis(20_000);
 /// The lifetime of an agent certificate. Its validity starts `BACKDATE` before it is issued.
@@ -25,20 +25,20 @@ const BACKDATE: Millis = Millis::from_secs(24 * 3600);
 
 impl World {
     /// Returns the true wall-clock time of the simulation.
-    pub(crate) fn truth(&self) -> Millis {
+    pub(crate) fn true_time(&self) -> Millis {
         WALL.plus(self.time.now)
     }
 
     /// In a `wrong-clock` run, registers the hubs and schedules their clock reports and the restore.
-    pub(crate) fn found(&mut self) {
+    pub(crate) fn register_hubs(&mut self) {
         if self.trouble != Some(Trouble::WrongClock) {
             return;
         }
-        self.agree(1, Command::AnnounceHub { node: 1, store: store(1), key: key(1), hub: announcement(1) });
-        self.agree(1, Command::RaiseVersion { version: STATE_VERSION });
+        self.propose_and_apply(1, Command::AnnounceHub { node: 1, store: store(1), key: key(1), hub: announcement(1) });
+        self.propose_and_apply(1, Command::RaiseVersion { version: STATE_VERSION });
         self.admit_others();
         for hub in [1, 2, 3] {
-            self.time.after(LOOK, Event::TellClock(hub));
+            self.time.after(CLOCK_CHECK_INTERVAL, Event::TellClock(hub));
         }
         self.time.after(RESTORE_AFTER, Event::Restore);
     }
@@ -47,19 +47,19 @@ impl World {
         for node in [2, 3] {
             let hash = Digest::of(&self.time.random.bytes16());
             let expires_at = self.wall_of(1).plus(Millis::from_secs(3_600));
-            self.agree(1, Command::AddHubToken { hash, expires_at });
+            self.propose_and_apply(1, Command::AddHubToken { hash, expires_at });
             let hub = announcement(node);
-            self.agree(1, Command::AdmitHub { hash, key: key(node), store: store(node), hub });
+            self.propose_and_apply(1, Command::AdmitHub { hash, key: key(node), store: store(node), hub });
         }
         if self.plant != Some(Plant::TrustsAnyClock) {
             for node in [1, 2, 3] {
-                self.agree(node, Command::Clock { node });
+                self.propose_and_apply(node, Command::Clock { node });
             }
         }
     }
 
     /// Proposes a command and runs the simulation until `hub` has applied it. Faults must be disabled.
-    fn agree(&mut self, hub: u64, command: Command) {
+    fn propose_and_apply(&mut self, hub: u64, command: Command) {
         let before = self.log.len();
         self.propose(hub, ("hub", command.clone()), Vec::new(), Waiter::Gateway);
         let is_applied = |world: &Self| {
@@ -73,11 +73,11 @@ impl World {
     }
 
     /// Proposes a hub's clock reading if the replicated state has no matching one.
-    pub(crate) fn tell_clock(&mut self, hub: u64) {
-        self.time.after(LOOK, Event::TellClock(hub));
+    pub(crate) fn report_clock(&mut self, hub: u64) {
+        self.time.after(CLOCK_CHECK_INTERVAL, Event::TellClock(hub));
         let now = self.time.now;
         let Some(node) = self.hubs.get(&hub).filter(|node| node.up) else { return };
-        if self.plant != Some(Plant::TrustsAnyClock) && !node.state.has_heard(hub, node.wall(now)) {
+        if self.plant != Some(Plant::TrustsAnyClock) && !node.state.is_clock_current(hub, node.wall(now)) {
             self.propose(hub, ("hub", Command::Clock { node: hub }), Vec::new(), Waiter::Gateway);
         }
     }
@@ -94,7 +94,7 @@ impl World {
         };
         self.time.note(format_args!("the hub cluster is restored from a backup"));
         self.coverage.restores += 1;
-        self.agree(1, Command::Restored { cluster_id: "restored".to_owned(), node: 1, hub: record });
+        self.propose_and_apply(1, Command::Restored { cluster_id: "restored".to_owned(), node: 1, hub: record });
         self.admit_others();
         for hub in [1, 2, 3] {
             self.stop_hub(hub, Millis(500));
@@ -113,7 +113,7 @@ impl World {
 
     /// Returns whether the agent's certificate is valid by the hub's own clock, which TLS uses. An agent that is
     /// refused tries another hub.
-    pub(crate) fn believes(&self, hub: u64, agent: &str) -> bool {
+    pub(crate) fn accepts_certificate(&self, hub: u64, agent: &str) -> bool {
         if self.trouble != Some(Trouble::WrongClock) {
             return true;
         }
@@ -122,7 +122,7 @@ impl World {
     }
 
     /// Checks that a valid join token was accepted and that the issued certificate is valid immediately.
-    pub(crate) fn judge_enrolment(&mut self, name: &str, hub: u64, result: Option<&Result<Reply, Rejection>>) {
+    pub(crate) fn check_enrolment(&mut self, name: &str, hub: u64, result: Option<&Result<Reply, Rejection>>) {
         // A wrong clock can be identified only once all three are known. Planted bugs are checked anyway, because they
         // may suppress the clock reports.
         let knows_all = |node: &Hub| [1, 2, 3].into_iter().all(|hub| node.state.clock(hub).is_some());
@@ -131,18 +131,18 @@ impl World {
             return;
         }
         let finding = match result {
-            Some(Ok(_)) => Hours::issued(self.certificate(hub), self.truth()),
+            Some(Ok(_)) => HubTime::issued(self.certificate(hub), self.true_time()),
             Some(Err(rejection)) => {
                 let Some((node, agent)) = self.hubs.get(&hub).zip(self.agents.get(name)) else { return };
                 let token = agent.token.and_then(|hash| node.state.token(&hash));
                 let is_open = token.is_some_and(|token| {
                     node.state.cluster(&token.cluster).is_some() && token.redeemed_by.is_none_or(|key| key == agent.key)
                 });
-                if is_open { Err(Hours::refused(name, &rejection.to_string())) } else { Ok(()) }
+                if is_open { Err(HubTime::refused(name, &rejection.to_string())) } else { Ok(()) }
             }
             None => Ok(()),
         };
-        self.judge(finding);
+        self.record_check(finding);
     }
 
     /// Returns the validity period of a certificate that `hub` issues now.

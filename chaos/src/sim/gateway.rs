@@ -242,7 +242,7 @@ impl World {
             Ok(()) => {
                 link.session.handle_admitted();
                 link.admitted = true;
-                self.tell_rules(id);
+                self.send_rules(id);
                 self.session_change(hub, SessionChange::Connected { cluster, incarnation, serial });
             }
             Err(refusal) => {
@@ -361,7 +361,7 @@ impl World {
             Effect::Object(_) | Effect::Hubs | Effect::Trust { .. } | Effect::Hashes(_) => {}
             Effect::Rules { clusters } => {
                 for id in clusters.iter().flat_map(|cluster| self.links_of(hub, cluster)).collect::<Vec<_>>() {
-                    self.tell_rules(id);
+                    self.send_rules(id);
                     self.drive_hub(id);
                 }
             }

@@ -12,11 +12,11 @@ use windlass_protocol::{
 /// The past targets, policies and operations of every Application, keyed by UID.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    applications: BTreeMap<String, Said>,
+    applications: BTreeMap<String, ApplicationHistory>,
 }
 
 #[derive(Debug, Default)]
-struct Said {
+struct ApplicationHistory {
     targets: BTreeSet<Digest>,
     /// The bundles that were released or manually synced while pruning was allowed.
     prunable: BTreeSet<Digest>,

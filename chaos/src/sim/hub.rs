@@ -9,15 +9,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, Precondition, Rejection, Reply, State,
     apply::Applied,
-    command::{ENVELOPE_BYTES_MAX, Planned, ReceiptBatch},
+    command::{ENVELOPE_BYTES_MAX, PlannedChange, ReceiptBatch},
     snapshot,
 };
 use windlass_protocol::{codec, ids::RequestId, message::Receipt, time::Millis};
 
-use super::{World, checks::misheard, event::Event, outbox::Part};
+use super::{World, checks::with_altered_results, event::Event, outbox::Part};
 use crate::{
     Plant, Trouble,
-    invariants::{Apart, Hours, Plans, Rings, Rollouts},
+    invariants::{AgentIsolation, HubTime, Plans, RolloutSteps, Rollouts},
 };
 
 /// The wall-clock time at which the simulation starts.
@@ -25,7 +25,7 @@ pub(super) const WALL: Millis = Millis(1_780_000_000_000);
 /// The maximum number of log entries that a replica applies per event.
 const BATCH: u64 = 6;
 /// The timeout after which a proposer treats the outcome as unknown.
-const PATIENCE: Millis = Millis(8_000);
+const PROPOSAL_TIMEOUT: Millis = Millis(8_000);
 
 #[derive(Debug)]
 pub(crate) struct Hub {
@@ -109,7 +109,7 @@ impl World {
             command,
         });
         node.waiters.insert(request, waiter);
-        time.after(PATIENCE, Event::GiveUp { hub, request });
+        time.after(PROPOSAL_TIMEOUT, Event::GiveUp { hub, request });
         let profile = time.profile.clone();
         if time.fault(profile.lost) {
             self.coverage.lost += 1;
@@ -188,9 +188,9 @@ impl World {
                 let wall = node.wall(self.time.now);
                 node.state.apply(&Envelope { proposed_at: wall, ..(*envelope).clone() })
             }
-            Some(Plant::NoPreconditions) => node.state.apply(&held_to_nothing(&envelope, &before)),
+            Some(Plant::NoPreconditions) => node.state.apply(&without_preconditions(&envelope, &before)),
             Some(plant @ (Plant::TakesSilenceForGood | Plant::ForgetsBadAnswers)) => {
-                node.state.apply(&misheard(plant, &envelope))
+                node.state.apply(&with_altered_results(plant, &envelope))
             }
             _ => node.state.apply(&envelope),
         };
@@ -198,10 +198,10 @@ impl World {
         if index % 64 == 0 && self.plant == Some(Plant::OlderGeneration) {
             node.older = Some(node.state.clone());
         }
-        self.judge_entry(hub, index, &envelope, &applied, &before);
+        self.check_entry(hub, index, &envelope, &applied, &before);
         let waiter = self.hubs.get_mut(&hub).and_then(|node| node.waiters.remove(&envelope.request));
         if let Some(waiter) = waiter {
-            self.answer(hub, index, envelope.request, waiter, Some(applied.result.clone()));
+            self.deliver_result(hub, index, envelope.request, waiter, Some(applied.result.clone()));
         }
         for effect in applied.effects {
             self.effect(hub, effect);
@@ -209,8 +209,8 @@ impl World {
         true
     }
 
-    fn judge_entry(&mut self, hub: u64, index: usize, envelope: &Envelope, applied: &Applied, before: &State) {
-        let (bad, truth, trouble) = (self.bad_cluster().map(str::to_owned), self.truth(), self.trouble);
+    fn check_entry(&mut self, hub: u64, index: usize, envelope: &Envelope, applied: &Applied, before: &State) {
+        let (bad, truth, trouble) = (self.bad_cluster().map(str::to_owned), self.true_time(), self.trouble);
         let Some(node) = self.hubs.get(&hub) else { return };
         let (state, invariants) = (&node.state, &mut self.invariants);
         let revisions = (before.meta().revision, state.meta().revision);
@@ -220,18 +220,18 @@ impl World {
             invariants.acknowledged.applied(hub, index, envelope.request, &applied.result),
         ];
         if trouble == Some(Trouble::WrongClock) {
-            findings.push(Hours::in_state(before, state, node.wall(self.time.now), truth));
+            findings.push(HubTime::in_state(before, state, node.wall(self.time.now), truth));
         }
         if index == self.first_applied {
             if let Some(bad) = bad {
-                findings.push(Apart::applied((&bad, &self.made_up), envelope, before, state));
+                findings.push(AgentIsolation::applied((&bad, &self.forged_reports), envelope, before, state));
             }
             self.first_applied += 1;
             self.history.observe(state);
             findings.push(invariants.generations.in_state(state));
             findings.push(invariants.releases.in_state(state, &self.history, &self.crashing));
             findings.push(Rollouts::in_state(state));
-            findings.push(Rings::applied(&self.crashing, before, state));
+            findings.push(RolloutSteps::applied(&self.crashing, before, state));
             findings.push(invariants.checks.applied(envelope, before, state));
             findings.push(invariants.brake.applied(envelope, &applied.effects, state));
             let news = applied.result.is_ok() && !applied.effects.is_empty();
@@ -244,12 +244,12 @@ impl World {
             }
         }
         for finding in findings {
-            self.judge(finding);
+            self.record_check(finding);
         }
     }
 
     /// Delivers the result of a proposal to its waiter. `None` means that the outcome is unknown.
-    pub(crate) fn answer(
+    pub(crate) fn deliver_result(
         &mut self,
         hub: u64,
         index: usize,
@@ -272,7 +272,7 @@ impl World {
     pub(crate) fn give_up(&mut self, hub: u64, request: RequestId) {
         let waiter = self.hubs.get_mut(&hub).and_then(|node| node.waiters.remove(&request));
         if let Some(waiter) = waiter {
-            self.answer(hub, 0, request, waiter, None);
+            self.deliver_result(hub, 0, request, waiter, None);
         }
     }
 
@@ -306,7 +306,7 @@ impl World {
         self.time.note(format_args!("hub {hub} stops"));
         self.time.after(downtime, Event::StartHub(hub));
         for (request, waiter) in waiters {
-            self.answer(hub, 0, request, waiter, None);
+            self.deliver_result(hub, 0, request, waiter, None);
         }
         let links: Vec<u64> = self.links.iter().filter(|(_, link)| link.hub == hub).map(|(id, _)| *id).collect();
         for link in links {
@@ -387,7 +387,7 @@ impl World {
 
 /// Rewrites a plan's preconditions to match the current state, so that they always pass. Used by the planted bug
 /// `NoPreconditions`.
-fn held_to_nothing(envelope: &Envelope, state: &State) -> Envelope {
+fn without_preconditions(envelope: &Envelope, state: &State) -> Envelope {
     let mut envelope = envelope.clone();
     if let Command::Activate { changes, .. } = &mut envelope.command {
         for planned in changes {
@@ -429,7 +429,7 @@ fn describe(envelope: &Envelope) -> String {
     format!("{:?} by {}: {text}", envelope.request, envelope.source)
 }
 
-fn describe_changes(changes: &[Planned]) -> String {
+fn describe_changes(changes: &[PlannedChange]) -> String {
     changes.iter().map(|planned| planned.change.application.name.as_str()).collect::<Vec<_>>().join(" ")
 }
 

@@ -174,10 +174,10 @@ pub(crate) fn tracked_by(object: &Value) -> &str {
 }
 
 /// Returns whether `live` has every field of `manifest` with the same value.
-pub(crate) fn holds(live: &Value, manifest: &Value) -> bool {
+pub(crate) fn matches_manifest(live: &Value, manifest: &Value) -> bool {
     match (live, manifest) {
         (Value::Object(live), Value::Object(wanted)) => {
-            wanted.iter().all(|(key, wanted)| live.get(key).is_some_and(|live| holds(live, wanted)))
+            wanted.iter().all(|(key, wanted)| live.get(key).is_some_and(|live| matches_manifest(live, wanted)))
         }
         (live, wanted) => live == wanted,
     }

@@ -18,7 +18,7 @@ use super::{World, client::cluster_uid, event::Event, kubernetes, mischief, trac
 /// minutes).
 const BOUND: Millis = Millis::from_secs(900);
 /// The interval between convergence checks.
-const LOOK: Millis = Millis::from_secs(5);
+const CONVERGENCE_CHECK_INTERVAL: Millis = Millis::from_secs(5);
 /// The pause before the final commit, which lets pending user and planner proposals complete.
 const QUIET: Millis = Millis::from_secs(20);
 
@@ -35,13 +35,13 @@ impl World {
         let end = self.time.now.plus(BOUND);
         let mut problem = String::new();
         while self.failure.is_none() && self.time.now < end {
-            let look = self.time.now.plus(LOOK);
+            let look = self.time.now.plus(CONVERGENCE_CHECK_INTERVAL);
             self.heal_all();
             self.run_until(look);
             match self.converged() {
                 Ok(()) => {
                     self.time.note(format_args!("everything has converged"));
-                    self.judge_end();
+                    self.run_final_checks();
                     return;
                 }
                 Err(why) => problem = why,
@@ -78,18 +78,18 @@ impl World {
             }
         }
         self.invite();
-        self.answer_rings();
+        self.unblock_rollouts();
     }
 
     /// Runs the final checks: all acknowledged writes are in the log, and all replicas are equal.
-    fn judge_end(&mut self) {
+    fn run_final_checks(&mut self) {
         let requests: Vec<RequestId> = self.log.iter().map(|envelope| envelope.request).collect();
         let mut findings = vec![self.invariants.acknowledged.in_log(&requests)];
         for (id, node) in &self.hubs {
             findings.push(self.invariants.replicas.equal(*id, node.applied.saturating_sub(1), &node.state));
         }
         for finding in findings {
-            self.judge(finding);
+            self.record_check(finding);
         }
         self.coverage.entries = self.log.len() as u64;
         self.coverage.acknowledged = self.invariants.acknowledged.len() as u64;
@@ -209,7 +209,7 @@ impl World {
         match disk {
             // The agent is not notified of changes to the last good bundle or of finished operations, so its copy may
             // be older in those fields.
-            Some(disk) if heard(disk, wanted) == *wanted => Ok(()),
+            Some(disk) if without_unsent_changes(disk, wanted) == *wanted => Ok(()),
             Some(disk) => {
                 Err(format!("the assignment on the agent's disk is outdated: found {disk:?}, expected {wanted:?}"))
             }
@@ -229,7 +229,7 @@ impl World {
             let mut key = windlass_protocol::manifest::ResourceKey::of(manifest);
             namespace.clone_into(&mut key.namespace);
             let live = agent.cluster.get(&key).ok_or_else(|| format!("{key} is not on {cluster}"))?;
-            if !kubernetes::holds(live, manifest) {
+            if !kubernetes::matches_manifest(live, manifest) {
                 return Err(format!("{key} on cluster {cluster} does not match the latest commit: {live}"));
             }
         }
@@ -240,7 +240,7 @@ impl World {
     fn cluster_converged(&self, state: &State, name: &str, uid: &str) -> Result<(), String> {
         let Some(agent) = self.agents.get(name) else { return Ok(()) };
         // Resources remain on a removed cluster, and on one whose agent lost its inventory before a tombstone arrived.
-        if self.forgetful.contains(name) {
+        if self.clusters_with_leftovers.contains(name) {
             return Ok(());
         }
         for (object, live) in agent.cluster.objects() {
@@ -257,7 +257,7 @@ impl World {
     /// Processes the next event.
     pub(crate) fn step(&mut self) {
         let Some(event) = self.time.next() else {
-            self.time.after(LOOK, Event::Tick);
+            self.time.after(CONVERGENCE_CHECK_INTERVAL, Event::Tick);
             return;
         };
         self.coverage.events += 1;
@@ -267,7 +267,7 @@ impl World {
 
 /// Returns the on-disk assignment with the fields that the agent is not notified about aligned with `wanted`, so that
 /// the two can be compared.
-fn heard(disk: &Assignment, wanted: &Assignment) -> Assignment {
+fn without_unsent_changes(disk: &Assignment, wanted: &Assignment) -> Assignment {
     let operation = disk.operation.clone().filter(|_| wanted.operation.is_some());
     Assignment { last_good: wanted.last_good.clone(), operation, ..disk.clone() }
 }

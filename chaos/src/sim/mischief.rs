@@ -58,7 +58,7 @@ impl World {
     fn bad_frame(&mut self, state: &State, dice: u64) -> (Stream, Vec<u8>) {
         let random = &mut self.time.random;
         let far = ReceiptSeq(random.between(1 << 30, 1 << 40));
-        self.made_up.insert(far);
+        self.forged_reports.insert(far);
         let upload = |receipts: Vec<Receipt>| {
             let receipts = receipts.into_iter().map(|receipt| (far, receipt)).collect();
             (Stream::AgentReceipts, encode(&ReceiptUpload::Receipts { receipts }))

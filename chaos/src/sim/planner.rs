@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use windlass_generate::{GenerateError, GenerateLimits, Generated, SourceFile, SourceUnavailable, Sources, generate};
+use windlass_generate::{
+    GenerateError, GenerateLimits, GeneratedApplication, SourceFile, SourceUnavailable, Sources, generate,
+};
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State,
-    command::{Joined, Write},
-    planner::{self, Applications, Asked, Observed, PlanLimits, Plans, Prepared},
+    command::{InitialBundle, Write},
+    planner::{self, Applications, PendingRequest, PlanLimits, Plans, PreparedApplication, RenderedSources},
     windows::Calendar,
 };
 use windlass_protocol::{
@@ -40,7 +42,7 @@ impl Calendar for NoCalendar {
 struct NoSources;
 
 /// Returns the path of the first source. Simulated Applications have only one.
-fn path(render: &planner::ToRender) -> &str {
+fn path(render: &planner::RenderableApplication) -> &str {
     render.sources.first().map_or("", |source| &source.path)
 }
 
@@ -149,19 +151,19 @@ impl World {
                     let observed = rendered.map(|rendered| {
                         self.blobs.extend(rendered.blobs);
                         self.crashing.extend(rendered.crashes.then_some(rendered.bundle.digest));
-                        Observed {
+                        RenderedSources {
                             bundle: rendered.bundle,
                             source_type: "Directory".to_owned(),
                             images: Vec::new(),
                             kinds: rendered.kinds,
-                            shares: windlass_hub_core::app_of_apps::Shares::default(),
+                            shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
                             warnings: Vec::new(),
                         }
                     });
                     render.finish(observed)
                 }
             };
-            changes.extend(planner::news(state, record, change).map(|planned| (record, planned)));
+            changes.extend(planner::change_to_propose(state, record, change).map(|planned| (record, planned)));
         }
         // Small limits split most ApplicationSet changes into several parts.
         let limits = PlanLimits { changes: 2, plan: 5, ..PlanLimits::default() };
@@ -190,9 +192,9 @@ impl World {
             let commit = usize::from_str_radix(&newcomer.revision, 16).ok()?;
             let rendered = self.git.render(commit, path(&render)).ok()?;
             self.blobs.extend(rendered.blobs);
-            Some(Joined { application: newcomer.application, uid: record.uid.clone(), bundle: rendered.bundle })
+            Some(InitialBundle { application: newcomer.application, uid: record.uid.clone(), bundle: rendered.bundle })
         });
-        let joined: Vec<Joined> = joined.collect();
+        let joined: Vec<InitialBundle> = joined.collect();
         self.coverage.joins += u64::try_from(joined.len()).unwrap_or_default();
         (!joined.is_empty()).then_some(Command::Join { joined })
     }
@@ -204,7 +206,7 @@ fn lost<'a>(
     state: &'a State,
     key: &'a ObjectKey,
     set: &'a ObjectRecord,
-    result: &'a Result<Vec<Generated>, GenerateError>,
+    result: &'a Result<Vec<GeneratedApplication>, GenerateError>,
 ) -> impl Iterator<Item = Command> + 'a {
     let owned = state.objects(Kind::Application, Some(&key.name.namespace));
     let lost = owned.filter(move |(app, record)| {
@@ -215,7 +217,7 @@ fn lost<'a>(
 }
 
 fn plan_operations(state: &State) -> Vec<(Command, Vec<Precondition>)> {
-    let plans = planner::asked(state).into_iter().map(|asked| match asked {
+    let plans = planner::pending_requests(state).into_iter().map(|asked| match asked {
         Asked::Operation { application, record, operation } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             let uid = record.uid.clone();

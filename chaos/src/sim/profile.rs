@@ -50,7 +50,7 @@ impl Profile {
     }
 
     /// Adjusts the fleet size for the selected `--trouble`.
-    pub(crate) fn suffer(&mut self, trouble: Trouble) {
+    pub(crate) fn adjust_for_trouble(&mut self, trouble: Trouble) {
         match trouble {
             // One of these hundred agents misbehaves.
             Trouble::BadAgent => (self.clusters, self.applications) = (100, 40),
@@ -60,7 +60,7 @@ impl Profile {
     }
 
     /// Raises the fault rates that expose a planted bug, so that a few seeds reliably detect it.
-    pub(crate) fn provoke(&mut self, plant: Plant) {
+    pub(crate) fn adjust_for_plant(&mut self, plant: Plant) {
         match plant {
             Plant::PipelinesReceipts => (self.lost, self.delayed) = (300, 100),
             Plant::RefusesFromMemory => self.behind = 300,

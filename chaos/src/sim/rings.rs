@@ -123,7 +123,7 @@ impl World {
                     self.decide(hub, &rollout, decision);
                 }
             }
-            5..=8 => self.answer_rings(),
+            5..=8 => self.unblock_rollouts(),
             9 if self.trouble == Some(Trouble::Newcomers) => self.join_the_fleet(hub),
             _ => {}
         }
@@ -145,11 +145,11 @@ impl World {
     }
 
     /// Resumes all paused Rollouts and approves those that are waiting for approval.
-    pub(super) fn answer_rings(&mut self) {
+    pub(super) fn unblock_rollouts(&mut self) {
         let Some(node) = self.hubs.get(&self.leader).filter(|_| self.trouble.is_some_and(Trouble::is_in_rings)) else {
             return;
         };
-        for (rollout, decision) in asked(&node.state) {
+        for (rollout, decision) in pending_decisions(&node.state) {
             self.decide(self.leader, &rollout, decision);
         }
     }
@@ -165,7 +165,7 @@ impl World {
     }
 }
 
-fn asked(state: &State) -> Vec<(NamespacedName, Decision)> {
+fn pending_decisions(state: &State) -> Vec<(NamespacedName, Decision)> {
     let approvals = state.gated().filter(|(_, gates, _)| gates.stage == Stage::Approval && gates.paused_by.is_empty());
     let approvals = approvals.map(|(name, ..)| (name.clone(), Decision::Approve));
     state.paused().map(|(name, _)| (name.clone(), Decision::Resume)).chain(approvals).collect()

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 
 use flate2::{Compression, write::GzEncoder};
-use windlass_render::{Chance, ChartAt, HelmOptions, HelmValues, Limits, MemoryTree, helm_template};
-use windlass_template::go::Circumstances;
+use windlass_render::{ChartLocation, HelmOptions, HelmValues, Limits, MemoryTree, Randomness, helm_template};
+use windlass_template::go::TimeAndSeed;
 
 use super::{
     seeds::{self, Random},
@@ -146,11 +146,11 @@ fn render(damaged: &str, text: &str, values: &HelmValues) -> Result<usize, Strin
 }
 
 /// Renders a chart and returns the number of documents.
-fn template(chart: ChartAt<'_>, values: &HelmValues) -> Result<usize, String> {
+fn template(chart: ChartLocation<'_>, values: &HelmValues) -> Result<usize, String> {
     let options = HelmOptions {
         release: "r".to_owned(),
         namespace: "n".to_owned(),
-        chance: Chance::Kept(Circumstances { now_millis: 0, seed: [0; 32] }),
+        chance: Chance::Kept(TimeAndSeed { now_millis: 0, seed: [0; 32] }),
         ..HelmOptions::default()
     };
     let documents = helm_template(chart, values, &|_| Ok(Vec::new()), &options, &Limits::default());

@@ -6,7 +6,7 @@ use windlass_protocol::{
     yaml::{self, Dialect, DuplicateKeys},
 };
 use windlass_render::{BuildEnvironment, KustomizeFlags, Limits, MemoryTree, Request, kustomize_build, render};
-use windlass_template::{GoTemplate, go::Circumstances};
+use windlass_template::{GoTemplate, go::TimeAndSeed};
 
 use super::seeds::{self, Random};
 
@@ -146,9 +146,9 @@ fn directories_take_any_text() {
 fn templates_take_any_text() {
     let data = json!({"a": "text", "list": [1, 2, 3], "map": {"k": "v"}});
     run(&[TEMPLATE], |text| {
-        let circumstances = Circumstances { now_millis: 0, seed: [0; 32] };
+        let circumstances = TimeAndSeed { now_millis: 0, seed: [0; 32] };
         if let Ok(template) = GoTemplate::parse(&Value::from(text), &[]) {
-            let _ = template.under(circumstances).render(&data, &windlass_template::Limits::default());
+            let _ = template.with_time_and_seed(circumstances).render(&data, &windlass_template::Limits::default());
         }
     });
 }

@@ -37,11 +37,11 @@ use windlass_protocol::percent;
 
 use self::{
     error::{ArgoError, Code},
-    gate::Gate,
+    gate::ArgoRequest,
 };
 use crate::server::entry::ApiServer;
 
-type Answered = Result<Response<Body>, ArgoError>;
+type ArgoResult = Result<Response<Body>, ArgoError>;
 
 /// The first path segments after `/api/v1` that belong to Argo CD's API. All other paths there belong to the Kubernetes
 /// core API.
@@ -86,7 +86,7 @@ pub(super) fn credentials(parts: &Parts) -> HeaderMap {
 impl ApiServer {
     /// Handles a request to Argo CD's API. Returns the response and the caller's user name.
     pub(super) async fn argo(&self, path: Vec<String>, parts: Parts, body: Body) -> (Response<Body>, String) {
-        let mut gate = match Gate::new(self, parts) {
+        let mut gate = match ArgoRequest::new(self, parts) {
             Ok(gate) => gate,
             Err(error) => return (error.response(), String::new()),
         };
@@ -103,7 +103,7 @@ impl ApiServer {
             Err(error) => return (error.response(), String::new()),
         };
         let answer = match parameters::admit(&mut gate, &segments, body).await {
-            Ok(body) => answer(&gate, &account, &segments, body).await,
+            Ok(body) => dispatch(&gate, &account, &segments, body).await,
             Err(error) => Err(error),
         };
         let mut response = answer.unwrap_or_else(|error| error.response());
@@ -112,7 +112,7 @@ impl ApiServer {
     }
 
     /// Handles the Argo CD routes that need no authentication. Returns `None` for other routes.
-    async fn argo_public(&self, gate: &Gate<'_>, path: &[&str]) -> Option<Answered> {
+    async fn argo_public(&self, gate: &ArgoRequest<'_>, path: &[&str]) -> Option<ArgoResult> {
         match (gate.method.as_str(), path) {
             ("GET", ["version"]) => Some(Ok(session::version())),
             ("DELETE", ["session"]) => Some(session::delete(gate).await),
@@ -123,20 +123,20 @@ impl ApiServer {
     }
 }
 
-async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> Answered {
+async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Body) -> ArgoResult {
     match path {
         ["account", "can-i", resource, action, object @ ..] => can_i(gate, resource, action, &object.join("/")).await,
         ["settings", "plugins"] => Ok(gate::json(&serde_json::json!({"plugins": []}))),
         ["settings", "warnings"] if gate.method == Method::GET => warnings::list(gate).await,
         ["account", rest @ ..] => session::accounts(gate, rest, body).await,
-        ["applications", rest @ ..] => applications::answer(gate, account, rest, body).await,
-        ["applicationsets", rest @ ..] => sets::answer(gate, rest, body).await,
+        ["applications", rest @ ..] => applications::dispatch(gate, account, rest, body).await,
+        ["applicationsets", rest @ ..] => sets::dispatch(gate, rest, body).await,
         ["projects", project, "roles", role, "token", rest @ ..] => {
             session::role_tokens(gate, project, role, rest, body).await
         }
-        ["projects", rest @ ..] => projects::answer(gate, rest, body).await,
-        ["clusters", rest @ ..] => clusters::answer(gate, rest, body).await,
-        ["repositories", rest @ ..] => repositories::answer(gate, rest, body).await,
+        ["projects", rest @ ..] => projects::dispatch(gate, rest, body).await,
+        ["clusters", rest @ ..] => clusters::dispatch(gate, rest, body).await,
+        ["repositories", rest @ ..] => repositories::dispatch(gate, rest, body).await,
         ["repocreds", rest @ ..] => repositories::credentials(gate, rest, body).await,
         ["write-repositories" | "write-repocreds", ..] => Err(unimplemented(
             "write credentials are not supported, because Windlass never pushes to Git. Credentials for reading are at \
@@ -149,11 +149,11 @@ async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> An
 }
 
 /// Returns whether the caller has a permission. Handles `GET /api/v1/account/can-i/RESOURCE/ACTION/OBJECT`.
-async fn can_i(gate: &Gate<'_>, resource: &str, action: &str, object: &str) -> Answered {
+async fn can_i(gate: &ArgoRequest<'_>, resource: &str, action: &str, object: &str) -> ArgoResult {
     let (state, _) = gate.api.read_state(None).await?;
     let rights = gate.api.policies.rights(&state, gate.identity().await?);
     let need = || Need::parse(resource, action, object).map_err(|error| ArgoError::invalid(error.to_string()));
-    let is_allowed = rights.are_unlimited() || rights.suffice(&need()?);
+    let is_allowed = rights.are_unlimited() || rights.can_perform(&need()?);
     Ok(gate::json(&serde_json::json!({"value": if is_allowed { "yes" } else { "no" }})))
 }
 

@@ -27,12 +27,12 @@ use windlass_hub_core::{
 use self::{
     accounts::{
         oidc::OidcError,
-        sessions::{Basis, Proven, Purpose, Session, Ticket},
+        sessions::{Purpose, Session, SessionCredential, Ticket, VerifiedCredential},
         settings::Settings,
         tokens::TokenHash,
         vault::{Vault, VaultError},
     },
-    passwords::Guesses,
+    passwords::PasswordLimits,
     throttle::Throttle,
 };
 use crate::server::{context::ApiContext, entry::ApiServer, error::ApiError, serve::Remote};
@@ -48,7 +48,7 @@ pub(super) struct Authenticator {
     vault: Vault,
     settings: Mutex<Option<Arc<Settings>>>,
     failures: Throttle<IpAddr>,
-    guesses: Guesses,
+    guesses: PasswordLimits,
 }
 
 impl Authenticator {
@@ -57,13 +57,13 @@ impl Authenticator {
             vault: Vault { replica: context.replica.clone(), sealer: Arc::clone(&context.sealer) },
             settings: Mutex::default(),
             failures: Throttle::new(context.limits.failures_per_minute, Duration::from_secs(60)),
-            guesses: Guesses::default(),
+            guesses: PasswordLimits::default(),
         }
     }
 
     /// Counts an invalid credential from an address. Returns a 401 error, or a 429 error if the address has exceeded
     /// its limit.
-    fn failed(&self, address: Option<IpAddr>) -> ApiError {
+    fn count_failure(&self, address: Option<IpAddr>) -> ApiError {
         let counted = address.map(|address| self.failures.count(throttle::network(address), Instant::now()));
         counted.and_then(Result::err).unwrap_or_else(ApiError::unauthorized)
     }
@@ -89,9 +89,9 @@ impl ApiServer {
             match Ticket::read(vault, Purpose::Bearer, token) {
                 Some(ticket) => self.session_of(&ticket, address).await?.map(|(_, identity)| identity),
                 None => {
-                    let proven = self.prove_token(token, address).await?;
+                    let proven = self.verify_token(token, address).await?;
                     if proven.is_none() {
-                        self.note_dead_token(address);
+                        self.audit_invalid_token(address);
                     }
                     proven.map(|proven| proven.identity)
                 }
@@ -113,7 +113,7 @@ impl ApiServer {
         } else {
             None
         };
-        identity.ok_or_else(|| self.authenticator.failed(address))
+        identity.ok_or_else(|| self.authenticator.count_failure(address))
     }
 
     /// Returns the credential store. Fails if this hub does not yet have the operator key or the replicated state,
@@ -133,7 +133,7 @@ impl ApiServer {
     /// Returns the sign-in settings. They are cached until one of their ConfigMaps or Secrets changes.
     pub(super) fn sign_in_settings(&self, state: &State) -> Result<Arc<Settings>, ApiError> {
         let mut known = self.authenticator.settings.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(settings) = known.as_ref().filter(|settings| settings.is_of(state)) {
+        if let Some(settings) = known.as_ref().filter(|settings| settings.is_current(state)) {
             return Ok(Arc::clone(settings));
         }
         let settings = Settings::read(state, &self.context.sealer, &self.context.addresses)?;
@@ -144,11 +144,11 @@ impl ApiServer {
     }
 
     /// Verifies an account token, a project role token or an OIDC ID token. Returns `None` if the token is invalid.
-    async fn prove_token(&self, token: &str, address: Option<IpAddr>) -> Result<Option<Proven>, ApiError> {
+    async fn verify_token(&self, token: &str, address: Option<IpAddr>) -> Result<Option<VerifiedCredential>, ApiError> {
         let (vault, hash) = (&self.authenticator.vault, TokenHash::of(token));
         let find = |state: &State, settings: &Settings| {
             let (identity, expires_at) = hash.check(vault, state, settings)?;
-            Some(Proven { identity, expires_at, basis: Basis::Token(hash.clone()) })
+            Some(VerifiedCredential { identity, expires_at, basis: Basis::Token(hash.clone()) })
         };
         if hash.is_issued() {
             return self.look_up(address, find).await;
@@ -157,7 +157,7 @@ impl ApiServer {
         let settings = self.sign_in_settings(&state)?;
         match (find(&state, &settings), &settings.provider) {
             (None, Ok(provider)) => match Box::pin(provider.accept(token, vault.now())).await {
-                Ok(grant) => Ok(Proven::by_provider(provider, grant)),
+                Ok(grant) => Ok(VerifiedCredential::by_provider(provider, grant)),
                 Err(OidcError::Refused(reason)) => {
                     tracing::debug!(reason, "the bearer token is not a valid ID token of the identity provider");
                     Ok(None)

@@ -15,26 +15,26 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use windlass_hub_core::{
     ObjectKey, Precondition, Rejection,
-    access::{Guarded, Identity, Permission, Verb},
+    access::{Authorizer, Identity, Permission, Verb},
     apply::MODIFIED,
-    audit::{Deed, Verdict},
+    audit::{AuditEvent, AuditOutcome},
     command::Write,
 };
 use windlass_protocol::resource::Kind;
 
-use self::permission::Question;
+use self::permission::PermissionInput;
 use crate::{
-    kubernetes::query::Mode,
+    kubernetes::query::WriteMode,
     server::{
         body,
-        entry::{ApiServer, Asked},
+        entry::{ApiRequest, ApiServer},
         error::{self, ApiError},
-        route::{AskPart, HubAction, Route, Target},
+        route::{HubAction, LiveSubresource, ResourceTarget, Route},
     },
     subresources::live,
 };
 
-pub(super) use self::{lapse::while_admitted, policies::Policies};
+pub(super) use self::{lapse::end_when_unauthorized, policies::PolicyCache};
 
 /// A request extension that marks internal requests of the Argo CD gateway. For these, a forbidden list is returned as
 /// empty, and reads of Secrets are not audited because the gateway never returns secret values.
@@ -44,9 +44,14 @@ pub(super) struct ForArgo;
 impl ApiServer {
     /// Authorizes a request against the caller's current permissions and audits it if necessary. Returns the body for
     /// the handler.
-    pub(super) async fn admit(&self, route: &Route, request: &mut Asked, mut body: Body) -> Result<Body, ApiError> {
+    pub(super) async fn authorize(
+        &self,
+        route: &Route,
+        request: &mut ApiRequest,
+        mut body: Body,
+    ) -> Result<Body, ApiError> {
         let mut content = Value::Null;
-        if request.method == Method::POST && route.is_judged_by_body() {
+        if request.method == Method::POST && route.permission_depends_on_body() {
             let bytes = self.read_body(body).await?;
             content = body::optional_object(&request.headers, &bytes)?;
             body = Body::from(bytes);
@@ -55,34 +60,40 @@ impl ApiServer {
             self.check(route, request, &content).await?;
         }
         impersonate(route, request)?;
-        if is_recorded(route, request) {
-            self.recorder.record(deed(route, request, &content, None)).await;
+        if is_audited(route, request) {
+            self.recorder.record(audit_event(route, request, &content, None)).await;
         }
         Ok(body)
     }
 
-    async fn check(&self, route: &Route, request: &mut Asked, content: &Value) -> Result<(), ApiError> {
+    async fn check(&self, route: &Route, request: &mut ApiRequest, content: &Value) -> Result<(), ApiError> {
         // Use the latest state, so that a policy change made through another hub takes effect immediately.
         let (state, _) = self.read_state(None).await?;
         request.rights = self.policies.rights(&state, &request.identity);
-        let input = Question { method: &request.method, query: &request.query, body: content, who: &request.identity };
+        let input = PermissionInput {
+            method: &request.method,
+            query: &request.query,
+            body: content,
+            identity: &request.identity,
+        };
         let (rights, key) = (&request.rights, route.object());
-        let is_list = matches!(route, Route::Resource(Target { name: None, .. })) && request.method == Method::GET;
+        let is_list =
+            matches!(route, Route::Resource(ResourceTarget { name: None, .. })) && request.method == Method::GET;
         let (lack, is_seen) = self.view_of(request, Arc::clone(&state)).guarded(|objects| {
-            let lack = rights.lack(&route.permission(&input, objects));
+            let lack = rights.missing_permission(&route.permission(&input, objects));
             let is_seen =
                 lack.is_none() || key.as_ref().is_none_or(|key| rights.have(&objects.on_name(Verb::Get, key)));
             (lack, is_seen)
         });
-        let is_exempt =
-            is_list && request.is_for_argo && !rights.are_none() || is_seen && may_only_ask(route, &request.method);
+        let is_exempt = is_list && request.is_for_argo && !rights.are_none()
+            || is_seen && may_be_operation_only(route, &request.method);
         if let Some(lack) = lack.filter(|_| !is_exempt) {
             if !is_incidental(route, request) {
-                self.recorder.note(deed(route, request, content, Some(&lack)));
+                self.recorder.enqueue(audit_event(route, request, content, Some(&lack)));
             }
             // The missing permission contains the object's project, so show it only to a caller who may read the
             // object.
-            return Err(refusal(route, request, is_seen.then_some(&lack)));
+            return Err(forbidden_error(route, request, is_seen.then_some(&lack)));
         }
         // Fail now if the object does not exist: an object created after this check would not have been authorized.
         let may_be_new = match route {
@@ -97,9 +108,9 @@ impl ApiServer {
     }
 
     /// Audits an authorized request to change a password or a token that failed in its handler.
-    pub(super) fn note_failure(&self, request: &Asked, error: &ApiError) {
+    pub(super) fn audit_failure(&self, request: &ApiRequest, error: &ApiError) {
         if request.method != Method::GET {
-            self.recorder.note(request.deed(
+            self.recorder.enqueue(request.audit_event(
                 &request.method.as_str().to_lowercase(),
                 request.path.clone(),
                 Some(&error.message),
@@ -109,11 +120,11 @@ impl ApiServer {
 
     /// Authorizes writes by their content. Adds preconditions, so that the writes fail if the checked objects change
     /// before the commit.
-    pub(super) fn admit_writes(
+    pub(super) fn authorize_writes(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         writes: &[Write],
-        mode: Mode,
+        mode: WriteMode,
         preconditions: &mut Vec<Precondition>,
     ) -> Result<(), Rejection> {
         if request.rights.are_unlimited() {
@@ -140,9 +151,9 @@ impl ApiServer {
                 let revision = (verb == Verb::Update).then_some(record.revision);
                 preconditions.push(Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision });
             }
-            if let Some(lack) = view.guarded(|objects| request.rights.lack(&objects.on_write(write))) {
+            if let Some(lack) = view.guarded(|objects| request.rights.missing_permission(&objects.on_write(write))) {
                 if mode == Mode::Commit {
-                    self.recorder.note(request.deed(verb.action(), key.to_string(), Some(&lack)));
+                    self.recorder.enqueue(request.audit_event(verb.action(), key.to_string(), Some(&lack)));
                 }
                 let user = &request.account;
                 return Err(Rejection::Forbidden(format!(
@@ -154,9 +165,9 @@ impl ApiServer {
     }
 }
 
-impl Asked {
-    fn deed(&self, verb: &str, object: String, lack: Option<&str>) -> Deed {
-        Deed {
+impl ApiRequest {
+    fn audit_event(&self, verb: &str, object: String, lack: Option<&str>) -> AuditEvent {
+        AuditEvent {
             subject: self.subject.clone(),
             address: self.source.clone(),
             verb: verb.to_owned(),
@@ -167,29 +178,29 @@ impl Asked {
     }
 
     /// Returns whether the caller may read only some objects of a kind, so that lists must be filtered.
-    pub(super) fn sees_part(&self, kind: Kind) -> bool {
-        !self.rights.have(&Guarded::on_all(kind))
+    pub(super) fn has_partial_access(&self, kind: Kind) -> bool {
+        !self.rights.have(&Authorizer::on_all(kind))
     }
 
     /// Returns whether the caller has a permission. Handlers use it for permissions beyond the one that the route
     /// requires.
-    pub(super) fn has(&self, permission: &Permission) -> bool {
+    pub(super) fn has_permission(&self, permission: &Permission) -> bool {
         self.rights.have(permission)
     }
 }
 
 /// Returns whether a PUT or PATCH may be only a refresh, a sync or a rollout decision, which needs no `update`
-/// permission. [`ApiServer::admit_writes`] checks the actual change.
-fn may_only_ask(route: &Route, method: &Method) -> bool {
-    let Route::Resource(Target { kind, name: Some(_), .. }) = route else { return false };
+/// permission. [`ApiServer::authorize_writes`] checks the actual change.
+fn may_be_operation_only(route: &Route, method: &Method) -> bool {
+    let Route::Resource(ResourceTarget { kind, name: Some(_), .. }) = route else { return false };
     matches!(*method, Method::PUT | Method::PATCH)
         && matches!(kind, Kind::Application | Kind::ApplicationSet | Kind::Rollout)
 }
 
 /// Returns whether a request is an optional background read by a client or by the Argo CD gateway. Denials of such
 /// reads are not audited.
-fn is_incidental(route: &Route, request: &Asked) -> bool {
-    let Route::Resource(Target { kind, name, .. }) = route else { return matches!(route, Route::HubStatus) };
+fn is_incidental(route: &Route, request: &ApiRequest) -> bool {
+    let Route::Resource(ResourceTarget { kind, name, .. }) = route else { return matches!(route, Route::HubStatus) };
     let is_setting = request.is_for_argo && matches!(kind, Kind::ConfigMap | Kind::Secret);
     let is_overview =
         *kind == Kind::Cluster || request.query.get("includeObject") == Some("Summary") && *kind != Kind::Secret;
@@ -198,14 +209,14 @@ fn is_incidental(route: &Route, request: &Asked) -> bool {
 
 /// Applies `kubectl --as`, which is supported only for reviews by administrators. Discovery ignores it. Other requests
 /// are rejected, so that they never run under the caller's own identity by mistake.
-fn impersonate(route: &Route, request: &mut Asked) -> Result<(), ApiError> {
+fn impersonate(route: &Route, request: &mut ApiRequest) -> Result<(), ApiError> {
     let named = |header| {
         request.headers.get_all(header).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
     let Some(user) = named("impersonate-user").next() else { return Ok(()) };
     match route {
         Route::CoreVersions | Route::Groups | Route::Group(_) | Route::GroupVersion { .. } => {}
-        Route::Review(_) if request.has(&Permission::administrators()) => {
+        Route::Review(_) if request.has_permission(&Permission::administrators()) => {
             request.identity = Identity::named(&user, named("impersonate-group").collect());
         }
         _ => {
@@ -218,49 +229,49 @@ fn impersonate(route: &Route, request: &mut Asked) -> Result<(), ApiError> {
 
 /// Returns whether a request is audited even if it does not change the state. This includes patches of a Secret,
 /// because the response contains the whole Secret.
-fn is_recorded(route: &Route, request: &Asked) -> bool {
+fn is_audited(route: &Route, request: &ApiRequest) -> bool {
     match route {
         Route::Resource(target) => {
             target.kind == Kind::Secret && request.method != Method::POST && !request.is_for_argo
         }
-        Route::Ask { .. } | Route::Credential(_) => request.method != Method::GET,
+        Route::Live { .. } | Route::Credential(_) => request.method != Method::GET,
         Route::HubBackup | Route::HubAction { action: HubAction::Lead, .. } => true,
         _ => false,
     }
 }
 
-fn deed(route: &Route, request: &Asked, content: &Value, lack: Option<&str>) -> Deed {
+fn audit_event(route: &Route, request: &ApiRequest, content: &Value, lack: Option<&str>) -> AuditEvent {
     let object = route.object().as_ref().map_or_else(|| request.path.clone(), ObjectKey::to_string);
     match route {
-        Route::Resource(target @ Target { kind, namespace, name: None, .. }) => {
+        Route::Resource(target @ ResourceTarget { kind, namespace, name: None, .. }) => {
             let namespace = namespace.as_deref().or_else(|| kind.info().namespaced.then_some("*"));
             let place = namespace.map(|namespace| format!("{namespace}/")).unwrap_or_default();
             let selectors = ["labelSelector", "fieldSelector"]
                 .into_iter()
                 .filter_map(|name| Some(format!(" {}", request.query.get(name)?)));
-            request.deed(
+            request.audit_event(
                 verb(request, target),
                 format!("{} {place}*{}", kind.info().name, selectors.collect::<String>()),
                 lack,
             )
         }
         // Record only the read. The changes of a write get their own audit record.
-        Route::Resource(_) if lack.is_none() => request.deed("get", object, lack),
-        Route::Resource(target) => request.deed(verb(request, target), object, lack),
-        Route::Ask { part: AskPart::Actions, .. } if request.method == Method::POST => {
+        Route::Resource(_) if lack.is_none() => request.audit_event("get", object, lack),
+        Route::Resource(target) => request.audit_event(verb(request, target), object, lack),
+        Route::Live { part: AskPart::Actions, .. } if request.method == Method::POST => {
             let (target, action) = live::action_of(content);
-            request.deed(&format!("action/{action}"), format!("{object}: {target}"), lack)
+            request.audit_event(&format!("action/{action}"), format!("{object}: {target}"), lack)
         }
-        Route::Ask { part: AskPart::ManagedResources, .. } if request.method != Method::GET => {
+        Route::Live { part: AskPart::ManagedResources, .. } if request.method != Method::GET => {
             let target = live::object_of(&request.query, "namespace");
-            request.deed(&request.method.as_str().to_lowercase(), format!("{object}: {target}"), lack)
+            request.audit_event(&request.method.as_str().to_lowercase(), format!("{object}: {target}"), lack)
         }
-        Route::HubBackup => request.deed("backup", "hubs".to_owned(), lack),
-        _ => request.deed(&request.method.as_str().to_lowercase(), object, lack),
+        Route::HubBackup => request.audit_event("backup", "hubs".to_owned(), lack),
+        _ => request.audit_event(&request.method.as_str().to_lowercase(), object, lack),
     }
 }
 
-fn refusal(route: &Route, request: &Asked, lack: Option<&str>) -> ApiError {
+fn forbidden_error(route: &Route, request: &ApiRequest, lack: Option<&str>) -> ApiError {
     let user = &request.account;
     let mut error = if let Route::Resource(target) = route {
         let name = target.name.as_deref().unwrap_or_default();
@@ -279,7 +290,7 @@ fn refusal(route: &Route, request: &Asked, lack: Option<&str>) -> ApiError {
 }
 
 /// Returns the Kubernetes RBAC verb of a request, such as `list` or `patch`.
-fn verb(request: &Asked, target: &Target) -> &'static str {
+fn verb(request: &ApiRequest, target: &ResourceTarget) -> &'static str {
     match (&request.method, &target.name) {
         (&Method::GET, _) if request.query.flag("watch") => "watch",
         (&Method::GET, Some(_)) => "get",

@@ -44,7 +44,10 @@ mod web;
 
 pub use self::authentication::accounts;
 pub use self::server::{
-    backend::{Answer, Backend, BackendError, BackupStream, JoinToken, MadeBySet, RepositoryFields, ScopedRequest},
+    backend::{
+        AgentResponseStream, ApplicationSetPreview, Backend, BackendError, BackupStream, JoinToken, RepositoryFields,
+        ScopedRequest,
+    },
     context::{ApiContext, ApiLimits},
     entry::ApiServer,
     serve::{Remote, serve},

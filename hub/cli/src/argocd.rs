@@ -6,7 +6,7 @@ use crate::{args::Global, kubeconfig};
 
 /// Global `argocd` flags that are accepted and ignored, so that existing scripts keep working.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct Habits {
+pub(crate) struct IgnoredArgocdFlags {
     #[arg(long, global = true, hide = true)]
     grpc_web: bool,
     #[arg(long, global = true, hide = true, value_name = "PATH")]
@@ -23,7 +23,7 @@ pub(crate) struct Habits {
 ///
 /// The variables are ignored if a context or kubeconfig is specified, or if the user has logged in to a hub: they may
 /// then still point at an Argo CD server.
-pub(crate) fn take_variables(global: &mut Global, variable: impl Fn(&str) -> Option<String>) {
+pub(crate) fn apply_argocd_variables(global: &mut Global, variable: impl Fn(&str) -> Option<String>) {
     if global.context.is_some() || global.kubeconfig.is_some() || kubeconfig::has_login() {
         return;
     }

@@ -4,7 +4,7 @@ use std::{ffi::OsStr, path::PathBuf};
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
-use crate::{argocd::Habits, command};
+use crate::{argocd::IgnoredArgocdFlags, command};
 
 /// Deploy from Git to fleets of Kubernetes clusters
 ///
@@ -52,7 +52,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600), help_heading = HUB)]
     pub(crate) request_timeout: u64,
     #[command(flatten)]
-    pub(crate) habits: Habits,
+    pub(crate) habits: IgnoredArgocdFlags,
 }
 
 const HUB: &str = "Hub";
@@ -172,7 +172,7 @@ pub(crate) enum Command {
 ///
 /// Here the flag is the Application's namespace, and it is ignored if the Application is specified as `NAMESPACE/NAME`.
 /// The command could then delete the wrong resource.
-pub(crate) fn mistakes_namespace(given: &clap::ArgMatches) -> bool {
+pub(crate) fn is_namespace_flag_misused(given: &clap::ArgMatches) -> bool {
     let verb = std::iter::successors(Some(given), |it| Some(it.subcommand()?.1)).last().unwrap_or(given);
     let text = |id| verb.try_get_one::<String>(id).ok().flatten();
     let of_name = text("name").and_then(|name| name.split_once('/'));
@@ -227,7 +227,7 @@ mod tests {
         {
             let given =
                 command().get_matches_from(format!("windlass app delete-resource --kind Pod {rest}").split(' '));
-            assert_eq!(mistakes_namespace(&given), is_mistake, "{rest}");
+            assert_eq!(is_namespace_flag_misused(&given), is_mistake, "{rest}");
         }
     }
 }

@@ -27,9 +27,9 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
-use self::group::{Group, Link};
+use self::group::{HubConnection, HubFailover};
 pub(crate) use self::{
-    connect::{hub_of, read_pem, server_url},
+    connect::{read_pem, selected_hub, server_url},
     error::ApiError,
     session::{SessionFile, TOKEN_PATH},
 };
@@ -39,8 +39,8 @@ use crate::args::Global;
 /// them.
 #[derive(Clone)]
 pub(crate) struct Client {
-    link: Arc<RwLock<Link>>,
-    group: Arc<Mutex<Group>>,
+    link: Arc<RwLock<HubConnection>>,
+    group: Arc<Mutex<HubFailover>>,
     namespace: String,
     timeout: Duration,
     is_strict: bool,
@@ -62,8 +62,13 @@ impl Client {
 
     /// Creates a client from the `cluster` and `user` entries of a kubeconfig. `others` are the URLs of the failover
     /// hubs.
-    pub(crate) async fn of(cluster: &Value, user: &Value, others: &[String], timeout_seconds: u64) -> Result<Self> {
-        connect::of_entries(cluster, user, NAMESPACE, others.to_vec(), timeout_seconds).await
+    pub(crate) async fn from_kubeconfig_entries(
+        cluster: &Value,
+        user: &Value,
+        others: &[String],
+        timeout_seconds: u64,
+    ) -> Result<Self> {
+        connect::client_from_entries(cluster, user, NAMESPACE, others.to_vec(), timeout_seconds).await
     }
 
     /// Returns a client that treats a possibly stale response as a transient error.
@@ -76,24 +81,24 @@ impl Client {
 
     /// Fails over to another hub of the context if the current hub refuses connections. Returns a message about the
     /// failover, if one happened.
-    pub(crate) async fn find_living(&self) -> Option<String> {
+    pub(crate) async fn fail_over(&self) -> Option<String> {
         let mut group = self.group.lock().await;
-        let moved = group.find_living().await?;
+        let moved = group.fail_over().await?;
         let link = group.link().await.ok()?;
         *self.link.write().unwrap_or_else(PoisonError::into_inner) = link;
         Some(moved)
     }
 
     /// Returns whether the current hub accepts connections. Returns true without a check if failover is not possible.
-    pub(crate) async fn is_living(&self) -> bool {
-        self.group.lock().await.is_living().await
+    pub(crate) async fn is_reachable(&self) -> bool {
+        self.group.lock().await.is_reachable().await
     }
 
     pub(crate) fn server(&self) -> String {
         self.link().server
     }
 
-    fn link(&self) -> Link {
+    fn link(&self) -> HubConnection {
         self.link.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -120,20 +125,20 @@ impl Client {
         let request = Request::builder().method(Method::GET).uri(path).body(Body::empty());
         let request =
             request.map_err(|error| ApiError::Request { path: path.to_owned(), reason: error.to_string() })?;
-        let Link { inner, server } = self.link();
-        let sent = self.in_time(inner.send(request)).await?;
+        let HubConnection { inner, server } = self.link();
+        let sent = self.with_timeout(inner.send(request)).await?;
         let response = sent.map_err(|error| ApiError::connect(&server, &error))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
         }
-        let body = self.in_time(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await?;
+        let body = self.with_timeout(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await?;
         let bytes = body.map(|body| body.to_bytes()).unwrap_or_default();
         Err(ApiError::status(&server, path, status.as_u16(), &bytes))
     }
 
     /// Runs `work` and fails if it takes longer than the request timeout.
-    pub(crate) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, ApiError> {
+    pub(crate) async fn with_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, ApiError> {
         let server = self.server();
         let late = |_| ApiError::Timeout { server, seconds: self.timeout.as_secs() };
         tokio::time::timeout(self.timeout, work).await.map_err(late)
@@ -195,7 +200,7 @@ impl Client {
     /// Applies a JSON merge patch and discards the response.
     ///
     /// Only metadata is requested back, because an Application with thousands of resources is large.
-    pub(crate) async fn change(&self, path: &str, patch: &Value) -> Result<(), ApiError> {
+    pub(crate) async fn patch_without_response(&self, path: &str, patch: &Value) -> Result<(), ApiError> {
         self.request_as(METADATA, Method::PATCH, path, Some((MERGE_PATCH, patch))).await.map(drop)
     }
 
@@ -244,25 +249,25 @@ impl Client {
         };
         let request =
             request.map_err(|error| ApiError::Request { path: path.to_owned(), reason: error.to_string() })?;
-        self.in_time(self.exchange(request)).await?
+        self.with_timeout(self.exchange(request)).await?
     }
 
     async fn exchange(&self, request: Request<Body>) -> Result<Value, ApiError> {
         let path = request.uri().path().to_owned();
-        let Link { inner, server } = self.link();
+        let HubConnection { inner, server } = self.link();
         let response = inner.send(request).await.map_err(|error| ApiError::connect(&server, &error))?;
         let status = response.status();
-        match response.headers().get(READ) {
+        match response.headers().get(STALE_READ_HEADER) {
             Some(_) if self.is_strict => return Err(ApiError::Outdated { server }),
             Some(read) if read == "stale" => {
-                tell_warning(&format!(
+                print_warning(&format!(
                     "the hub at {server} cannot reach a majority of the hubs, so this output may be outdated"
                 ));
             }
             _ => {}
         }
         for warning in response.headers().get_all(header::WARNING) {
-            tell_warning(warning.to_str().unwrap_or_default());
+            print_warning(warning.to_str().unwrap_or_default());
         }
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let bytes = body.map_err(|error| ApiError::Body { server: server.clone(), reason: error.to_string() })?;
@@ -316,7 +321,7 @@ fn with_kind(mut item: Value, api_version: &str, kind: &str) -> Value {
 }
 
 /// Prints a warning to stderr. Accepts plain text or the value of an HTTP `Warning` header (`299 - "text"`).
-fn tell_warning(header: &str) {
+fn print_warning(header: &str) {
     use std::io::Write as _;
 
     // If stderr is closed, there is nowhere to report the failure.
@@ -330,7 +335,7 @@ fn warning(header: &str) -> String {
 }
 
 /// The response header that marks a possibly stale read, which may lack writes that were already acknowledged.
-const READ: &str = "windlass-read";
+const STALE_READ_HEADER: &str = "windlass-read";
 const JSON: &str = "application/json";
 /// The `Accept` header value that requests only an object's metadata.
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";

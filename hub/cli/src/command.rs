@@ -48,7 +48,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
     let client = || Client::new(&global);
     match command {
         Command::Login(login) => login::run(&global, login, output).await,
-        Command::Relogin(relogin) => login::again(&global, relogin, output).await,
+        Command::Relogin(relogin) => login::relogin(&global, relogin, output).await,
         Command::Logout(logout) => context::logout(&global, &logout, output).await,
         Command::Context(command) => context::run(&global, &command, output).await,
         Command::Credential(options) => login::credential(&global, options, output).await,

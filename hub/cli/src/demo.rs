@@ -27,7 +27,7 @@ use self::{fleet::Fleet, repository::Repository, screen::Screen};
 /// The time limit for all scripted steps of the demo.
 const DEADLINE: Duration = Duration::from_secs(180);
 /// The interval at which the Applications are polled.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DemoArgs {
@@ -50,51 +50,64 @@ pub(crate) async fn run(args: &DemoArgs) -> anyhow::Result<()> {
     let (folder, _temporary) = folder(args.data.as_deref())?;
     fleet::log_to(&folder.join("demo.log"))?;
     let mut screen = Screen::new();
-    screen.say(&format!("logs and data are in {}", folder.display()));
+    screen.print_step(&format!("logs and data are in {}", folder.display()));
     let repository = Repository::create(&folder.join("repository"))?;
-    screen.say("created a Git repository with one application in three environments");
+    screen.print_step("created a Git repository with one application in three environments");
     let mut fleet = Fleet::start(&folder, repository.url()).await?;
-    screen.say(&format!("started three hubs in one Raft cluster: {}", fleet.hubs.addresses().join(", ")));
+    screen.print_step(&format!("started three hubs in one Raft cluster: {}", fleet.hubs.addresses().join(", ")));
     let stopped = tokio::select! {
-        result = story(args, &repository, &mut fleet, &mut screen) => result.map(|()| false),
+        result = run_scenario(args, &repository, &mut fleet, &mut screen) => result.map(|()| false),
         result = tokio::signal::ctrl_c() => result.context("cannot wait for Ctrl-C").map(|()| true),
     };
     fleet.stop().await;
     if stopped? {
-        screen.say("stopped");
+        screen.print_step("stopped");
     }
     Ok(())
 }
 
-async fn story(args: &DemoArgs, repository: &Repository, fleet: &mut Fleet, screen: &mut Screen) -> anyhow::Result<()> {
+async fn run_scenario(
+    args: &DemoArgs,
+    repository: &Repository,
+    fleet: &mut Fleet,
+    screen: &mut Screen,
+) -> anyhow::Result<()> {
     let began = Instant::now();
     fleet.join(args.clusters).await?;
-    screen.say(&format!("{} agents have joined, each with a simulated cluster", args.clusters));
+    screen.print_step(&format!("{} agents have joined, each with a simulated cluster", args.clusters));
     fleet.deploy().await?;
     let first = repository.head()?;
-    screen.say("an ApplicationSet deploys the application to every cluster");
+    screen.print_step("an ApplicationSet deploys the application to every cluster");
     follow(fleet, screen, &first, usize::from(args.clusters), began).await?;
 
     let committed = Instant::now();
     let second = repository.change()?;
-    screen.say(&format!("committed a change: {}", repository::short(&second)));
+    screen.print_step(&format!("committed a change: {}", repository::short(&second)));
     let killed = fleet.hubs.kill_leader().await?;
-    screen.say(&format!("killed hub {killed}, the leader, while the commit is being rolled out"));
+    screen.print_step(&format!("killed hub {killed}, the leader, while the commit is being rolled out"));
     follow(fleet, screen, &second, usize::from(args.clusters), began).await?;
     let seconds = committed.elapsed().as_secs_f64();
     if let Some(leader) = fleet.hubs.leader().await {
-        screen.say(&format!("hub {leader} is the new leader"));
+        screen.print_step(&format!("hub {leader} is the new leader"));
     }
-    screen.say(&format!("the commit is Synced and Healthy on all {} clusters after {seconds:.1} s", args.clusters));
+    screen.print_step(&format!(
+        "the commit is Synced and Healthy on all {} clusters after {seconds:.1} s",
+        args.clusters
+    ));
     fleet.hubs.restart(killed).await?;
-    screen.say(&format!("hub {killed} has restarted and caught up"));
+    screen.print_step(&format!("hub {killed} has restarted and caught up"));
 
-    fleet.guard().await?;
-    screen.say("added a RolloutPolicy: one cluster gets each change first, and the rest follow when it is healthy");
-    let mistake = repository.mistake()?;
-    screen.say(&format!("committed a broken change (an image that does not exist): {}", repository::short(&mistake)));
-    let explanation = taken_back(fleet, screen, &mistake, began).await?;
-    screen.say(
+    fleet.add_rollout_policy().await?;
+    screen.print_step(
+        "added a RolloutPolicy: one cluster gets each change first, and the rest follow when it is healthy",
+    );
+    let mistake = repository.commit_broken_image()?;
+    screen.print_step(&format!(
+        "committed a broken change (an image that does not exist): {}",
+        repository::short(&mistake)
+    ));
+    let explanation = wait_for_rollback(fleet, screen, &mistake, began).await?;
+    screen.print_step(
         "the commit was rolled back automatically after reaching only one cluster; windlass rollout explain shop:",
     );
     explanation.iter().for_each(|line| screen.command(line));
@@ -114,7 +127,7 @@ async fn follow(
     began: Instant,
 ) -> anyhow::Result<()> {
     loop {
-        let rows = fleet.look().await?;
+        let rows = fleet.application_rows().await?;
         screen.show(&rows);
         let there = rows.iter().filter(|row| row.runs(commit)).count();
         if there == clusters {
@@ -127,21 +140,26 @@ async fn follow(
                  demo.log"
             );
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Displays the Applications until `commit` has been rolled back. Returns the explanation of its Rollout.
-async fn taken_back(fleet: &Fleet, screen: &mut Screen, commit: &str, began: Instant) -> anyhow::Result<Vec<String>> {
+async fn wait_for_rollback(
+    fleet: &Fleet,
+    screen: &mut Screen,
+    commit: &str,
+    began: Instant,
+) -> anyhow::Result<Vec<String>> {
     loop {
-        screen.show(&fleet.look().await?);
-        if let Some(explanation) = fleet.taken_back(commit).await? {
+        screen.show(&fleet.application_rows().await?);
+        if let Some(explanation) = fleet.rollback_explanation(commit).await? {
             return Ok(explanation);
         }
         if began.elapsed() > DEADLINE {
             bail!("the broken commit was not rolled back within {} s; see demo.log", DEADLINE.as_secs());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -149,11 +167,11 @@ fn explain(fleet: &Fleet, repository: &Repository, screen: &mut Screen) -> anyho
     let program = std::env::current_exe().context("cannot determine the path of the windlass binary")?;
     let (program, kubeconfig) = (program.display(), fleet.hubs.kubeconfig().display());
     let address = fleet.hubs.api_address().context("no hub is running")?;
-    screen.say(&format!(
+    screen.print_step(&format!(
         "open https://{address}, accept the hub's self-signed certificate, and sign in with the token from:"
     ));
     screen.command(&format!("grep token: {kubeconfig}"));
-    screen.say("or explore the demo in another terminal:");
+    screen.print_step("or explore the demo in another terminal:");
     screen.command(&format!("export KUBECONFIG={kubeconfig}"));
     screen.command(&format!("{program} hub members"));
     screen.command(&format!("{program} app list"));
@@ -164,7 +182,7 @@ fn explain(fleet: &Fleet, repository: &Repository, screen: &mut Screen) -> anyho
     screen.command(&format!(
         "cd {folder} && sed -i 's/blue/green/; s/:bad/:1.0/' base/deployment.yaml && git commit -qam green"
     ));
-    screen.say("press Ctrl-C to stop the demo");
+    screen.print_step("press Ctrl-C to stop the demo");
     Ok(())
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct Follow {
     keys: BTreeSet<Key>,
     events: SelectAll<BoxStream<'static, Signal>>,
     period: Interval,
-    patience: Patience,
+    retry_budget: RetryBudget,
     /// Whether all objects were re-read since the last connection failure. Until then, watch events may be stale and
     /// are ignored.
     is_read: bool,
@@ -55,7 +55,7 @@ pub(crate) enum Change {
 }
 
 /// The latest version of each changed object, or `None` for a deleted object.
-pub(crate) type News = BTreeMap<Key, Option<Value>>;
+pub(crate) type ObjectUpdates = BTreeMap<Key, Option<Value>>;
 
 impl Follow {
     /// Starts tracking the objects in `keys`. The first call of [`Follow::next`] returns all of them.
@@ -76,20 +76,20 @@ impl Follow {
         }
         let mut period = tokio::time::interval(PERIOD);
         period.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (client, patience) = (client.strict(), Patience::new(PATIENCE));
-        Self { client, kind, keys, events, period, patience, is_read: false, has_broken: false }
+        let (client, patience) = (client.strict(), RetryBudget::new(RETRY_TIME_MIN));
+        Self { client, kind, keys, events, period, retry_budget: patience, is_read: false, has_broken: false }
     }
 
     /// Extends the time for which an unreachable hub is retried to the command's timeout, if that is longer.
-    pub(crate) fn patient(mut self, limit: Option<Duration>) -> Self {
-        self.patience.limit = self.patience.limit.max(limit.unwrap_or_default());
+    pub(crate) fn with_retry_limit(mut self, limit: Option<Duration>) -> Self {
+        self.retry_budget.limit = self.retry_budget.limit.max(limit.unwrap_or_default());
         self
     }
 
     /// Returns whether the hub connection was interrupted since the last call, and resets the flag.
     ///
     /// After an interruption, earlier observations may be outdated.
-    pub(crate) const fn take_break(&mut self) -> bool {
+    pub(crate) const fn take_interruption(&mut self) -> bool {
         std::mem::replace(&mut self.has_broken, false)
     }
 
@@ -97,18 +97,18 @@ impl Follow {
     ///
     /// # Errors
     /// The hub rejected a request, or stayed unreachable for longer than the retry limit.
-    pub(crate) async fn next(&mut self, output: &mut Output) -> Result<News> {
+    pub(crate) async fn next(&mut self, output: &mut Output) -> Result<ObjectUpdates> {
         loop {
             tokio::select! {
                 _ = self.period.tick() => match self.read().await {
                     Ok(news) => {
-                        self.patience.end();
+                        self.retry_budget.reset();
                         self.is_read = true;
                         return Ok(news);
                     }
                     Err(error) => {
                         (self.is_read, self.has_broken) = (false, true);
-                        if !self.patience.bears(&self.client, &error, output).await {
+                        if !self.retry_budget.should_retry(&self.client, &error, output).await {
                             return Err(error.into());
                         }
                         self.period.reset_immediately();
@@ -116,12 +116,12 @@ impl Follow {
                 },
                 Some(Signal { namespace, change }) = self.events.next() => match change {
                     Change::Moved(text) => {
-                        output.say(format!("Warning: {text}"));
+                        output.print_message(format!("Warning: {text}"));
                         (self.is_read, self.has_broken) = (false, true);
                         self.period.reset_immediately();
                     }
                     Change::Event(event) if self.is_read => {
-                        let news = self.digest(namespace, event);
+                        let news = self.update_from_event(namespace, event);
                         if !news.is_empty() {
                             return Ok(news);
                         }
@@ -132,9 +132,9 @@ impl Follow {
         }
     }
 
-    async fn read(&self) -> Result<News, ApiError> {
-        let mut news = News::new();
-        if self.keys.len() <= GETS {
+    async fn read(&self) -> Result<ObjectUpdates, ApiError> {
+        let mut news = ObjectUpdates::new();
+        if self.keys.len() <= SINGLE_GETS_MAX {
             for (namespace, name) in &self.keys {
                 let found = self.client.find(&path(self.kind, Some(namespace), Some(name))).await?;
                 news.insert((namespace.clone(), name.clone()), found);
@@ -155,29 +155,29 @@ impl Follow {
         Ok(news)
     }
 
-    fn digest(&self, namespace: String, event: WatchEvent<Value>) -> News {
+    fn update_from_event(&self, namespace: String, event: WatchEvent<Value>) -> ObjectUpdates {
         let (object, gone) = match event {
             WatchEvent::Added(object) | WatchEvent::Modified(object) => (object, false),
             WatchEvent::Deleted(object) => (object, true),
-            WatchEvent::Bookmark(_) | WatchEvent::Error(_) => return News::new(),
+            WatchEvent::Bookmark(_) | WatchEvent::Error(_) => return ObjectUpdates::new(),
         };
         let key = (namespace, json::text(&object, &["metadata", "name"]).to_owned());
         if !self.keys.contains(&key) {
-            return News::new();
+            return ObjectUpdates::new();
         }
-        News::from([(key, (!gone).then_some(object))])
+        ObjectUpdates::from([(key, (!gone).then_some(object))])
     }
 }
 
 /// Retries requests that fail with a transient error, for a limited time.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct RetryBudget {
     limit: Duration,
     since: Option<Instant>,
     has_complained: bool,
 }
 
-impl Patience {
+impl RetryBudget {
     pub(crate) const fn new(limit: Duration) -> Self {
         Self { limit, since: None, has_complained: false }
     }
@@ -186,24 +186,24 @@ impl Patience {
     ///
     /// Before it returns true, it fails over to another hub of the context or, if there is none, waits for the retry
     /// delay.
-    pub(crate) async fn bears(&mut self, client: &Client, error: &ApiError, output: &mut Output) -> bool {
+    pub(crate) async fn should_retry(&mut self, client: &Client, error: &ApiError, output: &mut Output) -> bool {
         let since = *self.since.get_or_insert_with(Instant::now);
-        if !error.is_passing() || since.elapsed() > self.limit {
+        if !error.is_transient() || since.elapsed() > self.limit {
             return false;
         }
-        if let Some(moved) = client.find_living().await {
-            output.say(format!("Warning: {moved}"));
+        if let Some(moved) = client.fail_over().await {
+            output.print_message(format!("Warning: {moved}"));
             return true;
         }
         if !std::mem::replace(&mut self.has_complained, true) {
-            output.say(format!("Warning: {error}; retrying"));
+            output.print_message(format!("Warning: {error}; retrying"));
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         true
     }
 
     /// Resets the retry timer after a successful request.
-    pub(crate) const fn end(&mut self) {
+    pub(crate) const fn reset(&mut self) {
         self.since = None;
     }
 }
@@ -230,11 +230,11 @@ pub(crate) fn changes(
             let mut moved = None;
             if count > 0 {
                 // Pause between watches, in case the hub closes each watch immediately.
-                tokio::time::sleep(AGAIN).await;
-                moved = client.find_living().await;
+                tokio::time::sleep(RETRY_DELAY).await;
+                moved = client.fail_over().await;
             }
             let events = match client.watch(kind, namespace.as_deref(), &which).await {
-                Ok(events) => while_living(client, events.boxed()),
+                Ok(events) => while_reachable(client, events.boxed()),
                 Err(_) => stream::empty().boxed(),
             };
             stream::iter(moved.map(Change::Moved)).chain(events.map(Change::Event))
@@ -244,7 +244,7 @@ pub(crate) fn changes(
 }
 
 /// Forwards the events of a watch until it ends, or until it is idle and the hub no longer accepts connections.
-fn while_living(
+fn while_reachable(
     client: Client,
     events: BoxStream<'static, kube::Result<WatchEvent<Value>>>,
 ) -> BoxStream<'static, WatchEvent<Value>> {
@@ -252,7 +252,7 @@ fn while_living(
         match tokio::time::timeout(PERIOD, events.next()).await {
             Ok(Some(Ok(event))) => return Some((event, (client, events))),
             Ok(Some(Err(_))) => {}
-            Err(_) if client.is_living().await => {}
+            Err(_) if client.is_reachable().await => {}
             Ok(None) | Err(_) => return None,
         }
     };
@@ -262,8 +262,8 @@ fn while_living(
 /// The interval at which all tracked objects are re-read.
 const PERIOD: Duration = Duration::from_secs(5);
 /// The delay before a failed request or a closed watch is retried.
-pub(crate) const AGAIN: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The minimum time for which an unreachable hub is retried. It is longer than a leader election plus a restart.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const RETRY_TIME_MIN: Duration = Duration::from_secs(90);
 /// The maximum number of objects that are fetched individually. More objects are read with a list request.
-const GETS: usize = 8;
+const SINGLE_GETS_MAX: usize = 8;

@@ -85,15 +85,15 @@ pub(crate) fn names_hub(global: &Global) -> bool {
 
 /// Returns whether a context points at a hub, judging by its name or by the Windlass extension.
 fn is_hub(config: &Value, name: &str) -> bool {
-    is_ours(name) || entry(config, "contexts", name).is_some_and(is_marked)
+    has_windlass_name(name) || entry(config, "contexts", name).is_some_and(is_marked)
 }
 
 fn is_marked(context: &Value) -> bool {
-    noted(context).next().is_some()
+    hub_extensions(context).next().is_some()
 }
 
 /// Returns the contents of a context's `windlass.io/hubs` extension.
-fn noted(context: &Value) -> impl Iterator<Item = &Value> {
+fn hub_extensions(context: &Value) -> impl Iterator<Item = &Value> {
     let extensions = context.get("extensions").and_then(Value::as_array).into_iter().flatten();
     let ours = extensions.filter(|extension| json::text(extension, &["name"]) == HUBS);
     ours.map(|extension| extension.get("extension").unwrap_or(&Value::Null))
@@ -102,14 +102,14 @@ fn noted(context: &Value) -> impl Iterator<Item = &Value> {
 /// Marks a context as a hub context, regardless of its name.
 pub(crate) fn mark(config: &mut Value, context: &str) {
     if !entry(config, "contexts", context).is_some_and(is_marked) {
-        note(config, context, json!({"servers": [], "login": false}));
+        set_hub_extension(config, context, json!({"servers": [], "login": false}));
     }
 }
 
 /// Returns whether a context has credentials that `windlass login` did not write. The kubeconfig may be their only
 /// copy.
-pub(crate) fn holds_only_copy(config: &Value, context: &str) -> bool {
-    let is_login = |context| noted(context).any(|noted| noted.get("login") != Some(&Value::Bool(false)));
+pub(crate) fn may_have_only_copy(config: &Value, context: &str) -> bool {
+    let is_login = |context| hub_extensions(context).any(|noted| noted.get("login") != Some(&Value::Bool(false)));
     has_credentials(config, context) && !entry(config, "contexts", context).is_some_and(is_login)
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn choose(config: &Value) -> Result<Option<String>> {
 ///
 /// # Errors
 /// The context does not exist, or there is no default context.
-pub(crate) fn chosen(config: &Value, named: Option<&str>) -> Result<String> {
+pub(crate) fn resolve_context(config: &Value, named: Option<&str>) -> Result<String> {
     let name = match named {
         Some(name) => Some(name.to_owned()),
         None => choose(config)?,
@@ -188,23 +188,24 @@ pub(crate) fn set_user(config: &mut Value, context: &str, inner: &Value) -> bool
 
 /// Stores the URLs of the failover hubs in the context's Windlass extension.
 pub(crate) fn set_hubs(config: &mut Value, context: &str, servers: &[String]) {
-    note(config, context, json!({"servers": servers}));
+    set_hub_extension(config, context, json!({"servers": servers}));
 }
 
 /// Stores the login method in the context, so that `windlass relogin` can repeat it.
-pub(crate) fn set_way(config: &mut Value, context: &str, way: Value) {
-    let mut all =
-        entry(config, "contexts", context).and_then(|it| noted(it).next().cloned()).unwrap_or_else(|| json!({}));
+pub(crate) fn set_login_method(config: &mut Value, context: &str, way: Value) {
+    let mut all = entry(config, "contexts", context)
+        .and_then(|it| hub_extensions(it).next().cloned())
+        .unwrap_or_else(|| json!({}));
     json::set(&mut all, &["way"], way);
-    note(config, context, all);
+    set_hub_extension(config, context, all);
 }
 
-/// Returns the login method that [`set_way`] stored.
-pub(crate) fn way<'a>(config: &'a Value, context: &str) -> Option<&'a Value> {
-    noted(entry(config, "contexts", context)?).next()?.get("way")
+/// Returns the login method that [`set_login_method`] stored.
+pub(crate) fn login_method<'a>(config: &'a Value, context: &str) -> Option<&'a Value> {
+    hub_extensions(entry(config, "contexts", context)?).next()?.get("way")
 }
 
-fn note(config: &mut Value, context: &str, noted: Value) {
+fn set_hub_extension(config: &mut Value, context: &str, noted: Value) {
     let entries = config.get_mut("contexts").and_then(Value::as_array_mut);
     let entry = entries.into_iter().flatten().find(|entry| json::text(entry, &["name"]) == context);
     let Some(inner) = entry.and_then(|entry| entry.get_mut("context")) else { return };
@@ -217,7 +218,7 @@ fn note(config: &mut Value, context: &str, noted: Value) {
 
 /// Returns the URLs of the failover hubs that are stored in a context.
 pub(crate) fn hubs(context: &Value) -> Vec<String> {
-    let servers = noted(context).filter_map(|noted| noted.get("servers")?.as_array()).flatten();
+    let servers = hub_extensions(context).filter_map(|noted| noted.get("servers")?.as_array()).flatten();
     servers.filter_map(Value::as_str).map(str::to_owned).take(HUBS_MAX).collect()
 }
 
@@ -334,7 +335,7 @@ pub(crate) fn host(server: &str) -> String {
     host.trim_matches(['[', ']']).to_owned()
 }
 
-fn is_ours(name: &str) -> bool {
+fn has_windlass_name(name: &str) -> bool {
     name == CONTEXT || name.strip_prefix(CONTEXT).is_some_and(|rest| rest.starts_with('-'))
 }
 

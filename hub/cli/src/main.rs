@@ -30,13 +30,14 @@ use std::process::ExitCode;
 use clap::FromArgMatches as _;
 
 fn main() -> ExitCode {
-    if let Some(code) = windlass_interpreter::serve_if_asked().or_else(windlass_interpreter::serve_jsonnet_if_asked) {
+    if let Some(code) = windlass_interpreter::serve_if_child().or_else(windlass_interpreter::serve_jsonnet_if_child) {
         return code;
     }
     windlass_transport::install_crypto_provider();
-    let given = args::command().get_matches_from(switches::plain(args::command(), std::env::args_os()));
+    let given =
+        args::command().get_matches_from(switches::normalize_boolean_flags(args::command(), std::env::args_os()));
     let mut arguments = args::Arguments::from_arg_matches(&given).unwrap_or_else(|error| error.exit());
-    if args::mistakes_namespace(&given) {
+    if args::is_namespace_flag_misused(&given) {
         let words = "--namespace is the namespace of the Application: use --resource-namespace to select a resource by \
              its namespace";
         return failure::report(&failure::Failure::usage(words).into());
@@ -45,7 +46,7 @@ fn main() -> ExitCode {
     if arguments.global.token.is_none() {
         arguments.global.token = std::env::var("WINDLASS_AUTH_TOKEN").ok().filter(|token| !token.is_empty());
     }
-    argocd::take_variables(&mut arguments.global, |name| std::env::var(name).ok());
+    argocd::apply_argocd_variables(&mut arguments.global, |name| std::env::var(name).ok());
     // A hub creates its own async runtime.
     #[cfg(feature = "demo")]
     if let args::Command::DemoHub(options) = &arguments.command {

@@ -23,7 +23,7 @@ use crate::output::Output;
 pub(crate) struct Manifest {
     pub(crate) object: Value,
     /// The location as `file:line`, for error messages.
-    pub(crate) place: String,
+    pub(crate) location: String,
 }
 
 /// Specifies whether subdirectories are read.
@@ -35,7 +35,7 @@ pub(crate) enum Depth {
 
 /// The result of reading manifests: the valid objects, and an error message for each invalid file or document.
 #[derive(Debug, Default)]
-pub(crate) struct Read {
+pub(crate) struct ParsedManifests {
     /// The valid objects, in the order in which they were read.
     pub(crate) manifests: Vec<Manifest>,
     /// The error messages, each with its file and line.
@@ -46,8 +46,8 @@ pub(crate) struct Read {
 ///
 /// # Errors
 /// A path does not exist or cannot be read. Invalid content is not an error; it is reported in `problems`.
-pub(crate) fn read(paths: &[PathBuf], depth: Depth, output: &mut Output) -> Result<Read> {
-    let mut read = Read::default();
+pub(crate) fn read(paths: &[PathBuf], depth: Depth, output: &mut Output) -> Result<ParsedManifests> {
+    let mut read = ParsedManifests::default();
     for path in paths {
         if path.as_os_str() == "-" {
             let mut bytes = Vec::new();
@@ -71,7 +71,7 @@ pub(crate) fn read(paths: &[PathBuf], depth: Depth, output: &mut Output) -> Resu
     Ok(read)
 }
 
-fn parse(file: &str, bytes: &[u8], read: &mut Read, output: &mut Output) {
+fn parse(file: &str, bytes: &[u8], read: &mut ParsedManifests, output: &mut Output) {
     let options =
         yaml::Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::MergeInArgo, limits: Limits::default() };
     let documents = match yaml::values(bytes, &options) {
@@ -80,7 +80,7 @@ fn parse(file: &str, bytes: &[u8], read: &mut Read, output: &mut Output) {
     };
     for document in documents {
         for warning in &document.warnings {
-            output.say(format!("Warning: {file}:{}: {}", warning.line, warning.message));
+            output.print_message(format!("Warning: {file}:{}: {}", warning.line, warning.message));
         }
         let place = format!("{file}:{}", document.line);
         flatten(document.value, &place, read);
@@ -88,7 +88,7 @@ fn parse(file: &str, bytes: &[u8], read: &mut Read, output: &mut Output) {
 }
 
 /// Adds an object to the result, expanding a `List` into its items.
-fn flatten(object: Value, place: &str, read: &mut Read) {
+fn flatten(object: Value, place: &str, read: &mut ParsedManifests) {
     let kind = json::text(&object, &["kind"]);
     if kind.ends_with("List") && object.get("items").is_some_and(Value::is_array) {
         let mut object = object;
@@ -102,7 +102,7 @@ fn flatten(object: Value, place: &str, read: &mut Read) {
     if kind.is_empty() || json::text(&object, &["apiVersion"]).is_empty() {
         read.problems.push(format!("{place}: not a Kubernetes object: `apiVersion` and `kind` are required"));
     } else {
-        read.manifests.push(Manifest { object, place: place.to_owned() });
+        read.manifests.push(Manifest { object, location: place.to_owned() });
     }
 }
 
@@ -138,9 +138,9 @@ mod tests {
     use super::*;
     use crate::tests::captured;
 
-    fn read_text(text: &str) -> (Read, String) {
+    fn read_text(text: &str) -> (ParsedManifests, String) {
         let (mut output, _, talk) = captured();
-        let mut read = Read::default();
+        let mut read = ParsedManifests::default();
         parse("a.yaml", text.as_bytes(), &mut read, &mut output);
         (read, talk.text())
     }
@@ -151,7 +151,7 @@ mod tests {
         let (read, _) = read_text(text);
         let kinds: Vec<&str> = read.manifests.iter().map(|manifest| json::text(&manifest.object, &["kind"])).collect();
         assert_eq!(kinds, ["Namespace", "ConfigMap"]);
-        assert_eq!(read.manifests[0].place, "a.yaml:1");
+        assert_eq!(read.manifests[0].location, "a.yaml:1");
         assert!(read.problems.is_empty());
     }
 

@@ -92,7 +92,7 @@ impl Output {
     }
 
     /// Writes a message for the user to stderr.
-    pub(crate) fn say(&mut self, text: impl AsRef<str>) {
+    pub(crate) fn print_message(&mut self, text: impl AsRef<str>) {
         // A failed write to stderr does not fail the command.
         let _ = writeln!(self.err, "{}", text.as_ref());
     }
@@ -198,12 +198,12 @@ impl Output {
     }
 
     /// Returns whether the user can be prompted, which requires stdin and stderr to be terminals.
-    pub(crate) fn asks(&self) -> bool {
+    pub(crate) fn is_interactive(&self) -> bool {
         self.questions
     }
 
     /// Prints an input prompt if the session is interactive.
-    pub(crate) fn ask_for(&mut self, what: &str) {
+    pub(crate) fn prompt(&mut self, what: &str) {
         if self.questions {
             // The user can still type the input if the prompt cannot be written.
             let _ = write!(self.err, "{what}").and_then(|()| self.err.flush());

@@ -17,30 +17,30 @@ pub(crate) fn from_stdin(what: &str) -> Result<String> {
 }
 
 /// Prompts for a secret without echoing the input. Returns `None` if the session is not interactive.
-pub(crate) fn ask(output: &mut Output, what: &str) -> Result<Option<String>> {
-    if !output.asks() {
+pub(crate) fn prompt(output: &mut Output, what: &str) -> Result<Option<String>> {
+    if !output.is_interactive() {
         return Ok(None);
     }
-    output.ask_for(&format!("{what}: "));
-    let hidden = Hidden::start();
+    output.prompt(&format!("{what}: "));
+    let hidden = EchoGuard::start();
     let mut text = String::new();
     let read = io::stdin().lock().take(BYTES_MAX).read_line(&mut text);
     drop(hidden);
-    output.say("");
+    output.print_message("");
     read.with_context(|| format!("cannot read the {what}"))?;
     Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
 /// A guard that disables terminal echo until it is dropped.
-struct Hidden(bool);
+struct EchoGuard(bool);
 
-impl Hidden {
+impl EchoGuard {
     fn start() -> Self {
         Self(echo("-echo"))
     }
 }
 
-impl Drop for Hidden {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
         if self.0 {
             echo("echo");

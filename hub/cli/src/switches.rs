@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use clap::{ArgAction, Command};
 
 /// Rewrites the arguments for clap: for boolean flags, `--flag=true` becomes `--flag`, and `--flag=false` is removed.
-pub(crate) fn plain(command: Command, arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn normalize_boolean_flags(command: Command, arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut command = command;
     command.build();
     let mut at = &command;
@@ -46,8 +46,10 @@ mod tests {
 
     fn check(line: &str, expected: &str) {
         let given = line.split(' ').map(OsString::from);
-        let found: Vec<String> =
-            plain(Arguments::command(), given).into_iter().map(|it| it.into_string().unwrap()).collect();
+        let found: Vec<String> = normalize_boolean_flags(Arguments::command(), given)
+            .into_iter()
+            .map(|it| it.into_string().unwrap())
+            .collect();
         assert_eq!(found.join(" "), expected);
     }
 

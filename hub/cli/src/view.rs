@@ -125,7 +125,7 @@ pub(crate) fn app_row(app: &Value) -> Vec<String> {
 
 /// Counts the Applications whose health is Unknown because their cluster is disconnected, grouped by the condition
 /// message that reports it.
-pub(crate) fn silences(apps: &[Value]) -> BTreeMap<&str, usize> {
+pub(crate) fn disconnected_counts(apps: &[Value]) -> BTreeMap<&str, usize> {
     let mut silences = BTreeMap::new();
     for app in apps.iter().filter(|app| health(app) == "Unknown") {
         // The condition repeats the health message and adds how long the cluster has been disconnected.
@@ -454,7 +454,7 @@ mod tests {
         json::set(&mut silent, &["status", "conditions"], condition);
         let expected = BTreeMap::from([(format!("{silence}, 12 min"), 2)]);
         let apps = [silent.clone(), app(), silent];
-        let found = silences(&apps).into_iter().map(|(silence, count)| (silence.to_owned(), count));
+        let found = disconnected_counts(&apps).into_iter().map(|(silence, count)| (silence.to_owned(), count));
         assert_eq!(found.collect::<BTreeMap<String, usize>>(), expected);
     }
 

@@ -24,7 +24,7 @@ use std::{
 use serde_json::{Value, json};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, STATE_VERSION, State,
-    command::{Planned, ReceiptBatch, SessionChange, TargetChange, Write},
+    command::{PlannedChange, ReceiptBatch, SessionChange, TargetChange, Write},
     planner::{self, PlanLimits, Plans},
     windows::Calendar,
 };
@@ -150,7 +150,7 @@ impl Fleet {
         self.create(ObjectKey::new(Kind::Application, "argocd", name.as_str()), &name, &body);
     }
 
-    fn change(&self, member: usize, content: &str) -> Option<Planned> {
+    fn change(&self, member: usize, content: &str) -> Option<PlannedChange> {
         let record = self.state.object(&ObjectKey::application(&name(member)))?;
         let change = TargetChange {
             application: name(member),
@@ -164,7 +164,7 @@ impl Fleet {
             source_type: "Directory".to_owned(),
             images: Vec::new(),
         };
-        planner::news(&self.state, record, change)
+        planner::change_to_propose(&self.state, record, change)
     }
 
     /// Plans a commit for these members and starts its Rollout. Returns the total time for planning and applying.

@@ -25,7 +25,7 @@ mod writes;
 pub use self::{
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},
-    objects::{Guarded, Verb, qualified},
+    objects::{Authorizer, Verb, qualified},
     policy::Policy,
     rights::Rights,
 };

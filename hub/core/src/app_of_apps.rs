@@ -49,14 +49,14 @@ pub struct ParentRecord {
 
 /// Whether the hub, the agent or both apply the manifests of an Application whose destination is `in-cluster`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Shares {
+pub struct ApplyTargets {
     /// Whether any manifest is applied to the hub's own API.
     pub hub: bool,
     /// Whether any manifest is applied by the agent.
     pub agent: bool,
 }
 
-impl Shares {
+impl ApplyTargets {
     /// Classifies `manifests`. `namespace` is the default for those without a namespace.
     #[must_use]
     pub fn of(manifests: &[Value], namespace: &str) -> Self {
@@ -194,11 +194,11 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
 /// Returns the glob patterns in a project's [`CHILD_PROJECTS`] annotation.
 #[must_use]
 pub fn child_projects(state: &State, project: &str) -> Vec<String> {
-    listed(state, project, CHILD_PROJECTS)
+    annotation_patterns(state, project, CHILD_PROJECTS)
 }
 
 /// Returns the comma-separated glob patterns in an annotation of a project.
-pub(crate) fn listed(state: &State, project: &str, annotation: &str) -> Vec<String> {
+pub(crate) fn annotation_patterns(state: &State, project: &str, annotation: &str) -> Vec<String> {
     let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project);
     let Some(record) = state.object(&key).filter(|record| record.body.contains(annotation)) else {
         return Vec::new();
@@ -217,7 +217,7 @@ mod tests {
     use windlass_protocol::json;
 
     use super::*;
-    use crate::access::hub_objects::{NotAllowed, authorize, managed_settings};
+    use crate::access::hub_objects::{HubObjectDenied, authorize, managed_settings};
 
     fn state(objects: &[Value]) -> State {
         let mut state = State::default();
@@ -260,7 +260,7 @@ mod tests {
         })
     }
 
-    fn check(state: &State, parent: &str, object: &Value) -> Result<(), NotAllowed> {
+    fn check(state: &State, parent: &str, object: &Value) -> Result<(), HubObjectDenied> {
         let kind = Kind::of(manifest::api_version(object), manifest::kind(object)).unwrap();
         let key = ObjectKey::new(kind, CONTROL_NAMESPACE, manifest::name(object));
         authorize(state, &NamespacedName::new(CONTROL_NAMESPACE, parent), &key, object)
@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn the_hubs_api_needs_no_agent() {
-        use crate::planner::{Applications, Observed, Prepared};
+        use crate::planner::{Applications, PreparedApplication, RenderedSources};
 
         let mut top = application("top", "default", "");
         json::set(&mut top, &["spec", "source"], json!({"repoURL": "https://git/x", "path": "apps"}));
@@ -387,8 +387,8 @@ mod tests {
         let name = NamespacedName::new(CONTROL_NAMESPACE, "top");
         let record = state.object(&ObjectKey::application(&name)).unwrap();
         for (shares, cluster, condition) in [
-            (Shares { hub: true, agent: false }, Some(CLUSTER), None),
-            (Shares { hub: false, agent: true }, None, Some("InvalidSpecError")),
+            (ApplyTargets { hub: true, agent: false }, Some(CLUSTER), None),
+            (ApplyTargets { hub: false, agent: true }, None, Some("InvalidSpecError")),
         ] {
             let Prepared::Render(render) = Applications::new(&state).prepare(&name, record) else { panic!("blocked") };
             let bundle = windlass_protocol::message::BundleRef {
@@ -397,7 +397,7 @@ mod tests {
             };
             let source_type = "Directory".to_owned();
             let (images, kinds, warnings) = (Vec::new(), Vec::new(), Vec::new());
-            let change = render.finish(Ok(Observed { bundle, source_type, images, kinds, shares, warnings }));
+            let change = render.finish(Ok(RenderedSources { bundle, source_type, images, kinds, shares, warnings }));
             assert_eq!(change.cluster.as_deref(), cluster);
             assert_eq!(change.target.is_some(), condition.is_none());
             assert_eq!(change.conditions.first().map(|condition| condition.kind.as_str()), condition);

@@ -38,9 +38,9 @@ use crate::{
         TargetChange,
     },
     effect::Effect,
-    gating::Governed,
+    gating::PolicyIndex,
     state::{ObjectKey, State},
-    status::operation::Reported,
+    status::operation::OperationUpdate,
 };
 
 /// The maximum amount by which one tick advances `state.now`. The limit keeps a leader whose process was suspended from
@@ -59,7 +59,7 @@ pub struct Applied {
 impl State {
     /// Applies one committed envelope.
     pub fn apply(&mut self, envelope: &Envelope) -> Applied {
-        if let Some(result) = self.answered(envelope) {
+        if let Some(result) = self.remembered_result(envelope) {
             return Applied { result, effects: Vec::new() };
         }
         let mut transaction = Transaction::new(self, envelope.proposed_at);
@@ -74,7 +74,7 @@ impl State {
         self.meta.applied += 1;
         // Ticks are never retried, so remembering their request IDs would only waste memory.
         if !matches!(envelope.command, Command::Tick { .. }) {
-            self.remember(envelope, &result);
+            self.remember_result(envelope, &result);
         }
         Applied { result, effects }
     }
@@ -90,7 +90,7 @@ struct Transaction {
     /// Applications whose status must be recomputed.
     dirty_applications: BTreeSet<NamespacedName>,
     /// New operation reports from agents, which are written to the Application's status at the end of the envelope.
-    reported: BTreeMap<NamespacedName, Vec<Reported>>,
+    reported: BTreeMap<NamespacedName, Vec<OperationUpdate>>,
     /// Planner results, which are written to the Application's status at the end of the envelope.
     planned: BTreeMap<NamespacedName, TargetChange>,
     /// The new generation of the desired state for each cluster whose agent must be notified, by cluster UID.
@@ -102,9 +102,9 @@ struct Transaction {
     /// Gated Rollouts that must be evaluated again, because they may be able to proceed.
     dirty_gates: BTreeSet<NamespacedName>,
     /// UIDs of the clusters whose agents need updated rules, such as the checks to run.
-    ruled: BTreeSet<String>,
+    clusters_with_new_rules: BTreeSet<String>,
     /// A cache of which Applications follow a rollout policy. It is filled on first use.
-    governed: Option<Arc<Governed>>,
+    governed: Option<Arc<PolicyIndex>>,
     /// The user or component that sent the command.
     subject: String,
     /// Objects whose computed status has changed although their stored JSON has not. The next [`Self::put`] gives them
@@ -113,7 +113,7 @@ struct Transaction {
     /// New objects whose watch event is delayed until they are complete.
     unfinished: BTreeSet<ObjectKey>,
     /// Whether the command is a write by one of the hub's own tasks, which are denied some writes that users may make.
-    guarded: bool,
+    is_hub_write: bool,
 }
 
 impl Transaction {
@@ -132,12 +132,12 @@ impl Transaction {
             dirty_clusters: BTreeSet::new(),
             dirty_rollouts: BTreeSet::new(),
             dirty_gates: BTreeSet::new(),
-            ruled: BTreeSet::new(),
+            clusters_with_new_rules: BTreeSet::new(),
             governed: None,
             subject: String::new(),
             touched: BTreeSet::new(),
             unfinished: BTreeSet::new(),
-            guarded: false,
+            is_hub_write: false,
         }
     }
 
@@ -153,18 +153,18 @@ impl Transaction {
             self.check(precondition)?;
         }
         let by_hub = envelope.subject == "hub" || envelope.subject.starts_with("hub:");
-        self.guarded = by_hub && matches!(envelope.command, Command::Write { .. });
+        self.is_hub_write = by_hub && matches!(envelope.command, Command::Write { .. });
         if let Command::Clock { node } = envelope.command {
             self.note_clock(node, envelope.proposed_at);
         }
         self.subject.clone_from(&envelope.subject);
-        self.record_deeds(envelope);
+        self.audit_command(envelope);
         let mut reply = self.command(&envelope.command, &envelope.subject)?;
         self.settle();
         let epoch = self.state.meta.epoch;
         let desired = std::mem::take(&mut self.desired).into_iter();
         self.effects.extend(desired.map(|(cluster, generation)| Effect::Desired { cluster, epoch, generation }));
-        let clusters = std::mem::take(&mut self.ruled);
+        let clusters = std::mem::take(&mut self.clusters_with_new_rules);
         self.effects.extend((!clusters.is_empty()).then_some(Effect::Rules { clusters }));
         reply.revision = self.state.meta.revision;
         reply.bodies = self.state.bodies(&envelope.command);
@@ -183,7 +183,7 @@ impl Transaction {
                 self.end_holds();
                 self.forget_plans();
                 self.forget_records();
-                self.pass_gates(elapsed);
+                self.tick_rollouts(elapsed);
                 Ok(Reply::default())
             }
             Command::RaiseVersion { version } => self.raise_version(*version).map(done),
@@ -210,7 +210,7 @@ impl Transaction {
                 self.receipts(cluster, *incarnation, *up_to, receipts).map(done)
             }
             Command::Withdraw { set, set_uid, parts, part, total, changes } => {
-                let scope = applications::sets::Scope { parts, part: *part, total: *total };
+                let scope = applications::sets::WithdrawalScope { parts, part: *part, total: *total };
                 self.withdraw(set, set_uid, &scope, changes).map(done)
             }
             Command::Undelete { set, set_uid, applications, rollout, rollout_uid } => {
@@ -337,7 +337,7 @@ impl Transaction {
     /// Evaluates the Rollouts and recomputes the statuses that this envelope has marked as changed.
     fn settle(&mut self) {
         while let Some(rollout) = self.dirty_gates.pop_first() {
-            self.weigh(&rollout);
+            self.evaluate_rollout(&rollout);
         }
         for application in std::mem::take(&mut self.dirty_applications) {
             self.settle_application(&application);

@@ -34,26 +34,26 @@ const TEXT_CHARS_MAX: usize = 1_000;
 
 /// An audit event: an action that a user, Application or agent performed or was denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deed {
+pub struct AuditEvent {
     pub subject: String,
     pub address: String,
     pub verb: String,
     pub object: String,
-    pub verdict: Verdict,
+    pub verdict: AuditOutcome,
     /// The changed fields if the action was allowed, or the missing permission if it was denied.
     pub detail: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum AuditOutcome {
     Allowed,
     Denied,
 }
 
-impl Deed {
+impl AuditEvent {
     /// Replaces control characters and truncates long fields, so that many events fit into one command.
     #[must_use]
-    pub fn bounded(mut self) -> Self {
+    pub fn sanitized(mut self) -> Self {
         for text in [&mut self.subject, &mut self.address, &mut self.verb, &mut self.object, &mut self.detail] {
             let more = text.chars().nth(TEXT_CHARS_MAX).map(|_| '…');
             *text =
@@ -62,8 +62,8 @@ impl Deed {
         self
     }
 
-    pub(crate) fn at(self, at: Millis) -> Decision {
-        let Self { subject, address, verb, object, verdict, detail } = self.bounded();
+    pub(crate) fn into_record(self, at: Millis) -> Decision {
+        let Self { subject, address, verb, object, verdict, detail } = self.sanitized();
         let (verdict, reason, changed) = match verdict {
             Verdict::Allowed => ("allowed", String::new(), detail),
             Verdict::Denied => ("denied", detail, String::new()),
@@ -122,11 +122,11 @@ pub(crate) fn retention(state: &State) -> usize {
 
 /// Returns the audit events for an envelope that is about to be applied. The hub's own follow-up commands are not
 /// audited, except for deletions and moves by ApplicationSets.
-pub(crate) fn deeds(state: &State, envelope: &Envelope) -> Vec<Deed> {
+pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent> {
     let Envelope { subject, source, command, .. } = envelope;
     let deed = |(verb, object, detail): (&str, String, String)| {
         let (subject, address, verb) = (subject.clone(), source.clone(), verb.to_owned());
-        Deed { subject, address, verb, object, verdict: Verdict::Allowed, detail }
+        AuditEvent { subject, address, verb, object, verdict: Verdict::Allowed, detail }
     };
     let is_asked = subject.starts_with("user:") || subject.starts_with("application:");
     let plain = |verb, object: &str| (verb, object.to_owned(), String::new());
@@ -138,14 +138,14 @@ pub(crate) fn deeds(state: &State, envelope: &Envelope) -> Vec<Deed> {
         }
         Command::AdmitHub { hub, .. } => plain("join", &format!("hub {}", hub.name)),
         Command::Withdraw { set, changes, .. } => {
-            ("withdraw", set.to_string(), listed(changes.iter().map(|one| one.name.clone())))
+            ("withdraw", set.to_string(), join_details(changes.iter().map(|one| one.name.clone())))
         }
         _ if !is_asked => return Vec::new(),
         Command::Write { writes } => {
-            return writes.iter().filter_map(|write| written(state, write)).map(deed).collect();
+            return writes.iter().filter_map(|write| describe_write(state, write)).map(deed).collect();
         }
         Command::Undelete { set, applications, .. } => {
-            ("undelete", set.to_string(), listed(applications.iter().map(|one| one.name.clone())))
+            ("undelete", set.to_string(), join_details(applications.iter().map(|one| one.name.clone())))
         }
         Command::AddToken { cluster, .. } => plain("create-token", &format!("Cluster {cluster}")),
         Command::AddHubToken { .. } => plain("create-token", "hubs"),
@@ -159,21 +159,21 @@ pub(crate) fn deeds(state: &State, envelope: &Envelope) -> Vec<Deed> {
 }
 
 /// Returns the verb, the object and a description of the changes for a write, or `None` if it changes nothing.
-fn written(state: &State, write: &Write) -> Option<(&'static str, String, String)> {
+fn describe_write(state: &State, write: &Write) -> Option<(&'static str, String, String)> {
     let key = write.key();
     let read = |body: &str| serde_json::from_str::<Value>(body).unwrap_or_default();
     let (verb, detail) = match write {
-        Write::Create { body, .. } if gives_rights(key) => {
+        Write::Create { body, .. } if affects_access(key) => {
             let (nothing, new) = (json!({"spec": {}}), read(body));
             let changes = changes::of_write(Part::Main, &nothing, &new);
             let is_shown =
                 |change: &&FieldChange<'_>| matches!(change.path.as_slice(), ["data" | "spec", ..] | [_, "labels", ..]);
-            ("create", listed(changes.iter().filter(is_shown).map(|change| told(key, change))))
+            ("create", join_details(changes.iter().filter(is_shown).map(|change| describe_change(key, change))))
         }
         Write::Create { body, .. } if key.kind == Kind::Application => {
             let new = read(body);
             let said = |field| Some(format!("spec.{field}: {}", json::at(&new, &["spec", field])?));
-            ("create", listed(["project", "destination"].into_iter().filter_map(said)))
+            ("create", join_details(["project", "destination"].into_iter().filter_map(said)))
         }
         Write::Create { body, .. } if body.contains(TOKEN_IDS_ANNOTATION) => ("create", tokens(&read(body))),
         Write::Create { .. } => ("create", String::new()),
@@ -190,7 +190,7 @@ fn written(state: &State, write: &Write) -> Option<(&'static str, String, String
                 .filter(|change| change.path.last() != Some(&"kubectl.kubernetes.io/last-applied-configuration"));
             let holder =
                 manifest::annotation(&new, TOKEN_HOLDER_ANNOTATION).map(|holder| format!("tokens of {holder}"));
-            let fields = holder.into_iter().chain(shown.map(|change| told(key, change)));
+            let fields = holder.into_iter().chain(shown.map(|change| describe_change(key, change)));
             let fields = fields.chain(sealed.as_ref().map(|_| "data".to_owned()));
             let verb = match new.pointer("/operation/sync").filter(|_| is_sync) {
                 Some(sync) if is_rollback(&old, sync) => "rollback",
@@ -198,14 +198,14 @@ fn written(state: &State, write: &Write) -> Option<(&'static str, String, String
                 None => "update",
             };
             let target = ApplicationStatus::of(&old).sync().revision();
-            (verb, listed(fields.chain((is_sync && !target.is_empty()).then(|| format!("Git was at {target}")))))
+            (verb, join_details(fields.chain((is_sync && !target.is_empty()).then(|| format!("Git was at {target}")))))
         }
     };
     Some((verb, key.to_string(), detail))
 }
 
 /// Returns whether an object affects access control: an AppProject, a Cluster, `argocd-cm` or the RBAC ConfigMap.
-fn gives_rights(key: &ObjectKey) -> bool {
+fn affects_access(key: &ObjectKey) -> bool {
     matches!(key.kind, Kind::AppProject | Kind::Cluster)
         || key.kind == Kind::ConfigMap && [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].contains(&key.name.name.as_str())
 }
@@ -217,16 +217,18 @@ fn tokens(secret: &Value) -> String {
     format!("tokens of {holder}: {ids}")
 }
 
-fn told(key: &ObjectKey, FieldChange { path, old, new }: &FieldChange<'_>) -> String {
+fn describe_change(key: &ObjectKey, FieldChange { path, old, new }: &FieldChange<'_>) -> String {
     let field = path.join(".");
     match (key.kind, path.as_slice()) {
         (Kind::Secret, ["metadata", "annotations", TOKEN_IDS_ANNOTATION]) => format!("{field}: {old} -> {new}"),
         (Kind::Secret, _) => field,
-        (Kind::ConfigMap, ["data", _]) if key.name.name == POLICY_CONFIG_MAP => format!("{field}: {}", lines(old, new)),
+        (Kind::ConfigMap, ["data", _]) if key.name.name == POLICY_CONFIG_MAP => {
+            format!("{field}: {}", diff_lines(old, new))
+        }
         (Kind::ConfigMap, ["data", name]) if key.name.name == SETTINGS_CONFIG_MAP && is_of_account(name) => {
             format!("{field}: {old} -> {new}")
         }
-        (Kind::AppProject, ["spec", "roles" | "sourceNamespaces"]) => format!("{field}: {}", lines(old, new)),
+        (Kind::AppProject, ["spec", "roles" | "sourceNamespaces"]) => format!("{field}: {}", diff_lines(old, new)),
         (_, ["operation"]) if new.is_object() => {
             let said = |name: &str| json::at(new, &["sync", name]).map(|value| format!(" {name}={value}"));
             field
@@ -259,7 +261,7 @@ fn is_of_account(key: &str) -> bool {
 }
 
 /// Returns a line diff of all strings in two values, with added lines as `+[line]` and removed lines as `-[line]`.
-fn lines(old: &Value, new: &Value) -> String {
+fn diff_lines(old: &Value, new: &Value) -> String {
     let [old, new] = [old, new].map(|value| {
         let (mut lines, mut rest) = (std::collections::BTreeSet::new(), vec![value]);
         while let Some(value) = rest.pop() {
@@ -288,7 +290,7 @@ fn lines(old: &Value, new: &Value) -> String {
     came.chain(old.difference(&new).map(|line| format!("-[{line}]"))).collect::<Vec<_>>().join(" ")
 }
 
-fn listed(parts: impl Iterator<Item = String>) -> String {
+fn join_details(parts: impl Iterator<Item = String>) -> String {
     parts.take(TEXT_CHARS_MAX).collect::<Vec<_>>().join("; ")
 }
 

@@ -67,14 +67,14 @@ impl Budget {
 
 /// The deletion safeguard settings of one ApplicationSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allowance {
+pub struct SafeguardSettings {
     /// The number of Applications that may be deleted or moved without an approval.
     pub budget: Budget,
     /// How long a deleted Application keeps its resources, so that the deletion can be undone.
     pub hold: Millis,
 }
 
-impl Allowance {
+impl SafeguardSettings {
     /// Reads the settings from the ApplicationSet's annotations, then from `argocd-cm`. The defaults are 10% and 5
     /// minutes.
     #[must_use]
@@ -156,7 +156,7 @@ fn place_of(value: &Value) -> (Value, String) {
 
 /// Returns whether an update changes an Application's destination or project.
 #[must_use]
-pub fn moves(old: &Value, new: &Value) -> bool {
+pub fn changes_placement(old: &Value, new: &Value) -> bool {
     place_of(old) != place_of(new)
 }
 
@@ -171,7 +171,7 @@ pub fn is_undeleted(record: &ObjectRecord) -> bool {
 
 /// Whether a deletion or move takes an Application out of its cluster and out of its project.
 #[derive(Clone, Copy, Debug)]
-struct Leaves {
+struct Departure {
     cluster: bool,
     project: bool,
 }
@@ -179,18 +179,18 @@ struct Leaves {
 /// Returns the reasons why `changes` need an approval, or an empty list if they do not. `total` is the number of
 /// deployed Applications in these changes and in the later parts of the same run.
 #[must_use]
-pub fn objections(
+pub fn approval_reasons(
     state: &State,
     key: &ObjectKey,
     set: &ObjectRecord,
     changes: &[Withdrawal],
     total: u64,
 ) -> Vec<String> {
-    let budget = Allowance::of(state, &set.value()).budget;
+    let budget = SafeguardSettings::of(state, &set.value()).budget;
     let namespace = key.name.namespace.as_str();
     let owned = state.objects(Kind::Application, Some(namespace));
     let owned = owned.filter(|(_, record)| !record.deleting && record.owners.contains(&set.uid)).count() as u64;
-    let leaving = leaving(state, namespace, changes);
+    let leaving = departing_applications(state, namespace, changes);
     let count = total.max(leaving.len() as u64);
     let mut objections = Vec::new();
     let (spent, removed) =
@@ -204,7 +204,7 @@ pub fn objections(
         objections.push("no Application of the set would be left".to_owned());
     }
     if budget != Budget::Unlimited {
-        objections.extend(emptied(state, &leaving));
+        objections.extend(emptied_scopes(state, &leaving));
     }
     objections
 }
@@ -222,7 +222,11 @@ pub(crate) fn pause(state: &State, set: &ObjectKey, changes: &[Withdrawal]) -> O
 
 /// Returns the deployed Applications among `changes`. An Application without an assignment has no resources to lose,
 /// because its cluster is gone or its spec was never valid.
-fn leaving(state: &State, namespace: &str, changes: &[Withdrawal]) -> BTreeMap<NamespacedName, Leaves> {
+fn departing_applications(
+    state: &State,
+    namespace: &str,
+    changes: &[Withdrawal],
+) -> BTreeMap<NamespacedName, Departure> {
     let mut leaving = BTreeMap::new();
     for change in changes {
         let name = NamespacedName::new(namespace, change.name.as_str());
@@ -230,12 +234,12 @@ fn leaving(state: &State, namespace: &str, changes: &[Withdrawal]) -> BTreeMap<N
             continue;
         }
         let leaves = match change.body.as_deref().map(place) {
-            None => Leaves { cluster: true, project: true },
+            None => Departure { cluster: true, project: true },
             Some((destination, project)) => {
                 let old = state.object(&ObjectKey::application(&name));
                 let (was, before) = place_of(&old.map(|record| record.value()).unwrap_or_default());
                 let differs = |field: &str| json::text(&was, &[field]) != json::text(&destination, &[field]);
-                Leaves { cluster: differs("name") || differs("server"), project: before != project }
+                Departure { cluster: differs("name") || differs("server"), project: before != project }
             }
         };
         leaving.insert(name, leaves);
@@ -244,7 +248,7 @@ fn leaving(state: &State, namespace: &str, changes: &[Withdrawal]) -> BTreeMap<N
 }
 
 /// Returns a message for each cluster and project that would be left without any Application.
-fn emptied(state: &State, leaving: &BTreeMap<NamespacedName, Leaves>) -> Vec<String> {
+fn emptied_scopes(state: &State, leaving: &BTreeMap<NamespacedName, Departure>) -> Vec<String> {
     let (mut clusters, mut projects) = (BTreeSet::new(), BTreeSet::new());
     for (name, leaves) in leaving {
         let Some(record) = state.assignment(name) else { continue };
@@ -263,7 +267,7 @@ fn emptied(state: &State, leaving: &BTreeMap<NamespacedName, Leaves>) -> Vec<Str
         if state.object(&key).is_none_or(|object| object.deleting) {
             continue;
         }
-        let leaves = leaving.get(name).copied().unwrap_or(Leaves { cluster: false, project: false });
+        let leaves = leaving.get(name).copied().unwrap_or(Departure { cluster: false, project: false });
         if !leaves.cluster {
             clusters.remove(cluster);
         }
@@ -275,11 +279,11 @@ fn emptied(state: &State, leaving: &BTreeMap<NamespacedName, Leaves>) -> Vec<Str
     let clusters =
         clusters.into_iter().map(|uid| format!("cluster {} would be left without any Application", name(uid)));
     let projects = projects.into_iter().map(|name| format!("project {name} would be left without any Application"));
-    clusters.chain(projects).take(OBJECTIONS_MAX).collect()
+    clusters.chain(projects).take(NAMED_SCOPES_MAX).collect()
 }
 
 /// The maximum number of clusters and projects that the message names.
-const OBJECTIONS_MAX: usize = 10;
+const NAMED_SCOPES_MAX: usize = 10;
 
 #[cfg(test)]
 mod tests {

@@ -13,7 +13,7 @@ use windlass_protocol::{
 };
 
 use crate::{
-    audit::Deed,
+    audit::AuditEvent,
     gating::Opening,
     planner::Repetition,
     state::{GroupKey, HeldKeys, HubRecord, ObjectKey, Owner, TriedRecord, TrustRecord},
@@ -262,7 +262,7 @@ pub enum Command {
         /// The zero-based index of this part.
         part: u32,
         /// The planned changes, at most [`ENVELOPE_OBJECTS_MAX`].
-        changes: Vec<Planned>,
+        changes: Vec<PlannedChange>,
     },
     /// Activates the planned changes for the Applications of one owner. Applications whose manifests changed become the
     /// members of one Rollout.
@@ -279,7 +279,7 @@ pub enum Command {
         /// The number of parts that were staged for this plan.
         parts: u32,
         /// The changes that were not staged in a part, at most [`ENVELOPE_OBJECTS_MAX`].
-        changes: Vec<Planned>,
+        changes: Vec<PlannedChange>,
     },
     /// Applies the next staged part of an activated plan.
     Proceed {
@@ -297,7 +297,7 @@ pub enum Command {
     /// Marks clusters as unreachable or as reachable again. Each change is accepted or rejected independently.
     Silence {
         /// The changes, at most [`ENVELOPE_OBJECTS_MAX`].
-        changes: Vec<Silence>,
+        changes: Vec<ReachabilityChange>,
     },
     /// Reports a hub's wall-clock time, which is the envelope's `proposed_at`, so that clock skew can be detected.
     Clock {
@@ -330,7 +330,7 @@ pub enum Command {
     /// is skipped.
     Reseal {
         /// The re-encrypted Secrets, at most [`ENVELOPE_OBJECTS_MAX`].
-        secrets: Vec<Resealed>,
+        secrets: Vec<ReencryptedSecret>,
     },
     /// Records when the window of a Rollout's current step is open. The leader computes this, because hubs may have
     /// different time zone data.
@@ -350,19 +350,19 @@ pub enum Command {
     /// the completed revision has changed in the meantime.
     Join {
         /// The new Applications with their bundles, at most [`ENVELOPE_OBJECTS_MAX`].
-        joined: Vec<Joined>,
+        joined: Vec<InitialBundle>,
     },
     /// Appends audit records for actions that change no other state: denied requests, reads of Secrets and requests to
     /// agents.
     Audit {
         /// The audit events, at most [`ENVELOPE_OBJECTS_MAX`].
-        deeds: Vec<Deed>,
+        deeds: Vec<AuditEvent>,
     },
     /// Records whether pending bundles repeat changes that were rolled back. The planner computes this, because the
     /// state contains only the digests of bundles.
     Compared {
         /// The comparison results, at most [`ENVELOPE_OBJECTS_MAX`].
-        compared: Vec<Compared>,
+        compared: Vec<RepetitionResult>,
     },
     /// Records the results of rendering Applications again after the state version was raised.
     Rerendered {
@@ -425,7 +425,7 @@ impl Command {
 
 /// The result of checking whether an Application's pending bundle repeats the changes of a failed one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Compared {
+pub struct RepetitionResult {
     pub application: NamespacedName,
     pub candidate: Digest,
     pub repetition: Repetition,
@@ -433,7 +433,7 @@ pub struct Compared {
 
 /// The bundle that a new Application runs while the newest revision waits for its rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joined {
+pub struct InitialBundle {
     pub application: NamespacedName,
     pub uid: String,
     pub bundle: BundleRef,
@@ -455,7 +455,7 @@ pub struct KeyChange {
 
 /// The data of a Secret, re-encrypted with another operator key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resealed {
+pub struct ReencryptedSecret {
     pub key: ObjectKey,
     pub uid: String,
     /// The resource version of the Secret whose data was re-encrypted.
@@ -485,7 +485,7 @@ pub struct Undeletion {
 
 /// A change in whether a cluster's agent is reachable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Silence {
+pub enum ReachabilityChange {
     /// The agent has been disconnected for longer than the timeout.
     Begins {
         /// The UID of the Cluster.
@@ -629,7 +629,7 @@ pub struct TargetChange {
 
 /// A [`TargetChange`] with the state that it was computed from. If that state has changed, only this change is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Planned {
+pub struct PlannedChange {
     /// The Application's `metadata.generation` at planning time.
     pub generation: u64,
     /// The digest of the Application's target bundle at planning time, or `None` if it had none.

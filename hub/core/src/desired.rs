@@ -23,7 +23,7 @@ pub fn delta(state: &State, cluster: &str, epoch: Epoch, generation: Generation)
 /// Returns the same as [`delta`], except that a full state also includes the assignments that are being deleted. It is
 /// for agents with [`windlass_protocol::message::ENDED_CAPABILITY`].
 #[must_use]
-pub fn recalling(state: &State, cluster: &str, epoch: Epoch, generation: Generation) -> Vec<Delta> {
+pub fn delta_with_deletions(state: &State, cluster: &str, epoch: Epoch, generation: Generation) -> Vec<Delta> {
     parts(state, cluster, (epoch, generation), true)
 }
 

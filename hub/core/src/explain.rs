@@ -15,8 +15,8 @@ use windlass_protocol::{
 };
 
 use crate::{
-    gating::{StepRules, Verdict},
-    state::{GatesRecord, Held, MemberState, Owner, RolloutRecord, Stage, State, TriedOutcome, Wait},
+    gating::{CheckOutcome, StepRules},
+    state::{BlockedCommit, GatesRecord, MemberState, Owner, RolloutRecord, Stage, State, TriedOutcome, Wait},
     windows::{self, Moment},
     wording,
 };
@@ -124,7 +124,7 @@ pub struct MemberReport {
     pub cluster: String,
     /// The name of the Application's step.
     pub step: String,
-    pub state: Place,
+    pub state: MemberProgress,
     /// Whether `windlass rollout skip` would continue without this Application.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
@@ -134,7 +134,7 @@ pub struct MemberReport {
 
 /// The state of an Application in a Rollout. Applications are listed in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub enum Place {
+pub enum MemberProgress {
     Failed,
     Progressing,
     Unreachable,
@@ -167,11 +167,11 @@ pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Opti
         own: state.wait(name),
         exits: exits.into_iter().filter(|_| moves).fold(Wait::default(), offer),
         stuck: gates
-            .filter(|_| state.is_of_use(name, Decision::Skip))
+            .filter(|_| state.is_effective(name, Decision::Skip))
             .into_iter()
             .flat_map(|gates| state.stuck(name, gates, rollout))
             .collect(),
-        held: state.held().remove(name),
+        held: state.blocked_commits().remove(name),
         moment,
         has_windows,
     };
@@ -192,7 +192,7 @@ pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Opti
         members,
         more,
         checks: explainer.checks(),
-        decisions: Decision::ALL.into_iter().filter(|decision| state.is_of_use(name, *decision)).collect(),
+        decisions: Decision::ALL.into_iter().filter(|decision| state.is_effective(name, *decision)).collect(),
         held: explainer.held.map(|held| held.revision).or(unreadable),
     })
 }
@@ -208,7 +208,7 @@ struct Explainer<'a> {
     /// Applications.
     exits: Wait,
     stuck: BTreeSet<&'a NamespacedName>,
-    held: Option<Held>,
+    held: Option<BlockedCommit>,
     moment: Moment<'a>,
     /// Whether any project has sync windows. If none has, the lookup is skipped for each member.
     has_windows: bool,

@@ -24,10 +24,10 @@ pub(crate) use self::governed::obstacle_of_set;
 use self::spec::ALL;
 pub use self::{
     advice::{Advice, Topic},
-    checks::{CheckRules, Verdict},
-    governed::Governed,
+    checks::{CheckOutcome, CheckRules},
+    governed::PolicyIndex,
     lead::lead,
-    reach::{Extent, Reach},
+    reach::{BlastRadius, FleetShare},
     rolling::Rolling,
     window::Opening,
 };
@@ -58,7 +58,7 @@ pub struct StepRules {
     /// Whether the step continues without members whose agent is unreachable. They get the change when it reconnects.
     pub skips_unreachable: bool,
     /// The action to take when more than `max_failures` members fail.
-    pub failure: Failure,
+    pub failure: FailureAction,
     /// The reason why the rollout stops at this step until a user intervenes, or empty if it does not.
     pub blocked_by: String,
     /// The metric and HTTP checks that must pass during the soak, in addition to health.
@@ -67,7 +67,7 @@ pub struct StepRules {
 
 /// The action to take when too many members of a step fail. This enum is stored, so only append variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Failure {
+pub enum FailureAction {
     /// Pause the rollout until a user intervenes.
     Pause,
     /// Roll back every Application that the rollout has updated.
@@ -79,13 +79,13 @@ pub enum Failure {
 /// A parsed and validated RolloutPolicy.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
-    steps: Vec<Step>,
+    steps: Vec<ParsedStep>,
     /// Whether the steps come from an ApplicationSet's RollingSync, where percentages include unchanged Applications.
     is_rolling: bool,
 }
 
 #[derive(Clone, Debug)]
-struct Step {
+struct ParsedStep {
     clusters: Option<LabelSelector>,
     applications: Option<LabelSelector>,
     group_by: String,
@@ -97,34 +97,34 @@ struct Step {
 
 /// The properties of an Application that determine its rollout step.
 #[derive(Clone, Copy, Debug)]
-pub struct Member<'a> {
+pub struct StepCandidate<'a> {
     pub cluster: &'a BTreeMap<String, String>,
     pub application: &'a BTreeMap<String, String>,
     /// Whether the Application is healthy now. Healthy members are preferred as canaries.
     pub is_healthy: bool,
-    pub role: Role<'a>,
+    pub role: MemberRole<'a>,
 }
 
 /// The part that an Application plays in a Rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role<'a> {
+pub enum MemberRole<'a> {
     /// The Application gets new manifests.
     Changes,
     /// The Application has failed at its current revision, and must become healthy before others are updated.
-    Doubtful,
+    MustRecover,
     /// The Application's newest revision was rolled back, for this reason. Later steps are blocked.
-    Held(&'a str),
+    RolledBack(&'a str),
     /// The Application cannot get the change, for this reason. Its step blocks the rollout if most of the step's
     /// Applications cannot.
     Missing(&'a str),
 }
 
-impl<'a> Role<'a> {
+impl<'a> MemberRole<'a> {
     /// Returns the reason why the Application is excluded from the Rollout, if it is.
     const fn absence(self) -> Option<&'a str> {
         match self {
-            Self::Changes | Self::Doubtful => None,
-            Self::Held(why) | Self::Missing(why) => Some(why),
+            Self::Changes | Self::MustRecover => None,
+            Self::RolledBack(why) | Self::Missing(why) => Some(why),
         }
     }
 }
@@ -146,12 +146,12 @@ impl Policy {
             blocked_by: String::new(),
             checks: Vec::new(),
         };
-        Self { steps: vec![Step::of_all(rules)], is_rolling: false }
+        Self { steps: vec![ParsedStep::of_all(rules)], is_rolling: false }
     }
 
     /// Returns whether every step updates its members automatically, which a step with `maxUpdate: 0` does not.
     #[must_use]
-    pub fn releases_by_itself(&self) -> bool {
+    pub fn updates_automatically(&self) -> bool {
         self.steps.iter().all(|step| step.max_update.is_none_or(|most| most.of(1) > 0))
     }
 
@@ -162,7 +162,7 @@ impl Policy {
     #[must_use]
     pub fn cohorts(
         &self,
-        members: &[Member<'_>],
+        members: &[StepCandidate<'_>],
         exists: impl Fn(&LabelSelector) -> bool,
     ) -> Vec<(StepRules, Vec<usize>)> {
         let mut left: BTreeSet<usize> = (0..members.len()).collect();
@@ -179,7 +179,7 @@ impl Policy {
             if let Some(share) = step.take {
                 taken.retain(|index| role(index).absence().is_none());
                 let is_healthy = |index: &usize| member(index).is_some_and(|member| member.is_healthy);
-                taken.sort_by_key(|index| (role(index) != Role::Doubtful, !is_healthy(index), *index));
+                taken.sort_by_key(|index| (role(index) != Role::MustRecover, !is_healthy(index), *index));
                 taken.truncate(usize::try_from(share.of(fleet as u64)).unwrap_or(usize::MAX));
                 taken.sort_unstable();
             }
@@ -196,13 +196,15 @@ impl Policy {
             let mut groups: BTreeMap<(usize, &str), Vec<usize>> = BTreeMap::new();
             for index in taken {
                 let value = member(&index).and_then(|member| member.cluster.get(&step.group_by));
-                groups.entry(step.place(value)).or_default().push(index);
+                groups.entry(step.group_order(value)).or_default().push(index);
             }
             for ((_, group), mut taken) in groups {
                 let name = if group.is_empty() { rules.name.clone() } else { format!("{}-{group}", rules.name) };
-                let absent: Vec<Role<'_>> = taken.iter().map(role).filter(|role| role.absence().is_some()).collect();
+                let absent: Vec<MemberRole<'_>> =
+                    taken.iter().map(role).filter(|role| role.absence().is_some()).collect();
                 taken.retain(|index| role(index).absence().is_none());
-                let is_held = |role: &&Role<'_>| matches!(role, Role::Held(_)) || absent.len() > taken.len();
+                let is_held =
+                    |role: &&MemberRole<'_>| matches!(role, Role::RolledBack(_)) || absent.len() > taken.len();
                 let held = absent.iter().find(is_held).and_then(|role| role.absence());
                 let most = step.max_update.map(|share| share.of(taken.len() as u64));
                 let max_update = most.map(|most| usize::try_from(most).unwrap_or(usize::MAX));
@@ -218,7 +220,7 @@ impl Policy {
     }
 }
 
-impl Step {
+impl ParsedStep {
     /// Creates a step that selects all Applications.
     const fn of_all(rules: StepRules) -> Self {
         Self {
@@ -261,7 +263,7 @@ impl Step {
 
     /// Returns the sort key of a `groupBy` value: values in `order` come first, then others by name, then clusters
     /// without the label.
-    fn place<'a>(&self, value: Option<&'a String>) -> (usize, &'a str) {
+    fn group_order<'a>(&self, value: Option<&'a String>) -> (usize, &'a str) {
         if self.group_by.is_empty() {
             return (0, "");
         }

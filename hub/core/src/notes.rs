@@ -15,7 +15,7 @@ const MESSAGE_CHARS_MAX: usize = 1024;
 
 /// The content of one Kubernetes Event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Note {
+pub struct EventContent {
     /// The Event's reason, such as `ResourceUpdated` or `OperationStarted`.
     pub reason: String,
     /// The message that `kubectl get events` shows.
@@ -24,9 +24,9 @@ pub struct Note {
     pub warning: bool,
 }
 
-impl Note {
+impl EventContent {
     fn normal(reason: &str, message: impl Into<String>) -> Self {
-        Self { reason: reason.to_owned(), message: cut(&message.into()), warning: false }
+        Self { reason: reason.to_owned(), message: truncate_message(&message.into()), warning: false }
     }
 
     fn warning(reason: &str, message: impl Into<String>) -> Self {
@@ -36,7 +36,7 @@ impl Note {
     /// Returns the warning for a new Application that cannot render the revision that the rest of its ApplicationSet
     /// runs.
     #[must_use]
-    pub fn left_behind(revision: &str, why: &str) -> Self {
+    pub fn earlier_revision_failed(revision: &str, why: &str) -> Self {
         let message = format!(
             "The Application waits for the rollout of the newest revision, because revision {revision}, which the \
              other Applications run, cannot be rendered for it: {why}"
@@ -47,7 +47,7 @@ impl Note {
 
 /// Returns the Events for a change to an object. Most changes produce none.
 #[must_use]
-pub fn of_change(change: &Change) -> Vec<Note> {
+pub fn of_change(change: &Change) -> Vec<EventContent> {
     let noun = match change.kind() {
         Kind::Application => "application",
         Kind::ApplicationSet => "applicationset",
@@ -57,13 +57,13 @@ pub fn of_change(change: &Change) -> Vec<Note> {
     };
     let previous = match (change.change, &change.previous) {
         (ChangeType::Added, _) => {
-            let mut notes = vec![Note::normal("ResourceCreated", format!("created {noun}"))];
+            let mut notes = vec![EventContent::normal("ResourceCreated", format!("created {noun}"))];
             if change.kind() == Kind::Rollout {
                 notes.extend(rollout(&Value::Null, &change.object.value()));
             }
             return notes;
         }
-        (ChangeType::Deleted, _) => return vec![Note::normal("ResourceDeleted", format!("deleted {noun}"))],
+        (ChangeType::Deleted, _) => return vec![EventContent::normal("ResourceDeleted", format!("deleted {noun}"))],
         (ChangeType::Modified, Some(previous)) => previous,
         (ChangeType::Modified, None) => return Vec::new(),
     };
@@ -75,12 +75,12 @@ pub fn of_change(change: &Change) -> Vec<Note> {
         _ => set(&old, &new),
     };
     if change.object.deleting && !previous.deleting {
-        notes.push(Note::normal("DeletionStarted", format!("started deleting the {noun}")));
+        notes.push(EventContent::normal("DeletionStarted", format!("started deleting the {noun}")));
     }
     notes
 }
 
-fn application(old: &Value, new: &Value) -> Vec<Note> {
+fn application(old: &Value, new: &Value) -> Vec<EventContent> {
     let mut notes = Vec::new();
     let (previous, current) = (ApplicationStatus::of(old), ApplicationStatus::of(new));
     for (name, before, after) in [
@@ -88,7 +88,7 @@ fn application(old: &Value, new: &Value) -> Vec<Note> {
         ("health", previous.health().status_text(), current.health().status_text()),
     ] {
         if before != after && !after.is_empty() {
-            notes.push(Note::normal("ResourceUpdated", format!("Updated {name} status: {before} -> {after}")));
+            notes.push(EventContent::normal("ResourceUpdated", format!("Updated {name} status: {before} -> {after}")));
         }
     }
     notes.extend(operation(old, new));
@@ -96,7 +96,7 @@ fn application(old: &Value, new: &Value) -> Vec<Note> {
 }
 
 /// Returns an Event if an operation has started or finished.
-fn operation(old: &Value, new: &Value) -> Option<Note> {
+fn operation(old: &Value, new: &Value) -> Option<EventContent> {
     let (previous, state) =
         (ApplicationStatus::of(old).operation_state(), ApplicationStatus::of(new).operation_state());
     let phase = state.phase_text();
@@ -118,26 +118,28 @@ fn operation(old: &Value, new: &Value) -> Option<Note> {
             } else {
                 format!("{user} initiated sync to {revision}")
             };
-            Some(Note::normal("OperationStarted", text))
+            Some(EventContent::normal("OperationStarted", text))
         }
-        "Succeeded" => Some(Note::normal("OperationCompleted", format!("Sync operation to {revision} succeeded"))),
+        "Succeeded" => {
+            Some(EventContent::normal("OperationCompleted", format!("Sync operation to {revision} succeeded")))
+        }
         "Failed" | "Error" => {
-            Some(Note::warning("OperationCompleted", format!("Sync operation to {revision} failed: {message}")))
+            Some(EventContent::warning("OperationCompleted", format!("Sync operation to {revision} failed: {message}")))
         }
         _ => None,
     }
 }
 
-fn rollout(old: &Value, new: &Value) -> Vec<Note> {
+fn rollout(old: &Value, new: &Value) -> Vec<EventContent> {
     let mut notes = phase(old, new, |phase| (format!("Rollout{phase}"), phase == "Degraded"));
     let [before, after] = [old, new].map(|value| json::text(value, &["status", "stepName"]));
     if !before.is_empty() && old.pointer("/status/step") != new.pointer("/status/step") {
-        notes.push(Note::normal("RolloutStep", format!("Updated step: {before} -> {after}")));
+        notes.push(EventContent::normal("RolloutStep", format!("Updated step: {before} -> {after}")));
     }
     notes
 }
 
-fn phase(old: &Value, new: &Value, named: impl Fn(&str) -> (String, bool)) -> Vec<Note> {
+fn phase(old: &Value, new: &Value, named: impl Fn(&str) -> (String, bool)) -> Vec<EventContent> {
     let text = |value: &Value| json::text(value, &["status", "phase"]).to_owned();
     let (before, after) = (text(old), text(new));
     if before == after || after.is_empty() {
@@ -149,11 +151,11 @@ fn phase(old: &Value, new: &Value, named: impl Fn(&str) -> (String, bool)) -> Ve
         "" => String::new(),
         message => format!(": {}", translate(message)),
     };
-    vec![Note { warning, ..Note::normal(&reason, format!("Updated phase: {before} -> {after}{why}")) }]
+    vec![EventContent { warning, ..EventContent::normal(&reason, format!("Updated phase: {before} -> {after}{why}")) }]
 }
 
 /// Returns an Event if an ApplicationSet's error has appeared, changed or cleared.
-fn set(old: &Value, new: &Value) -> Vec<Note> {
+fn set(old: &Value, new: &Value) -> Vec<EventContent> {
     let error = |value: &Value| {
         let conditions = value.pointer("/status/conditions").and_then(Value::as_array)?;
         let found = conditions.iter().find(|condition| json::text(condition, &["type"]) == "ErrorOccurred")?;
@@ -164,16 +166,16 @@ fn set(old: &Value, new: &Value) -> Vec<Note> {
     };
     match (error(old), error(new)) {
         (before, Some((reason, message))) if before.as_ref().is_none_or(|(_, old)| *old != message) => {
-            vec![Note::warning(if reason.is_empty() { "ErrorOccurred" } else { &reason }, message)]
+            vec![EventContent::warning(if reason.is_empty() { "ErrorOccurred" } else { &reason }, message)]
         }
         (Some(_), None) => {
-            vec![Note::normal("ApplicationSetUpToDate", "All applications have been generated successfully")]
+            vec![EventContent::normal("ApplicationSetUpToDate", "All applications have been generated successfully")]
         }
         _ => Vec::new(),
     }
 }
 
-fn cut(text: &str) -> String {
+fn truncate_message(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
@@ -190,7 +192,7 @@ mod tests {
     fn check(kind: Kind, old: Value, new: Value, expect: &[&str]) {
         let record = |value: Value| {
             Arc::new(ObjectRecord {
-                known: crate::state::Known::default(),
+                known: crate::state::ParsedFields::default(),
                 uid: "u".to_owned(),
                 revision: StateRevision(1),
                 generation: 1,

@@ -22,17 +22,20 @@ pub mod sets;
 mod silence;
 mod tried;
 
-pub(crate) use self::operations::syncs_itself;
+pub(crate) use self::operations::has_automated_sync;
 pub use self::{
     applications::{
-        Applications, Observed, Prepared, ToRender, allows_unresolved_secrets, build_options, left_alone, news,
-        parameters, with_sources,
+        Applications, PreparedApplication, RenderableApplication, RenderedSources, allows_unresolved_secrets,
+        build_options, change_to_propose, initial_skipped_status, parameters, with_sources,
     },
     comparisons::{Comparison, comparisons},
-    operations::{Asked, asked, asked_of, asks_refresh, asks_to_go_back, may_ask, operation, termination},
+    operations::{
+        PendingRequest, has_refresh_request, has_rollback_request, may_have_request, operation, pending_requests,
+        pending_requests_of, termination,
+    },
     plans::{PlanLimits, Plans, begin, groups, proceed},
     repeats::Repetition,
     rerendering::{OutdatedTarget, rollback_version},
-    silence::Listener,
-    tried::{Found, looked_at, tried},
+    silence::ReachabilityMonitor,
+    tried::{SourceResolution, refreshed_revision, tried},
 };

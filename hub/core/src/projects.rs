@@ -21,21 +21,21 @@ use windlass_protocol::{
 };
 
 pub use self::destination::{ClusterEntry, DestinationError, Destinations, ResolvedDestination};
-pub use self::integrity::{Demand, IntegrityError, SourceRules, key_id};
+pub use self::integrity::{IntegrityError, SignatureRequirement, SourceRules, key_id};
 pub use self::repository::is_source_permitted;
 pub(crate) use self::repository::normalize_url;
 
 /// A project rule that an Application violates. Individual resources are checked by [`Permitted::check`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial {
-    pub rule: Rule,
+    pub rule: ProjectRule,
     /// The error message, in Argo CD's wording.
     pub message: String,
 }
 
 /// The project rules that an Application can violate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rule {
+pub enum ProjectRule {
     /// The project must exist.
     Project,
     /// The Application's namespace must be in `sourceNamespaces`.
@@ -51,7 +51,7 @@ pub enum Rule {
 }
 
 impl Denial {
-    fn new(rule: Rule, message: impl Into<String>) -> Self {
+    fn new(rule: ProjectRule, message: impl Into<String>) -> Self {
         Self { rule, message: message.into() }
     }
 

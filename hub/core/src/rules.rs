@@ -18,7 +18,7 @@ use serde_json::Value;
 use windlass_protocol::{
     application,
     application_status::ApplicationStatus,
-    checks::Question,
+    checks::CheckDefinition,
     ids::{Digest, NamespacedName, StateRevision},
     json, manifest,
     message::Permitted,
@@ -26,7 +26,7 @@ use windlass_protocol::{
         CONTROL_NAMESPACE, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind,
         SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION,
     },
-    rules::{ApplicationRules, ClusterRules, LastWord, RulesDocument, RulesTooLarge, Timetable},
+    rules::{ApplicationRules, ClusterRules, LastReportedStatus, RulesDocument, RulesTooLarge, SyncWindowSchedule},
     time::Millis,
 };
 
@@ -34,7 +34,7 @@ use self::pause::PausedCluster;
 use crate::{
     app_of_apps,
     effect::Change,
-    gating::{Failure, StepRules},
+    gating::{FailureAction, StepRules},
     state::{ObjectKey, ObjectRecord, Stage, State},
     windows::{self, HORIZON, Moment, Windows},
 };
@@ -54,7 +54,7 @@ const SETTINGS: [&str; 7] = [
 /// Applications then need 1.5 MiB.
 const CHANGES_MIN: usize = 50;
 /// The maximum total size of the distinct checks that are sent to one agent, a tenth of the rules document's limit.
-const QUESTIONS_BYTES_MAX: usize = 400 * 1024;
+const CHECKS_BYTES_MAX: usize = 400 * 1024;
 const DAY: Millis = Millis::from_secs(86_400);
 
 /// The agent rules that all clusters share, cached for one revision of `argocd-cm`.
@@ -69,7 +69,7 @@ pub struct CommonRules {
 
 /// The clusters whose agent rules may be affected by a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Concerned {
+pub enum AffectedClusters {
     All,
     /// Only the clusters with these UIDs.
     These(BTreeSet<String>),
@@ -104,8 +104,9 @@ impl CommonRules {
         let needs_names = self.differs_by_cluster || accounts::is_on(state);
         let names = if needs_names { names(state, cluster) } else { Vec::new() };
         let of = |changes: usize| {
-            let Said { applications, projects, checks } = applications(state, cluster, moment, changes, &names);
-            let newcomers = endings::newcomers(state, cluster);
+            let ClusterApplicationRules { applications, projects, checks } =
+                applications(state, cluster, moment, changes, &names);
+            let newcomers = endings::incoming_applications(state, cluster);
             if applications.is_empty() && newcomers.is_empty() && !self.differs_by_cluster {
                 return self.document.clone();
             }
@@ -124,15 +125,21 @@ impl CommonRules {
     ///
     /// # Errors
     /// Returns [`RulesTooLarge`] if it exceeds the size limit. The agent then continues without it.
-    pub fn recalling(&self, state: &State, cluster: &str, moment: Moment<'_>) -> Result<RulesDocument, RulesTooLarge> {
+    pub fn document_with_last_reports(
+        &self,
+        state: &State,
+        cluster: &str,
+        moment: Moment<'_>,
+    ) -> Result<RulesDocument, RulesTooLarge> {
         // Decoding cannot fail, because the document was just encoded.
         let mut rules = self.document(state, cluster, moment)?.rules().unwrap_or_default();
         for (name, record) in state.assignments_of(cluster).filter(|(_, record)| record.cluster == cluster) {
             let Some(receipt) = &record.receipt else { continue };
             let said = rules.applications.entry(name.to_string()).or_default();
             said.uid.clone_from(&record.uid);
-            let (operation, was_sick_before) = (receipt.operation.clone(), state.is_blameless(name, record));
-            said.last = Some(Box::new(LastWord { applied: receipt.applied, operation, was_sick_before }));
+            let (operation, was_sick_before) =
+                (receipt.operation.clone(), state.has_no_attributed_failure(name, record));
+            said.last = Some(Box::new(LastReportedStatus { applied: receipt.applied, operation, was_sick_before }));
         }
         rules.document()
     }
@@ -140,7 +147,7 @@ impl CommonRules {
 
 /// Returns the clusters whose agent rules must be recomputed after a change to an object.
 #[must_use]
-pub fn concerned(state: &State, change: &Change) -> Concerned {
+pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     match change.kind() {
         Kind::ConfigMap if change.key == settings_key() => Concerned::All,
         Kind::AppProject if std::iter::once(&change.object).chain(&change.previous).any(|it| concerns_agents(it)) => {
@@ -154,13 +161,17 @@ pub fn concerned(state: &State, change: &Change) -> Concerned {
                 |is: fn(&ObjectRecord) -> bool| is(&change.object) || change.previous.as_deref().is_some_and(is);
             // Pruning by other Applications waits while this one fails to render. Its conditions clear just before its
             // sync status stops being Unknown, so watch both.
-            let says =
-                |object: &ObjectRecord| (is_unread(object), is_unverified(object), object.body.contains("\"Unknown\""));
+            let says = |object: &ObjectRecord| {
+                (has_comparison_error(object), is_unverified(object), object.body.contains("\"Unknown\""))
+            };
             let turns = change.previous.as_deref().is_some_and(|before| says(before) != says(&change.object));
-            let mut clusters =
-                if turns || is_any(is_special) { clusters_of(state, &change.key.name) } else { BTreeSet::new() };
+            let mut clusters = if turns || is_any(may_have_rule_metadata) {
+                clusters_of(state, &change.key.name)
+            } else {
+                BTreeSet::new()
+            };
             // A deletion on any cluster may be waiting for this Application.
-            if state.assignment(&change.key.name).is_none() && is_any(is_unread) {
+            if state.assignment(&change.key.name).is_none() && is_any(has_comparison_error) {
                 clusters.extend(ending_clusters(state));
             }
             Concerned::These(clusters)
@@ -189,33 +200,34 @@ pub(crate) fn impersonates(state: &State) -> bool {
 #[must_use]
 pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) -> ApplicationRules {
     let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
-    let said = Sayer::new(state, moment, windows::CHANGES_MAX, &[]).said(name, record);
+    let said = RulesBuilder::new(state, moment, windows::CHANGES_MAX, &[]).rules_for(name, record);
     let skip_reconcile = said.skip_reconcile || PausedCluster::with_uid(state, app_of_apps::CLUSTER).is_some();
-    ApplicationRules { way_back: way_back(state, app_of_apps::CLUSTER, name), skip_reconcile, ..said }
+    ApplicationRules { way_back: rollback_target(state, app_of_apps::CLUSTER, name), skip_reconcile, ..said }
 }
 
 /// A builder of per-Application rules. It caches timetables, because many Applications have the same sync windows.
-struct Sayer<'a> {
+struct RulesBuilder<'a> {
     state: &'a State,
     moment: Moment<'a>,
     changes: usize,
     has_windows: bool,
     /// The cluster's URLs and name, if impersonation is enabled.
     accounts: Option<&'a [String]>,
-    tables: BTreeMap<Windows, Timetable>,
+    tables: BTreeMap<Windows, SyncWindowSchedule>,
 }
 
-impl<'a> Sayer<'a> {
+impl<'a> RulesBuilder<'a> {
     fn new(state: &'a State, moment: Moment<'a>, changes: usize, names: &'a [String]) -> Self {
         let accounts = accounts::is_on(state).then_some(names);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
         Self { state, moment, changes, has_windows, accounts, tables: BTreeMap::new() }
     }
 
-    fn said(&mut self, name: &NamespacedName, record: &ObjectRecord) -> ApplicationRules {
-        let mut rules = if is_special(record) { said(record) } else { ApplicationRules::default() };
+    fn rules_for(&mut self, name: &NamespacedName, record: &ObjectRecord) -> ApplicationRules {
+        let mut rules =
+            if may_have_rule_metadata(record) { rules_from_metadata(record) } else { ApplicationRules::default() };
         rules.uid.clone_from(&record.uid);
-        rules.unread = self.state.standing(name, &record.uid).is_failing();
+        rules.unread = self.state.status_inputs(name, &record.uid).is_failing();
         rules.unverified = is_unverified(record);
         if self.has_windows {
             let windows = windows::of_application(self.state, record, &name.name);
@@ -226,7 +238,7 @@ impl<'a> Sayer<'a> {
     }
 
     /// Returns the timetable for `windows`. It starts at midnight UTC, so that the document changes at most once a day.
-    fn table(&mut self, windows: Windows) -> Timetable {
+    fn table(&mut self, windows: Windows) -> SyncWindowSchedule {
         let today = Millis(self.moment.now.0 / DAY.0 * DAY.0);
         let table = || windows.timetable(self.moment.calendar, today, today.plus(DAY).plus(HORIZON), self.changes);
         if let Some(known) = self.tables.get(&windows) {
@@ -239,15 +251,21 @@ impl<'a> Sayer<'a> {
 }
 
 /// The rules for a cluster's Applications, with the projects and checks that they refer to.
-struct Said {
+struct ClusterApplicationRules {
     applications: BTreeMap<String, ApplicationRules>,
     projects: BTreeMap<String, Permitted>,
-    checks: BTreeMap<String, Vec<Question>>,
+    checks: BTreeMap<String, Vec<CheckDefinition>>,
 }
 
 /// Returns the rules for the Applications that a cluster runs or is deleting.
-fn applications(state: &State, cluster: &str, moment: Moment<'_>, changes: usize, names: &[String]) -> Said {
-    let mut sayer = Sayer::new(state, moment, changes, names);
+fn applications(
+    state: &State,
+    cluster: &str,
+    moment: Moment<'_>,
+    changes: usize,
+    names: &[String],
+) -> ClusterApplicationRules {
+    let mut sayer = RulesBuilder::new(state, moment, changes, names);
     let assigned = state.assignments_of(cluster).map(|(name, _)| name);
     let tombstones = state.cluster(cluster).map(|record| record.tombstones.values());
     let ending = tombstones.into_iter().flatten().map(|tombstone| &tombstone.application);
@@ -255,38 +273,38 @@ fn applications(state: &State, cluster: &str, moment: Moment<'_>, changes: usize
     let mut questions_bytes = 0_usize;
     for name in assigned.chain(ending) {
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
-        let mut said = sayer.said(name, record);
-        said.way_back = way_back(state, cluster, name);
+        let mut said = sayer.rules_for(name, record);
+        said.way_back = rollback_target(state, cluster, name);
         if record.deleting
             && let Some((project, permitted)) = endings::permitted(state, cluster, record)
         {
             said.project.clone_from(&project);
             projects.insert(project, permitted);
         }
-        if let Some((asked, questions)) = state.asked(name) {
+        if let Some((asked, questions)) = state.requested_checks(name) {
             let is_known = checks.contains_key(&asked.questions);
             let bytes = questions.iter().map(|question| question.query.len() + question.path.len()).sum::<usize>();
             questions_bytes = questions_bytes.saturating_add(if is_known { 0 } else { bytes });
             // A check that does not fit is not sent, so its soak does not progress.
-            if questions_bytes <= QUESTIONS_BYTES_MAX {
+            if questions_bytes <= CHECKS_BYTES_MAX {
                 checks.insert(asked.questions.clone(), questions);
                 said.asked = Some(asked);
             }
         }
         known.push((name.to_string(), record, said));
     }
-    beside::note(&mut known);
+    beside::link_unreadable_applications(&mut known);
     let is_news =
         |said: &ApplicationRules| *said != ApplicationRules { uid: said.uid.clone(), ..ApplicationRules::default() };
     let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();
     pause::skip_all(state, cluster, &mut rules);
     rules.retain(|_, said| is_news(said));
-    Said { applications: rules, projects, checks }
+    ClusterApplicationRules { applications: rules, projects, checks }
 }
 
 /// Returns the bundle that an Application would be rolled back to, until its policy's rollout has succeeded and the new
 /// bundle is verified.
-fn way_back(state: &State, cluster: &str, application: &NamespacedName) -> Option<Digest> {
+fn rollback_target(state: &State, cluster: &str, application: &NamespacedName) -> Option<Digest> {
     // The agent's part of an app-of-apps parent has different digests, so that agent learns only that a rollback is
     // possible.
     let has_part = state.on_agent(application).is_some_and(|part| part.cluster == cluster);
@@ -305,12 +323,12 @@ fn way_back(state: &State, cluster: &str, application: &NamespacedName) -> Optio
 
 /// Returns whether an Application may have an annotation or finalizer that affects its rules. It is a substring search
 /// that avoids parsing.
-fn is_special(application: &ObjectRecord) -> bool {
+fn may_have_rule_metadata(application: &ObjectRecord) -> bool {
     let names = [SKIP_RECONCILE_ANNOTATION, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER];
     names.iter().any(|name| application.body.contains(name))
 }
 
-fn said(application: &ObjectRecord) -> ApplicationRules {
+fn rules_from_metadata(application: &ObjectRecord) -> ApplicationRules {
     let value = application.value();
     let time = |path: &[&str]| Millis::parse_rfc3339(json::text(&value, path));
     let approved = time(&["metadata", "annotations", DELETION_APPROVED_ANNOTATION]);
@@ -347,11 +365,11 @@ fn is_unverified(application: &ObjectRecord) -> bool {
             .iter()
             .any(|condition| condition.to_string().contains(UNVERIFIED))
     };
-    is_unread(application) && application.body.contains(UNVERIFIED) && says(application.value())
+    has_comparison_error(application) && application.body.contains(UNVERIFIED) && says(application.value())
 }
 
 /// Returns whether an Application has a `ComparisonError` condition.
-fn is_unread(application: &ObjectRecord) -> bool {
+fn has_comparison_error(application: &ObjectRecord) -> bool {
     application.body.contains("\"ComparisonError\"")
 }
 

@@ -213,12 +213,12 @@ fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
         return vec![format!("{key} has no effect: the hub reads it only from the namespace {CONTROL_NAMESPACE}")];
     }
     match key.kind {
-        Kind::AppProject | Kind::Application => slips::sentences(object),
+        Kind::AppProject | Kind::Application => slips::misconfiguration_warnings(object),
         Kind::ApplicationSet => {
             let problem = Rolling::read(json::at(object, &["spec", "strategy"]).unwrap_or(&Value::Null)).err();
             let problem =
                 problem.map(|problem| format!("{problem}: changes to this ApplicationSet's Applications are blocked"));
-            problem.into_iter().chain(slips::sentences(object)).collect()
+            problem.into_iter().chain(slips::misconfiguration_warnings(object)).collect()
         }
         Kind::RolloutPolicy => {
             let spec = object.get("spec").unwrap_or(&Value::Null);

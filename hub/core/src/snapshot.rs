@@ -15,12 +15,12 @@ use windlass_protocol::{
 
 use crate::{
     app_of_apps::ParentRecord,
-    command::Planned,
+    command::PlannedChange,
     state::{
-        AssignmentRecord, CheckedRecord, ClusterRecord, GatesRecord, GroupKey, Hashes, HeldKeys, HubRecord,
-        HubTokenRecord, Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, RenderingRecord,
-        ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, SilenceRecord, State, TokenRecord, TriedRecord,
-        TrustRecord, WithdrawnRecord,
+        AssignmentRecord, CheckedRecord, ClusterRecord, DisconnectionRecord, GatesRecord, GroupKey, Hashes, HeldKeys,
+        HubRecord, HubTokenRecord, Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, RenderingRecord,
+        ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, State, TokenRecord, TriedRecord, TrustRecord,
+        WithdrawnRecord,
     },
 };
 
@@ -51,10 +51,10 @@ enum Record {
     Withdrawn(NamespacedName, Box<WithdrawnRecord>),
     Parent(NamespacedName, Box<ParentRecord>),
     Plan(String, PlanRecord),
-    Staged((String, u32), Vec<Planned>),
+    Staged((String, u32), Vec<PlannedChange>),
     Tried(NamespacedName, TriedRecord),
     Replaced(NamespacedName, ReplacedRecord),
-    Silent(String, SilenceRecord),
+    Silent(String, DisconnectionRecord),
     Quarantined((ObjectKey, Digest), QuarantineRecord),
     Ending((String, NamespacedName), Box<AssignmentRecord>),
     Clock(u64, Millis),
@@ -157,7 +157,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     for (part, changes) in &state.staged {
         put(&Record::Staged(part.clone(), (**changes).clone()))?;
     }
-    put_standings(state, &mut put)?;
+    put_remaining_records(state, &mut put)?;
     let end = Record::End { records };
     let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
         .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
@@ -165,7 +165,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
 }
 
 /// Writes the remaining records: per-Application rollout state, clocks, the audit log and keys.
-fn put_standings<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E>) -> Result<(), E> {
+fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E>) -> Result<(), E> {
     for (name, record) in &state.tried {
         put(&Record::Tried(name.clone(), (**record).clone()))?;
     }

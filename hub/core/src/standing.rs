@@ -27,7 +27,7 @@ fn rendering_changed(application: &NamespacedName, revision: &str) -> Condition 
 
 /// A view of everything in the replicated state that determines one Application's status.
 #[derive(Clone, Copy, Debug)]
-pub struct Standing<'a> {
+pub struct StatusInputs<'a> {
     /// The state version, which selects the rules for computing the status.
     pub(crate) version: u32,
     /// The Application's assignment to a cluster, if it has one.
@@ -35,7 +35,7 @@ pub struct Standing<'a> {
     /// The cluster whose agent applies some or all of the Application's resources.
     cluster: Option<&'a ClusterRecord>,
     /// The time of the last contact with that agent, if it is unreachable.
-    silent: Option<Millis>,
+    unreachable_since: Option<Millis>,
     tried: Option<&'a TriedRecord>,
     /// The rollback that prevents the target bundle from being deployed.
     quarantine: Option<&'a QuarantineRecord>,
@@ -55,7 +55,7 @@ impl State {
     /// Collects the status inputs of an Application. Records of an earlier Application with the same name but another
     /// UID are ignored.
     #[must_use]
-    pub fn standing(&self, application: &NamespacedName, uid: &str) -> Standing<'_> {
+    pub fn status_inputs(&self, application: &NamespacedName, uid: &str) -> StatusInputs<'_> {
         let replaced = self.replaced.get(application).filter(|record| record.uid == uid);
         let runs = self.on_agent(application).filter(|record| record.uid == uid).map(|record| record.cluster.as_str());
         let assignment = self.assignment(application).filter(|record| record.uid == uid).map(|record| &**record);
@@ -64,7 +64,7 @@ impl State {
         let quarantine = target.and_then(|target| self.quarantine(&owner, &target.digest));
         let released = assignment.and_then(|record| record.released.as_ref()).map(|bundle| bundle.digest);
         let is_waiting = quarantine.is_none() && target.is_some_and(|target| Some(target.digest) != released);
-        Standing {
+        StatusInputs {
             version: self.meta().version,
             waiting: (is_waiting && self.has(Feature::WaitingReasons))
                 .then(|| self.assignments.get_key_value(application))
@@ -76,19 +76,19 @@ impl State {
             quarantine: quarantine.filter(|record| record.uid == uid),
             may_retry: quarantine.is_some_and(|record| self.may_retry(application, record)),
             cluster: runs.and_then(|cluster| self.cluster(cluster)).map(|record| &**record),
-            silent: runs.and_then(|cluster| self.silent(cluster)).map(|silence| silence.since),
+            unreachable_since: runs.and_then(|cluster| self.silent(cluster)).map(|silence| silence.since),
             tried: self.tried(application).filter(|record| record.uid == uid),
             replaced: replaced.map(|record| record.bundles.as_slice()).unwrap_or_default(),
         }
     }
 }
 
-impl<'a> Standing<'a> {
+impl<'a> StatusInputs<'a> {
     /// Returns the sync status. It is Unknown if the newest revision failed to render or the agent is unreachable.
     #[must_use]
     pub fn sync(&self) -> SyncStatus {
         match self.assignment {
-            Some(_) if self.is_failing() || self.silent.is_some() => SyncStatus::Unknown,
+            Some(_) if self.is_failing() || self.unreachable_since.is_some() => SyncStatus::Unknown,
             // After a rollback the cluster runs an older revision, whatever the last status report compared against.
             Some(_) if self.quarantine.is_some() => SyncStatus::OutOfSync,
             Some(record) => status::sync_status(record),
@@ -100,7 +100,7 @@ impl<'a> Standing<'a> {
     #[must_use]
     pub fn health(&self) -> HealthStatus {
         match self.assignment {
-            Some(record) if self.silent.is_none() => status::health_status(record),
+            Some(record) if self.unreachable_since.is_none() => status::health_status(record),
             _ => HealthStatus::Unknown,
         }
     }
@@ -109,12 +109,12 @@ impl<'a> Standing<'a> {
     #[must_use]
     pub fn message(&self) -> String {
         let receipt = self.assignment.and_then(|record| record.receipt.as_ref());
-        self.silence().unwrap_or_else(|| receipt.map(|receipt| receipt.message.clone()).unwrap_or_default())
+        self.unreachable_message().unwrap_or_else(|| receipt.map(|receipt| receipt.message.clone()).unwrap_or_default())
     }
 
     /// Returns whether the Application is assigned to a cluster but no agent has reported on it yet.
     #[must_use]
-    pub fn is_unheard(&self) -> bool {
+    pub fn has_no_report(&self) -> bool {
         self.assignment.is_some_and(|record| record.receipt.is_none())
     }
 
@@ -136,7 +136,7 @@ impl<'a> Standing<'a> {
     /// Returns the target revision if the live state matches it although no sync of it has succeeded, for example
     /// because a hook failed.
     #[must_use]
-    pub fn unfinished(&self) -> Option<&'a str> {
+    pub fn unsynced_revision(&self) -> Option<&'a str> {
         let record = self.assignment?;
         let (target, receipt) = (record.target.as_ref()?, record.receipt.as_ref()?);
         let digest = Some(target.digest);
@@ -146,7 +146,7 @@ impl<'a> Standing<'a> {
 
     /// Returns the revision that was rolled back, as long as it is quarantined.
     #[must_use]
-    pub fn left_commit(&self) -> Option<&'a str> {
+    pub fn rolled_back_revision(&self) -> Option<&'a str> {
         self.quarantine.map(|record| record.revision.as_str())
     }
 
@@ -155,7 +155,7 @@ impl<'a> Standing<'a> {
     #[must_use]
     pub fn conditions(&self, now: Millis) -> Vec<Condition> {
         let mut conditions = Vec::new();
-        if let (Some(since), Some(silence)) = (self.silent, self.silence()) {
+        if let (Some(since), Some(silence)) = (self.unreachable_since, self.unreachable_message()) {
             let message = format!("{silence}, {}", age(now.since(since)));
             let last_transition_time = Some(since.rfc3339());
             // Argo CD uses the same condition type for an unreachable cluster.
@@ -206,7 +206,7 @@ impl<'a> Standing<'a> {
     /// because the agent may be about to join.
     pub(crate) fn agent_pending(&self) -> Option<Condition> {
         let name = &self.cluster.filter(|cluster| cluster.key.is_none() && cluster.session.is_none())?.name;
-        (self.is_unheard() && self.silent.is_none()).then(|| {
+        (self.has_no_report() && self.unreachable_since.is_none()).then(|| {
             let message = format!(
                 "No agent has joined cluster {name} yet, so this Application cannot be synced. Check that windlass-agent is \
                  running and can reach the hub over UDP"
@@ -216,13 +216,13 @@ impl<'a> Standing<'a> {
     }
 
     /// Returns the message for an operation that has been requested but that no agent has reported on yet.
-    pub(crate) fn waits_for(&self) -> String {
+    pub(crate) fn pending_operation_message(&self) -> String {
         let Some(cluster) = self.cluster else {
             let by_hub = self.assignment.is_some_and(|record| record.cluster == app_of_apps::CLUSTER);
             let what = if by_hub { "the hub" } else { "a cluster that is not registered any more" };
             return format!("waiting for {what}");
         };
-        let why = match self.silence() {
+        let why = match self.unreachable_message() {
             Some(silence) => format!(": {silence}"),
             None if cluster.session.is_none() => ": it is not connected".to_owned(),
             None => String::new(),
@@ -239,8 +239,8 @@ impl<'a> Standing<'a> {
         same.map(|tried| tried.revision.as_str()).or_else(|| named.map(|bundle| bundle.revision.as_str()))
     }
 
-    fn silence(&self) -> Option<String> {
-        let (cluster, since) = (self.cluster?, self.silent?);
+    fn unreachable_message(&self) -> Option<String> {
+        let (cluster, since) = (self.cluster?, self.unreachable_since?);
         Some(format!("no word from the agent of cluster {} since {}", cluster.name, since.rfc3339()))
     }
 }

@@ -42,31 +42,31 @@ use windlass_protocol::{
 
 pub use self::{
     candidates::Startable,
-    checks::{Checked, CheckedRecord},
+    checks::{CheckProgress, CheckedRecord},
     clocks::{CLOCKS_DIFFER_MAX, apart},
-    gates::{DECISIONS_MAX, Decided, GatesRecord, OpenMember, Stage, Stall},
-    held::Held,
+    gates::{DECISIONS_MAX, DecisionRecord, GatesRecord, OpenMember, Stage, Stall},
+    held::BlockedCommit,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
-    joining::Newcomer,
+    joining::NewApplication,
     keys::{GroupKey, HeldKeys, KeyId},
-    known::Known,
+    known::ParsedFields,
     owners::Owner,
     plans::{Members, PlanRecord},
     quarantine::QuarantineRecord,
     rerendering::{RenderingRecord, Rerendered},
     sets::{SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
-    silence::SilenceRecord,
+    silence::DisconnectionRecord,
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
-    waits::{Wait, Way},
+    waits::{SuggestedCommand, Wait},
 };
 pub(crate) use self::{
-    candidates::{BY_ROLLOUT, Testimony},
+    candidates::{BY_ROLLOUT, UnchangedMemberEffect},
     owners::{Origin, is_shared},
-    waits::{SYNC_FAILED, awaits_consent, complaint, has_sync_failed},
+    waits::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
 };
 use crate::{
     app_of_apps::{self, ParentRecord},
-    command::Planned,
+    command::PlannedChange,
     feature::Feature,
 };
 
@@ -120,7 +120,7 @@ pub struct ObjectRecord {
     /// The encrypted data of a Secret, which this crate cannot decrypt.
     pub sealed: Option<Vec<u8>>,
     #[serde(skip)]
-    pub known: Known,
+    pub known: ParsedFields,
 }
 
 impl ObjectRecord {
@@ -136,7 +136,7 @@ impl ObjectRecord {
             deleting: false,
             body: object.to_string(),
             sealed: None,
-            known: Known::default(),
+            known: ParsedFields::default(),
         }
     }
 
@@ -341,13 +341,13 @@ pub struct State {
     /// Plans that are staged or in progress, by the UID of their Rollout.
     pub(crate) plans: Map<String, PlanRecord>,
     /// Parts of plans that have not been carried out yet, by plan and part number.
-    pub(crate) staged: Map<(String, u32), Vec<Planned>>,
+    pub(crate) staged: Map<(String, u32), Vec<PlannedChange>>,
     /// The newest commit that was rendered for each Application, if it did not produce a new target.
     pub(crate) tried: Map<NamespacedName, TriedRecord>,
     /// Replaced bundles that an agent may still report on, by Application.
     pub(crate) replaced: Map<NamespacedName, ReplacedRecord>,
     /// Clusters whose heartbeat timeout has expired, by UID.
-    pub(crate) silent: Map<String, SilenceRecord>,
+    pub(crate) silent: Map<String, DisconnectionRecord>,
     /// Bundles that must not be deployed automatically, by Application and bundle digest.
     pub(crate) quarantined: Map<(ObjectKey, Digest), QuarantineRecord>,
     /// Applications whose target was rendered by an earlier version, or was changed only by an upgrade.
@@ -471,7 +471,7 @@ impl State {
 
     /// Returns the time of last contact for the cluster with this UID, if its heartbeat timeout has expired.
     #[must_use]
-    pub fn silent(&self, cluster: &str) -> Option<&SilenceRecord> {
+    pub fn silent(&self, cluster: &str) -> Option<&DisconnectionRecord> {
         self.silent.get(cluster).map(|record| &**record)
     }
 

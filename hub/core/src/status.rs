@@ -16,14 +16,14 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use self::operation::Reported;
+use self::operation::OperationUpdate;
 pub use self::{operation::reported_start, rolling::RollingView};
 use crate::{
     command::TargetChange,
     feature::Feature,
     gating::obstacle_of_set,
-    standing::Standing,
-    state::{AssignmentRecord, GatesRecord, Held, ObjectKey, ObjectRecord, State, Wait},
+    standing::StatusInputs,
+    state::{AssignmentRecord, BlockedCommit, GatesRecord, ObjectKey, ObjectRecord, State, Wait},
 };
 
 /// The condition type for an Application that has the `skip-reconcile` annotation, or whose cluster has it.
@@ -49,7 +49,7 @@ pub fn health_status(record: &AssignmentRecord) -> HealthStatus {
 
 /// Updates an Application's sync status, health, operation state and history. `reported` contains the agent's operation
 /// reports since the last update. The object is untouched if nothing changed.
-pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: &[Reported], wall: Millis) {
+pub(crate) fn application(value: &mut Value, standing: &StatusInputs<'_>, reported: &[OperationUpdate], wall: Millis) {
     let before = value.get("status").cloned().unwrap_or_else(|| json!({}));
     let mut status = before.clone();
     let now = wall.rfc3339();
@@ -88,9 +88,9 @@ pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: 
         writer.set_health_message(&message);
     }
     if Feature::ShownOperations.is_in(standing.version) {
-        reported.iter().for_each(|reported| operation::tell(&mut status, value, standing, reported, &now));
-        if operation::is_unheard(&status) {
-            ApplicationStatusMut::new(&mut status).set_operation_message(&standing.waits_for());
+        reported.iter().for_each(|reported| operation::record_report(&mut status, value, standing, reported, &now));
+        if operation::awaits_first_report(&status) {
+            ApplicationStatusMut::new(&mut status).set_operation_message(&standing.pending_operation_message());
         }
     } else if let Some(report) = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref()) {
         version5::operation(&mut status, value, record, report, &now);
@@ -99,8 +99,8 @@ pub(crate) fn application(value: &mut Value, standing: &Standing<'_>, reported: 
 }
 
 /// Adds the conditions that are computed on every read, such as `Quarantined`, to an Application's stored conditions.
-pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
-    if standing.is_unheard() {
+pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, now: Millis) {
+    if standing.has_no_report() {
         // The images are stored with the target, but no agent has reported running them.
         ApplicationStatusMut::of(value).remove_images();
     }
@@ -115,7 +115,7 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
     let status = ApplicationStatus::of(value);
     let tried = status.operation_state().sync_result().revision();
     let is_other = status.operation_state().is_dry_run() || tried != status.sync().revision();
-    if let Some(revision) = standing.unfinished().filter(|_| is_other && !tried.is_empty()) {
+    if let Some(revision) = standing.unsynced_revision().filter(|_| is_other && !tried.is_empty()) {
         said.push(Condition::new(conditions::SYNC_ERROR, format!("{UNFINISHED}: sync revision {revision} again")));
     }
     let agent_pending = standing.agent_pending().map(|condition| json!(condition));
@@ -128,7 +128,7 @@ pub fn say_now(value: &mut Value, standing: &Standing<'_>, now: Millis) {
 }
 
 /// Writes the planner's conditions, source type and images into an Application's `status`.
-pub fn planned(status: &mut Value, change: &TargetChange, version: u32, now: &str) {
+pub fn apply_planned_change(status: &mut Value, change: &TargetChange, version: u32, now: &str) {
     set_conditions(status, &change.conditions, now);
     sources::set_types(status, &change.source_type, version);
     if change.target.is_some() {
@@ -148,7 +148,7 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
     for (key, record) in owned {
         count += 1;
         if resources.len() < SET_RESOURCES_MAX {
-            let standing = state.standing(&key.name, &record.uid);
+            let standing = state.status_inputs(&key.name, &record.uid);
             resources.push(json!({
                 "group": "argoproj.io", "version": "v1alpha1", "kind": "Application", "namespace": namespace,
                 "name": key.name.name, "status": standing.sync().as_str(),
@@ -171,8 +171,10 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
         obstacle_of_set(state, key, set).filter(|_| state.has(Feature::SetObstacles))
     {
         rolling::add_obstacle(value, &obstacle, rolling::written_at(state, set, Some(&policy)));
-    } else if let Some(slip) =
-        crate::gating::slips::sentences(value).into_iter().next().filter(|_| state.has(Feature::SetObstacles))
+    } else if let Some(slip) = crate::gating::slips::misconfiguration_warnings(value)
+        .into_iter()
+        .next()
+        .filter(|_| state.has(Feature::SetObstacles))
     {
         rolling::add_obstacle(value, &Wait::new(slip), rolling::written_at(state, set, None));
     }
@@ -180,7 +182,7 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
 
 /// Updates a Rollout's `status.message` on read. An idle Rollout gets its current reason and next steps, and `held`
 /// adds the changes that are blocked outside it.
-pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Option<&Held>) {
+pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Option<&BlockedCommit>) {
     let is_at_rest = state.gates(name).is_some_and(GatesRecord::is_at_rest);
     let own = if is_at_rest { state.wait(name) } else { Wait::new(json::text(value, &["status", "message"])) };
     let whole = held.map_or_else(|| own.clone(), |held| own.clone().and(&held.wait)).to_string();
@@ -211,7 +213,7 @@ pub(crate) fn unknown(value: &mut Value) {
 
 /// Sets the `HeldForUndelete` condition on an Application that its ApplicationSet deleted and that can still be
 /// restored.
-pub fn held(value: &mut Value, time: Millis, now: &str) {
+pub fn set_undelete_hold(value: &mut Value, time: Millis, now: &str) {
     let message = format!(
         "HeldForUndelete: its ApplicationSet no longer makes it; what it runs stays for {} s, then it is deleted. `windlass appset \
          undelete` brings it back",

@@ -12,24 +12,27 @@ use windlass_protocol::resource::{Kind, WITHHELD_ANNOTATION};
 
 /// A selection of JSON fields: those that are copied whole, and those that are filtered by a nested selection.
 #[derive(Clone, Copy)]
-struct Pick(&'static [&'static str], &'static [(&'static str, Self)]);
+struct FieldSelection(&'static [&'static str], &'static [(&'static str, Self)]);
 
-const fn only(fields: &'static [&'static str]) -> Pick {
-    Pick(fields, &[])
+const fn only(fields: &'static [&'static str]) -> FieldSelection {
+    FieldSelection(fields, &[])
 }
 
 const USUAL_BYTES: usize = 512;
 const NAMES: &[&str] = &["name", "namespace", "labels", "resourceVersion", "creationTimestamp", "deletionTimestamp"];
-const METADATA: (&str, Pick) = ("metadata", only(NAMES));
+const METADATA: (&str, FieldSelection) = ("metadata", only(NAMES));
 /// The Cluster facts in a summary: the Kubernetes version and the problems that an agent reports.
-const CLUSTER_FACTS: Pick =
+const CLUSTER_FACTS: FieldSelection =
     only(&["kubernetesVersion", "apiServerError", "diskError", "writesBlocked", "leaseWarning", "clockSkewSeconds"]);
-const CLUSTER_STATUS: Pick =
-    Pick(&["phase", "message", "silentSince", "assignments", "generation", "hub"], &[("facts", CLUSTER_FACTS)]);
-const CLUSTER: Pick = Pick(&["spec"], &[METADATA, ("status", CLUSTER_STATUS)]);
-const ROLLOUT: Pick = Pick(&["status"], &[METADATA, ("spec", only(&["ownerKind", "owner", "cause", "revision"]))]);
-const SET_METADATA: Pick = Pick(NAMES, &[("annotations", only(&[WITHHELD_ANNOTATION]))]);
-const SET: Pick = Pick(&[], &[("metadata", SET_METADATA), ("status", only(&["conditions"]))]);
+const CLUSTER_STATUS: FieldSelection = FieldSelection(
+    &["phase", "message", "silentSince", "assignments", "generation", "hub"],
+    &[("facts", CLUSTER_FACTS)],
+);
+const CLUSTER: FieldSelection = FieldSelection(&["spec"], &[METADATA, ("status", CLUSTER_STATUS)]);
+const ROLLOUT: FieldSelection =
+    FieldSelection(&["status"], &[METADATA, ("spec", only(&["ownerKind", "owner", "cause", "revision"]))]);
+const SET_METADATA: FieldSelection = FieldSelection(NAMES, &[("annotations", only(&[WITHHELD_ANNOTATION]))]);
+const SET: FieldSelection = FieldSelection(&[], &[("metadata", SET_METADATA), ("status", only(&["conditions"]))]);
 
 /// Returns whether objects of this kind have a summary.
 #[must_use]
@@ -45,10 +48,10 @@ pub fn of(kind: Kind, object: &str) -> Option<String> {
     }
     // Fall back to the metadata, so that one malformed object that was stored without validation does not break the
     // list.
-    pick_of(kind)?.copy(object).or_else(|| Pick(&[], &[METADATA]).copy(object))
+    pick_of(kind)?.copy(object).or_else(|| FieldSelection(&[], &[METADATA]).copy(object))
 }
 
-const fn pick_of(kind: Kind) -> Option<Pick> {
+const fn pick_of(kind: Kind) -> Option<FieldSelection> {
     match kind {
         Kind::Cluster => Some(CLUSTER),
         Kind::Rollout => Some(ROLLOUT),
@@ -64,7 +67,7 @@ const fn pick_of(kind: Kind) -> Option<Pick> {
     }
 }
 
-impl Pick {
+impl FieldSelection {
     fn copy(self, object: &str) -> Option<String> {
         let mut text = String::with_capacity(USUAL_BYTES);
         Copier { pick: self, text: &mut text }.deserialize(&mut serde_json::Deserializer::from_str(object)).ok()?;
@@ -74,7 +77,7 @@ impl Pick {
 
 /// A serde visitor that copies the selected fields verbatim from the stored JSON.
 struct Copier<'a> {
-    pick: Pick,
+    pick: FieldSelection,
     text: &'a mut String,
 }
 
@@ -99,7 +102,7 @@ impl<'de> Visitor<'de> for Copier<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let (Self { pick: Pick(whole, parts), text }, mut between) = (self, "");
+        let (Self { pick: FieldSelection(whole, parts), text }, mut between) = (self, "");
         text.push('{');
         while let Some(quoted) = map.next_key::<&RawValue>()?.map(RawValue::get) {
             // None of the selected field names contains an escape sequence.

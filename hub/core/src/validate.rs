@@ -62,15 +62,15 @@ fn is_written(kind: Kind, scope: Scope, field: &str) -> bool {
 fn check_views(kind: Kind, value: &Value, errors: &mut Vec<FieldError>) {
     match kind {
         Kind::Application => {
-            lens::<ApplicationSpec>(value, "spec", errors);
-            lens::<ApplicationOperation>(value, "operation", errors);
+            check_typed_field::<ApplicationSpec>(value, "spec", errors);
+            check_typed_field::<ApplicationOperation>(value, "operation", errors);
         }
         Kind::ApplicationSet => {
-            lens::<ApplicationSetSpec>(value, "spec", errors);
+            check_typed_field::<ApplicationSetSpec>(value, "spec", errors);
             crate::brake::check(value, errors);
         }
-        Kind::AppProject => lens::<AppProjectSpec>(value, "spec", errors),
-        Kind::Cluster => lens::<ClusterSpec>(value, "spec", errors),
+        Kind::AppProject => check_typed_field::<AppProjectSpec>(value, "spec", errors),
+        Kind::Cluster => check_typed_field::<ClusterSpec>(value, "spec", errors),
         // An invalid RolloutPolicy is stored and blocks rollouts, so that policies written for earlier versions are
         // still accepted.
         Kind::Namespace | Kind::Secret | Kind::ConfigMap | Kind::Event | Kind::Rollout | Kind::RolloutPolicy => {}
@@ -79,7 +79,7 @@ fn check_views(kind: Kind, value: &Value, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn lens<T: serde::de::DeserializeOwned>(value: &Value, field: &str, errors: &mut Vec<FieldError>) {
+fn check_typed_field<T: serde::de::DeserializeOwned>(value: &Value, field: &str, errors: &mut Vec<FieldError>) {
     let Some(part) = value.get(field).filter(|part| !part.is_null()) else { return };
     if let Err(error) = parse::<T>(field, part) {
         errors.push(FieldError { message: format!("Invalid value: {}", error.message), ..error });

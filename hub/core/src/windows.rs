@@ -15,7 +15,7 @@ use windlass_protocol::{
     glob::{self, Dialect},
     json,
     resource::{AppProjectSpec, CONTROL_NAMESPACE, Destination, Kind, SyncWindow},
-    rules::{Closed, Timetable},
+    rules::{BlockedPeriod, SyncWindowSchedule},
     time::Millis,
 };
 
@@ -68,7 +68,7 @@ impl std::fmt::Debug for Moment<'_> {
 /// An invalid sync window. It blocks all syncs of the matching Applications, because its intent is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the project's sync window {kind} {schedule:?} with duration {duration:?} is invalid: {problem}")]
-pub struct BadWindow {
+pub struct InvalidWindow {
     kind: String,
     schedule: String,
     duration: String,
@@ -111,9 +111,15 @@ impl Windows {
     /// Returns the periods between `from` and `until` in which syncs are blocked, with at most `changes` boundaries. An
     /// invalid window blocks all syncs.
     #[must_use]
-    pub fn timetable(&self, calendar: &dyn Calendar, from: Millis, until: Millis, changes: usize) -> Timetable {
+    pub fn timetable(
+        &self,
+        calendar: &dyn Calendar,
+        from: Millis,
+        until: Millis,
+        changes: usize,
+    ) -> SyncWindowSchedule {
         let table = self.try_timetable(calendar, from, until, changes);
-        table.unwrap_or_else(|bad| Timetable { problem: bad.to_string(), ..Timetable::default() })
+        table.unwrap_or_else(|bad| SyncWindowSchedule { problem: bad.to_string(), ..SyncWindowSchedule::default() })
     }
 
     fn try_timetable(
@@ -122,7 +128,7 @@ impl Windows {
         from: Millis,
         until: Millis,
         changes: usize,
-    ) -> Result<Timetable, BadWindow> {
+    ) -> Result<SyncWindowSchedule, InvalidWindow> {
         let mut open = Vec::new();
         for window in &self.0 {
             open.push((window, spans(window, calendar, from, until)?));
@@ -132,26 +138,26 @@ impl Windows {
         edges.sort();
         edges.dedup();
         edges.truncate(changes.max(2));
-        let mut closed: Vec<Closed> = Vec::new();
+        let mut closed: Vec<BlockedPeriod> = Vec::new();
         for (from, until) in edges.iter().zip(edges.iter().skip(1)) {
             let is_open = |spans: &[(Millis, Millis)]| spans.iter().any(|(begins, ends)| begins <= from && from < ends);
             let active = open.iter().filter(|(_, spans)| is_open(spans)).map(|(window, _)| *window);
-            let Some(holding) = self.holding(&active.collect::<Vec<_>>()) else { continue };
+            let Some(holding) = self.blocking_windows(&active.collect::<Vec<_>>()) else { continue };
             let by_hand = holding.iter().all(|window| window.manual_sync);
             let may_end = holding.iter().all(|window| window.sync_overrun);
             match closed.last_mut() {
                 Some(last) if last.until == *from && (last.by_hand, last.may_end) == (by_hand, may_end) => {
                     last.until = *until;
                 }
-                _ => closed.push(Closed { from: *from, until: *until, by_hand, may_end }),
+                _ => closed.push(BlockedPeriod { from: *from, until: *until, by_hand, may_end }),
             }
         }
-        Ok(Timetable { closed, until: edges.last().copied().unwrap_or(until), problem: String::new() })
+        Ok(SyncWindowSchedule { closed, until: edges.last().copied().unwrap_or(until), problem: String::new() })
     }
 
     /// Returns the windows that block syncs while `active` are open: the active `deny` windows, or all `allow` windows
     /// if none is active. Returns `None` if syncs are allowed.
-    fn holding<'a>(&'a self, active: &[&'a SyncWindow]) -> Option<Vec<&'a SyncWindow>> {
+    fn blocking_windows<'a>(&'a self, active: &[&'a SyncWindow]) -> Option<Vec<&'a SyncWindow>> {
         let of_kind = |windows: &[&'a SyncWindow], kind: &str| -> Vec<&'a SyncWindow> {
             windows.iter().copied().filter(|window| window.kind == kind).collect()
         };
@@ -196,8 +202,8 @@ pub fn read(window: &Value) -> SyncWindow {
 /// Returns whether a window is active at the given moment.
 ///
 /// # Errors
-/// Returns [`BadWindow`] if the window is invalid.
-pub fn is_open(window: &SyncWindow, moment: Moment<'_>) -> Result<bool, BadWindow> {
+/// Returns [`InvalidWindow`] if the window is invalid.
+pub fn is_open(window: &SyncWindow, moment: Moment<'_>) -> Result<bool, InvalidWindow> {
     let spans = spans(window, moment.calendar, moment.now, moment.now.plus(Millis(1)))?;
     Ok(spans.iter().any(|(begins, ends)| *begins <= moment.now && moment.now < *ends))
 }
@@ -208,8 +214,8 @@ fn spans(
     calendar: &dyn Calendar,
     from: Millis,
     until: Millis,
-) -> Result<Vec<(Millis, Millis)>, BadWindow> {
-    let bad = |problem: String| BadWindow {
+) -> Result<Vec<(Millis, Millis)>, InvalidWindow> {
+    let bad = |problem: String| InvalidWindow {
         kind: window.kind.clone(),
         schedule: window.schedule.clone(),
         duration: window.duration.clone(),
@@ -288,8 +294,8 @@ pub(crate) mod tests {
         let table = windows.timetable(&Hours, Millis(24 * HOUR), Millis(48 * HOUR), CHANGES_MAX);
         let hour = |hour: u64| match table.at(Millis((24 + hour) * HOUR + 1)) {
             None => '.',
-            Some(Closed { by_hand: true, .. }) => 'm',
-            Some(Closed { may_end: true, .. }) => 'e',
+            Some(BlockedPeriod { by_hand: true, .. }) => 'm',
+            Some(BlockedPeriod { may_end: true, .. }) => 'e',
             Some(_) => 'x',
         };
         (0..24).map(hour).collect()
@@ -355,7 +361,7 @@ pub(crate) mod tests {
         let project = AppProjectSpec { sync_windows, ..AppProjectSpec::default() };
         let windows = Windows::of(&project, "web", &Destination::default());
         let table = windows.timetable(&Hours, Millis(0), HORIZON, CHANGES_MAX);
-        assert!(table.sentence(Millis(1)).contains("deny \"soon\""), "{table:?}");
+        assert!(table.blocked_message(Millis(1)).contains("deny \"soon\""), "{table:?}");
         assert!(table.at(Millis(1)).is_some(), "an invalid window blocks all syncs");
     }
 }

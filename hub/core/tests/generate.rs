@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_generate::{
-    ClusterView, GenerateError, GenerateLimits, Generated, GeneratorRun, Selection, SourceFile, SourceUnavailable,
-    Sources, conditions, generate, generate_again,
+    ClusterView, GenerateError, GenerateLimits, GeneratedApplication, GeneratorRun, Selection, SourceFile,
+    SourceUnavailable, Sources, conditions, generate, generate_again,
 };
 use windlass_protocol::{
     ids::NamespacedName,
@@ -64,7 +64,7 @@ fn clusters() -> Vec<ClusterView> {
 }
 
 /// Generates Applications from these generators, with `name` as the template for their names.
-fn run(generators: Value, name: &str, repository: &Repository) -> Result<Vec<Generated>, GenerateError> {
+fn run(generators: Value, name: &str, repository: &Repository) -> Result<Vec<GeneratedApplication>, GenerateError> {
     run_spec(json!({ "generators": generators, "template": template(name, "{{x}}") }), repository)
 }
 
@@ -75,14 +75,14 @@ fn template(name: &str, path: &str) -> Value {
     })
 }
 
-fn run_spec(spec: Value, repository: &Repository) -> Result<Vec<Generated>, GenerateError> {
+fn run_spec(spec: Value, repository: &Repository) -> Result<Vec<GeneratedApplication>, GenerateError> {
     let spec = parse::<ApplicationSetSpec>("spec", &spec).unwrap().value;
     let set = NamespacedName::new("argocd", "set");
     generate(&set, &spec, &clusters(), repository, &GenerateLimits::default())
 }
 
 #[track_caller]
-fn names(result: Result<Vec<Generated>, GenerateError>) -> Vec<String> {
+fn names(result: Result<Vec<GeneratedApplication>, GenerateError>) -> Vec<String> {
     result.unwrap().into_iter().map(|one| one.name).collect()
 }
 

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use windlass_generate::{GenerateLimits, SourceFile, SourceUnavailable, Sources, generate, generate_again};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, State,
-    app_of_apps::Shares,
-    command::{Part, Planned, Write},
-    planner::{Applications, Observed, Prepared, cluster_secrets, sets},
+    app_of_apps::ApplyTargets,
+    command::{Part, PlannedChange, Write},
+    planner::{Applications, PreparedApplication, RenderedSources, cluster_secrets, sets},
     status,
 };
 use windlass_protocol::{
@@ -413,11 +413,11 @@ fn an_application_reports_agent_pending_until_an_agent_joins() {
         owner: app.clone(),
         cause: RolloutCause::Commit,
         parts: 0,
-        changes: vec![Planned { generation: record.generation, replaces: None, change }],
+        changes: vec![PlannedChange { generation: record.generation, replaces: None, change }],
     });
     let conditions = |hub: &Hub| {
         let mut value = hub.value(&app);
-        status::say_now(&mut value, &hub.state.standing(&app.name, &record.uid), Millis(0));
+        status::add_computed_conditions(&mut value, &hub.state.status_inputs(&app.name, &record.uid), Millis(0));
         value["status"]["conditions"].clone()
     };
     let pending = conditions(&hub);
@@ -432,13 +432,13 @@ fn an_application_reports_agent_pending_until_an_agent_joins() {
 }
 
 /// Returns a rendering result whose manifests are all applied by an agent.
-fn observed() -> Observed {
-    Observed {
+fn observed() -> RenderedSources {
+    RenderedSources {
         bundle: BundleRef { digest: Digest::of(b"manifests"), revision: "1".to_owned() },
         source_type: "Directory".to_owned(),
         images: Vec::new(),
         kinds: Vec::new(),
-        shares: Shares { hub: false, agent: true },
+        shares: ApplyTargets { hub: false, agent: true },
         warnings: Vec::new(),
     }
 }

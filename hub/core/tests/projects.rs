@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use windlass_engine::{
     Customizations,
     discovery::Kinds,
-    scope::{Place, place as place_in_cluster},
+    scope::{ResolveContext, resolve_bundle as place_in_cluster},
 };
-use windlass_hub_core::projects::{Denial, ResolvedDestination, Rule, check_application, permitted};
+use windlass_hub_core::projects::{Denial, ProjectRule, ResolvedDestination, check_application, permitted};
 use windlass_protocol::{
     ids::NamespacedName,
     manifest::{self, ResourceKey},
@@ -153,7 +153,7 @@ fn hub_and_agent_permit_the_same_resources() {
         let hub = permitted.check(&key.group, &key.kind, scope, &key.namespace).err().map(|denied| denied.to_string());
         assert_eq!(hub, expect, "the hub on {key}");
         let (kinds, customizations) = (Kinds::new(), Customizations::default());
-        let place = Place {
+        let place = ResolveContext {
             namespace: "default",
             tracking_name: "shop",
             permitted: &permitted,

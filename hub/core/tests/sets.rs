@@ -12,8 +12,8 @@ use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use windlass_generate::{
-    ClusterView, GenerateLimits, Generated, ProviderError, SourceFile, SourceUnavailable, Sources, generate,
-    provider::{Answer, Chosen, Inquiry, Objects, Request, Response},
+    ClusterView, GenerateLimits, GeneratedApplication, ProviderError, SourceFile, SourceUnavailable, Sources, generate,
+    provider::{Objects, ProviderResponse, QueryRun, Request, Response, SecretChooser},
 };
 use windlass_protocol::{
     ids::NamespacedName,
@@ -78,8 +78,8 @@ impl Sources for Fixture {
         self.objects.iter().filter(|object| json::text(object, &["kind"]) == name).cloned().collect()
     }
 
-    fn provider(&self, request: &Request) -> Result<Answer, ProviderError> {
-        let mut inquiry = Inquiry::new(request, self)?;
+    fn provider(&self, request: &Request) -> Result<ProviderResponse, ProviderError> {
+        let mut inquiry = QueryRun::new(request, self)?;
         while let Some(call) = inquiry.next_call() {
             let body = self.responses.get(&call.name());
             let (status, body) = body.map_or((404, Vec::new()), |body| (200, body.to_string().into_bytes()));
@@ -90,7 +90,7 @@ impl Sources for Fixture {
 }
 
 impl Objects for Fixture {
-    fn secret(&self, _: Chosen, _: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError> {
+    fn secret(&self, _: SecretChooser, _: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError> {
         Ok(Some(reference.key.clone()))
     }
 
@@ -100,7 +100,7 @@ impl Objects for Fixture {
     }
 }
 
-fn run(fixture: &Fixture) -> Result<Vec<Generated>, String> {
+fn run(fixture: &Fixture) -> Result<Vec<GeneratedApplication>, String> {
     let mut spec = fixture.spec.clone();
     if spec.get("template").is_none() {
         spec["template"] = json!({
@@ -154,13 +154,13 @@ fn check(fixture: &Fixture) -> Option<String> {
         }
         (Err(error), _) => Some(format!("error {error}")),
         (Ok(made), Value::Array(lines)) if lines.iter().all(Value::is_string) => {
-            let path = |one: &Generated| one.spec["source"]["path"].as_str().unwrap_or_default().to_owned();
+            let path = |one: &GeneratedApplication| one.spec["source"]["path"].as_str().unwrap_or_default().to_owned();
             let found: Vec<String> =
                 made.iter().map(|one| format!("{} {}", one.name, path(one)).trim().to_owned()).collect();
             (json!(found) != *expect).then(|| format!("made {found:#?}\ninstead of {lines:#?}"))
         }
         (Ok(made), Value::Array(parts)) => {
-            let found: Vec<Value> = made.iter().map(Generated::to_application).collect();
+            let found: Vec<Value> = made.iter().map(GeneratedApplication::to_application).collect();
             let same = found.len() == parts.len() && found.iter().zip(parts).all(|(one, part)| contains(one, part));
             (!same).then(|| format!("made {}\ninstead of {expect:#}", json!(found)))
         }

@@ -1,7 +1,7 @@
 //! Field ownership for the hub's API: `metadata.managedFields` and server-side apply, as in Kubernetes.
 //!
-//! Every API write passes through this crate before it is proposed to Raft: [`updated`] handles `PUT`, `POST` and
-//! ordinary patches, and [`applied`] handles server-side apply. The algorithm follows sigs.k8s.io/structured-merge-diff
+//! Every API write passes through this crate before it is proposed to Raft: [`record_update`] handles `PUT`, `POST` and
+//! ordinary patches, and [`server_side_apply`] handles server-side apply. The algorithm follows sigs.k8s.io/structured-merge-diff
 //! (package `merge`) and k8s.io/apimachinery/pkg/util/managedfields.
 //!
 //! This crate never does IO, reads a clock or stores an object. The caller supplies the time and the field manager.
@@ -20,10 +20,10 @@ pub use self::set::FieldSet;
 /// into one when there are more.
 const UPDATERS_MAX: usize = 10;
 /// Manager name of the entry into which the oldest `Update` entries are merged.
-const ANCIENT: &str = "ancient-changes";
+const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 /// Manager name for the fields that were set before the object had any `managedFields`, as in Kubernetes.
-const BEFORE: &str = "before-first-apply";
-const FIELDS: &[&str] = &["metadata", "managedFields"];
+const BEFORE_FIRST_APPLY_MANAGER: &str = "before-first-apply";
+const MANAGED_FIELDS_PATH: &[&str] = &["metadata", "managedFields"];
 /// Identity and server-set fields, which are never attributed to a field manager.
 const UNOWNED: &[&[&str]] = &[
     &["f:apiVersion"],
@@ -43,7 +43,7 @@ const UNOWNED: &[&[&str]] = &[
 
 /// The part of an object that a write can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Half {
+pub enum WriteScope {
     /// Everything except `status`, for kinds that have a status subresource.
     Main,
     /// The whole object, for kinds without a status subresource.
@@ -54,13 +54,13 @@ pub enum Half {
 
 /// The field manager and context of a write. They select the `managedFields` entry that the write updates.
 #[derive(Clone, Copy, Debug)]
-pub struct Author<'a> {
+pub struct FieldWriter<'a> {
     /// Name of the field manager.
     pub manager: &'a str,
     /// `apiVersion` of the object.
     pub api_version: &'a str,
     /// The part of the object that the write can change.
-    pub half: Half,
+    pub scope: WriteScope,
     /// Time of the write in RFC 3339 format.
     pub time: &'a str,
 }
@@ -76,7 +76,7 @@ pub struct Conflict {
 
 /// One entry of `metadata.managedFields`.
 #[derive(Clone, Debug)]
-struct Entry {
+struct ManagedFieldsEntry {
     manager: String,
     applies: bool,
     api_version: String,
@@ -89,8 +89,8 @@ struct Entry {
 ///
 /// If the client sent `managedFields` entries, they replace the stored ones. As in Kubernetes, sending an empty list
 /// clears all entries.
-pub fn updated(schema: &Schema, old: Option<&Value>, new: &mut Value, author: &Author<'_>) {
-    let sent = json::remove(new, FIELDS);
+pub fn record_update(schema: &Schema, old: Option<&Value>, new: &mut Value, author: &FieldWriter<'_>) {
+    let sent = json::remove(new, MANAGED_FIELDS_PATH);
     if sent.as_ref().is_some_and(clears) {
         return;
     }
@@ -98,16 +98,16 @@ pub fn updated(schema: &Schema, old: Option<&Value>, new: &mut Value, author: &A
     if entries.is_empty() {
         entries = old.map(entries_of).unwrap_or_default();
         if old.is_some() && entries.is_empty() {
-            // Ownership is not tracked for this object yet. The first apply attributes its fields to `BEFORE`.
+            // Ownership is not tracked for this object yet. The first apply attributes its fields to `BEFORE_FIRST_APPLY_MANAGER`.
             return;
         }
     }
     let nothing = json!({});
     let mut before = old.cloned().unwrap_or(nothing);
-    json::remove(&mut before, FIELDS);
+    json::remove(&mut before, MANAGED_FIELDS_PATH);
     let differences = walk::compare(schema, &before, new);
-    let changed = owned(differences.added.union(&differences.modified), author.half);
-    let removed = owned(differences.removed, author.half);
+    let changed = ownable_fields(differences.added.union(&differences.modified), author.scope);
+    let removed = ownable_fields(differences.removed, author.scope);
     for entry in entries.iter_mut().filter(|entry| !(entry.is_of(author, false))) {
         entry.fields = entry.fields.difference(&changed).difference(&removed);
     }
@@ -121,27 +121,27 @@ pub fn updated(schema: &Schema, old: Option<&Value>, new: &mut Value, author: &A
 ///
 /// # Errors
 /// Returns a [`Conflict`] for each changed field that another manager owns, unless `force` is set.
-pub fn applied(
+pub fn server_side_apply(
     schema: &Schema,
     live: Option<&Value>,
     config: &Value,
-    author: &Author<'_>,
+    author: &FieldWriter<'_>,
     force: bool,
 ) -> Result<Value, Vec<Conflict>> {
     let mut config = config.clone();
-    json::remove(&mut config, FIELDS);
-    if let (Half::Main, Some(config)) = (author.half, config.as_object_mut()) {
+    json::remove(&mut config, MANAGED_FIELDS_PATH);
+    if let (Half::Main, Some(config)) = (author.scope, config.as_object_mut()) {
         config.remove("status");
     }
     let mut before = live.cloned().unwrap_or_else(|| json!({}));
     let mut entries = entries_of(&before);
-    json::remove(&mut before, FIELDS);
+    json::remove(&mut before, MANAGED_FIELDS_PATH);
     if live.is_some() && entries.is_empty() {
         let all = walk::compare(schema, &json!({}), &before).added;
-        let before = Author { manager: BEFORE, half: Half::Whole, ..*author };
-        set_entry(&mut entries, &before, false, owned(all, author.half));
+        let before = FieldWriter { manager: BEFORE_FIRST_APPLY_MANAGER, scope: Half::Whole, ..*author };
+        set_entry(&mut entries, &before, false, ownable_fields(all, author.scope));
     }
-    let configured = owned(walk::fields(schema, &config), author.half);
+    let configured = ownable_fields(walk::fields(schema, &config), author.scope);
     let last = entries.iter().find(|entry| entry.is_of(author, true)).map(|entry| entry.fields.clone());
     set_entry(&mut entries, author, true, configured);
     let mut merged = walk::merge(schema, &before, &config);
@@ -165,7 +165,7 @@ pub fn applied(
 
 /// Returns whether two objects are equal when the timestamps and order of their `managedFields` entries are ignored.
 #[must_use]
-pub fn equal_but_times(one: &Value, other: &Value) -> bool {
+pub fn equal_ignoring_timestamps(one: &Value, other: &Value) -> bool {
     let timeless = |object: &Value| {
         let mut object = object.clone();
         if let Some(Value::Array(entries)) = object.pointer_mut("/metadata/managedFields") {
@@ -199,7 +199,7 @@ pub fn conflict_message(conflicts: &[Conflict]) -> String {
 }
 
 /// Returns the fields of `set` that a write to the given part of an object can own.
-fn owned(mut set: FieldSet, half: Half) -> FieldSet {
+fn ownable_fields(mut set: FieldSet, half: WriteScope) -> FieldSet {
     for path in UNOWNED {
         set.remove(path);
     }
@@ -218,25 +218,25 @@ fn owned(mut set: FieldSet, half: Half) -> FieldSet {
     set
 }
 
-fn set_entry(entries: &mut Vec<Entry>, author: &Author<'_>, applies: bool, fields: FieldSet) {
+fn set_entry(entries: &mut Vec<ManagedFieldsEntry>, author: &FieldWriter<'_>, applies: bool, fields: FieldSet) {
     match entries.iter_mut().find(|entry| entry.is_of(author, applies)) {
         Some(entry) if entry.fields == fields => {}
         Some(entry) => {
             entry.fields = fields;
             author.time.clone_into(&mut entry.time);
         }
-        None => entries.push(Entry {
+        None => entries.push(ManagedFieldsEntry {
             manager: author.manager.to_owned(),
             applies,
             api_version: author.api_version.to_owned(),
-            subresource: subresource(author.half).to_owned(),
+            subresource: subresource(author.scope).to_owned(),
             time: author.time.to_owned(),
             fields,
         }),
     }
 }
 
-const fn subresource(half: Half) -> &'static str {
+const fn subresource(half: WriteScope) -> &'static str {
     match half {
         Half::Status => "status",
         Half::Main | Half::Whole => "",
@@ -252,15 +252,15 @@ fn clears(sent: &Value) -> bool {
     })
 }
 
-fn entries_of(object: &Value) -> Vec<Entry> {
-    json::at(object, FIELDS).map(entries).unwrap_or_default()
+fn entries_of(object: &Value) -> Vec<ManagedFieldsEntry> {
+    json::at(object, MANAGED_FIELDS_PATH).map(entries).unwrap_or_default()
 }
 
 /// Parses a `managedFields` list. Returns no entries if any of them is malformed.
-fn entries(list: &Value) -> Vec<Entry> {
+fn entries(list: &Value) -> Vec<ManagedFieldsEntry> {
     let read = |entry: &Value| {
         let text = |field: &str| json::text(entry, &[field]).to_owned();
-        Some(Entry {
+        Some(ManagedFieldsEntry {
             manager: text("manager"),
             applies: match json::text(entry, &["operation"]) {
                 "Apply" => true,
@@ -276,40 +276,46 @@ fn entries(list: &Value) -> Vec<Entry> {
     list.as_array().and_then(|list| list.iter().map(read).collect()).unwrap_or_default()
 }
 
-fn store(object: &mut Value, mut entries: Vec<Entry>) {
+fn store(object: &mut Value, mut entries: Vec<ManagedFieldsEntry>) {
     entries.retain(|entry| !entry.fields.is_empty());
-    fold(&mut entries);
+    merge_oldest_updates(&mut entries);
     entries.sort_by(|one, other| {
-        let key =
-            |entry: &Entry| (!entry.applies, entry.time.clone(), entry.manager.clone(), entry.subresource.clone());
+        let key = |entry: &ManagedFieldsEntry| {
+            (!entry.applies, entry.time.clone(), entry.manager.clone(), entry.subresource.clone())
+        };
         key(one).cmp(&key(other))
     });
     if entries.is_empty() {
-        json::remove(object, FIELDS);
+        json::remove(object, MANAGED_FIELDS_PATH);
         return;
     }
-    json::set(object, FIELDS, Value::Array(entries.iter().map(Entry::value).collect()));
+    json::set(object, MANAGED_FIELDS_PATH, Value::Array(entries.iter().map(ManagedFieldsEntry::value).collect()));
 }
 
 /// Merges the oldest `Update` entries into one so that at most [`UPDATERS_MAX`] remain.
-fn fold(entries: &mut Vec<Entry>) {
+fn merge_oldest_updates(entries: &mut Vec<ManagedFieldsEntry>) {
     let updaters = entries.iter().filter(|entry| !entry.applies).count();
     if updaters <= UPDATERS_MAX {
         return;
     }
     entries.sort_by(|one, other| (one.applies, &one.time).cmp(&(other.applies, &other.time)));
-    let old: Vec<Entry> = entries.drain(..=updaters - UPDATERS_MAX).collect();
+    let old: Vec<ManagedFieldsEntry> = entries.drain(..=updaters - UPDATERS_MAX).collect();
     let Some(newest) = old.last().cloned() else { return };
     let fields = old.iter().fold(FieldSet::default(), |all, entry| all.union(&entry.fields));
-    entries.push(Entry { manager: ANCIENT.to_owned(), subresource: String::new(), fields, ..newest });
+    entries.push(ManagedFieldsEntry {
+        manager: ANCIENT_CHANGES_MANAGER.to_owned(),
+        subresource: String::new(),
+        fields,
+        ..newest
+    });
 }
 
-impl Entry {
-    fn is_of(&self, author: &Author<'_>, applies: bool) -> bool {
+impl ManagedFieldsEntry {
+    fn is_of(&self, author: &FieldWriter<'_>, applies: bool) -> bool {
         self.applies == applies
             && self.manager == author.manager
             && self.api_version == author.api_version
-            && self.subresource == subresource(author.half)
+            && self.subresource == subresource(author.scope)
     }
 
     fn describe(&self) -> String {

@@ -38,7 +38,7 @@ impl FieldSet {
 
     /// Returns whether the set contains exactly `path`.
     #[must_use]
-    pub fn holds(&self, path: &[&str]) -> bool {
+    pub fn contains(&self, path: &[&str]) -> bool {
         let mut node = self;
         for element in path {
             let Some(next) = node.children.get(*element) else { return false };

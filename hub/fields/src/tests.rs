@@ -6,8 +6,8 @@ use windlass_protocol::{json, resource::Kind, schema};
 
 use super::*;
 
-fn author(manager: &str) -> Author<'_> {
-    Author { manager, api_version: "v1", half: Half::Whole, time: "2026-01-01T00:00:00Z" }
+fn author(manager: &str) -> FieldWriter<'_> {
+    FieldWriter { manager, api_version: "v1", scope: Half::Whole, time: "2026-01-01T00:00:00Z" }
 }
 
 fn map(data: Value) -> Value {
@@ -15,11 +15,11 @@ fn map(data: Value) -> Value {
 }
 
 fn apply(live: Option<&Value>, manager: &str, config: &Value) -> Result<Value, Vec<Conflict>> {
-    applied(schema::of(Kind::ConfigMap), live, config, &author(manager), false)
+    server_side_apply(schema::of(Kind::ConfigMap), live, config, &author(manager), false)
 }
 
 fn owners(object: &Value) -> Vec<(String, String, Value)> {
-    let entries = json::at(object, FIELDS).and_then(Value::as_array).cloned().unwrap_or_default();
+    let entries = json::at(object, MANAGED_FIELDS_PATH).and_then(Value::as_array).cloned().unwrap_or_default();
     let text = |entry: &Value, field: &str| json::text(entry, &[field]).to_owned();
     let one = |entry: &Value| (text(entry, "manager"), text(entry, "operation"), entry["fieldsV1"].clone());
     entries.iter().map(one).collect()
@@ -40,8 +40,9 @@ fn changing_another_managers_field_is_a_conflict() {
     let first = apply(None, "a", &map(json!({"x": "1"}))).unwrap();
     let conflicts = apply(Some(&first), "b", &map(json!({"x": "2"}))).unwrap_err();
     assert_eq!(conflict_message(&conflicts), "Apply failed with 1 conflict: conflict with \"a\": .data.x");
-    let force =
-        |config: &Value| applied(schema::of(Kind::ConfigMap), Some(&first), config, &author("b"), true).unwrap();
+    let force = |config: &Value| {
+        server_side_apply(schema::of(Kind::ConfigMap), Some(&first), config, &author("b"), true).unwrap()
+    };
     let stolen = force(&map(json!({"x": "2"})));
     assert_eq!(owners(&stolen), [("b".into(), "Apply".into(), json!({"f:data": {"f:x": {}}}))]);
     // Applying the same value shares ownership. The field stays until both managers omit it.
@@ -57,7 +58,7 @@ fn an_update_takes_ownership_of_changed_fields() {
     let mut changed = applied.clone();
     changed["data"]["x"] = json!("3");
     changed["metadata"]["labels"] = json!({"l": "v"});
-    updated(schema::of(Kind::ConfigMap), Some(&applied), &mut changed, &author("kubectl-edit"));
+    record_update(schema::of(Kind::ConfigMap), Some(&applied), &mut changed, &author("kubectl-edit"));
     let labels = json!({"f:labels": {".": {}, "f:l": {}}});
     assert_eq!(
         owners(&changed),
@@ -78,8 +79,8 @@ fn fields_set_before_the_first_apply_cause_conflicts() {
     let expected = "Apply failed with 1 conflict: conflict with \"before-first-apply\" using v1: .data.x";
     assert_eq!(conflict_message(&conflicts), expected);
     let mut changed = map(json!({"x": "3"}));
-    updated(schema::of(Kind::ConfigMap), Some(&live), &mut changed, &author("b"));
-    assert!(json::at(&changed, FIELDS).is_none());
+    record_update(schema::of(Kind::ConfigMap), Some(&live), &mut changed, &author("b"));
+    assert!(json::at(&changed, MANAGED_FIELDS_PATH).is_none());
 }
 
 #[test]
@@ -104,35 +105,35 @@ fn applying_an_application_ignores_its_status() {
             "spec": {"project": "default", "source": {"repoURL": "r", "path": path}, "destination": {"name": "c"}},
             "status": {"sync": {"status": "Synced"}}})
     };
-    let author = Author { manager: "m", api_version: "argoproj.io/v1alpha1", half: Half::Main, time: "t" };
+    let author = FieldWriter { manager: "m", api_version: "argoproj.io/v1alpha1", scope: Half::Main, time: "t" };
     let schema = schema::of(Kind::Application);
-    let made = applied(schema, None, &app("p"), &author, false).unwrap();
+    let made = server_side_apply(schema, None, &app("p"), &author, false).unwrap();
     assert!(made.get("status").is_none());
     let mut other = made.clone();
     other["spec"]["source"]["path"] = json!("q");
-    updated(schema, Some(&made), &mut other, &Author { manager: "n", ..author });
-    let conflicts = applied(schema, Some(&other), &app("p"), &author, false).unwrap_err();
+    record_update(schema, Some(&made), &mut other, &FieldWriter { manager: "n", ..author });
+    let conflicts = server_side_apply(schema, Some(&other), &app("p"), &author, false).unwrap_err();
     assert_eq!(conflicts.first().map(|conflict| conflict.path.as_str()), Some(".spec.source.path"));
 }
 
 #[test]
 fn updaters_are_bounded_and_entries_can_be_cleared() {
     let mut object = map(json!({"k": "v"}));
-    updated(schema::of(Kind::ConfigMap), None, &mut object, &author("first"));
+    record_update(schema::of(Kind::ConfigMap), None, &mut object, &author("first"));
     for number in 0..30 {
         let mut next = object.clone();
         next["data"][format!("k{number}")] = json!("v");
         let manager = format!("m{number}");
-        updated(schema::of(Kind::ConfigMap), Some(&object), &mut next, &author(&manager));
+        record_update(schema::of(Kind::ConfigMap), Some(&object), &mut next, &author(&manager));
         object = next;
     }
     let owners = owners(&object);
     assert_eq!(owners.len(), UPDATERS_MAX);
-    assert!(owners.iter().any(|(manager, ..)| manager == ANCIENT));
+    assert!(owners.iter().any(|(manager, ..)| manager == ANCIENT_CHANGES_MANAGER));
     let mut cleared = object.clone();
     cleared["metadata"]["managedFields"] = json!([{}]);
-    updated(schema::of(Kind::ConfigMap), Some(&object), &mut cleared, &author("x"));
-    assert!(json::at(&cleared, FIELDS).is_none());
+    record_update(schema::of(Kind::ConfigMap), Some(&object), &mut cleared, &author("x"));
+    assert!(json::at(&cleared, MANAGED_FIELDS_PATH).is_none());
 }
 
 fn config() -> impl Strategy<Value = Value> {
@@ -154,9 +155,9 @@ proptest! {
         for (who, config) in steps {
             let manager = format!("m{who}");
             let schema = schema::of(Kind::ConfigMap);
-            let next = applied(schema, live.as_ref(), &config, &author(&manager), true).unwrap();
-            let again = applied(schema, Some(&next), &config, &author(&manager), false).unwrap();
-            prop_assert!(equal_but_times(&next, &again));
+            let next = server_side_apply(schema, live.as_ref(), &config, &author(&manager), true).unwrap();
+            let again = server_side_apply(schema, Some(&next), &config, &author(&manager), false).unwrap();
+            prop_assert!(equal_ignoring_timestamps(&next, &again));
             for (key, value) in config["data"].as_object().unwrap() {
                 prop_assert_eq!(&next["data"][key], value);
             }
@@ -164,7 +165,7 @@ proptest! {
             let all = entries_of(&next).iter().fold(FieldSet::default(), |all, entry| all.union(&entry.fields));
             for key in next["data"].as_object().into_iter().flatten().map(|(key, _)| key) {
                 let element = format!("f:{key}");
-                prop_assert!(all.holds(&["f:data", &element]), "{} has no owner", key);
+                prop_assert!(all.contains(&["f:data", &element]), "{} has no owner", key);
             }
             live = Some(next);
         }

@@ -17,7 +17,7 @@ pub(super) struct Differences {
     pub(super) removed: FieldSet,
 }
 
-type At<'a> = Option<&'a Schema>;
+type OptionalSchema<'a> = Option<&'a Schema>;
 
 /// A value classified by how its schema merges it: as a whole, by field or by list item.
 enum Shape<'a> {
@@ -27,7 +27,7 @@ enum Shape<'a> {
     List(Vec<(String, &'a Value)>),
 }
 
-fn shape<'a>(schema: At<'_>, value: &'a Value) -> Shape<'a> {
+fn shape<'a>(schema: OptionalSchema<'_>, value: &'a Value) -> Shape<'a> {
     match value {
         Value::Object(map) if schema.is_none_or(|schema| schema.map_type() == MapType::Granular) => Shape::Map(map),
         Value::Array(items) => elements(schema, items).map_or(Shape::Leaf, Shape::List),
@@ -35,7 +35,7 @@ fn shape<'a>(schema: At<'_>, value: &'a Value) -> Shape<'a> {
     }
 }
 
-fn elements<'a>(schema: At<'_>, items: &'a [Value]) -> Option<Vec<(String, &'a Value)>> {
+fn elements<'a>(schema: OptionalSchema<'_>, items: &'a [Value]) -> Option<Vec<(String, &'a Value)>> {
     let list = schema?.list_type();
     let element = |item: &Value| match list {
         ListType::Atomic => None,
@@ -47,29 +47,29 @@ fn elements<'a>(schema: At<'_>, items: &'a [Value]) -> Option<Vec<(String, &'a V
     (list != ListType::Atomic && distinct.len() == found.len()).then_some(found)
 }
 
-fn field<'a>(schema: At<'a>, name: &str) -> At<'a> {
+fn field<'a>(schema: OptionalSchema<'a>, name: &str) -> OptionalSchema<'a> {
     schema.and_then(|schema| schema.field(name).or_else(|| schema.values()))
 }
 
-fn items(schema: At<'_>) -> At<'_> {
+fn items(schema: OptionalSchema<'_>) -> OptionalSchema<'_> {
     schema.and_then(Schema::items)
 }
 
 /// Returns the fields that a manager owns after applying `object`.
 pub(super) fn fields(schema: &Schema, object: &Value) -> FieldSet {
     let mut set = FieldSet::default();
-    own(Some(schema), object, &mut set);
+    collect_fields(Some(schema), object, &mut set);
     set.member = false;
     set
 }
 
-fn own(schema: At<'_>, value: &Value, set: &mut FieldSet) {
+fn collect_fields(schema: OptionalSchema<'_>, value: &Value, set: &mut FieldSet) {
     match shape(schema, value) {
         Shape::Leaf => set.member = true,
         Shape::Map(map) => {
             for (name, value) in map {
                 let child = set.children.entry(set::field(name)).or_default();
-                own(field(schema, name), value, child);
+                collect_fields(field(schema, name), value, child);
                 let declared = schema.is_some_and(|schema| schema.field(name).is_some());
                 let nothing = value.as_object().is_some_and(Map::is_empty);
                 child.member |= !declared || nothing;
@@ -78,7 +78,7 @@ fn own(schema: At<'_>, value: &Value, set: &mut FieldSet) {
         Shape::List(list) => {
             for (element, value) in list {
                 let child = set.children.entry(element).or_default();
-                own(items(schema), value, child);
+                collect_fields(items(schema), value, child);
                 child.member = true;
             }
         }
@@ -88,11 +88,17 @@ fn own(schema: At<'_>, value: &Value, set: &mut FieldSet) {
 /// Returns the fields that differ between `old` and `new`.
 pub(super) fn compare(schema: &Schema, old: &Value, new: &Value) -> Differences {
     let mut found = Differences::default();
-    differ(Some(schema), Some(old), Some(new), &mut Vec::new(), &mut found);
+    compare_values(Some(schema), Some(old), Some(new), &mut Vec::new(), &mut found);
     found
 }
 
-fn differ(schema: At<'_>, old: Option<&Value>, new: Option<&Value>, path: &mut Vec<String>, found: &mut Differences) {
+fn compare_values(
+    schema: OptionalSchema<'_>,
+    old: Option<&Value>,
+    new: Option<&Value>,
+    path: &mut Vec<String>,
+    found: &mut Differences,
+) {
     if old == new {
         return;
     }
@@ -110,12 +116,12 @@ fn differ(schema: At<'_>, old: Option<&Value>, new: Option<&Value>, path: &mut V
     let (before, after) = (parts(schema, old), parts(schema, new));
     for (element, (schema, old)) in &before {
         path.push(element.clone());
-        differ(*schema, Some(old), after.get(element).map(|(_, new)| *new), path, found);
+        compare_values(*schema, Some(old), after.get(element).map(|(_, new)| *new), path, found);
         path.pop();
     }
     for (element, (schema, new)) in after.iter().filter(|(element, _)| !before.contains_key(*element)) {
         path.push(element.clone());
-        differ(*schema, None, Some(new), path, found);
+        compare_values(*schema, None, Some(new), path, found);
         path.pop();
     }
 }
@@ -127,7 +133,7 @@ enum Kind {
     List,
 }
 
-fn kind(schema: At<'_>, value: &Value) -> Kind {
+fn kind(schema: OptionalSchema<'_>, value: &Value) -> Kind {
     match shape(schema, value) {
         Shape::Leaf => Kind::Leaf,
         Shape::Map(_) => Kind::Map,
@@ -135,7 +141,10 @@ fn kind(schema: At<'_>, value: &Value) -> Kind {
     }
 }
 
-fn parts<'a>(schema: At<'a>, value: Option<&'a Value>) -> BTreeMap<String, (At<'a>, &'a Value)> {
+fn parts<'a>(
+    schema: OptionalSchema<'a>,
+    value: Option<&'a Value>,
+) -> BTreeMap<String, (OptionalSchema<'a>, &'a Value)> {
     match value.map(|value| shape(schema, value)) {
         Some(Shape::Map(map)) => {
             map.iter().map(|(name, value)| (set::field(name), (field(schema, name), value))).collect()
@@ -147,37 +156,37 @@ fn parts<'a>(schema: At<'a>, value: Option<&'a Value>) -> BTreeMap<String, (At<'
 
 /// Returns the `live` object with the applied configuration `config` merged into it.
 pub(super) fn merge(schema: &Schema, live: &Value, config: &Value) -> Value {
-    lay(Some(schema), live, config)
+    merge_value(Some(schema), live, config)
 }
 
-fn lay(schema: At<'_>, live: &Value, config: &Value) -> Value {
+fn merge_value(schema: OptionalSchema<'_>, live: &Value, config: &Value) -> Value {
     match (shape(schema, live), shape(schema, config)) {
         (Shape::Map(live), Shape::Map(config)) => {
             let mut merged = live.clone();
             for (name, value) in config {
                 let value = match live.get(name) {
-                    Some(old) => lay(field(schema, name), old, value),
+                    Some(old) => merge_value(field(schema, name), old, value),
                     None => value.clone(),
                 };
                 merged.insert(name.clone(), value);
             }
             Value::Object(merged)
         }
-        (Shape::List(live), Shape::List(config)) => Value::Array(lay_list(schema, &live, &config)),
+        (Shape::List(live), Shape::List(config)) => Value::Array(merge_list(schema, &live, &config)),
         _ => config.clone(),
     }
 }
 
 /// Merges two lists by item. Items that are only in `live` keep their position; the other items follow the order of
 /// `config`.
-fn lay_list(schema: At<'_>, live: &[(String, &Value)], config: &[(String, &Value)]) -> Vec<Value> {
+fn merge_list(schema: OptionalSchema<'_>, live: &[(String, &Value)], config: &[(String, &Value)]) -> Vec<Value> {
     let before: BTreeMap<&str, &Value> = live.iter().map(|(element, value)| (element.as_str(), *value)).collect();
     let place: BTreeMap<&str, usize> =
         config.iter().enumerate().map(|(index, (element, _))| (element.as_str(), index)).collect();
     let mut merged = Vec::new();
     let mut rest = config.iter().enumerate().peekable();
     let one = |element: &str, value: &Value| match before.get(element) {
-        Some(old) => lay(items(schema), old, value),
+        Some(old) => merge_value(items(schema), old, value),
         None => value.clone(),
     };
     for (element, value) in live {
@@ -196,24 +205,24 @@ fn lay_list(schema: At<'_>, live: &[(String, &Value)], config: &[(String, &Value
 /// Removes from `object` the fields that the manager applied last time (`before`) and that no manager owns now
 /// (`owned`).
 pub(super) fn prune(schema: &Schema, object: &mut Value, before: &FieldSet, owned: &FieldSet) {
-    take(Some(schema), object, before, owned);
+    prune_value(Some(schema), object, before, owned);
 }
 
-fn take(schema: At<'_>, value: &mut Value, before: &FieldSet, owned: &FieldSet) {
+fn prune_value(schema: OptionalSchema<'_>, value: &mut Value, before: &FieldSet, owned: &FieldSet) {
     let none = FieldSet::default();
     let elements: Option<Vec<String>> = match shape(schema, value) {
         Shape::List(list) => Some(list.into_iter().map(|(element, _)| element).collect()),
         Shape::Leaf | Shape::Map(_) => None,
     };
-    let goes = |schema: At<'_>, element: &str, value: &mut Value| {
+    let goes = |schema: OptionalSchema<'_>, element: &str, value: &mut Value| {
         let Some(before) = before.children.get(element) else { return false };
         let owned = owned.children.get(element).unwrap_or(&none);
         if owned.is_empty() && before.member {
             return true;
         }
-        take(schema, value, before, owned);
+        prune_value(schema, value, before, owned);
         // An unowned map or list is removed when pruning leaves it empty.
-        owned.is_empty() && is_nothing(value)
+        owned.is_empty() && is_empty_container(value)
     };
     match (value, elements) {
         (Value::Object(map), _) => {
@@ -227,6 +236,6 @@ fn take(schema: At<'_>, value: &mut Value, before: &FieldSet, owned: &FieldSet) 
     }
 }
 
-fn is_nothing(value: &Value) -> bool {
+fn is_empty_container(value: &Value) -> bool {
     value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty)
 }

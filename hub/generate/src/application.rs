@@ -13,7 +13,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    Engine, GO_YAML, GenerateCause, GenerateLimits, Generated,
+    Engine, GO_YAML, GenerateCause, GenerateLimits, GeneratedApplication,
     engine::{Template, is_zero},
     names::check_name,
 };
@@ -45,21 +45,21 @@ fn fill(target: &mut Value, from: &Value) {
 }
 
 /// The inputs for rendering Applications that are the same for a whole ApplicationSet.
-pub(super) struct Making<'a> {
+pub(super) struct ApplicationRenderer<'a> {
     pub(super) set: &'a NamespacedName,
     pub(super) spec: &'a ApplicationSetSpec,
     pub(super) engine: &'a Engine,
     pub(super) limits: &'a GenerateLimits,
 }
 
-impl Making<'_> {
+impl ApplicationRenderer<'_> {
     /// Renders the template and `templatePatch` with `params`, and validates the resulting Application.
     pub(super) fn application(
         &self,
         template: &Template,
         params: &Map<String, Value>,
         digest: Digest,
-    ) -> Result<Generated, GenerateCause> {
+    ) -> Result<GeneratedApplication, GenerateCause> {
         let mut rendered = template.render(params, digest, &self.limits.template)?;
         let preserve = self.spec.sync_policy.as_ref().is_some_and(|policy| policy.preserve_resources_on_deletion);
         let finalizers = json::at(&rendered, &["metadata", "finalizers"]).is_some_and(|list| !is_zero(list));
@@ -111,7 +111,7 @@ impl Making<'_> {
         Ok(warnings)
     }
 
-    fn read(&self, mut rendered: Value, mut warnings: Vec<String>) -> Result<Generated, GenerateCause> {
+    fn read(&self, mut rendered: Value, mut warnings: Vec<String>) -> Result<GeneratedApplication, GenerateCause> {
         let set = self.set;
         let name = json::text(&rendered, &["metadata", "name"]).to_owned();
         let reader = Reader { name: &name };
@@ -141,7 +141,7 @@ impl Making<'_> {
         }));
         let spec = application.get_mut("spec").map(Value::take).unwrap_or_default();
         let project = reader.check_spec(&spec, &mut warnings)?;
-        Ok(Generated {
+        Ok(GeneratedApplication {
             namespace: set.namespace.clone(),
             labels,
             annotations,

@@ -23,12 +23,12 @@ pub(super) enum Engine {
     /// Argo CD's default syntax, which replaces `{{ name }}` with a string parameter.
     Flat,
     /// Go templates, with the values of `spec.goTemplateOptions`.
-    Go(Vec<String>, Around),
+    Go(Vec<String>, GoContext),
 }
 
 /// The clock, random seed and step budget that all Go templates of one run share.
 #[derive(Clone, Debug)]
-pub(super) struct Around {
+pub(super) struct GoContext {
     /// The time that the `now` function returns. If `None`, time and random functions fail.
     now: Option<Millis>,
     /// The seed for random functions. It is derived from the ApplicationSet's name, so another ApplicationSet cannot
@@ -43,7 +43,7 @@ pub(super) struct Around {
 #[derive(Debug)]
 pub(super) enum Template {
     Flat(Value),
-    Go(GoTemplate, Around),
+    Go(GoTemplate, GoContext),
 }
 
 impl Engine {
@@ -57,7 +57,7 @@ impl Engine {
             return Self::Flat;
         }
         let (now, secret) = (sources.now(), Digest::keyed(&sources.secret(), set.to_string().as_bytes()));
-        let around = Around { now, secret, left: Rc::new(Cell::new(limits.steps)), steps: limits.steps };
+        let around = GoContext { now, secret, left: Rc::new(Cell::new(limits.steps)), steps: limits.steps };
         Self::Go(spec.go_template_options.clone(), around)
     }
 
@@ -254,7 +254,7 @@ pub(super) fn digest(set: &Map<String, Value>) -> Digest {
     Digest::of(serde_json::to_string(set).unwrap_or_default().as_bytes())
 }
 
-impl Around {
+impl GoContext {
     /// Renders a Go template within the run's step budget. Random functions are seeded from the parameters, so every
     /// run produces the same Application.
     fn render(
@@ -267,7 +267,7 @@ impl Around {
         let template = match self.now.and_then(|now| i64::try_from(now.0).ok()) {
             Some(now_millis) => {
                 let Digest(seed) = Digest::keyed(&self.secret.0, &parameters.0);
-                &template.under(go::Circumstances { now_millis, seed })
+                &template.with_time_and_seed(go::TimeAndSeed { now_millis, seed })
             }
             None => template,
         };

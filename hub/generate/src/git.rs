@@ -30,7 +30,7 @@ const FILES_BYTES_MAX: usize = 128 << 20;
 /// The compiled `files` or `directories` patterns of a Git generator. If a pattern is invalid, nothing is selected.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    what: Selected,
+    what: PathType,
     globs: Vec<(Glob, bool)>,
     /// The literal prefix of each pattern, up to its first wildcard. Directories outside these prefixes are skipped.
     prefixes: Vec<String>,
@@ -39,7 +39,7 @@ pub struct Selection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Selected {
+enum PathType {
     Files,
     Directories,
 }
@@ -57,7 +57,7 @@ impl Selection {
         Self::new(items, Selected::Directories)
     }
 
-    fn new(items: &[GitItem], what: Selected) -> Self {
+    fn new(items: &[GitItem], what: PathType) -> Self {
         let dialect = if what == Selected::Files { Dialect::Pathspec } else { Dialect::GoPath };
         let literal = |item: &GitItem| {
             let path = match what {

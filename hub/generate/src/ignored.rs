@@ -23,11 +23,11 @@ pub struct IgnoredFields {
 struct Rule {
     /// The Application that the rule applies to. Empty means all Applications.
     name: String,
-    path: Vec<Step>,
+    path: Vec<PathStep>,
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum PathStep {
     /// Selects a map key or a list index.
     Into(String),
     /// Selects every element, like `[]` in jq.
@@ -77,8 +77,8 @@ impl IgnoredFields {
 }
 
 /// Returns the keys of `path`, or `None` if it contains `[]` or `select`.
-fn plain(path: &[Step]) -> Option<Vec<String>> {
-    let key = |step: &Step| if let Step::Into(key) = step { Some(key.clone()) } else { None };
+fn plain(path: &[PathStep]) -> Option<Vec<String>> {
+    let key = |step: &PathStep| if let Step::Into(key) = step { Some(key.clone()) } else { None };
     path.iter().map(key).collect()
 }
 
@@ -87,13 +87,13 @@ fn at<'a>(value: &'a Value, place: &[String]) -> Option<&'a Value> {
 }
 
 /// Parses a JSON pointer (RFC 6901).
-fn pointer(text: &str) -> Option<Vec<Step>> {
+fn pointer(text: &str) -> Option<Vec<PathStep>> {
     let keys = text.strip_prefix('/')?.split('/');
     Some(keys.map(|key| Step::Into(key.replace("~1", "/").replace("~0", "~"))).collect())
 }
 
 /// Appends to `places` the location of every field that `path` matches. A missing final map key is also a match.
-fn find(value: &Value, path: &[Step], at: &mut Vec<String>, places: &mut Vec<Vec<String>>) {
+fn find(value: &Value, path: &[PathStep], at: &mut Vec<String>, places: &mut Vec<Vec<String>>) {
     let Some((step, rest)) = path.split_first() else {
         places.push(at.clone());
         return;
@@ -167,7 +167,7 @@ struct Expression<'a> {
 }
 
 impl<'a> Expression<'a> {
-    fn read(text: &'a str) -> Option<Vec<Step>> {
+    fn read(text: &'a str) -> Option<Vec<PathStep>> {
         if text.chars().count() > EXPRESSION_CHARS_MAX {
             return None;
         }
@@ -177,7 +177,7 @@ impl<'a> Expression<'a> {
     }
 
     /// Parses `PATH | select(...) | PATH`. As in jq, a path may also follow `select(...)` without a pipe.
-    fn pipe(&mut self) -> Option<Vec<Step>> {
+    fn pipe(&mut self) -> Option<Vec<PathStep>> {
         let mut steps = Vec::new();
         loop {
             self.rest = self.rest.trim_start();
@@ -196,7 +196,7 @@ impl<'a> Expression<'a> {
         }
     }
 
-    fn condition(&mut self) -> Option<Step> {
+    fn condition(&mut self) -> Option<PathStep> {
         let mut path = Vec::new();
         self.rest = self.rest.trim_start();
         self.steps(&mut path)?;
@@ -211,7 +211,7 @@ impl<'a> Expression<'a> {
     }
 
     /// Parses a sequence of field and index accesses, such as `.a."b"[0]["c"][]`.
-    fn steps(&mut self, steps: &mut Vec<Step>) -> Option<()> {
+    fn steps(&mut self, steps: &mut Vec<PathStep>) -> Option<()> {
         loop {
             if self.take("[") {
                 let (inner, rest) = match self.rest.strip_prefix('"') {

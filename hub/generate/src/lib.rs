@@ -44,7 +44,7 @@ use windlass_protocol::{
 use windlass_template::Limits;
 
 use self::{
-    application::Making,
+    application::ApplicationRenderer,
     budget::{Budget, ParameterSets},
     engine::Engine,
 };
@@ -110,7 +110,7 @@ pub trait Sources {
     ///
     /// # Errors
     /// Fails if no result is available. Never return an empty result instead, because that would delete Applications.
-    fn provider(&self, request: &provider::Request) -> Result<provider::Answer, ProviderError> {
+    fn provider(&self, request: &provider::Request) -> Result<provider::ProviderResponse, ProviderError> {
         let _ = request;
         Err(ProviderError::NoNetwork)
     }
@@ -136,7 +136,7 @@ pub struct SourceFile {
 
 /// An Application that an ApplicationSet generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Generated {
+pub struct GeneratedApplication {
     /// The value of `metadata.name`, which is valid and unique within the ApplicationSet.
     pub name: String,
     /// The value of `metadata.namespace`, which is always the ApplicationSet's namespace.
@@ -157,7 +157,7 @@ pub struct Generated {
     pub made_of: Digest,
 }
 
-impl Generated {
+impl GeneratedApplication {
     /// Returns the JSON size of the spec, labels and annotations. A stored Application can be measured in the same way.
     #[must_use]
     pub fn stored_bytes(&self) -> usize {
@@ -299,13 +299,13 @@ pub fn generate(
     clusters: &[ClusterView],
     sources: &dyn Sources,
     limits: &GenerateLimits,
-) -> Result<Vec<Generated>, GenerateError> {
+) -> Result<Vec<GeneratedApplication>, GenerateError> {
     generate_again(name, spec, clusters, sources, limits, &BTreeMap::new()).complete()
 }
 
 /// Generates the Applications of an ApplicationSet, skipping unchanged ones and reporting invalid ones separately.
 ///
-/// `settled` maps [`Generated::made_of`] to the names of Applications that were already generated from this exact spec.
+/// `settled` maps [`GeneratedApplication::made_of`] to the names of Applications that were already generated from this exact spec.
 /// Those are not rendered again. The run fails if all Applications are invalid.
 pub fn generate_again(
     name: &NamespacedName,
@@ -327,8 +327,8 @@ pub fn generate_again(
         limits,
     };
     let nothing = BTreeMap::new();
-    let settled = if settled.is_empty() || run::tells_time(spec) { &nothing } else { settled };
-    let mut made = Made::default();
+    let settled = if settled.is_empty() || run::depends_on_time(spec) { &nothing } else { settled };
+    let mut made = RunOutput::default();
     let mut result = generate_from(spec, &inputs, settled, &mut made);
     if result.is_ok() && made.names.is_empty() && !made.refused.is_empty() {
         // If every Application is invalid, the template is broken. Fail the run, so that nothing is deleted.
@@ -346,9 +346,9 @@ pub fn generate_again(
 
 /// The Applications and per-Application errors that a run has collected so far.
 #[derive(Default)]
-struct Made {
+struct RunOutput {
     names: BTreeSet<String>,
-    applications: Vec<Generated>,
+    applications: Vec<GeneratedApplication>,
     unchanged: BTreeMap<Digest, String>,
     refused: Vec<GenerateError>,
 }
@@ -357,16 +357,16 @@ fn generate_from(
     spec: &ApplicationSetSpec,
     inputs: &Inputs<'_>,
     settled: &BTreeMap<Digest, String>,
-    made: &mut Made,
+    made: &mut RunOutput,
 ) -> Result<(), GenerateError> {
     let (engine, limits) = (&inputs.engine, inputs.limits);
     IgnoredFields::new(&spec.ignore_application_differences).map_err(GenerateError::of_set)?;
-    let making = Making { set: inputs.set, spec, engine, limits };
+    let making = ApplicationRenderer { set: inputs.set, spec, engine, limits };
     for (index, generator) in spec.generators.iter().enumerate() {
         let produced = inputs
             .inside(&format!("generators[{index}]"), || produce(generator, inputs, 0))
             .map_err(|(kind, cause)| GenerateError::new(index, kind, cause))?;
-        for Produced { kind, template, sets } in produced {
+        for GeneratorOutput { kind, template, sets } in produced {
             let error = |cause| GenerateError::new(index, kind, cause);
             let template = application::merge_templates(template, &spec.template);
             let template = engine.template(template).map_err(|wrong| error(wrong.into()))?;
@@ -383,7 +383,7 @@ fn generate_from(
                     None => match making.application(&template, &set, parameters).map_err(error) {
                         Ok(new) => {
                             inputs.budget.charge_application(new.size()).map_err(error)?;
-                            (new.name.clone(), Some(Generated { made_of, ..new }))
+                            (new.name.clone(), Some(GeneratedApplication { made_of, ..new }))
                         }
                         Err(refused) if refused.application().is_some() => {
                             let size = Size::of_bytes(size::displayed_bytes(&refused));
@@ -422,7 +422,7 @@ pub fn polling_seconds(spec: &ApplicationSetSpec) -> Option<u64> {
 }
 
 /// The output of one generator: its type, its template override and its parameter sets.
-struct Produced<'a, 'b> {
+struct GeneratorOutput<'a, 'b> {
     kind: &'static str,
     template: Option<&'a Value>,
     sets: ParameterSets<'b>,
@@ -437,13 +437,13 @@ fn produce<'a, 'b>(
     generator: &'a Generator,
     inputs: &Inputs<'b>,
     depth: usize,
-) -> Result<Vec<Produced<'a, 'b>>, (&'static str, GenerateCause)> {
+) -> Result<Vec<GeneratorOutput<'a, 'b>>, (&'static str, GenerateCause)> {
     let mut produced = Vec::new();
     let mut add = |kind, template: &'a Option<Json>, sets: Result<ParameterSets<'b>, GenerateCause>| {
         let selected = sets.and_then(|sets| inputs.engine.select(generator.selector.as_ref(), sets, inputs.budget));
         let sets = selected.map_err(|cause| (kind, cause))?;
         inputs.count(kind, sets.len());
-        produced.push(Produced { kind, template: template.as_ref().map(|template| &template.0), sets });
+        produced.push(GeneratorOutput { kind, template: template.as_ref().map(|template| &template.0), sets });
         Ok(())
     };
     if let Some(one) = &generator.list {

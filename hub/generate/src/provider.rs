@@ -1,6 +1,6 @@
 //! The SCM provider, pull request and plugin generators, implemented without network access.
 //!
-//! An [`Inquiry`] produces HTTP requests and parses their responses. The caller sends the requests, caches the result
+//! An [`QueryRun`] produces HTTP requests and parses their responses. The caller sends the requests, caches the result
 //! and repeats the query at the generator's interval.
 //!
 //! ```text
@@ -40,7 +40,7 @@ use super::{GenerateCause, Inputs, ParameterSets, Size};
 pub use self::{
     app::GithubApp,
     call::{Authorization, Call, HEADERS, Method, Reads, Response},
-    error::{ProviderError, Reset, Said},
+    error::{ProviderError, Reset, ServerMessage},
 };
 
 /// The default value of `requeueAfterSeconds`.
@@ -51,21 +51,21 @@ const PERIOD_SECONDS_MAX: u64 = 30 * 86_400;
 const RESPONSES_BYTES_MAX: usize = 256 << 20;
 
 /// The parameter sets that a provider returned, in Argo CD's format for Go templates and without `values`.
-pub type Answer = Arc<Vec<Map<String, Value>>>;
+pub type ProviderResponse = Arc<Vec<Map<String, Value>>>;
 
 /// A generator's request for data from an SCM provider or plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The namespace of the ApplicationSet, in which referenced Secrets and ConfigMaps are looked up.
     pub namespace: String,
-    pub question: Question,
+    pub question: ProviderQuery,
     /// The number of seconds after which the query is repeated.
     pub period_seconds: u64,
 }
 
 /// The part of a generator's spec that determines which data is fetched from the provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
+pub enum ProviderQuery {
     /// The query of an `scmProvider` generator.
     Repositories(Box<ScmProviderGenerator>),
     /// The query of a `pullRequest` generator.
@@ -80,7 +80,12 @@ pub trait Objects {
     ///
     /// # Errors
     /// Returns [`ProviderError::Field`] if the Secret does not exist or may not be used.
-    fn secret(&self, chosen: Chosen, namespace: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError>;
+    fn secret(
+        &self,
+        chosen: SecretChooser,
+        namespace: &str,
+        reference: &SecretRef,
+    ) -> Result<Option<String>, ProviderError>;
 
     /// Returns the data of a ConfigMap.
     ///
@@ -91,7 +96,7 @@ pub trait Objects {
 
 /// The role that selected a Secret to be sent to a provider, which determines whether it may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Chosen {
+pub enum SecretChooser {
     /// The ApplicationSet's author specified both the Secret and the server that receives it.
     ByAuthor,
     /// An administrator configured the Secret in the control namespace.
@@ -152,7 +157,7 @@ impl Request {
         Self::new(namespace, Question::Plugin(Box::new(question), name.to_owned()), spec.requeue_after_seconds)
     }
 
-    fn new(namespace: &str, question: Question, period_seconds: Option<u64>) -> Self {
+    fn new(namespace: &str, question: ProviderQuery, period_seconds: Option<u64>) -> Self {
         let period_seconds = period_seconds.filter(|seconds| *seconds > 0).unwrap_or(PERIOD_SECONDS);
         let period_seconds = period_seconds.min(PERIOD_SECONDS_MAX);
         Self { namespace: namespace.to_owned(), question, period_seconds }
@@ -204,7 +209,7 @@ impl Request {
 }
 
 fn secret(
-    chosen: Chosen,
+    chosen: SecretChooser,
     namespace: &str,
     reference: &SecretRef,
     objects: &dyn Objects,
@@ -261,23 +266,23 @@ fn missing(others: &[(&'static str, bool)]) -> ProviderError {
 /// Call [`Self::next_call`] until it returns `None`, send those requests in any order, and pass each response to
 /// [`Self::handle`]. Repeat until [`Self::is_done`] returns true. Any error ends the query.
 #[derive(Debug)]
-pub struct Inquiry {
-    dialogue: Dialogue,
+pub struct QueryRun {
+    dialogue: QueryState,
     connection: Connection,
     /// The total size of the response bodies received so far.
     received: usize,
 }
 
 #[derive(Debug)]
-enum Dialogue {
+enum QueryState {
     Login(Box<Login>),
     Repositories(Box<Repositories>),
     Pulls(Box<Pulls>),
     Plugin(Box<Plugin>),
 }
 
-impl Dialogue {
-    fn new(question: &Question, access: &Access) -> Result<Self, ProviderError> {
+impl QueryState {
+    fn new(question: &ProviderQuery, access: &Access) -> Result<Self, ProviderError> {
         Ok(match question {
             Question::Repositories(spec) => Self::Repositories(Box::new(Repositories::new(spec, access)?)),
             Question::PullRequests(spec) => Self::Pulls(Box::new(Pulls::new(spec, access)?)),
@@ -286,7 +291,7 @@ impl Dialogue {
     }
 }
 
-impl Inquiry {
+impl QueryRun {
     /// Resolves the request's Secrets and ConfigMaps, and prepares the first HTTP request.
     ///
     /// # Errors
@@ -295,7 +300,7 @@ impl Inquiry {
         let (access, connection) = request.look_up(objects)?;
         let dialogue = match request.app() {
             Some(secret) => Dialogue::Login(Box::new(Login::new(request.question.clone(), secret, objects)?)),
-            None => Dialogue::new(&request.question, &access)?,
+            None => QueryState::new(&request.question, &access)?,
         };
         Ok(Self { dialogue, connection, received: 0 })
     }
@@ -328,7 +333,7 @@ impl Inquiry {
         match &mut self.dialogue {
             Dialogue::Login(one) => {
                 if let Some((question, token)) = one.handle(id, response)? {
-                    self.dialogue = Dialogue::new(&question, &Access { token: Some(token), ..Access::default() })?;
+                    self.dialogue = QueryState::new(&question, &Access { token: Some(token), ..Access::default() })?;
                 }
                 Ok(())
             }
@@ -353,7 +358,7 @@ impl Inquiry {
     ///
     /// # Errors
     /// Returns [`ProviderError::Pending`] if a response is still outstanding.
-    pub fn finish(self) -> Result<Answer, ProviderError> {
+    pub fn finish(self) -> Result<ProviderResponse, ProviderError> {
         if !self.is_done() {
             return Err(ProviderError::Pending);
         }

@@ -8,18 +8,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{ids::Digest, resource::ApplicationSetSpec};
 
-use super::{GenerateError, Generated};
+use super::{GenerateError, GeneratedApplication};
 
 /// The result of running an ApplicationSet's generators.
 #[derive(Clone, Debug)]
 pub struct GeneratorRun {
     /// The generated Applications, excluding those in `unchanged`, or the error that stopped the run.
-    pub result: Result<Vec<Generated>, GenerateError>,
+    pub result: Result<Vec<GeneratedApplication>, GenerateError>,
     /// The number of parameter sets that each generator produced before the run ended. Empty if the run was built from
     /// a plain result.
     pub counts: Vec<GeneratorCount>,
     /// The names of Applications that were not rendered because their parameters are unchanged, by
-    /// [`Generated::made_of`].
+    /// [`GeneratedApplication::made_of`].
     pub unchanged: BTreeMap<Digest, String>,
     /// The errors of individual invalid Applications, which do not affect the others.
     pub refused: Vec<GenerateError>,
@@ -44,26 +44,26 @@ impl GeneratorRun {
     ///
     /// # Errors
     /// Returns the run's error, or the error of the first invalid Application.
-    pub fn complete(mut self) -> Result<Vec<Generated>, GenerateError> {
+    pub fn complete(mut self) -> Result<Vec<GeneratedApplication>, GenerateError> {
         if self.result.is_ok() && !self.refused.is_empty() { Err(self.refused.swap_remove(0)) } else { self.result }
     }
 }
 
-impl From<Result<Vec<Generated>, GenerateError>> for GeneratorRun {
-    fn from(result: Result<Vec<Generated>, GenerateError>) -> Self {
+impl From<Result<Vec<GeneratedApplication>, GenerateError>> for GeneratorRun {
+    fn from(result: Result<Vec<GeneratedApplication>, GenerateError>) -> Self {
         Self { result, counts: Vec::new(), unchanged: BTreeMap::new(), refused: Vec::new(), warnings: Vec::new() }
     }
 }
 
 /// Parts of the names of template functions whose result depends on the current time.
-const TELL_TIME: [&str; 6] = ["now", "ago", "date", "Date", "genCA", "SignedCert"];
+const TIME_FUNCTIONS: [&str; 6] = ["now", "ago", "date", "Date", "genCA", "SignedCert"];
 
 /// Returns whether the ApplicationSet may use time-dependent template functions. It can return false positives, but no
 /// false negatives.
-pub(super) fn tells_time(spec: &ApplicationSetSpec) -> bool {
+pub(super) fn depends_on_time(spec: &ApplicationSetSpec) -> bool {
     fn any(value: &Value) -> bool {
         match value {
-            Value::String(text) => text.contains("{{") && TELL_TIME.iter().any(|name| text.contains(name)),
+            Value::String(text) => text.contains("{{") && TIME_FUNCTIONS.iter().any(|name| text.contains(name)),
             Value::Array(items) => items.iter().any(any),
             Value::Object(fields) => fields.iter().any(|(_, value)| any(value)),
             _ => false,

@@ -2,29 +2,29 @@
 
 use std::ops::RangeInclusive;
 
-use windlass_protocol::yaml::{Outline, OutlineContent, Place};
+use windlass_protocol::yaml::{Outline, OutlineContent, SourceRange};
 
 use crate::{finding::Edit, repository::File};
 
 /// Returns an edit that replaces the range `place` with `text`.
-pub(crate) fn replace(place: Place, text: impl Into<String>) -> Edit {
+pub(crate) fn replace(place: SourceRange, text: impl Into<String>) -> Edit {
     Edit { place, text: text.into() }
 }
 
 /// Returns an edit that inserts `lines` before line number `line`.
 pub(crate) fn insert_before(line: u32, lines: &[String]) -> Edit {
     let text = lines.iter().map(|line| format!("{line}\n")).collect::<String>();
-    Edit { place: Place { line, column: 1, end_line: line, end_column: 1 }, text }
+    Edit { place: SourceRange { line, column: 1, end_line: line, end_column: 1 }, text }
 }
 
 /// Returns an edit that deletes the given lines.
 pub(crate) fn delete(lines: &RangeInclusive<u32>) -> Edit {
-    let place = Place { line: *lines.start(), column: 1, end_line: lines.end().saturating_add(1), end_column: 1 };
+    let place = SourceRange { line: *lines.start(), column: 1, end_line: lines.end().saturating_add(1), end_column: 1 };
     Edit { place, text: String::new() }
 }
 
 /// Returns `text` indented to the column of `key`, for use as a sibling entry in the same mapping.
-pub(crate) fn beside(key: &Outline, text: &str) -> String {
+pub(crate) fn sibling_line(key: &Outline, text: &str) -> String {
     format!("{}{text}", " ".repeat(spaces(key.place.column)))
 }
 
@@ -50,13 +50,13 @@ pub(crate) fn comment_start(file: &File, line: u32) -> u32 {
 }
 
 /// Returns the first source character of a YAML node, such as a quote, a bracket or a dash.
-pub(crate) fn first_letter(file: &File, node: &Outline) -> Option<char> {
+pub(crate) fn first_char(file: &File, node: &Outline) -> Option<char> {
     file.line(node.place.line).chars().nth(spaces(node.place.column))
 }
 
 /// Returns whether `node` is a mapping or sequence in YAML block style.
 pub(crate) fn is_block(file: &File, node: &Outline) -> bool {
-    let first = first_letter(file, node);
+    let first = first_char(file, node);
     match node.content {
         OutlineContent::Mapping(_) => first != Some('{'),
         OutlineContent::Sequence(_) => first == Some('-'),
@@ -68,7 +68,7 @@ pub(crate) fn is_block(file: &File, node: &Outline) -> bool {
 /// keys. Lists are concatenated without duplicates, and mappings are merged recursively.
 ///
 /// Returns `None` if two scalars conflict or an entry does not have its own lines.
-pub(crate) fn join_entry(file: &File, target: &Outline, key: &Outline, value: &Outline) -> Option<Vec<Edit>> {
+pub(crate) fn merge_entry(file: &File, target: &Outline, key: &Outline, value: &Outline) -> Option<Vec<Edit>> {
     let whole = entry_lines(file, key, value)?;
     let mut edits = Vec::new();
     let comments = comment_start(file, *whole.start())..=whole.start().saturating_sub(1);
@@ -92,7 +92,7 @@ fn join(
     let shift = |lines: RangeInclusive<u32>| lines.map(|line| indented(file.line(line), from, to)).collect::<Vec<_>>();
     match (&target.content, &value.content) {
         (OutlineContent::Sequence(known), OutlineContent::Sequence(items)) => {
-            for item in items.iter().filter(|item| !known.iter().any(|known| is_same(known, item))) {
+            for item in items.iter().filter(|item| !known.iter().any(|known| has_same_content(known, item))) {
                 let first = comment_start(file, item.place.line);
                 moved.extend(shift(first..=item.place.end_line));
             }
@@ -104,7 +104,7 @@ fn join(
                         let lines = entry_lines(file, key, value)?;
                         moved.extend(shift(comment_start(file, *lines.start())..=*lines.end()));
                     }
-                    Some((_, known)) if is_same(known, value) => {}
+                    Some((_, known)) if has_same_content(known, value) => {}
                     Some((_, known)) => join(file, known, value, comments, edits)?,
                 }
             }
@@ -134,15 +134,15 @@ pub(crate) fn indented(line: &str, from: u32, to: u32) -> String {
 }
 
 /// Returns whether two YAML nodes have equal content, ignoring their positions.
-pub(crate) fn is_same(one: &Outline, other: &Outline) -> bool {
+pub(crate) fn has_same_content(one: &Outline, other: &Outline) -> bool {
     match (&one.content, &other.content) {
         (OutlineContent::Scalar { text, .. }, OutlineContent::Scalar { text: other, .. }) => text == other,
         (OutlineContent::Sequence(one), OutlineContent::Sequence(other)) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| has_same_content(one, other))
         }
         (OutlineContent::Mapping(one), OutlineContent::Mapping(other)) => {
             let same = |((key, value), (other_key, other)): (&(Outline, Outline), &(Outline, Outline))| {
-                is_same(key, other_key) && is_same(value, other)
+                has_same_content(key, other_key) && has_same_content(value, other)
             };
             one.len() == other.len() && one.iter().zip(other).all(same)
         }
@@ -155,7 +155,7 @@ fn spaces(column: u32) -> usize {
 }
 
 /// Returns the byte range of `place` in `text`. Lines and columns past the end are clamped.
-fn bytes(text: &str, place: Place) -> std::ops::Range<usize> {
+fn bytes(text: &str, place: SourceRange) -> std::ops::Range<usize> {
     let at = |line: u32, column: u32| {
         let before = text.split_inclusive('\n').take(usize::try_from(line).unwrap_or(usize::MAX).saturating_sub(1));
         let start: usize = before.map(str::len).sum();
@@ -177,7 +177,8 @@ pub(crate) fn difference(old: &str, new: &str) -> Vec<Edit> {
     let tail = ends.take_while(|(one, other)| one == other).count();
     let text: String = after.get(same..after.len().saturating_sub(tail)).unwrap_or_default().concat();
     let line = |index: usize| u32::try_from(index).unwrap_or(u32::MAX).saturating_add(1);
-    let place = Place { line: line(same), column: 1, end_line: line(before.len().saturating_sub(tail)), end_column: 1 };
+    let place =
+        SourceRange { line: line(same), column: 1, end_line: line(before.len().saturating_sub(tail)), end_column: 1 };
     if old == new { Vec::new() } else { vec![Edit { place, text }] }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use windlass_protocol::yaml::Place;
+use windlass_protocol::yaml::SourceRange;
 
 use crate::{
     fleet::Application,
@@ -56,7 +56,7 @@ pub struct Finding {
     /// The file path, relative to the repository root.
     pub file: String,
     /// The line and column range in the file.
-    pub place: Place,
+    pub place: SourceRange,
     /// A description of the problem.
     pub message: String,
     /// Advice on how to fix the problem. May be empty.
@@ -80,13 +80,13 @@ pub struct Fix {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edit {
     /// The range to replace. An empty range inserts the text.
-    pub place: Place,
+    pub place: SourceRange,
     /// The replacement text.
     pub text: String,
 }
 
 impl Finding {
-    pub(crate) fn new(rule: &'static Rule, file: &File, place: Place, message: impl Into<String>) -> Self {
+    pub(crate) fn new(rule: &'static Rule, file: &File, place: SourceRange, message: impl Into<String>) -> Self {
         let (file, message) = (file.path.clone(), message.into());
         Self { rule, severity: rule.severity, file, place, message, help: String::new(), fix: None }
     }
@@ -147,7 +147,7 @@ impl Findings {
             self.list.push(first);
         }
         self.list.retain(|finding| {
-            repository.file(&finding.file).is_none_or(|file| !file.silences(finding.rule.id, finding.place.line))
+            repository.file(&finding.file).is_none_or(|file| !file.suppresses(finding.rule.id, finding.place.line))
         });
         self.list.sort_by_cached_key(key);
         self.list.dedup_by_key(|one| key(one));

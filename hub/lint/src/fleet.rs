@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use windlass_generate::{
-    ClusterView, GenerateLimits, Generated, GeneratorRun, Selection, SourceFile, SourceUnavailable, Sources, generate,
+    ClusterView, GenerateLimits, GeneratedApplication, GeneratorRun, Selection, SourceFile, SourceUnavailable, Sources,
+    generate,
 };
 use windlass_hub_core::{planner::sets::capacity, projects::ResolvedDestination};
 use windlass_protocol::{
@@ -24,13 +25,13 @@ use windlass_protocol::{
     },
 };
 use windlass_render::{
-    BuildEnvironment, Chance, Circumstances, EntryKind, RenderError, Rendered, Request, Tree, render,
+    BuildEnvironment, EntryKind, Randomness, RenderError, RenderedSource, Request, TimeAndSeed, Tree, render,
 };
 
 use crate::{
     Limits,
     policies::{self, PolicyReach},
-    repository::{Document, File, Repository, Spot, join, parent},
+    repository::{Document, File, Repository, YamlEntry, join, parent},
 };
 
 /// The Applications, AppProjects and rollout policies that the repository defines.
@@ -69,12 +70,12 @@ pub(crate) struct Source {
     pub(crate) path: String,
     /// The source as declared, with `path` made relative to the root of the linted tree.
     pub(crate) source: ApplicationSource,
-    pub(crate) outcome: Result<Rendered, RenderError>,
+    pub(crate) outcome: Result<RenderedSource, RenderError>,
 }
 
 impl<'r> Fleet<'r> {
     /// Collects the repository's Applications, expands its ApplicationSets and renders the sources.
-    pub(crate) fn of(
+    pub(crate) fn collect(
         repository: &'r Repository<'_>,
         limits: &Limits,
         jsonnet: Option<&'static dyn Evaluator>,
@@ -86,18 +87,18 @@ impl<'r> Fleet<'r> {
         });
         let projects: BTreeMap<&str, Project<'r>> = projects.collect();
         let mut applications: Vec<Application<'r>> =
-            repository.of_kind("argoproj.io", "Application").filter_map(written).collect();
+            repository.of_kind("argoproj.io", "Application").filter_map(parse_application).collect();
         let mut failed_sets = Vec::new();
         let clusters = clusters(repository);
         let mut generated_bytes = 0;
         for set in repository.of_kind("argoproj.io", "ApplicationSet") {
-            match made_by(repository.tree, set, &clusters, &mut generated_bytes) {
+            match generate_applications(repository.tree, set, &clusters, &mut generated_bytes) {
                 Ok(made) => applications.extend(made),
                 Err(message) => failed_sets.push((set, message)),
             }
         }
         // Policy analysis needs only labels, so run it on all Applications before applying the limit.
-        let policies = policies::of(repository, &projects, &applications, &clusters);
+        let policies = policies::policy_impacts(repository, &projects, &applications, &clusters);
         if applications.len() > limits.applications {
             let (all, most) = (applications.len(), limits.applications);
             notes.push(format!("only the first {most} of {all} Applications were checked"));
@@ -113,14 +114,14 @@ impl<'r> Fleet<'r> {
 
 impl<'r> Application<'r> {
     /// Returns the YAML node at `path` in the Application, or in the template of its ApplicationSet.
-    pub(crate) fn at(&self, path: &[&str]) -> Spot<'r> {
+    pub(crate) fn at(&self, path: &[&str]) -> YamlEntry<'r> {
         let prefix: &[&str] = if self.generated { &["spec", "template"] } else { &[] };
         self.document.at(&[prefix, path].concat())
     }
 
     /// Returns every declared source with its field path, including sources in other repositories. As in the hub,
     /// `sources` takes precedence over `source`.
-    pub(crate) fn written_sources(&self) -> impl Iterator<Item = (Vec<String>, &ApplicationSource)> {
+    pub(crate) fn declared_sources(&self) -> impl Iterator<Item = (Vec<String>, &ApplicationSource)> {
         let several = !self.spec.sources.is_empty();
         let all = if several { &self.spec.sources } else { self.spec.source.as_slice() };
         all.iter().enumerate().map(move |(index, source)| {
@@ -130,12 +131,12 @@ impl<'r> Application<'r> {
     }
 
     /// Returns the YAML node at `path` within `source`.
-    pub(crate) fn at_source(&self, source: &Source, path: &[&str]) -> Spot<'r> {
+    pub(crate) fn at_source(&self, source: &Source, path: &[&str]) -> YamlEntry<'r> {
         self.at_source_field(&source.field, path)
     }
 
-    /// Returns the YAML node at `path` within the source at `field`, a field path from [`Self::written_sources`].
-    pub(crate) fn at_source_field(&self, field: &[String], path: &[&str]) -> Spot<'r> {
+    /// Returns the YAML node at `path` within the source at `field`, a field path from [`Self::declared_sources`].
+    pub(crate) fn at_source_field(&self, field: &[String], path: &[&str]) -> YamlEntry<'r> {
         let field = field.iter().map(String::as_str);
         let whole: Vec<&str> = std::iter::once("spec").chain(field).chain(path.iter().copied()).collect();
         self.at(&whole)
@@ -191,7 +192,7 @@ impl<'r> Application<'r> {
 
     fn render(&mut self, tree: &dyn Tree, build_options: &str, jsonnet: Option<&'static dyn Evaluator>) {
         let mut sources = Vec::new();
-        for (field, source) in self.written_sources().filter(|(_, source)| !source.repo_url.starts_with("oci://")) {
+        for (field, source) in self.declared_sources().filter(|(_, source)| !source.repo_url.starts_with("oci://")) {
             let Some(path) = locate(tree, &self.document.file.path, &source.path) else { continue };
             let references = self.references(source, &path);
             let source = ApplicationSource { path: path.clone(), ..source.clone() };
@@ -202,7 +203,7 @@ impl<'r> Application<'r> {
                 project_name: self.spec.project_name().to_owned(),
                 kustomize_build_options: build_options.to_owned(),
                 // The output is never deployed, so a fixed time and seed are enough.
-                chance: Chance::Fresh(Circumstances { now_millis: 0, seed: [0; 32] }),
+                chance: Chance::Fresh(TimeAndSeed { now_millis: 0, seed: [0; 32] }),
                 references,
                 jsonnet,
                 is_listed_source: !self.spec.sources.is_empty(),
@@ -224,7 +225,7 @@ fn build_options<'r>(repository: &'r Repository<'_>) -> &'r str {
     settings.map_or("--enable-helm", |settings| settings.text(&["data", "kustomize.buildOptions"]))
 }
 
-fn written(document: Document<'_>) -> Option<Application<'_>> {
+fn parse_application(document: Document<'_>) -> Option<Application<'_>> {
     let spec: ApplicationSpec = parse("spec", document.value.get("spec")?).ok()?.value;
     let namespace = document.text(&["metadata", "namespace"]);
     let namespace = if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace };
@@ -247,7 +248,7 @@ fn written(document: Document<'_>) -> Option<Application<'_>> {
 /// the first that yields Applications is used.
 ///
 /// `total` is the size of all Applications generated so far, which the hub limits.
-fn made_by<'r>(
+fn generate_applications<'r>(
     tree: &dyn Tree,
     set: Document<'r>,
     clusters: &[ClusterView],
@@ -255,15 +256,15 @@ fn made_by<'r>(
 ) -> Result<Vec<Application<'r>>, String> {
     let spec = set.value.get("spec").unwrap_or(&Value::Null);
     // The schema rule reports type errors. Generators that need the network cannot run here.
-    let (Ok(spec), false) = (parse::<ApplicationSetSpec>("spec", spec), asks_network(set)) else {
+    let (Ok(spec), false) = (parse::<ApplicationSetSpec>("spec", spec), needs_network(set)) else {
         return Ok(Vec::new());
     };
     let namespace = set.text(&["metadata", "namespace"]);
     let namespace = if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace };
     let name = NamespacedName::new(namespace, set.name());
     let mut result = Ok(Vec::new());
-    for root in above(&set.file.path) {
-        let sources = Folder { tree, root };
+    for root in ancestor_directories(&set.file.path) {
+        let sources = GeneratorRepository { tree, root };
         let limits = GenerateLimits::default();
         let mut run = GeneratorRun::from(generate(&name, &spec.value, clusters, &sources, &limits));
         let growth = capacity::enforce(&mut run, *total, |_| None, &limits);
@@ -280,7 +281,7 @@ fn made_by<'r>(
 }
 
 /// Returns whether any generator of the ApplicationSet, including nested ones, queries an external service.
-fn asks_network(set: Document<'_>) -> bool {
+fn needs_network(set: Document<'_>) -> bool {
     const SERVICES: [&str; 4] = ["scmProvider", "pullRequest", "plugin", "clusterDecisionResource"];
     let mut open: Vec<&Value> = json::at(set.value, &["spec", "generators"]).into_iter().collect();
     while let Some(value) = open.pop() {
@@ -296,7 +297,7 @@ fn asks_network(set: Document<'_>) -> bool {
     false
 }
 
-fn application(set: Document<'_>, made: Generated) -> Option<Application<'_>> {
+fn application(set: Document<'_>, made: GeneratedApplication) -> Option<Application<'_>> {
     Some(Application {
         document: set,
         generated: true,
@@ -332,7 +333,7 @@ fn clusters(repository: &Repository<'_>) -> Vec<ClusterView> {
 }
 
 /// Returns the ancestor directories of `file`, starting with the root.
-pub(crate) fn above(file: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn ancestor_directories(file: &str) -> impl Iterator<Item = &str> {
     let directory = parent(file);
     let ends = directory.match_indices('/').map(|(index, _)| index).chain([directory.len()]);
     let below = ends.filter_map(|end| directory.get(..end)).filter(|path| !path.is_empty());
@@ -345,7 +346,7 @@ fn locate(tree: &dyn Tree, file: &str, path: &str) -> Option<String> {
     if path.is_empty() || path.split('/').any(|part| part == "..") {
         return None;
     }
-    above(file).map(|root| join(root, path)).find(|path| matches!(tree.list(path), Ok(Some(_))))
+    ancestor_directories(file).map(|root| join(root, path)).find(|path| matches!(tree.list(path), Ok(Some(_))))
 }
 
 /// Returns the files that the Git generators of an ApplicationSet read.
@@ -356,20 +357,20 @@ pub(crate) fn parameter_files(tree: &dyn Tree, set: Document<'_>) -> Vec<File> {
     if items.is_empty() {
         return Vec::new();
     }
-    let all = above(&set.file.path).map(|root| {
-        let files = Folder { tree, root }.files("", "", &items).unwrap_or_default();
-        files.into_iter().map(|file| File::plain(join(root, &file.path), &file.content)).collect::<Vec<_>>()
+    let all = ancestor_directories(&set.file.path).map(|root| {
+        let files = GeneratorRepository { tree, root }.files("", "", &items).unwrap_or_default();
+        files.into_iter().map(|file| File::unparsed(join(root, &file.path), &file.content)).collect::<Vec<_>>()
     });
     all.into_iter().find(|files| !files.is_empty()).unwrap_or_default()
 }
 
 /// A subdirectory of the tree, presented to ApplicationSet generators as a Git repository.
-struct Folder<'t> {
+struct GeneratorRepository<'t> {
     tree: &'t dyn Tree,
     root: &'t str,
 }
 
-impl Folder<'_> {
+impl GeneratorRepository<'_> {
     fn list(&self, directory: &str) -> Result<Vec<(String, bool)>, String> {
         let entries = self.tree.list(&join(self.root, directory)).map_err(|error| error.to_string())?;
         let entries = entries.unwrap_or_default().into_iter().filter(|entry| entry.name != ".git");
@@ -377,7 +378,7 @@ impl Folder<'_> {
     }
 }
 
-impl Sources for Folder<'_> {
+impl Sources for GeneratorRepository<'_> {
     fn files(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable> {
         let read = |path: &str| Ok(self.tree.read(&join(self.root, path)).ok().flatten());
         let files = Selection::files(items).read_files(|directory| self.list(directory), read);

@@ -83,7 +83,7 @@ pub fn lint_with(
 ) -> Report {
     let mut notes = Vec::new();
     let repository = Repository::read(tree, limits, &mut notes);
-    let fleet = Fleet::of(&repository, limits, jsonnet, &mut notes);
+    let fleet = Fleet::collect(&repository, limits, jsonnet, &mut notes);
     let mut findings = Findings::default();
     rules::check(&repository, &fleet, (limits, moment), &mut notes, &mut findings);
     let findings = findings.finish(&repository);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use windlass_generate::ClusterView;
-use windlass_hub_core::gating::{Extent, Member, Policy, Reach, Role, Rolling};
+use windlass_hub_core::gating::{BlastRadius, FleetShare, MemberRole, Policy, Rolling, StepCandidate};
 use windlass_protocol::{
     ids::NamespacedName,
     json,
@@ -26,7 +26,7 @@ type Clusters<'r> = BTreeMap<&'r str, &'r Labels>;
 
 /// The owner of a rollout: a display name and, for an AppProject, the repository URL. The URL is kept out of the
 /// display name because it may contain a password.
-type Owner<'r> = (String, &'r str);
+type RolloutOwner<'r> = (String, &'r str);
 
 /// The worst-case impact of a bad commit under one valid RolloutPolicy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,33 +39,33 @@ pub struct PolicyReach {
     /// known.
     pub among: String,
     /// The impact of each step that has members.
-    pub steps: Vec<Reach>,
+    pub steps: Vec<BlastRadius>,
 }
 
 impl PolicyReach {
     /// Returns the total number of Applications in all steps.
     #[must_use]
-    pub fn members(&self) -> Extent {
+    pub fn members(&self) -> FleetShare {
         self.steps.iter().map(|step| step.members.clone()).sum()
     }
 
     /// Returns how many Applications receive a commit that fails everywhere before the rollout stops.
     #[must_use]
-    pub fn reached(&self) -> Extent {
+    pub fn reached(&self) -> FleetShare {
         self.steps.first().map(|step| step.healthy_at_first.clone()).unwrap_or_default()
     }
 }
 
 /// Returns the worst-case impact of every valid RolloutPolicy in the repository.
-pub(crate) fn of(
+pub(crate) fn policy_impacts(
     repository: &Repository<'_>,
     projects: &BTreeMap<&str, Project<'_>>,
     applications: &[Application<'_>],
     clusters: &[ClusterView],
 ) -> Vec<PolicyReach> {
-    let mut followers: BTreeMap<NamespacedName, BTreeMap<Owner<'_>, Vec<&Application<'_>>>> = BTreeMap::new();
+    let mut followers: BTreeMap<NamespacedName, BTreeMap<RolloutOwner<'_>, Vec<&Application<'_>>>> = BTreeMap::new();
     for application in applications {
-        if let Some((policy, owner)) = follows(application, projects) {
+        if let Some((policy, owner)) = policy_and_owner(application, projects) {
             followers.entry(policy).or_default().entry(owner).or_default().push(application);
         }
     }
@@ -76,8 +76,12 @@ pub(crate) fn of(
         let (name, policy) = (name(document), Policy::read(spec).ok()?);
         let largest = followers.get(&name).and_then(|owners| owners.iter().max_by_key(|(_, members)| members.len()));
         let counted = match largest {
-            Some(((owner, _), members)) => among(&policy, spec, members, &labels).map(|steps| (owner.clone(), steps)),
-            None => on_each(&policy, clusters).map(|steps| ("an Application on each Cluster".to_owned(), steps)),
+            Some(((owner, _), members)) => {
+                impact_on_applications(&policy, spec, members, &labels).map(|steps| (owner.clone(), steps))
+            }
+            None => {
+                impact_per_cluster(&policy, clusters).map(|steps| ("an Application on each Cluster".to_owned(), steps))
+            }
         };
         let (among, steps) = counted.unwrap_or_else(|| (String::new(), policy.reach()));
         let line = document.at(&["metadata", "name"]).place().line;
@@ -86,11 +90,11 @@ pub(crate) fn of(
     repository.of_kind("windlass.io", "RolloutPolicy").filter_map(reach).collect()
 }
 
-/// Returns the Application's RolloutPolicy and the owner of its rollouts. This mirrors `Governed` in the hub's core.
-fn follows<'r>(
+/// Returns the Application's RolloutPolicy and the owner of its rollouts. This mirrors `PolicyIndex` in the hub's core.
+fn policy_and_owner<'r>(
     application: &'r Application<'_>,
     projects: &BTreeMap<&str, Project<'_>>,
-) -> Option<(NamespacedName, Owner<'r>)> {
+) -> Option<(NamespacedName, RolloutOwner<'r>)> {
     let named = |document: Document<'_>| {
         let policy = document.text(&["metadata", "annotations", ROLLOUT_POLICY_ANNOTATION]);
         (!policy.is_empty()).then(|| NamespacedName::new(name(document).namespace, policy))
@@ -101,7 +105,7 @@ fn follows<'r>(
     match projects.get(project).and_then(|project| named(project.document)) {
         Some(policy) if application.generated => Some((policy, own)),
         Some(policy) => {
-            let repository = application.written_sources().next().map(|(_, source)| source.repo_url.as_str());
+            let repository = application.declared_sources().next().map(|(_, source)| source.repo_url.as_str());
             Some((policy, (format!("AppProject {project}"), repository.unwrap_or_default())))
         }
         None => named(document).map(|policy| (policy, own)),
@@ -115,12 +119,12 @@ fn name(document: Document<'_>) -> NamespacedName {
 
 /// Returns the impact of each step on `applications`, or `None` if the repository lacks the cluster labels that the
 /// policy selects on.
-fn among(
+fn impact_on_applications(
     policy: &Policy,
     spec: &Value,
     applications: &[&Application<'_>],
     clusters: &Clusters<'_>,
-) -> Option<Vec<Reach>> {
+) -> Option<Vec<BlastRadius>> {
     let set = applications.first().filter(|application| application.generated).map(|application| application.document);
     let strategy = set.and_then(|set| json::at(set.value, &["spec", "strategy"])).unwrap_or(&Value::Null);
     let rolling = Rolling::read(strategy).ok()?.filter(Rolling::has_steps);
@@ -142,16 +146,16 @@ fn among(
             None if policy.reads_clusters() => return None,
             None => &nothing,
         };
-        Some(Member { cluster, application: &application.labels, is_healthy: true, role: Role::Changes })
+        Some(StepCandidate { cluster, application: &application.labels, is_healthy: true, role: Role::Changes })
     });
     members.collect::<Option<Vec<_>>>().map(|members| policy.reach_among(&members))
 }
 
 /// Returns the impact of each step, assuming one Application per cluster. Returns `None` if there are no clusters or
 /// the policy selects on Application labels.
-fn on_each(policy: &Policy, clusters: &[ClusterView]) -> Option<Vec<Reach>> {
+fn impact_per_cluster(policy: &Policy, clusters: &[ClusterView]) -> Option<Vec<BlastRadius>> {
     let nothing = Labels::new();
-    let members = clusters.iter().map(|view| Member {
+    let members = clusters.iter().map(|view| StepCandidate {
         cluster: &view.labels,
         application: &nothing,
         is_healthy: true,

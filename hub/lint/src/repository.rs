@@ -3,20 +3,20 @@
 use serde_json::Value;
 use windlass_protocol::{
     json,
-    yaml::{self, DuplicateKeys, Outline, Place},
+    yaml::{self, DuplicateKeys, Outline, SourceRange},
 };
 use windlass_render::{EntryKind, Tree};
 
 use crate::Limits;
 
 /// Directories that are skipped because they contain no manifests.
-const PASSED_OVER: [&str; 2] = [".git", "node_modules"];
+const SKIPPED_DIRECTORIES: [&str; 2] = [".git", "node_modules"];
 /// The marker that makes Argo CD and the hub skip a file.
 const SKIP_MARKER: &str = "+argocd:skip-file-rendering";
 /// The comment that suppresses rules on its own line, or on the next line if the comment is alone on its line.
-const SILENCE: &str = "windlass:ignore";
+const IGNORE_COMMENT: &str = "windlass:ignore";
 /// The comment that suppresses rules in the whole file.
-const SILENCE_FILE: &str = "windlass:ignore-file";
+const IGNORE_FILE_COMMENT: &str = "windlass:ignore-file";
 
 /// The parsed files of the repository being linted.
 pub(crate) struct Repository<'t> {
@@ -37,11 +37,11 @@ pub(crate) struct File {
     pub(crate) error: Option<yaml::Error>,
     /// Whether the file contains the marker that makes Argo CD skip it.
     pub(crate) skipped: bool,
-    silences: Vec<Silence>,
+    silences: Vec<Suppression>,
 }
 
 #[derive(Debug)]
-struct Silence {
+struct Suppression {
     /// The line on which the rules are suppressed, or `None` for the whole file.
     line: Option<u32>,
     /// The IDs of the suppressed rules. An empty list suppresses every rule.
@@ -81,7 +81,7 @@ impl<'t> Repository<'t> {
             for entry in listed {
                 let path = join(&directory, &entry.name);
                 match entry.kind {
-                    EntryKind::Directory if !PASSED_OVER.contains(&entry.name.as_str()) => open.push(path),
+                    EntryKind::Directory if !SKIPPED_DIRECTORIES.contains(&entry.name.as_str()) => open.push(path),
                     EntryKind::File if is_wanted(&path) => match tree.read(&path) {
                         Ok(Some(content)) if content.len() > limits.file_bytes => {
                             notes.push(format!("{path} was skipped: it is larger than {} bytes", limits.file_bytes));
@@ -129,7 +129,7 @@ impl<'t> Repository<'t> {
 
 impl File {
     /// Creates a file without parsing it, so that findings can refer to positions in its text.
-    pub(crate) fn plain(path: String, content: &[u8]) -> Self {
+    pub(crate) fn unparsed(path: String, content: &[u8]) -> Self {
         let text = String::from_utf8_lossy(content).into_owned();
         let skipped = text.contains(SKIP_MARKER);
         let silences = silences(&text);
@@ -138,7 +138,7 @@ impl File {
 
     /// Parses a file. Returns `None` for files that are not manifests, such as another tool's templates or JSON.
     fn read(path: String, content: &[u8]) -> Option<Self> {
-        let mut file = Self::plain(path, content);
+        let mut file = Self::unparsed(path, content);
         // JSON files of other tools may contain comments and are not linted.
         if file.path.ends_with(".json") && !file.text.contains("\"apiVersion\"") {
             return None;
@@ -182,19 +182,19 @@ impl File {
 
     /// Returns the position of the first occurrence of `text` at or after line `from`, or the start of that line if
     /// there is none.
-    pub(crate) fn find(&self, text: &str, from: u32) -> Place {
+    pub(crate) fn find(&self, text: &str, from: u32) -> SourceRange {
         let mut lines = (1_u32..).zip(self.text.lines()).skip_while(|(number, _)| *number < from);
         let found = lines.find_map(|(number, line)| Some((number, line, line.find(text)?)));
         let Some((line, content, at)) = found else {
-            return Place { line: from, column: 1, end_line: from, end_column: 1 };
+            return SourceRange { line: from, column: 1, end_line: from, end_column: 1 };
         };
         let count = |text: &str| u32::try_from(text.chars().count()).unwrap_or(u32::MAX);
         let column = count(content.get(..at).unwrap_or_default()).saturating_add(1);
-        Place { line, column, end_line: line, end_column: column.saturating_add(count(text)) }
+        SourceRange { line, column, end_line: line, end_column: column.saturating_add(count(text)) }
     }
 
     /// Returns whether a `windlass:ignore` comment suppresses `rule` on `line`.
-    pub(crate) fn silences(&self, rule: &str, line: u32) -> bool {
+    pub(crate) fn suppresses(&self, rule: &str, line: u32) -> bool {
         self.silences.iter().any(|silence| {
             silence.line.is_none_or(|silenced| silenced == line)
                 && (silence.rules.is_empty() || silence.rules.iter().any(|known| known == rule))
@@ -218,13 +218,13 @@ impl<'r> Document<'r> {
 
     /// Returns the node at `path`, in which numbers index lists. If the path does not exist, returns its deepest
     /// existing ancestor.
-    pub(crate) fn at(&self, path: &[&str]) -> Spot<'r> {
-        let mut spot = Spot { key: None, value: self.outline };
+    pub(crate) fn at(&self, path: &[&str]) -> YamlEntry<'r> {
+        let mut spot = YamlEntry { key: None, value: self.outline };
         for part in path {
             let item = part.parse::<usize>().ok().and_then(|index| spot.value.items().get(index));
             let next = match item {
-                Some(value) => Some(Spot { key: None, value }),
-                None => spot.value.entry(part).map(|(key, value)| Spot { key: Some(key), value }),
+                Some(value) => Some(YamlEntry { key: None, value }),
+                None => spot.value.entry(part).map(|(key, value)| YamlEntry { key: Some(key), value }),
             };
             match next {
                 Some(next) => spot = next,
@@ -235,7 +235,7 @@ impl<'r> Document<'r> {
     }
 
     /// Like [`Self::at`], but takes a field path such as `spec.sources[0].path`.
-    pub(crate) fn at_field(&self, field: &str) -> Spot<'r> {
+    pub(crate) fn at_field(&self, field: &str) -> YamlEntry<'r> {
         let (mut found, mut rest) = (self.at(&[]), field);
         while !rest.is_empty() {
             let Some(next) = step(found.value, rest) else { break };
@@ -247,10 +247,10 @@ impl<'r> Document<'r> {
 
 /// Resolves the first segment of a field path and returns its node and the remaining path. Keys may contain dots, so
 /// the longest matching key is used.
-fn step<'r, 'p>(value: &'r Outline, path: &'p str) -> Option<(Spot<'r>, &'p str)> {
+fn step<'r, 'p>(value: &'r Outline, path: &'p str) -> Option<(YamlEntry<'r>, &'p str)> {
     if let Some((number, rest)) = path.strip_prefix('[').and_then(|path| path.split_once(']')) {
         let value = value.items().get(number.parse::<usize>().ok()?)?;
-        return Some((Spot { key: None, value }, rest.trim_start_matches('.')));
+        return Some((YamlEntry { key: None, value }, rest.trim_start_matches('.')));
     }
     let fits = |key: &str| {
         let rest = path.strip_prefix(key)?;
@@ -258,25 +258,25 @@ fn step<'r, 'p>(value: &'r Outline, path: &'p str) -> Option<(Spot<'r>, &'p str)
     };
     let entries = value.entries().iter().filter_map(|(key, value)| Some((key, value, fits(key.text())?)));
     let (key, value, rest) = entries.max_by_key(|(key, ..)| key.text().len())?;
-    Some((Spot { key: Some(key), value }, rest))
+    Some((YamlEntry { key: Some(key), value }, rest))
 }
 
 /// A YAML value and, if it belongs to a mapping, its key.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spot<'r> {
+pub(crate) struct YamlEntry<'r> {
     pub(crate) key: Option<&'r Outline>,
     pub(crate) value: &'r Outline,
 }
 
-impl Spot<'_> {
+impl YamlEntry<'_> {
     /// Returns the range that a finding should highlight: the key if there is one, otherwise the value.
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> SourceRange {
         let place = self.key.unwrap_or(self.value).place;
         // For a multi-line node, highlight only its start.
         if place.end_line == place.line {
             place
         } else {
-            Place { end_line: place.line, end_column: place.column, ..place }
+            SourceRange { end_line: place.line, end_column: place.column, ..place }
         }
     }
 }
@@ -304,17 +304,17 @@ fn is_null(outline: &Outline) -> bool {
     matches!(&outline.content, yaml::OutlineContent::Scalar { text, .. } if nothing.contains(&text.as_str()))
 }
 
-fn silences(text: &str) -> Vec<Silence> {
+fn silences(text: &str) -> Vec<Suppression> {
     let mut found = Vec::new();
     for (number, line) in (1_u32..).zip(text.lines()) {
-        let Some((before, names)) = line.split_once(SILENCE) else { continue };
+        let Some((before, names)) = line.split_once(IGNORE_COMMENT) else { continue };
         let Some(before) = before.trim_end().strip_suffix('#') else { continue };
-        let whole_file = line.contains(SILENCE_FILE);
+        let whole_file = line.contains(IGNORE_FILE_COMMENT);
         let names = names.strip_prefix("-file").unwrap_or(names);
         let names = names.split([',', ' ']).map(str::trim).filter(|name| name.contains('/'));
         let alone = before.trim().is_empty();
         let line = if whole_file { None } else { Some(if alone { number.saturating_add(1) } else { number }) };
-        found.push(Silence { line, rules: names.map(str::to_owned).collect() });
+        found.push(Suppression { line, rules: names.map(str::to_owned).collect() });
     }
     found
 }

@@ -76,7 +76,7 @@ pub(crate) fn check(
 }
 
 /// Joins up to three names for a message and counts the rest, as in "a, b, c and 3 more".
-fn some_of<'t>(names: impl IntoIterator<Item = &'t str>) -> String {
+fn summarize_names<'t>(names: impl IntoIterator<Item = &'t str>) -> String {
     const SHOWN: usize = 3;
     let names: Vec<&str> = names.into_iter().collect();
     match names.split_at_checked(SHOWN) {

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
     Command, Effect, ObjectKey, State,
     command::{Part, Write},
-    notes::{self, Note},
+    notes::{self, EventContent},
 };
 use windlass_hub_state::replica::{Replica, wall_clock};
 use windlass_protocol::{ids::StateRevision, json, resource::Kind, time::Millis};
@@ -27,7 +27,7 @@ const EVENTS_LEFT: usize = 1_500;
 /// The maximum number of Events that are queued for writing.
 const PENDING_MAX: usize = 1_000;
 /// How long an Event is kept: one hour, as in Kubernetes.
-const KEPT: Millis = Millis::from_secs(3_600);
+const EVENT_TTL: Millis = Millis::from_secs(3_600);
 /// The interval between two writes of queued Events.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The interval between two checks for expired Events.
@@ -38,11 +38,11 @@ const COMPONENT: &str = "windlass-hub";
 
 /// A queued Event, with the number of times that it occurred.
 #[derive(Debug)]
-struct Pending {
+struct PendingEvent {
     involved: Value,
     namespace: String,
     name: String,
-    note: Note,
+    note: EventContent,
     count: u64,
     first: Millis,
     last: Millis,
@@ -58,14 +58,14 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             received = effects.recv() => match received {
-                Ok(effects) if replica.leads() => effects.iter().for_each(|effect| note(&mut pending, effect)),
+                Ok(effects) if replica.is_leader() => effects.iter().for_each(|effect| note(&mut pending, effect)),
                 // Events are best effort, so missed changes are not reconstructed from the state.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },
             () = tokio::time::sleep_until(flush_at) => {
                 flush_at = Instant::now() + PERIOD;
-                if !replica.leads() {
+                if !replica.is_leader() {
                     pending.clear();
                     continue;
                 }
@@ -80,7 +80,7 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
     }
 }
 
-fn note(pending: &mut BTreeMap<String, Pending>, effect: &Effect) {
+fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect) {
     let Effect::Object(change) = effect else { return };
     // Drop further Events when the queue is full, as it is when a whole fleet changes at once.
     if pending.len() >= PENDING_MAX {
@@ -88,7 +88,7 @@ fn note(pending: &mut BTreeMap<String, Pending>, effect: &Effect) {
     }
     let now = wall_clock();
     for note in notes::of_change(change) {
-        let one = Pending::new(&change.key, &change.object.uid, change.revision, note, now);
+        let one = PendingEvent::new(&change.key, &change.object.uid, change.revision, note, now);
         match pending.get_mut(&one.name) {
             Some(known) => {
                 known.count = known.count.saturating_add(1);
@@ -100,15 +100,15 @@ fn note(pending: &mut BTreeMap<String, Pending>, effect: &Effect) {
 }
 
 /// Writes an Event immediately. Use this for an occurrence that does not change the object itself.
-pub(super) async fn tell(replica: &Replica, key: &ObjectKey, note: Note) {
+pub(super) async fn write_event(replica: &Replica, key: &ObjectKey, note: EventContent) {
     let state = replica.state();
     let Some(record) = state.object(key) else { return };
-    let one = Pending::new(key, &record.uid, record.revision, note, wall_clock());
+    let one = PendingEvent::new(key, &record.uid, record.revision, note, wall_clock());
     flush(replica, &mut BTreeMap::from([(one.name.clone(), one)])).await;
 }
 
-impl Pending {
-    fn new(key: &ObjectKey, uid: &str, revision: StateRevision, note: Note, now: Millis) -> Self {
+impl PendingEvent {
+    fn new(key: &ObjectKey, uid: &str, revision: StateRevision, note: EventContent, now: Millis) -> Self {
         let info = key.kind.info();
         let mut involved = json!({
             "apiVersion": info.api_version(), "kind": info.name, "name": key.name.name,
@@ -125,7 +125,7 @@ impl Pending {
 
 /// Returns the name of an Event. The same reason and message for the same object produce the same name, so repetitions
 /// are counted in one Event.
-fn event_name(key: &ObjectKey, uid: &str, note: &Note) -> String {
+fn event_name(key: &ObjectKey, uid: &str, note: &EventContent) -> String {
     let mut hasher = blake3::Hasher::new();
     for part in [uid, &note.reason, &note.message] {
         hasher.update(part.as_bytes());
@@ -136,7 +136,7 @@ fn event_name(key: &ObjectKey, uid: &str, note: &Note) -> String {
     format!("{name}.{}", hash.get(..16).unwrap_or_default())
 }
 
-async fn flush(replica: &Replica, pending: &mut BTreeMap<String, Pending>) {
+async fn flush(replica: &Replica, pending: &mut BTreeMap<String, PendingEvent>) {
     if pending.is_empty() {
         return;
     }
@@ -162,7 +162,7 @@ async fn flush(replica: &Replica, pending: &mut BTreeMap<String, Pending>) {
     }
 }
 
-fn write(state: &State, one: Pending, uid: String) -> Write {
+fn write(state: &State, one: PendingEvent, uid: String) -> Write {
     let key = ObjectKey::new(Kind::Event, one.namespace.as_str(), one.name.as_str());
     if let Some(record) = state.object(&key) {
         let mut value = record.value();
@@ -208,7 +208,7 @@ fn expired(state: &State, now: Millis) -> Vec<ObjectKey> {
         .collect();
     // RFC 3339 timestamps in the same format sort chronologically.
     events.sort();
-    let oldest = Millis(now.0.saturating_sub(KEPT.0)).rfc3339();
+    let oldest = Millis(now.0.saturating_sub(EVENT_TTL.0)).rfc3339();
     let excess = if events.len() > EVENTS_MAX { events.len().saturating_sub(EVENTS_LEFT) } else { 0 };
     let old = |(index, (time, _)): &(usize, &(String, &ObjectKey))| *index < excess || *time < oldest;
     events.iter().enumerate().filter(old).map(|(_, (_, key))| (*key).clone()).collect()

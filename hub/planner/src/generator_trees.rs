@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::runtime::Handle;
 use windlass_generate::{
     Interruption, ProviderError, Selection, SourceFile, SourceUnavailable, Sources as GeneratorSources,
-    provider::{Answer, Request},
+    provider::{ProviderResponse, Request},
 };
 use windlass_hub_core::{ObjectRecord, State};
 use windlass_hub_state::sealing::SealError;
@@ -40,16 +40,16 @@ pub struct Trees {
     secret: [u8; 32],
     /// Set only for a preview: the runtime on which it waits for providers, and its memory reservation.
     preview: Option<(Handle, Arc<Reservation>)>,
-    asked: Mutex<Asked>,
+    asked: Mutex<RequestedInputs>,
 }
 
 /// The inputs that one run of an ApplicationSet's generators requested.
 #[derive(Clone, Debug, Default)]
-pub struct Asked {
+pub struct RequestedInputs {
     pub(crate) references: BTreeSet<Reference>,
     pub(crate) kinds: BTreeSet<Kind>,
     /// The version of each provider result that was read, by query key.
-    pub(crate) questions: BTreeMap<String, u64>,
+    pub(crate) queries: BTreeMap<String, u64>,
     /// Whether a provider query has no result yet. If so, the run's output must be discarded.
     pub(crate) is_pending: bool,
 }
@@ -85,12 +85,12 @@ impl Trees {
     }
 
     /// Returns the inputs that generators have requested since the last call.
-    pub fn take_asked(&mut self) -> Asked {
+    pub fn take_requested(&mut self) -> RequestedInputs {
         std::mem::take(self.asked.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the requested revisions whose trees have not been added yet.
-    pub fn missing(&self, asked: &Asked) -> Vec<Reference> {
+    pub fn missing(&self, asked: &RequestedInputs) -> Vec<Reference> {
         asked.references.iter().filter(|reference| !self.trees.contains_key(reference)).cloned().collect()
     }
 
@@ -150,19 +150,19 @@ impl GeneratorSources for Trees {
         self.preview.as_ref().map_or(Ok(()), |(_, reservation)| reservation.grow_to(memory))
     }
 
-    fn provider(&self, request: &Request) -> Result<Answer, ProviderError> {
+    fn provider(&self, request: &Request) -> Result<ProviderResponse, ProviderError> {
         if let Some((runtime, reservation)) = &self.preview {
             let answer = runtime.block_on(reservation.cancelled().run_until_cancelled(self.providers.now(request)));
             return answer.unwrap_or(Err(ProviderError::Pending));
         }
         let (version, answer) = self.providers.last(request);
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.questions.insert(request.key(), version);
+        asked.queries.insert(request.key(), version);
         match answer {
             // Continue with an empty result, to discover which other inputs the generators need.
             Err(ProviderError::Pending) => {
                 asked.is_pending = true;
-                Ok(Answer::default())
+                Ok(ProviderResponse::default())
             }
             answer => answer,
         }

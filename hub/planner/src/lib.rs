@@ -22,5 +22,5 @@ mod tick;
 
 pub use self::{
     collect::collect_garbage, events::write_events, owners::collect_owned, plan::Planner, repair::repair_blobs,
-    silence::listen, tick::tick,
+    silence::monitor_agents, tick::tick,
 };

@@ -10,7 +10,7 @@ use tokio::{sync::broadcast::error::RecvError, time::Instant};
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
     Command, Effect,
-    planner::owners::{self, Step},
+    planner::owners::{self, CollectionStep},
 };
 use windlass_hub_state::replica::{CommandError, Replica};
 
@@ -40,7 +40,7 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             changed = status.changed() => match changed {
                 // The Raft status changes with every log entry. Only a change of leadership matters here.
-                Ok(()) if replica.leads() == led => continue,
+                Ok(()) if replica.is_leader() == led => continue,
                 Ok(()) => {}
                 Err(_) => return,
             },
@@ -53,7 +53,7 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
             () = tokio::time::sleep_until(due) => {}
         }
         due = Instant::now() + PERIOD;
-        led = replica.leads();
+        led = replica.is_leader();
         if !led {
             continue;
         }
@@ -69,7 +69,7 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
         looked = begun.elapsed();
         if !steps.is_empty() {
             // Run again soon: completed steps can enable further ones, and failed steps must be retried.
-            due = Instant::now() + if carry_out(&replica, steps).await { GATHER } else { RETRY };
+            due = Instant::now() + if propose_steps(&replica, steps).await { GATHER } else { RETRY };
         }
     }
 }
@@ -82,12 +82,12 @@ fn concerns(effect: &Effect) -> bool {
 }
 
 /// Proposes garbage collection steps in batches. Returns whether all were accepted.
-async fn carry_out(replica: &Replica, steps: Vec<Step>) -> bool {
+async fn propose_steps(replica: &Replica, steps: Vec<CollectionStep>) -> bool {
     let mut all = true;
     let mut rest = steps.as_slice();
     while !rest.is_empty() {
         let mut bytes = 0;
-        let fits = |step: &&Step| {
+        let fits = |step: &&CollectionStep| {
             bytes += size(step);
             bytes <= BATCH_BYTES
         };
@@ -111,13 +111,13 @@ async fn carry_out(replica: &Replica, steps: Vec<Step>) -> bool {
     all
 }
 
-async fn propose(replica: &Replica, steps: &[Step]) -> Result<(), CommandError> {
+async fn propose(replica: &Replica, steps: &[CollectionStep]) -> Result<(), CommandError> {
     let preconditions = steps.iter().flat_map(|step| step.preconditions.iter().cloned()).collect();
     let writes = steps.iter().flat_map(|step| step.writes.iter().cloned()).collect();
     replica.propose("hub", "owners", preconditions, Command::Write { writes }).await.map(drop)
 }
 
-fn size(step: &Step) -> usize {
+fn size(step: &CollectionStep) -> usize {
     use windlass_hub_core::command::Write;
 
     let bytes = |write: &Write| match write {

@@ -40,10 +40,10 @@ use windlass_protocol::{
 use windlass_source::{RefState, Repository, Sources};
 
 use self::{
-    asked::Waiting,
-    followed::{Followed, Seen, Shared},
-    known::Known,
-    noticed::Noticed,
+    asked::WaitingRequests,
+    followed::{PlannedInputs, RefInterner, TrackedRef},
+    known::ClusterCache,
+    noticed::ApplicationIndex,
     watch::{RefKey, Watches},
 };
 use crate::{providers::Providers, rendering::Renderer};
@@ -76,26 +76,26 @@ pub struct Planner {
     period: Duration,
     watches: Watches,
     /// The inputs with which each Application was last planned.
-    seen: HashMap<NamespacedName, Seen>,
+    planned: HashMap<NamespacedName, PlannedInputs>,
     /// The digest of the projects, destinations and settings that Applications were last planned with. `None` forces
     /// all Applications to be planned again.
     context: Option<Digest>,
     /// The Applications whose planning is incomplete and must be retried in the next pass.
-    open: BTreeSet<NamespacedName>,
+    incomplete: BTreeSet<NamespacedName>,
     /// The state revision at which this hub became the leader. Objects that were written later are planned only after a
     /// fresh Git poll.
     led_from: Option<StateRevision>,
     /// For each new or modified Application, the time at which it started waiting for a fresh Git poll.
     fresh: BTreeMap<NamespacedName, Instant>,
-    followed: BTreeMap<Arc<RefKey>, Followed>,
-    shared: Shared,
-    waiting: Waiting,
-    sets: BTreeMap<ObjectKey, sets::SetSeen>,
+    followed: BTreeMap<Arc<RefKey>, TrackedRef>,
+    shared: RefInterner,
+    waiting: WaitingRequests,
+    sets: BTreeMap<ObjectKey, sets::SetCache>,
     set_limits: GenerateLimits,
     /// The total size of all generated Applications, including those that this pass has written.
     generated_bytes: usize,
-    known: Known,
-    noticed: Noticed,
+    cluster_cache: ClusterCache,
+    application_index: ApplicationIndex,
     /// The cluster Secrets that have been processed, each with its revision at that time.
     cluster_secrets: BTreeMap<ObjectKey, StateRevision>,
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
@@ -132,19 +132,19 @@ impl Planner {
             secret: None,
             period,
             watches,
-            seen: HashMap::new(),
+            planned: HashMap::new(),
             context: None,
-            open: BTreeSet::new(),
+            incomplete: BTreeSet::new(),
             led_from: None,
             fresh: BTreeMap::new(),
             followed: BTreeMap::new(),
-            shared: Shared::default(),
-            waiting: Waiting::new(git_wait),
+            shared: RefInterner::default(),
+            waiting: WaitingRequests::new(git_wait),
             sets: BTreeMap::new(),
             set_limits: GenerateLimits::default(),
             generated_bytes: 0,
-            known: Known::default(),
-            noticed: Noticed::default(),
+            cluster_cache: ClusterCache::default(),
+            application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
             unrendered: BTreeMap::new(),
         }
@@ -168,7 +168,7 @@ impl Planner {
                 received = effects.recv() => if !changed.note(received) { continue },
                 updated = status.changed() => match updated {
                     // The Raft status changes with every log entry. Only a change of leadership matters here.
-                    Ok(()) if self.replica.leads() == led => continue,
+                    Ok(()) if self.replica.is_leader() == led => continue,
                     Ok(()) => {}
                     Err(_) => return,
                 },
@@ -186,12 +186,12 @@ impl Planner {
             if shutdown.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
                 return;
             }
-            while let Some(received) = more(&mut effects) {
+            while let Some(received) = try_next_effects(&mut effects) {
                 changed.note(received);
             }
             // Without the current operator key, credentials cannot be decrypted. Another hub is about to become the
             // leader.
-            let secret = self.sealer.templates().ok().filter(|_| self.replica.leads());
+            let secret = self.sealer.templates().ok().filter(|_| self.replica.is_leader());
             led = secret.is_some();
             if self.secret != secret {
                 // Discard the caches: another leader may have planned in between, or a replaced key changed the random
@@ -219,7 +219,7 @@ impl Planner {
 
     fn forget(&mut self) {
         self.context = None;
-        self.seen.clear();
+        self.planned.clear();
         self.fresh.clear();
         self.led_from = None;
         self.sets.clear();
@@ -228,29 +228,29 @@ impl Planner {
         self.providers.retain(&BTreeSet::new());
     }
 
-    async fn pass(&mut self, changed: &Changed) {
+    async fn pass(&mut self, changed: &ChangedObjects) {
         let repositories = Arc::new(Repositories::new(&self.replica.state(), &self.sealer));
         // First finish the plans that are already activated, including those of a previous leader.
-        proposals::carry_out(&self.replica).await;
+        proposals::execute_plans(&self.replica).await;
         self.plan_cluster_secrets().await;
         let state = self.replica.state();
         match changed.of(Kind::Cluster) {
-            Some(names) => names.for_each(|name| self.known.look(&state, &name.name)),
-            None => self.known.refresh(&state),
+            Some(names) => names.for_each(|name| self.cluster_cache.update_one(&state, &name.name)),
+            None => self.cluster_cache.refresh(&state),
         }
         match changed.of(Kind::Application) {
-            Some(names) => names.for_each(|name| self.noticed.look(&state, name)),
-            None => self.noticed.refresh(&state),
+            Some(names) => names.for_each(|name| self.application_index.update_one(&state, name)),
+            None => self.application_index.refresh(&state),
         }
         self.watches.begin();
         if self.plan_sets(&state, &repositories).await {
             // Plan the generated Applications in this same pass.
-            self.noticed.refresh(&self.replica.state());
+            self.application_index.refresh(&self.replica.state());
         }
         self.plan_applications(&repositories).await;
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());
         self.catch_up(changed, &repositories).await;
-        self.answer_requests(&repositories).await;
+        self.handle_requests(&repositories).await;
         self.watches.end();
     }
 
@@ -276,7 +276,7 @@ impl Planner {
 /// The objects that have changed since the last pass. Tracking them avoids a scan of thousands of Clusters and
 /// Applications.
 #[derive(Debug)]
-enum Changed {
+enum ChangedObjects {
     These(BTreeSet<ObjectKey>),
     /// Any object may have changed: there were too many changes, notifications were lost, or the periodic check is due.
     All,
@@ -284,13 +284,13 @@ enum Changed {
 
 type Received = Result<Arc<Vec<Effect>>, RecvError>;
 
-impl Default for Changed {
+impl Default for ChangedObjects {
     fn default() -> Self {
         Self::These(BTreeSet::new())
     }
 }
 
-impl Changed {
+impl ChangedObjects {
     /// Records the changed objects in a batch of effects. Returns whether any of them can affect planning.
     fn note(&mut self, received: Received) -> bool {
         let Ok(effects) = received else {
@@ -322,7 +322,7 @@ impl Changed {
 }
 
 /// Returns the next batch of effects if one is already queued, without waiting.
-fn more(effects: &mut broadcast::Receiver<Arc<Vec<Effect>>>) -> Option<Received> {
+fn try_next_effects(effects: &mut broadcast::Receiver<Arc<Vec<Effect>>>) -> Option<Received> {
     match effects.try_recv() {
         Ok(effects) => Some(Ok(effects)),
         Err(TryRecvError::Lagged(count)) => Some(Err(RecvError::Lagged(count))),

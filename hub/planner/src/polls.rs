@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use windlass_hub_state::{
-    peer_requests::{Ask, Told, ask},
+    peer_requests::{PeerRequest, PeerResponse, send_request},
     replica::Replica,
 };
 use windlass_source::{Sources, webhook::Event};
@@ -18,7 +18,7 @@ const ANNOUNCE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The error for a webhook event that did not reach the Raft leader, and so triggered no poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the webhook could not be delivered to the leading hub; send it again")]
-pub struct Unheard;
+pub struct WebhookNotDelivered;
 
 /// The hub's pollers of repositories and SCM providers, which webhooks can trigger.
 #[derive(Clone, Debug)]
@@ -32,10 +32,10 @@ impl Polls {
     ///
     /// # Errors
     /// Fails if a quorum does not confirm that this hub is the leader. Polls on any other hub have no effect.
-    pub async fn hasten(&self, replica: &Replica, event: Event) -> Result<usize, Unheard> {
+    pub async fn poll_now(&self, replica: &Replica, event: Event) -> Result<usize, WebhookNotDelivered> {
         let leads = timeout(ANNOUNCE_TIME_MAX, replica.raft().read_index()).await;
         if !matches!(leads, Ok(Ok(_))) {
-            return Err(Unheard);
+            return Err(WebhookNotDelivered);
         }
         Ok(match event {
             Event::Ping => 0,
@@ -56,14 +56,14 @@ impl Polls {
     ///
     /// # Errors
     /// Fails if there is no leader, or the leader did not accept the event.
-    pub async fn announce(&self, replica: &Replica, event: Event) -> Result<Option<usize>, Unheard> {
+    pub async fn announce(&self, replica: &Replica, event: Event) -> Result<Option<usize>, WebhookNotDelivered> {
         let leader = replica.raft().status().borrow().leader;
-        let (Some(peers), Some(leader), false) = (replica.peers(), leader, replica.leads()) else {
-            return self.hasten(replica, event).await.map(Some);
+        let (Some(peers), Some(leader), false) = (replica.peers(), leader, replica.is_leader()) else {
+            return self.poll_now(replica, event).await.map(Some);
         };
-        match ask(peers, leader, &Ask::Announce(event), ANNOUNCE_TIME_MAX).await {
+        match send_request(peers, leader, &Ask::Announce(event), ANNOUNCE_TIME_MAX).await {
             Ok(Told::Done) => Ok(None),
-            _ => Err(Unheard),
+            _ => Err(WebhookNotDelivered),
         }
     }
 }

@@ -22,21 +22,21 @@ use std::{
 
 use serde::Deserialize;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use windlass_generate::provider::{Answer, ProviderError, Request};
+use windlass_generate::provider::{ProviderError, ProviderResponse, Request};
 use windlass_hub_core::State;
 use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_source::{Addresses, providers::Client};
 
-use self::{objects::Objects, question::Question};
+use self::{objects::Objects, question::PolledQuery};
 
 /// The maximum number of provider queries that are polled. It is enough for a matrix over the repositories of a large
 /// organisation.
-const QUESTIONS_MAX: usize = 20_000;
+const QUERIES_MAX: usize = 20_000;
 /// The memory limit for all polled provider queries and their results together.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
 /// The number of copies of a query that are in memory: its key, its task's copy, its handle's copy, and the
 /// ApplicationSet's record.
-const QUESTION_COPIES: usize = 4;
+const QUERY_COPIES: usize = 4;
 
 /// The administrator's restrictions on the SCM providers and Secrets that generators may use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -53,13 +53,13 @@ pub struct ProviderSettings {
 /// handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Providers {
-    shared: Arc<Shared>,
-    questions: Arc<Mutex<BTreeMap<String, Question>>>,
+    shared: Arc<QueryContext>,
+    queries: Arc<Mutex<BTreeMap<String, PolledQuery>>>,
 }
 
 /// The HTTP client, object lookup and memory budget that all provider query tasks share.
 #[derive(Debug)]
-struct Shared {
+struct QueryContext {
     objects: Objects,
     client: Client,
     /// Notified when the result of any query changes.
@@ -68,7 +68,7 @@ struct Shared {
     memory: Arc<Semaphore>,
 }
 
-impl Shared {
+impl QueryContext {
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ProviderError> {
         let permit =
             u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.memory).try_acquire_many_owned(bytes).ok());
@@ -80,20 +80,23 @@ impl Shared {
 }
 
 /// A function that returns the current replicated state.
-pub struct Now(pub Box<dyn Fn() -> Arc<State> + Send + Sync>);
+pub struct CurrentState(pub Box<dyn Fn() -> Arc<State> + Send + Sync>);
 
-impl fmt::Debug for Now {
+impl fmt::Debug for CurrentState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Now")
     }
 }
 
 impl Providers {
-    pub fn new(now: Now, sealer: Arc<Sealer>, settings: ProviderSettings, addresses: Addresses) -> Self {
+    pub fn new(now: CurrentState, sealer: Arc<Sealer>, settings: ProviderSettings, addresses: Addresses) -> Self {
         let client = Client::new(settings.allowed, addresses);
         let objects = Objects { now, sealer, labelled_only: settings.labelled_secrets_only };
         let memory = Arc::new(Semaphore::new(MEMORY_BYTES_MAX));
-        Self { shared: Arc::new(Shared { objects, client, changed: Notify::new(), memory }), questions: Arc::default() }
+        Self {
+            shared: Arc::new(QueryContext { objects, client, changed: Notify::new(), memory }),
+            queries: Arc::default(),
+        }
     }
 
     /// Returns the secret from which random template values are derived. See [`Sealer::templates`].
@@ -108,30 +111,30 @@ impl Providers {
 
     /// Returns the version and the latest result of a provider query. Starts polling a new query, and returns `Pending`
     /// for it.
-    pub(crate) fn last(&self, request: &Request) -> (u64, Result<Answer, ProviderError>) {
+    pub(crate) fn last(&self, request: &Request) -> (u64, Result<ProviderResponse, ProviderError>) {
         let key = request.key();
         let mut questions = self.lock();
         if let Some(question) = questions.get(&key) {
             return question.last();
         }
-        if questions.len() == QUESTIONS_MAX {
-            return (0, Err(ProviderError::Limit { name: "provider queries of all generators", limit: QUESTIONS_MAX }));
+        if questions.len() == QUERIES_MAX {
+            return (0, Err(ProviderError::Limit { name: "provider queries of all generators", limit: QUERIES_MAX }));
         }
-        let memory = match self.shared.reserve(key.len() * QUESTION_COPIES) {
+        let memory = match self.shared.reserve(key.len() * QUERY_COPIES) {
             Ok(memory) => memory,
             Err(error) => return (0, Err(error)),
         };
-        questions.insert(key, Question::begin(Arc::clone(&self.shared), request.clone(), memory));
+        questions.insert(key, PolledQuery::begin(Arc::clone(&self.shared), request.clone(), memory));
         (0, Err(ProviderError::Pending))
     }
 
     /// Returns the cached result of a provider query, or runs the query once if there is no successful result. Used for
     /// previews.
-    pub(crate) async fn now(&self, request: &Request) -> Result<Answer, ProviderError> {
+    pub(crate) async fn now(&self, request: &Request) -> Result<ProviderResponse, ProviderError> {
         let known = self.lock().get(&request.key()).and_then(|question| question.last().1.ok());
         match known {
             Some(answer) => Ok(answer),
-            None => self.shared.ask(request).await.0,
+            None => self.shared.run_query(request).await.0,
         }
     }
 
@@ -151,11 +154,11 @@ impl Providers {
     /// Repeats the queries with these keys immediately.
     pub(crate) fn wake<'a>(&self, keys: impl Iterator<Item = &'a String>) {
         let questions = self.lock();
-        keys.filter_map(|key| questions.get(key)).for_each(Question::wake);
+        keys.filter_map(|key| questions.get(key)).for_each(PolledQuery::wake);
     }
 
     /// Returns whether a query has completed after `time` (wall-clock milliseconds), or is not polled at all.
-    pub(crate) fn is_answered_since(&self, key: &String, time: u64) -> bool {
+    pub(crate) fn has_completed_since(&self, key: &String, time: u64) -> bool {
         self.lock().get(key).is_none_or(|question| question.answered_at() > time)
     }
 
@@ -166,7 +169,7 @@ impl Providers {
         touched.inspect(|question| question.wake()).count()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Question>> {
-        self.questions.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PolledQuery>> {
+        self.queries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

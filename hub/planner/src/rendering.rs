@@ -22,43 +22,43 @@ use std::{
 };
 
 use tokio::sync::Semaphore;
-use windlass_hub_core::planner::{self, Observed, ToRender};
+use windlass_hub_core::planner::{self, RenderableApplication, RenderedSources};
 use windlass_hub_state::{
     blobs::{BundleError, Bundles},
     repositories::Repositories,
 };
 use windlass_protocol::ids::Digest;
-use windlass_render::{ChartDependency, Limits, Mounted, RenderError};
+use windlass_render::{ChartDependency, Limits, MountedTree, RenderError};
 use windlass_source::Remotes;
 use windlass_store::blobs::BlobLease;
 
 use self::{
     fetching::FetchedCharts,
     memo::Memo,
-    patience::{Patience, PutOff, Waiter},
-    work::{Attempt, Part, Rendered, Work},
+    patience::{CancelOnDrop, Postponement, RenderTimeouts},
+    work::{Attempt, SourceInput, UnstoredBundle, Work},
 };
 
 pub use self::{
-    sources::{Named, Opened, revision},
-    surroundings::Surroundings,
+    sources::{OpenedSource, SourceRef, revision},
+    surroundings::EnvironmentBuilder,
 };
 
 /// The memory of a string in a collection, in addition to its characters.
 const STRING_OVERHEAD: usize = 48;
 /// How long a render waits for a free worker. This is longer than the queue takes when a whole fleet is rendered.
-const PLACE_PATIENCE: Duration = Duration::from_secs(300);
+const WORKER_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Renders Applications with a limited number of workers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Renderer {
     bundles: Bundles,
-    surroundings: Arc<Surroundings>,
+    surroundings: Arc<EnvironmentBuilder>,
     limits: Limits,
-    patience: Arc<Patience>,
+    timeouts: Arc<RenderTimeouts>,
     workers: Arc<Semaphore>,
     remotes: Remotes,
-    memo: Arc<Mutex<Memo<Remembered>>>,
+    memo: Arc<Mutex<Memo<CachedRender>>>,
 }
 
 /// The paths that a render read from a tree, each with its object ID, or `None` if the path did not exist.
@@ -67,7 +67,7 @@ pub type ReadPaths = BTreeMap<String, Option<String>>;
 #[derive(Debug)]
 pub struct Rendering {
     /// The rendered bundle, and the information from its manifests that appears in the Application's status.
-    pub observed: Observed,
+    pub observed: RenderedSources,
     /// For each source, the files that were skipped because they cannot be parsed as manifests.
     pub(crate) unreadable: Arc<[Vec<String>]>,
     /// Protects the bundle from garbage collection until it is committed.
@@ -93,7 +93,7 @@ impl From<Vec<String>> for NotRendered {
 }
 
 /// The reason why one render attempt produced no bundle.
-enum Refusal {
+enum AttemptError {
     /// The source with this index needs these remote URLs to be fetched first.
     Remotes(usize, Vec<String>),
     /// The source with this index needs these charts to be fetched first.
@@ -104,7 +104,7 @@ enum Refusal {
     Hub(String),
 }
 
-impl Refusal {
+impl AttemptError {
     fn of(index: usize, error: &RenderError) -> Self {
         let (remotes, dependencies) = (error.remotes(), error.dependencies());
         if !remotes.is_empty() {
@@ -118,18 +118,18 @@ impl Refusal {
 }
 
 #[derive(Debug)]
-struct Remembered {
+struct CachedRender {
     read: Arc<[ReadPaths]>,
     /// The digest of the inputs that only Helm charts use. `None` if the render had no charts.
-    told: Option<Digest>,
-    observed: Observed,
+    chart_inputs: Option<Digest>,
+    observed: RenderedSources,
     unreadable: Arc<[Vec<String>]>,
 }
 
-impl Remembered {
+impl CachedRender {
     /// Returns the estimated memory use of this cache entry.
     fn bytes(&self) -> usize {
-        let Observed { images, kinds, warnings, .. } = &self.observed;
+        let RenderedSources { images, kinds, warnings, .. } = &self.observed;
         let paths = self.read.iter().flatten().flat_map(|(path, id)| std::iter::once(path).chain(id));
         let kinds = kinds.iter().flat_map(|(group, kind, namespace)| [group, kind, namespace]);
         let strings = paths.chain(kinds).chain(images).chain(warnings).chain(self.unreadable.iter().flatten());
@@ -142,16 +142,24 @@ impl Renderer {
     #[must_use]
     pub fn new(
         bundles: Bundles,
-        surroundings: Surroundings,
+        surroundings: EnvironmentBuilder,
         remotes: Remotes,
         limits: Limits,
         timeout: Duration,
         workers: usize,
     ) -> Self {
         let workers = Arc::new(Semaphore::new(workers));
-        let patience = Arc::new(Patience::new(timeout));
+        let patience = Arc::new(RenderTimeouts::new(timeout));
         let surroundings = Arc::new(surroundings);
-        Self { bundles, surroundings, limits, patience, workers, remotes, memo: Arc::new(Mutex::new(Memo::new())) }
+        Self {
+            bundles,
+            surroundings,
+            limits,
+            timeouts: patience,
+            workers,
+            remotes,
+            memo: Arc::new(Mutex::new(Memo::new())),
+        }
     }
 
     /// Renders an Application from its sources and stores the bundle. The result's lease protects the bundle until it
@@ -161,11 +169,11 @@ impl Renderer {
     /// Returns [`NotRendered`] if a source is invalid, a remote input cannot be fetched, or the render times out.
     pub async fn render(
         &self,
-        application: &ToRender,
-        opened: &[Opened],
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
         repositories: &Repositories,
     ) -> Result<Rendering, NotRendered> {
-        let mut parts = Part::all(application, opened, &self.surroundings.of(application));
+        let mut parts = SourceInput::all(application, opened, &self.surroundings.of(application));
         let revision = revision(opened.iter().map(|opened| &opened.commit));
         let mut charts = FetchedCharts::default();
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
@@ -179,23 +187,28 @@ impl Renderer {
                 }
                 Err(Refusal::Dependencies(index, wanted)) => {
                     charts.begin(index);
-                    self.bring(application, wanted, repositories, &mut charts, tree(&mut parts, index)?).await?;
+                    self.fetch_charts(application, wanted, repositories, &mut charts, tree(&mut parts, index)?).await?;
                 }
             }
         }
     }
 
-    async fn attempt(&self, application: &ToRender, parts: Vec<Part>, revision: &str) -> Result<Rendering, Refusal> {
+    async fn attempt(
+        &self,
+        application: &RenderableApplication,
+        parts: Vec<SourceInput>,
+        revision: &str,
+    ) -> Result<Rendering, AttemptError> {
         let given_up = Arc::new(AtomicBool::new(false));
         let work =
             Work { renderer: self.clone(), parts, revision: revision.to_owned(), given_up: Arc::clone(&given_up) };
-        let _waiter = Waiter(given_up);
-        let place = tokio::time::timeout(PLACE_PATIENCE, Arc::clone(&self.workers).acquire_owned()).await;
+        let _waiter = CancelOnDrop(given_up);
+        let place = tokio::time::timeout(WORKER_WAIT_TIMEOUT, Arc::clone(&self.workers).acquire_owned()).await;
         let permit = match place {
             Ok(Ok(permit)) => permit,
             Ok(Err(_)) => return Err(Refusal::Hub("the hub is shutting down".to_owned())),
             Err(_) => {
-                let seconds = PLACE_PATIENCE.as_secs();
+                let seconds = WORKER_WAIT_TIMEOUT.as_secs();
                 let problem = format!(
                     "rendering could not start: all render workers of this hub (limits.renderers) were busy for \
                      {seconds} s"
@@ -205,19 +218,19 @@ impl Renderer {
         };
         let (project, name) = (&application.project, application.application().to_string());
         let rendering = Digest::of(format!("{name} {revision}").as_bytes());
-        let patience = self.patience.of(project, &name, &rendering).map_err(|put_off| wait(&put_off))?;
+        let patience = self.timeouts.of(project, &name, &rendering).map_err(|put_off| wait(&put_off))?;
         let running = tokio::task::spawn_blocking(move || {
             // The thread owns the permit, so a render that has timed out occupies its worker until it really ends.
             (work.run(), permit)
         });
         let (rendered, permit) = match tokio::time::timeout(patience, running).await {
             Ok(Ok((result, permit))) => {
-                self.patience.ended(project, &name, &rendering);
+                self.timeouts.ended(project, &name, &rendering);
                 (result?, permit)
             }
             Ok(Err(error)) => return Err(Refusal::Hub(format!("the render task ended abnormally: {error}"))),
             Err(_) => {
-                return Err(match self.patience.overran(project, &name, rendering, patience) {
+                return Err(match self.timeouts.overran(project, &name, rendering, patience) {
                     Some(put_off) => wait(&put_off),
                     None => {
                         let seconds = patience.as_secs();
@@ -227,14 +240,17 @@ impl Renderer {
                 });
             }
         };
-        let Rendered { key, told, bundle, observed, unreadable, read, depends } = match rendered {
+        let UnstoredBundle { key, chart_inputs: told, bundle, observed, unreadable, read, depends } = match rendered {
             Attempt::Known(rendering) => return Ok(*rendering),
             Attempt::New(rendered) => *rendered,
         };
         let stored = self.bundles.save_releasing(bundle, permit).await;
         let lease = stored.map_err(|error| Refusal::Hub(error.to_string()))?;
         let (kept, files) = (observed.clone(), Arc::clone(&unreadable));
-        self.remember(key, Remembered { read: Arc::clone(&read), told, observed: kept, unreadable: files });
+        self.remember(
+            key,
+            CachedRender { read: Arc::clone(&read), chart_inputs: told, observed: kept, unreadable: files },
+        );
         Ok(Rendering { observed, unreadable, lease: Some(lease), read: depends.then_some(read) })
     }
 
@@ -243,8 +259,8 @@ impl Renderer {
     ///
     /// # Errors
     /// Returns a [`BundleError`] that names the hubs that did not respond.
-    pub async fn secure<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
-        self.bundles.secure(leases).await
+    pub async fn replicate<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
+        self.bundles.replicate(leases).await
     }
 
     /// Compares the contents of bundles, as Rollouts require before they start. Returns the command that records the
@@ -259,18 +275,18 @@ impl Renderer {
         windlass_hub_core::Command::Compared { compared }
     }
 
-    fn remember(&self, key: Digest, remembered: Remembered) {
+    fn remember(&self, key: Digest, remembered: CachedRender) {
         let bytes = remembered.bytes();
         self.memo.lock().unwrap_or_else(PoisonError::into_inner).insert(key, remembered, bytes);
     }
 
-    fn remembered(&self, key: &Digest) -> Option<Arc<Remembered>> {
+    fn remembered(&self, key: &Digest) -> Option<Arc<CachedRender>> {
         self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(key)
     }
 }
 
 /// Returns the error for a render that is postponed because other renders in its project were too slow.
-fn wait(PutOff { slow, wait }: &PutOff) -> Refusal {
+fn wait(Postponement { slow, wait }: &Postponement) -> AttemptError {
     let slow = if slow.is_empty() { "other Applications in the project".to_owned() } else { slow.join(", ") };
     let seconds = wait.as_secs().max(1);
     Refusal::Hub(format!(
@@ -280,7 +296,7 @@ fn wait(PutOff { slow, wait }: &PutOff) -> Refusal {
 }
 
 /// Returns the tree of the source with this index, into which its remote inputs are mounted.
-fn tree(parts: &mut [Part], index: usize) -> Result<&mut Mounted, NotRendered> {
+fn tree(parts: &mut [SourceInput], index: usize) -> Result<&mut MountedTree, NotRendered> {
     parts
         .get_mut(index)
         .map(|part| &mut part.tree)

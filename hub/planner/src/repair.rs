@@ -25,7 +25,7 @@ pub async fn repair_blobs(bundles: Bundles, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(PERIOD) => {}
-            () = bundles.wanted() => {}
+            () = bundles.wait_for_repair_request() => {}
         }
     }
 }

@@ -19,7 +19,7 @@ pub async fn tick(replica: Replica, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(PERIOD) => {}
         }
-        if !replica.leads() {
+        if !replica.is_leader() {
             last = None;
             continue;
         }

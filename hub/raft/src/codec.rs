@@ -21,7 +21,7 @@ use super::types::{Commands, Entry, LogId, Membership, NodeId, Peer, StoredMembe
 /// A decoding error. It contains the name of the value that was being decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {0}")]
-pub(super) struct Malformed(pub(super) &'static str);
+pub(super) struct DecodeError(pub(super) &'static str);
 
 /// An encoder that appends values to a byte buffer.
 #[derive(Debug, Default)]
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Creates a reader and consumes the version byte. Fails if that byte is not `version`.
-    pub(super) fn versioned(bytes: &'a [u8], version: u8, what: &'static str) -> Result<Self, Malformed> {
+    pub(super) fn versioned(bytes: &'a [u8], version: u8, what: &'static str) -> Result<Self, DecodeError> {
         let mut reader = Self::new(bytes, what);
         if reader.u8()? != version {
             return Err(reader.malformed());
@@ -132,30 +132,30 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
-    pub(super) fn malformed(&self) -> Malformed {
-        Malformed(self.what)
+    pub(super) fn malformed(&self) -> DecodeError {
+        DecodeError(self.what)
     }
 
     /// Finishes decoding. Fails if any input remains.
-    pub(super) fn end(self) -> Result<(), Malformed> {
+    pub(super) fn end(self) -> Result<(), DecodeError> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.malformed()) }
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (head, rest) = self.rest.split_first_chunk::<N>().ok_or_else(|| self.malformed())?;
         self.rest = rest;
         Ok(*head)
     }
 
-    pub(super) fn u8(&mut self) -> Result<u8, Malformed> {
+    pub(super) fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(u8::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(super) fn u64(&mut self) -> Result<u64, DecodeError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn boolean(&mut self) -> Result<bool, Malformed> {
+    pub(super) fn boolean(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the number of items that follow, each at least `least` bytes long. Fails if they cannot fit into the
     /// remaining input, so that a forged count cannot cause a large allocation.
-    pub(super) fn count(&mut self, least: usize) -> Result<usize, Malformed> {
+    pub(super) fn count(&mut self, least: usize) -> Result<usize, DecodeError> {
         let count = usize::try_from(u32::from_be_bytes(self.array()?)).map_err(|_| self.malformed())?;
         if count.checked_mul(least).is_none_or(|bytes| bytes > self.rest.len()) {
             return Err(self.malformed());
@@ -173,33 +173,33 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    pub(super) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.count(1)?;
         let (head, rest) = self.rest.split_at_checked(length).ok_or_else(|| self.malformed())?;
         self.rest = rest;
         Ok(head)
     }
 
-    pub(super) fn text(&mut self) -> Result<String, Malformed> {
+    pub(super) fn text(&mut self) -> Result<String, DecodeError> {
         let bytes = self.bytes()?;
         String::from_utf8(bytes.to_vec()).map_err(|_| self.malformed())
     }
 
-    pub(super) fn log_id(&mut self) -> Result<LogId, Malformed> {
+    pub(super) fn log_id(&mut self) -> Result<LogId, DecodeError> {
         let leader = CommittedLeaderId::new(self.u64()?, self.u64()?);
         Ok(LogId::new(leader, self.u64()?))
     }
 
-    pub(super) fn optional_log_id(&mut self) -> Result<Option<LogId>, Malformed> {
+    pub(super) fn optional_log_id(&mut self) -> Result<Option<LogId>, DecodeError> {
         if self.boolean()? { self.log_id().map(Some) } else { Ok(None) }
     }
 
-    pub(super) fn vote(&mut self) -> Result<Vote, Malformed> {
+    pub(super) fn vote(&mut self) -> Result<Vote, DecodeError> {
         let (term, node) = (self.u64()?, self.u64()?);
         Ok(if self.boolean()? { Vote::new_committed(term, node) } else { Vote::new(term, node) })
     }
 
-    pub(super) fn membership(&mut self) -> Result<Membership, Malformed> {
+    pub(super) fn membership(&mut self) -> Result<Membership, DecodeError> {
         let configs = self.count(4)?;
         let configs = (0..configs)
             .map(|_| {
@@ -210,7 +210,7 @@ impl<'a> Reader<'a> {
         let nodes = self.count(16)?;
         let nodes = (0..nodes)
             .map(|_| Ok((self.u64()?, Peer { name: self.text()?, address: self.text()? })))
-            .collect::<Result<BTreeMap<NodeId, Peer>, Malformed>>()?;
+            .collect::<Result<BTreeMap<NodeId, Peer>, DecodeError>>()?;
         // openraft panics if a voter has no node entry.
         if !configs.iter().flatten().all(|voter| nodes.contains_key(voter)) {
             return Err(self.malformed());
@@ -218,18 +218,19 @@ impl<'a> Reader<'a> {
         Ok(Membership::new(configs, nodes))
     }
 
-    pub(super) fn stored_membership(&mut self) -> Result<StoredMembership, Malformed> {
+    pub(super) fn stored_membership(&mut self) -> Result<StoredMembership, DecodeError> {
         Ok(StoredMembership::new(self.optional_log_id()?, self.membership()?))
     }
 
-    pub(super) fn entry(&mut self) -> Result<Entry, Malformed> {
+    pub(super) fn entry(&mut self) -> Result<Entry, DecodeError> {
         let log_id = self.log_id()?;
         let payload = match self.u8()? {
             PAYLOAD_BLANK => EntryPayload::Blank,
             PAYLOAD_COMMANDS => {
                 let count = self.count(4)?;
-                let commands =
-                    (0..count).map(|_| Ok(Arc::from(self.bytes()?))).collect::<Result<Vec<Arc<[u8]>>, Malformed>>()?;
+                let commands = (0..count)
+                    .map(|_| Ok(Arc::from(self.bytes()?)))
+                    .collect::<Result<Vec<Arc<[u8]>>, DecodeError>>()?;
                 EntryPayload::Normal(Commands(commands))
             }
             PAYLOAD_MEMBERSHIP => EntryPayload::Membership(self.membership()?),
@@ -246,7 +247,7 @@ pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
     writer.0
 }
 
-pub(super) fn decode_entry(bytes: &[u8]) -> Result<Entry, Malformed> {
+pub(super) fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     let mut reader = Reader::versioned(bytes, ENTRY_VERSION, "log entry")?;
     let entry = reader.entry()?;
     reader.end()?;
@@ -259,7 +260,7 @@ pub(super) fn encode_vote(vote: &Vote) -> Vec<u8> {
     writer.0
 }
 
-pub(super) fn decode_vote(bytes: &[u8]) -> Result<Vote, Malformed> {
+pub(super) fn decode_vote(bytes: &[u8]) -> Result<Vote, DecodeError> {
     let mut reader = Reader::versioned(bytes, META_VERSION, "vote")?;
     let vote = reader.vote()?;
     reader.end()?;
@@ -272,7 +273,7 @@ pub(super) fn encode_log_id(id: Option<&LogId>) -> Vec<u8> {
     writer.0
 }
 
-pub(super) fn decode_log_id(bytes: &[u8]) -> Result<Option<LogId>, Malformed> {
+pub(super) fn decode_log_id(bytes: &[u8]) -> Result<Option<LogId>, DecodeError> {
     let mut reader = Reader::versioned(bytes, META_VERSION, "log id")?;
     let id = reader.optional_log_id()?;
     reader.end()?;

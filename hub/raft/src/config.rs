@@ -30,7 +30,7 @@ pub struct RaftConfig {
     /// Maximum total size of pending proposals in bytes. The default is 64 MiB.
     pub in_flight_bytes_max: usize,
     /// Timeout for a proposal or a linearizable read. The default is 10 s.
-    pub answer_timeout: Duration,
+    pub request_timeout: Duration,
     /// Time after which the receiver aborts a snapshot transfer that makes no progress. The next transfer resumes where
     /// it stopped. The default is 60 s.
     pub snapshot_timeout: Duration,
@@ -50,7 +50,7 @@ impl RaftConfig {
             command_bytes_max: 1 << 20,
             in_flight_max: 4_096,
             in_flight_bytes_max: 64 << 20,
-            answer_timeout: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(10),
             snapshot_timeout: Duration::from_secs(60),
         }
     }

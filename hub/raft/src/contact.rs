@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Role, node::RaftNode};
 
 /// Timeout for querying openraft's state. The query returns immediately unless openraft is blocked on disk IO.
-const PATIENCE: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RaftNode {
     /// Returns the time since the leader's last message or, on the leader, since a quorum last acknowledged it.
@@ -22,6 +22,6 @@ impl RaftNode {
             }
             self.raft().with_raft_state(|state| state.vote_last_modified().map(|at| at.elapsed()))
         };
-        tokio::time::timeout(PATIENCE, last_message_age).await.ok()?.ok()?
+        tokio::time::timeout(QUERY_TIMEOUT, last_message_age).await.ok()?.ok()?
     }
 }

@@ -55,7 +55,7 @@ pub use self::network::{LinkError, NoPeers, PeerFuture, PeerLink, PeerNetwork, S
 pub use self::node::{BootstrapError, RaftNode, ReadError, StartError};
 pub use self::propose::ProposeError;
 pub use self::replicated::{Replicated, RestoreError, SnapshotSource};
-pub use self::restored::found_from;
+pub use self::restored::write_initial_snapshot;
 pub use self::serve::{OpenSnapshot, ServeError, SnapshotGate};
 pub use self::snapshot::SnapshotError;
 pub use self::state_machine::InstallError;

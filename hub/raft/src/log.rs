@@ -62,11 +62,11 @@ pub enum LogError {
 /// The Raft log storage of one node. Clones refer to the same log.
 #[derive(Debug, Clone)]
 pub(super) struct LogStore {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SharedLog {
     store: Store,
     index: Mutex<LogIndex>,
 }
@@ -97,7 +97,7 @@ impl LogStore {
             return Err(error);
         }
         store.commit(stale)?;
-        Ok(Self { shared: Arc::new(Shared { store, index: Mutex::new(index) }) })
+        Ok(Self { shared: Arc::new(SharedLog { store, index: Mutex::new(index) }) })
     }
 
     /// Discards the log if it does not contain `snapshot`, the last entry of the newest valid snapshot. Blocks on disk
@@ -110,7 +110,7 @@ impl LogStore {
         let Some(snapshot) = snapshot.filter(|snapshot| index.purged.as_ref() < Some(snapshot)) else {
             return Ok(());
         };
-        if index.leads_to(snapshot) {
+        if index.contains(snapshot) {
             return Ok(());
         }
         let mut batch = Batch::new();

@@ -13,7 +13,7 @@ use openraft::{
 use super::{
     ProposeError, Role,
     node::RaftNode,
-    propose::{leader_of, stopped},
+    propose::{leader_of, stop_reason},
     types::{NodeId, Peer},
 };
 
@@ -41,28 +41,28 @@ impl RaftNode {
 
     /// Removes a voter or learner from the Raft cluster. A leader that removes itself keeps leading until the removal
     /// is committed.
-    pub async fn expel(&self, node: NodeId) -> Result<(), MembersError> {
+    pub async fn remove_member(&self, node: NodeId) -> Result<(), MembersError> {
         let voter = self.status().borrow().voters.contains_key(&node);
         let nodes = BTreeSet::from([node]);
         self.change(if voter { ChangeMembers::RemoveVoters(nodes) } else { ChangeMembers::RemoveNodes(nodes) }).await
     }
 
     /// Changes the name and address of a member.
-    pub async fn relocate(&self, node: NodeId, peer: Peer) -> Result<(), MembersError> {
+    pub async fn update_member(&self, node: NodeId, peer: Peer) -> Result<(), MembersError> {
         self.change(ChangeMembers::SetNodes(BTreeMap::from([(node, peer)]))).await
     }
 
     async fn change(&self, change: ChangeMembers<NodeId, Peer>) -> Result<(), MembersError> {
         let changed = self.raft().change_membership(change, false);
         let refused = |error: ChangeMembershipError<NodeId>| MembersError::Refused(error.to_string());
-        match tokio::time::timeout(self.config().answer_timeout, changed).await {
+        match tokio::time::timeout(self.config().request_timeout, changed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 let (leader, address) = leader_of(forward);
                 Err(ProposeError::NotLeader { leader, address }.into())
             }
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => Err(refused(error)),
-            Ok(Err(RaftError::Fatal(fatal))) => Err(ProposeError::Stopped { reason: stopped(&fatal) }.into()),
+            Ok(Err(RaftError::Fatal(fatal))) => Err(ProposeError::Stopped { reason: stop_reason(&fatal) }.into()),
             Err(_) => Err(ProposeError::Timeout.into()),
         }
     }
@@ -70,7 +70,7 @@ impl RaftNode {
     /// Starts an election immediately. Other nodes reject it while they still receive heartbeats from a leader.
     pub async fn campaign(&self) -> Result<(), ProposeError> {
         let asked = self.raft().trigger().elect().await;
-        asked.map_err(|fatal| ProposeError::Stopped { reason: stopped(&fatal) })
+        asked.map_err(|fatal| ProposeError::Stopped { reason: stop_reason(&fatal) })
     }
 
     /// Tries to hand leadership to another member, and returns whether this node is no longer the leader.
@@ -84,7 +84,7 @@ impl RaftNode {
         if status.borrow_and_update().role != Role::Leader {
             return true;
         }
-        let pause = self.hold_proposals().await;
+        let pause = self.pause_proposals().await;
         self.raft().runtime_config().heartbeat(false);
         tokio::time::sleep(self.config().election_max + LEASE_MARGIN).await;
         campaign.await;

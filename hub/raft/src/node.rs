@@ -17,7 +17,7 @@ use super::{
     log::{LogError, LogStore},
     majority::{Majority, MajorityTracker},
     network::{Factory, PeerNetwork},
-    propose::{ProposeError, Proposer, at_leader, leader_of, stopped},
+    propose::{ProposeError, Proposer, leader_hint, leader_of, stop_reason},
     replicated::Replicated,
     serve::SnapshotGate,
     snapshot::{SnapshotError, SnapshotFolder},
@@ -180,7 +180,7 @@ impl RaftNode {
             RaftError::APIError(InitializeError::NotInMembers(_)) => {
                 BootstrapError::NotAMember(self.inner.identity.node)
             }
-            RaftError::Fatal(fatal) => BootstrapError::Stopped(stopped(&fatal)),
+            RaftError::Fatal(fatal) => BootstrapError::Stopped(stop_reason(&fatal)),
         })
     }
 
@@ -188,7 +188,7 @@ impl RaftNode {
     /// node.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
         let answer = self.inner.proposer.queue(command)?;
-        match tokio::time::timeout(self.inner.config.answer_timeout, answer).await {
+        match tokio::time::timeout(self.inner.config.request_timeout, answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(ProposeError::Stopped { reason: "it is shutting down".into() }),
             Err(_) => Err(ProposeError::Timeout),
@@ -198,7 +198,7 @@ impl RaftNode {
     /// Waits until this node has applied every write that was acknowledged before the call, and returns that log index.
     /// This makes the next read linearizable. Works only on the leader.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
-        let confirmed = tokio::time::timeout(self.inner.config.answer_timeout, self.inner.raft.ensure_linearizable());
+        let confirmed = tokio::time::timeout(self.inner.config.request_timeout, self.inner.raft.ensure_linearizable());
         match confirmed.await {
             Ok(Ok(id)) => Ok(id.map_or(0, |id| id.index)),
             Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)))) => {
@@ -206,15 +206,15 @@ impl RaftNode {
                 Err(ReadError::NotLeader { leader, address })
             }
             Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => Err(ReadError::NoQuorum),
-            Ok(Err(RaftError::Fatal(fatal))) => Err(ReadError::Stopped(stopped(&fatal))),
+            Ok(Err(RaftError::Fatal(fatal))) => Err(ReadError::Stopped(stop_reason(&fatal))),
             Err(_) => Err(ReadError::Timeout),
         }
     }
 
     /// Pauses new proposals until the returned guard is dropped. Proposals that were already passed to openraft
     /// continue.
-    pub(super) async fn hold_proposals(&self) -> tokio::sync::OwnedRwLockWriteGuard<()> {
-        self.inner.proposer.hold().await
+    pub(super) async fn pause_proposals(&self) -> tokio::sync::OwnedRwLockWriteGuard<()> {
+        self.inner.proposer.pause().await
     }
 
     /// Returns a receiver for this node's current Raft status and its changes.

@@ -45,20 +45,20 @@ use windlass_transport::{
     identity::{Identity as Certificate, IdentityError, Subject, TrustBundle},
 };
 
-use self::{link::Slot, notes::Notes, wire::Class};
+use self::{link::PeerSlot, notes::PeerProblemLog, wire::StreamClass};
 use crate::{LinkError, NodeId, PeerNetwork};
 
 pub use self::join::{JoinCallError, join_call};
 pub use self::limits::BULK_CALLS_MAX;
 pub use self::link::{PeerStatus, PeerStream};
-pub use self::service::{CallKind, Expected, PeerService};
+pub use self::service::{CallKind, PeerMembership, PeerService};
 
 /// A callback that looks up a peer's membership status, given its node ID and the digest of the key that issued its
 /// certificate.
-pub type Expectations = Arc<dyn Fn(NodeId, Digest) -> Expected + Send + Sync>;
+pub type MembershipLookup = Arc<dyn Fn(NodeId, Digest) -> PeerMembership + Send + Sync>;
 
 /// A callback that returns the peer address (`host:port`) of a node.
-pub type Directory = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
+pub type AddressLookup = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
 
 /// This hub's certificate and the root certificates that it trusts for peer connections.
 #[derive(Debug, Clone)]
@@ -80,9 +80,9 @@ pub struct PeersConfig {
     pub software: String,
     pub tls: PeerTls,
     /// Looks up a peer's membership status. It is called during each handshake and must not block.
-    pub expectations: Expectations,
+    pub expectations: MembershipLookup,
     /// Looks up a peer's address. It is called before each connection attempt and must not block.
-    pub directory: Directory,
+    pub directory: AddressLookup,
 }
 
 /// An error from starting the peer transport or replacing its certificates.
@@ -109,11 +109,11 @@ pub enum PeersError {
 /// last clone is dropped.
 #[derive(Clone)]
 pub struct Peers {
-    owner: Arc<Owner>,
+    owner: Arc<TransportOwner>,
 }
 
-struct Owner {
-    shared: Arc<Shared>,
+struct TransportOwner {
+    shared: Arc<TransportState>,
     threads: Mutex<Threads>,
 }
 
@@ -128,20 +128,20 @@ struct Socket {
 }
 
 /// State shared by the transport's tasks. It must not own the runtime, or the tasks would keep the runtime alive.
-struct Shared {
+struct TransportState {
     identity: Identity,
     software: String,
-    expectations: Expectations,
-    directory: Directory,
-    look_every: Duration,
+    expectations: MembershipLookup,
+    directory: AddressLookup,
+    removal_check_interval: Duration,
     socket: RwLock<Option<Socket>>,
     runtime: Handle,
     tls: RwLock<ClientTls>,
     service: RwLock<Option<Arc<dyn PeerService>>>,
-    slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
+    slots: Mutex<BTreeMap<NodeId, Arc<PeerSlot>>>,
     /// Inbound connections, keyed by the peer's node ID and a connection counter.
     accepted: Mutex<BTreeMap<(NodeId, u64), Connection>>,
-    notes: Notes,
+    problem_log: PeerProblemLog,
 }
 
 impl Peers {
@@ -151,10 +151,10 @@ impl Peers {
     /// # Errors
     /// Returns [`PeersError`] if the port is in use or the certificate does not belong to this node.
     pub fn start(config: PeersConfig) -> Result<Self, PeersError> {
-        Self::looking(config, limits::LOOK_EVERY)
+        Self::start_with_check_interval(config, limits::REMOVAL_CHECK_INTERVAL)
     }
 
-    fn looking(config: PeersConfig, look_every: Duration) -> Result<Self, PeersError> {
+    fn start_with_check_interval(config: PeersConfig, look_every: Duration) -> Result<Self, PeersError> {
         let (server, client) = tls(&config.tls, config.identity.node)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(limits::THREADS)
@@ -167,22 +167,22 @@ impl Peers {
             let _inside = handle.enter();
             Listener::bind(config.listen, &server, limits::listener(restart_key(&config.identity)))?
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(TransportState {
             identity: config.identity,
             software: config.software,
             expectations: config.expectations,
             directory: config.directory,
-            look_every,
+            removal_check_interval: look_every,
             socket: RwLock::new(Some(Socket { control: listener.control(), dialer: listener.control().dialer() })),
             runtime: handle.clone(),
             tls: RwLock::new(client),
             service: RwLock::default(),
             slots: Mutex::default(),
             accepted: Mutex::default(),
-            notes: Notes::default(),
+            problem_log: PeerProblemLog::default(),
         });
         handle.spawn(serve::accept(Arc::clone(&shared), listener));
-        Ok(Self { owner: Arc::new(Owner { shared, threads: Mutex::new(threads) }) })
+        Ok(Self { owner: Arc::new(TransportOwner { shared, threads: Mutex::new(threads) }) })
     }
 
     /// Registers the handler for requests from peers. It is kept until [`Peers::shutdown`].
@@ -266,7 +266,7 @@ impl Peers {
     /// Returns the connection status of every peer that this hub has been in contact with.
     #[must_use]
     pub fn status(&self) -> Vec<PeerStatus> {
-        let slots: Vec<Arc<Slot>> = self.shared().slots().values().cloned().collect();
+        let slots: Vec<Arc<PeerSlot>> = self.shared().slots().values().cloned().collect();
         slots.iter().map(|slot| slot.status()).collect()
     }
 
@@ -279,7 +279,7 @@ impl Peers {
         let socket = shared.socket.write().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(Socket { control, .. }) = socket {
             control.close(CloseCode::DONE, "the hub is shutting down");
-            if tokio::time::timeout(limits::GOODBYE, control.wait_idle()).await.is_err() {
+            if tokio::time::timeout(limits::CLOSE_TIMEOUT, control.wait_idle()).await.is_err() {
                 tracing::debug!("timed out notifying other hubs of the shutdown");
             }
         }
@@ -287,7 +287,7 @@ impl Peers {
         let stop = move || {
             drop(service);
             if let Some(runtime) = runtime {
-                runtime.shutdown_timeout(limits::GOODBYE);
+                runtime.shutdown_timeout(limits::CLOSE_TIMEOUT);
             }
         };
         if tokio::task::spawn_blocking(stop).await.is_err() {
@@ -298,7 +298,7 @@ impl Peers {
         shared.slots().values().for_each(|slot| slot.shut_down());
     }
 
-    fn shared(&self) -> &Arc<Shared> {
+    fn shared(&self) -> &Arc<TransportState> {
         &self.owner.shared
     }
 }
@@ -311,11 +311,11 @@ impl Drop for Threads {
     }
 }
 
-impl Shared {
+impl TransportState {
     async fn call(
         self: &Arc<Self>,
         node: NodeId,
-        class: Class,
+        class: StreamClass,
         request: &[u8],
         limit: Duration,
     ) -> Result<Bytes, LinkError> {
@@ -323,11 +323,11 @@ impl Shared {
     }
 
     /// Returns the connection state for `node`, creating it on first use.
-    fn slot(&self, node: NodeId) -> Arc<Slot> {
-        Arc::clone(self.slots().entry(node).or_insert_with(|| Arc::new(Slot::new(node))))
+    fn slot(&self, node: NodeId) -> Arc<PeerSlot> {
+        Arc::clone(self.slots().entry(node).or_insert_with(|| Arc::new(PeerSlot::new(node))))
     }
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Slot>>> {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<PeerSlot>>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -367,7 +367,7 @@ fn tls(tls: &PeerTls, node: NodeId) -> Result<(ServerTls, ClientTls), PeersError
     }
     let server = ServerTls::new(tls.certificate.clone(), tls.bundle.clone(), PeerAdmission::Enrolment)?;
     let client = ClientTls::enrolled(tls.bundle.clone(), tls.certificate.clone());
-    Ok((server.speaking(Protocol::Peers), client.speaking(Protocol::Peers)))
+    Ok((server.with_protocol(Protocol::Peers), client.with_protocol(Protocol::Peers)))
 }
 
 impl std::fmt::Debug for Peers {

@@ -42,7 +42,7 @@ pub enum ProposeError {
     },
 }
 
-pub(super) fn at_leader(leader: Option<&NodeId>, address: Option<&str>) -> String {
+pub(super) fn leader_hint(leader: Option<&NodeId>, address: Option<&str>) -> String {
     match (leader, address) {
         (Some(node), Some(address)) => format!("; the leader is node {node} at {address}"),
         (Some(node), None) => format!("; the leader is node {node}"),
@@ -55,7 +55,7 @@ pub(super) fn leader_of(forward: ForwardToLeader<NodeId, Peer>) -> (Option<NodeI
     (forward.leader_id, forward.leader_node.map(|peer| peer.address))
 }
 
-pub(super) fn stopped(fatal: &Fatal<NodeId>) -> String {
+pub(super) fn stop_reason(fatal: &Fatal<NodeId>) -> String {
     match fatal {
         Fatal::Stopped => "it is shutting down".into(),
         other => other.to_string(),
@@ -105,7 +105,7 @@ impl Proposer {
     }
 
     /// Pauses the submission of batches until the returned guard is dropped.
-    pub(super) async fn hold(&self) -> OwnedRwLockWriteGuard<()> {
+    pub(super) async fn pause(&self) -> OwnedRwLockWriteGuard<()> {
         Arc::clone(&self.gate).write_owned().await
     }
 
@@ -184,7 +184,7 @@ async fn write_groups(
         drop(open);
         tokio::spawn(async move {
             let outcome = match written {
-                Err(fatal) => Err(ProposeError::Stopped { reason: stopped(&fatal) }),
+                Err(fatal) => Err(ProposeError::Stopped { reason: stop_reason(&fatal) }),
                 Ok(answers) => match answers.await {
                     Ok(Ok(response)) => Ok(response.data.0),
                     Ok(Err(ClientWriteError::ForwardToLeader(forward))) => {

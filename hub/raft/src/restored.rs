@@ -19,7 +19,7 @@ use super::{
 ///
 /// # Errors
 /// Returns [`SnapshotError`] if the snapshot cannot be written.
-pub fn found_from(
+pub fn write_initial_snapshot(
     snapshots: &Path,
     node: NodeId,
     peer: Peer,

@@ -64,7 +64,7 @@ impl RaftNode {
                 Ok(response) => Response::Vote(response),
                 Err(error) => Response::Failed(error.to_string()),
             },
-            Request::Offer(offer) => self.consider(&offer).await.unwrap_or_else(Response::Failed),
+            Request::Offer(offer) => self.handle_offer(&offer).await.unwrap_or_else(Response::Failed),
             Request::Stream { .. } => {
                 return Err(ServeError::Malformed("a snapshot header was sent as an ordinary request".into()));
             }
@@ -113,7 +113,7 @@ impl RaftNode {
         self.raft().with_raft_state(|state| *state.vote_ref()).await.map_err(|error| error.to_string())
     }
 
-    async fn consider(&self, offer: &Offer) -> Result<Response, String> {
+    async fn handle_offer(&self, offer: &Offer) -> Result<Response, String> {
         let vote = self.own_vote().await?;
         if vote > offer.vote {
             return Ok(Response::Offered { vote, from: 0 });

@@ -108,7 +108,7 @@ pub(super) fn encode_meta(meta: &SnapshotMeta) -> Vec<u8> {
     writer.0
 }
 
-pub(super) fn decode_meta(bytes: &[u8]) -> Result<SnapshotMeta, super::codec::Malformed> {
+pub(super) fn decode_meta(bytes: &[u8]) -> Result<SnapshotMeta, super::codec::DecodeError> {
     let mut reader = Reader::versioned(bytes, META_VERSION, "snapshot header")?;
     let meta = SnapshotMeta {
         snapshot_id: reader.text()?,

@@ -14,7 +14,8 @@ use super::{
     replicated::{Replicated, RestoreError, SnapshotSource},
     snapshot::{self, SnapshotError, SnapshotFile, SnapshotFolder},
     types::{
-        Answers, Commands, Config, Entry, LogId, NodeId, SnapshotMeta, StorageError, StorageIoError, StoredMembership,
+        CommandResults, Commands, Config, Entry, LogId, NodeId, SnapshotMeta, StorageError, StorageIoError,
+        StoredMembership,
     },
 };
 
@@ -38,7 +39,7 @@ pub enum InstallError {
 /// The error for a panic in [`Replicated::apply`].
 #[derive(Debug, thiserror::Error)]
 #[error("the state machine panicked on this entry; this is a bug: stop this hub and report it")]
-struct Panicked;
+struct ApplyPanic;
 
 impl StateMachine {
     /// Creates a state machine from the newest complete snapshot in `folder`, if there is one. Blocks on disk IO.
@@ -50,7 +51,7 @@ impl StateMachine {
         let mut this = Self { node, replicated, folder, applied: None, membership: StoredMembership::default() };
         if let Some((meta, file)) = this.folder.newest() {
             load(this.replicated.as_ref(), &meta, &file)?;
-            this.stand_at(meta);
+            this.set_position(meta);
         }
         Ok(this)
     }
@@ -60,30 +61,30 @@ impl StateMachine {
         self.applied.as_ref()
     }
 
-    fn stand_at(&mut self, meta: SnapshotMeta) {
+    fn set_position(&mut self, meta: SnapshotMeta) {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership;
     }
 
-    fn apply_commands(&self, at: &LogId, commands: &[Arc<[u8]>]) -> Result<Answers, Panicked> {
+    fn apply_commands(&self, at: &LogId, commands: &[Arc<[u8]>]) -> Result<CommandResults, ApplyPanic> {
         // An uncaught panic would leave all proposers waiting. Instead, the node stops with an error that names the
         // entry.
         let apply = || {
             let apply = |command: &Arc<[u8]>| self.replicated.apply(at.index, at.leader_id.term, command);
-            Answers(commands.iter().map(apply).collect())
+            CommandResults(commands.iter().map(apply).collect())
         };
-        std::panic::catch_unwind(AssertUnwindSafe(apply)).map_err(|_| Panicked)
+        std::panic::catch_unwind(AssertUnwindSafe(apply)).map_err(|_| ApplyPanic)
     }
 }
 
 impl RaftStateMachine<Config> for StateMachine {
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = FileSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Answers>, StorageError>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandResults>, StorageError>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
@@ -91,13 +92,13 @@ impl RaftStateMachine<Config> for StateMachine {
         let mut answers = Vec::new();
         for entry in entries {
             let answer = match entry.payload {
-                EntryPayload::Blank => Answers(Vec::new()),
+                EntryPayload::Blank => CommandResults(Vec::new()),
                 EntryPayload::Normal(Commands(commands)) => self
                     .apply_commands(&entry.log_id, &commands)
                     .map_err(|error| StorageIoError::apply(entry.log_id, AnyError::new(&error)))?,
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    Answers(Vec::new())
+                    CommandResults(Vec::new())
                 }
             };
             self.applied = Some(entry.log_id);
@@ -108,7 +109,7 @@ impl RaftStateMachine<Config> for StateMachine {
         Ok(answers)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> FileSnapshotBuilder {
         let (index, term) = self.applied.map_or((0, 0), |id| (id.index, id.leader_id.term));
         let meta = SnapshotMeta {
             last_log_id: self.applied,
@@ -116,7 +117,7 @@ impl RaftStateMachine<Config> for StateMachine {
             snapshot_id: format!("{term}-{index}-{}", self.node),
         };
         let source = Mutex::new(Some(self.replicated.snapshot()));
-        Builder { meta, source, folder: Arc::clone(&self.folder) }
+        FileSnapshotBuilder { meta, source, folder: Arc::clone(&self.folder) }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
@@ -137,7 +138,7 @@ impl RaftStateMachine<Config> for StateMachine {
             let reason = AnyError::error("the received snapshot does not match the one that the leader announced");
             return Err(StorageIoError::write_snapshot(Some(meta.signature()), reason).into());
         }
-        self.stand_at(installed);
+        self.set_position(installed);
         Ok(())
     }
 
@@ -147,14 +148,14 @@ impl RaftStateMachine<Config> for StateMachine {
 }
 
 /// Writes one copy of the state to a snapshot file while later entries are being applied.
-pub(super) struct Builder {
+pub(super) struct FileSnapshotBuilder {
     meta: SnapshotMeta,
     /// The state to write. The mutex is only there because openraft requires builders to be `Sync`.
     source: Mutex<Option<Box<dyn SnapshotSource>>>,
     folder: Arc<SnapshotFolder>,
 }
 
-impl RaftSnapshotBuilder<Config> for Builder {
+impl RaftSnapshotBuilder<Config> for FileSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Config>, StorageError> {
         let Some(source) = self.source.get_mut().unwrap_or_else(PoisonError::into_inner).take() else {
             let reason = AnyError::error("internal error: the snapshot builder was used twice");

@@ -85,7 +85,7 @@ fn identity(node: NodeId) -> Identity {
 }
 
 fn config(directory: &Path) -> RaftConfig {
-    RaftConfig { answer_timeout: PATIENCE, ..RaftConfig::new(directory.join("snapshots")) }
+    RaftConfig { request_timeout: PATIENCE, ..RaftConfig::new(directory.join("snapshots")) }
 }
 
 /// Returns a configuration with a log size limit so small that a test triggers several snapshots.
@@ -312,7 +312,7 @@ async fn exceeded_limits_are_named_in_the_error() {
     let limited = |directory: &Path| RaftConfig {
         in_flight_max: 1,
         command_bytes_max: 100,
-        answer_timeout: Duration::from_millis(200),
+        request_timeout: Duration::from_millis(200),
         ..config(directory)
     };
     let (one, _) = start(limited(first.path()), network.of(1), 1).await;

@@ -25,13 +25,13 @@ pub(super) struct Commands(pub(super) Vec<Arc<[u8]>>);
 
 /// The encoded results of the commands in one log entry, in the same order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Answers(pub(super) Vec<Vec<u8>>);
+pub(super) struct CommandResults(pub(super) Vec<Vec<u8>>);
 
 openraft::declare_raft_types!(
     /// The openraft type configuration for Windlass.
     pub(super) Config:
         D = Commands,
-        R = Answers,
+        R = CommandResults,
         NodeId = NodeId,
         Node = Peer,
         SnapshotData = SnapshotFile,

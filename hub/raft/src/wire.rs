@@ -6,7 +6,7 @@
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 
 use super::{
-    codec::{Malformed, Reader, Writer},
+    codec::{DecodeError, Reader, Writer},
     snapshot::{decode_meta, encode_meta},
     types::{Config, NodeId, SnapshotMeta, Vote},
 };
@@ -85,7 +85,7 @@ impl Request {
         writer.0
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<(Envelope, Self), Malformed> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<(Envelope, Self), DecodeError> {
         let mut reader = Reader::versioned(bytes, VERSION, "peer request")?;
         let envelope = Envelope { cluster: reader.array()?, from: reader.u64()?, to: reader.u64()? };
         let request = match reader.u8()? {
@@ -149,7 +149,7 @@ impl Response {
         writer.0
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::versioned(bytes, VERSION, "peer response")?;
         let response = match reader.u8()? {
             APPEND => Self::Append(match reader.u8()? {
@@ -179,7 +179,7 @@ fn write_offer(writer: &mut Writer, offer: &Offer) {
     writer.u64(offer.length);
 }
 
-fn read_offer(reader: &mut Reader<'_>) -> Result<Offer, Malformed> {
+fn read_offer(reader: &mut Reader<'_>) -> Result<Offer, DecodeError> {
     Ok(Offer { vote: reader.vote()?, meta: decode_meta(reader.bytes()?)?, length: reader.u64()? })
 }
 

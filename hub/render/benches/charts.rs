@@ -20,7 +20,7 @@ use std::{
 };
 
 use serde_json::Value;
-use windlass_render::{ChartAt, HelmOptions, HelmValues, Limits, MemoryTree, helm_template, helm_text};
+use windlass_render::{ChartLocation, HelmOptions, HelmValues, Limits, MemoryTree, helm_template, helm_text};
 
 const ROUNDS: u32 = 30;
 const PROGRAM_ROUNDS: u32 = 5;

@@ -82,7 +82,7 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::helm::Chance;
+    use crate::helm::Randomness;
 
     fn read(hub: &str, own: &str, cluster: &str) -> (KustomizeFlags, Vec<String>) {
         let environment = BuildEnvironment {

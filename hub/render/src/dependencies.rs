@@ -37,13 +37,13 @@ pub enum ChartOrigin {
 /// The `dependencies` list of `Chart.yaml`, `Chart.lock`, `requirements.yaml` or `requirements.lock`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Listing {
-    dependencies: Option<Vec<Listed>>,
+struct DependencyList {
+    dependencies: Option<Vec<DependencyEntry>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Listed {
+struct DependencyEntry {
     name: String,
     version: String,
     repository: String,
@@ -51,7 +51,11 @@ struct Listed {
 
 /// Returns where to fetch the `missing` dependencies of the chart at `root`. A version from the lock file is used if it
 /// still satisfies the declared constraint.
-pub(crate) fn wanted(reader: &mut Reader<'_>, root: &str, missing: &[&str]) -> Result<Vec<ChartDependency>, Problem> {
+pub(crate) fn resolve_missing(
+    reader: &mut Reader<'_>,
+    root: &str,
+    missing: &[&str],
+) -> Result<Vec<ChartDependency>, Problem> {
     let mut listed = listing(reader, root, "Chart.yaml")?;
     listed.extend(listing(reader, root, "requirements.yaml")?);
     let mut locked = listing(reader, root, "Chart.lock")?;
@@ -86,18 +90,18 @@ pub(crate) fn wanted(reader: &mut Reader<'_>, root: &str, missing: &[&str]) -> R
     Ok(wanted)
 }
 
-fn listing(reader: &mut Reader<'_>, root: &str, name: &str) -> Result<Vec<Listed>, Problem> {
+fn listing(reader: &mut Reader<'_>, root: &str, name: &str) -> Result<Vec<DependencyEntry>, Problem> {
     let file = path::join(root, name)?;
     let Some(content) = reader.file(&file)? else { return Ok(Vec::new()) };
     let options = yaml::Options { duplicates: yaml::DuplicateKeys::LastWins, ..yaml::Options::default() };
     let documents = yaml::values(&content, &options).map_err(|error| Problem::from_yaml(&file, &error))?;
     let value = documents.into_iter().next().map_or(Value::Null, |document| document.value);
-    let read = serde_json::from_value::<Option<Listing>>(value);
+    let read = serde_json::from_value::<Option<DependencyList>>(value);
     let read = read.map_err(|error| Problem::new(ProblemKind::Field, error.to_string()).in_file(&file))?;
     Ok(read.and_then(|listing| listing.dependencies).unwrap_or_default())
 }
 
-impl Listed {
+impl DependencyEntry {
     /// Returns whether the lock file entry still satisfies this dependency. Lock files store the URL of an alias such
     /// as `@stable`, so an alias matches any repository.
     fn is_met_by(&self, lock: &Self) -> bool {
@@ -119,7 +123,8 @@ mod tests {
 
     fn found(files: &[(&str, &str)], missing: &[&str]) -> Result<Vec<ChartDependency>, String> {
         let tree = MemoryTree::new(files.iter().copied());
-        wanted(&mut Reader::new(&tree, &Limits::default()), "app", missing).map_err(|problem| problem.to_string())
+        resolve_missing(&mut Reader::new(&tree, &Limits::default()), "app", missing)
+            .map_err(|problem| problem.to_string())
     }
 
     fn version(lock: &str) -> String {

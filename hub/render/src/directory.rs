@@ -15,7 +15,7 @@ use crate::{
     encoding::{self, Content},
     environment::BuildEnvironment,
     error::{Problem, ProblemKind, RenderError},
-    jsonnet::Setting,
+    jsonnet::JsonnetContext,
     reader::Reader,
     request::check_name,
     tree::EntryKind,
@@ -33,7 +33,8 @@ pub(crate) fn render(
     source: &ApplicationSource,
     environment: &BuildEnvironment,
 ) -> Result<Vec<Value>, RenderError> {
-    let (options, jsonnet) = (&source.directory.clone().unwrap_or_default(), Setting { root, source, environment });
+    let (options, jsonnet) =
+        (&source.directory.clone().unwrap_or_default(), JsonnetContext { root, source, environment });
     let mut files = Vec::new();
     list(reader, root, root, options, 0, &mut files)?;
     let mut manifests = Vec::new();
@@ -149,7 +150,12 @@ fn is_wanted(root: &str, path: &str, options: &DirectorySource) -> bool {
     (options.exclude.is_empty() || !fits(&options.exclude)) && (options.include.is_empty() || fits(&options.include))
 }
 
-fn read(reader: &mut Reader<'_>, file: &str, jsonnet: &Setting<'_>, manifests: &mut Vec<Value>) -> Result<(), Problem> {
+fn read(
+    reader: &mut Reader<'_>,
+    file: &str,
+    jsonnet: &JsonnetContext<'_>,
+    manifests: &mut Vec<Value>,
+) -> Result<(), Problem> {
     let Some(content) = reader.file(file)? else {
         reader.unreadable.push(file.to_owned());
         reader.warnings.push(format!("{file}: skipped because the target of the symbolic link does not exist"));
@@ -182,7 +188,7 @@ fn read(reader: &mut Reader<'_>, file: &str, jsonnet: &Setting<'_>, manifests: &
 /// Returns whether a file contains at least one manifest. Callers use this to avoid pruning resources when such a file
 /// later becomes unreadable.
 #[must_use]
-pub fn holds_manifests(file: &str, content: &[u8]) -> bool {
+pub fn contains_manifests(file: &str, content: &[u8]) -> bool {
     let Content::Text(content) = encoding::decode(content) else { return false };
     let is_manifest = |value: &Value| ["apiVersion", "kind"].iter().all(|field| value.get(field).is_some());
     parse(file, &content).is_ok_and(|documents| documents.iter().any(|document| is_manifest(&document.value)))

@@ -26,7 +26,7 @@ pub(crate) enum Content<'a> {
 }
 
 /// The magic prefixes of files that cannot be read as text, each with its error message.
-const FOREIGN: [(&[u8], &str); 3] = [
+const UNREADABLE_FORMATS: [(&[u8], &str); 3] = [
     (LFS_POINTER, IN_LFS),
     (
         b"\0GITCRYPT\0",
@@ -37,7 +37,7 @@ const FOREIGN: [(&[u8], &str); 3] = [
 
 /// Decodes `content`, detecting the encoding from its first bytes as in section 5.2 of the YAML specification.
 pub(crate) fn decode(content: &[u8]) -> Content<'_> {
-    if let Some((_, words)) = FOREIGN.iter().find(|(start, _)| content.starts_with(start)) {
+    if let Some((_, words)) = UNREADABLE_FORMATS.iter().find(|(start, _)| content.starts_with(start)) {
         return Content::Foreign(words);
     }
     let units = |size: usize, big: bool| {
@@ -48,13 +48,13 @@ pub(crate) fn decode(content: &[u8]) -> Content<'_> {
         content.chunks(size).map(number)
     };
     let text = match *content {
-        [0xef, 0xbb, 0xbf, ref rest @ ..] => return Content::Text(unmarked(rest)),
-        [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => wide(units(4, true)),
-        [0xff, 0xfe, 0, 0, ..] | [1..=0x7f, 0, 0, 0, ..] => wide(units(4, false)),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => narrow(units(2, true)),
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => narrow(units(2, false)),
+        [0xef, 0xbb, 0xbf, ref rest @ ..] => return Content::Text(strip_byte_order_marks(rest)),
+        [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => decode_utf32(units(4, true)),
+        [0xff, 0xfe, 0, 0, ..] | [1..=0x7f, 0, 0, 0, ..] => decode_utf32(units(4, false)),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => decode_utf16(units(2, true)),
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => decode_utf16(units(2, false)),
         _ if content.contains(&0) => None,
-        _ => return Content::Text(unmarked(content)),
+        _ => return Content::Text(strip_byte_order_marks(content)),
     };
     match text {
         Some(text) => {
@@ -68,7 +68,7 @@ pub(crate) fn decode(content: &[u8]) -> Content<'_> {
 }
 
 /// Returns `content` without the UTF-8 byte order marks that follow a newline.
-fn unmarked(content: &[u8]) -> Cow<'_, [u8]> {
+fn strip_byte_order_marks(content: &[u8]) -> Cow<'_, [u8]> {
     let is_mark = |window: &[u8]| window == b"\n\xef\xbb\xbf";
     if !content.windows(4).any(is_mark) {
         return Cow::Borrowed(content);
@@ -84,12 +84,12 @@ fn unmarked(content: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(text)
 }
 
-fn narrow(units: impl Iterator<Item = u32>) -> Option<String> {
+fn decode_utf16(units: impl Iterator<Item = u32>) -> Option<String> {
     let units = units.map(|unit| u16::try_from(unit).unwrap_or_default());
     char::decode_utf16(units).collect::<Result<_, _>>().ok()
 }
 
-fn wide(mut units: impl Iterator<Item = u32>) -> Option<String> {
+fn decode_utf32(mut units: impl Iterator<Item = u32>) -> Option<String> {
     units.try_fold(String::new(), |mut text, unit| {
         text.push(char::from_u32(unit)?);
         Some(text)

@@ -7,7 +7,7 @@ use windlass_protocol::{json, jsonnet::Evaluator, resource::ApplicationSource};
 
 use crate::{
     corrections::{Correction, Corrections},
-    helm::Chance,
+    helm::Randomness,
 };
 
 /// The Application details, destination cluster details and hub settings that affect rendering.
@@ -32,7 +32,7 @@ pub struct BuildEnvironment {
     /// The API versions that the destination cluster serves, both as `apps/v1` and as `apps/v1/Deployment`.
     pub api_versions: Arc<[String]>,
     /// The random seed and current time that chart templates use.
-    pub chance: Chance,
+    pub chance: Randomness,
     /// The root directory of each source that has a `ref`, by ref name. `None` means that the source has not been
     /// fetched.
     pub references: BTreeMap<String, Option<String>>,

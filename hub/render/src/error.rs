@@ -196,7 +196,7 @@ impl Problem {
 
     /// Prefixes the message with the operation that was in progress.
     #[must_use]
-    pub(crate) fn while_(mut self, step: impl fmt::Display) -> Self {
+    pub(crate) fn with_context(mut self, step: impl fmt::Display) -> Self {
         self.message = format!("{step}: {}", self.message);
         self
     }

@@ -38,7 +38,7 @@ use windlass_protocol::{
     semver::Constraint,
 };
 use windlass_template::{
-    go::{Circumstances, Draws, Map, Session, Templates, Value},
+    go::{Draws, Map, Session, Templates, TimeAndSeed, Value},
     sprig,
 };
 
@@ -51,7 +51,7 @@ use self::{
     capabilities::{Capabilities, KUBERNETES_VERSION, KubeVersion},
     chart::Chart,
     metadata::record,
-    set::Reading,
+    set::ValueSyntax,
     values::Null,
 };
 use crate::{
@@ -71,14 +71,14 @@ const RELEASE_BYTES_MAX: usize = 53;
 
 /// The location of a chart to render.
 #[derive(Clone, Copy)]
-pub enum ChartAt<'c> {
+pub enum ChartLocation<'c> {
     /// A directory in a file tree.
     Directory(&'c dyn Tree, &'c str),
     /// The bytes of a `.tgz` chart archive.
     Archive(&'c [u8]),
 }
 
-impl fmt::Debug for ChartAt<'_> {
+impl fmt::Debug for ChartLocation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(_, path) => f.debug_tuple("Directory").field(path).finish(),
@@ -89,18 +89,18 @@ impl fmt::Debug for ChartAt<'_> {
 
 /// The source of random values and of the current time for chart templates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Chance {
+pub enum Randomness {
     /// Templates that use random values or the current time fail.
     #[default]
     None,
     /// Random values are generated in call order from the seed, so they change between renderings as in Helm.
-    Fresh(Circumstances),
+    Fresh(TimeAndSeed),
     /// Random values are derived from the seed and the field that they end up in, so they stay stable. See [`chance`].
-    Kept(Circumstances),
+    Kept(TimeAndSeed),
 }
 
-impl Chance {
-    pub(crate) const fn circumstances(self) -> Option<Circumstances> {
+impl Randomness {
+    pub(crate) const fn circumstances(self) -> Option<TimeAndSeed> {
         match self {
             Self::None => None,
             Self::Fresh(circumstances) | Self::Kept(circumstances) => Some(circumstances),
@@ -127,7 +127,7 @@ pub struct HelmOptions {
     pub skip_schema_validation: bool,
     /// The value of `.Release.IsUpgrade` in templates.
     pub is_upgrade: bool,
-    pub chance: Chance,
+    pub chance: Randomness,
     /// The collector for Helm's warnings, or `None` to skip computing them.
     pub warnings: Option<HelmWarnings>,
     /// A cancellation flag that the caller sets to abort the rendering.
@@ -159,13 +159,13 @@ pub type ReadFile<'r> = dyn Fn(&str) -> Result<Vec<u8>, String> + 'r;
 /// # Errors
 /// Fails with Helm's message wherever Helm fails, or if one of the [`Limits`] is exceeded.
 pub fn helm_template(
-    chart: ChartAt<'_>,
+    chart: ChartLocation<'_>,
     values: &HelmValues,
     read: &ReadFile<'_>,
     options: &HelmOptions,
     limits: &Limits,
 ) -> Result<Vec<ChartDocument>, RenderError> {
-    let given = together(values, read, Corrections::default()).map_err(failed)?;
+    let given = merge_user_values(values, read, Corrections::default()).map_err(failed)?;
     let chart = match chart {
         ChartAt::Directory(tree, root) => Chart::in_directory(&mut Reader::new(tree, limits), root)?,
         ChartAt::Archive(archive) => Chart::packed(archive).map_err(failed)?,
@@ -183,7 +183,7 @@ pub(crate) fn inflate(
     for (name, content) in &files {
         reader.encrypted.record_helm_values(&Input::File(name.clone()), content);
     }
-    let given = together(
+    let given = merge_user_values(
         &HelmValues { files, ..HelmValues::default() },
         &|name| Err(format!("file not found: {name}")),
         reader.corrections,
@@ -200,9 +200,9 @@ fn documents_within(
     options: &HelmOptions,
 ) -> Result<Vec<ChartDocument>, Problem> {
     reader.has_charts = true;
-    let Printed { documents, steps } = template(chart, given, options, reader.limits)?;
-    reader.spend(steps)?;
-    reader.hold(documents.iter().map(|document| document.text.len()).sum())?;
+    let RenderedChart { documents, steps } = template(chart, given, options, reader.limits)?;
+    reader.charge_steps(steps)?;
+    reader.charge_bytes(documents.iter().map(|document| document.text.len()).sum())?;
     Ok(documents)
 }
 
@@ -233,7 +233,7 @@ pub fn helm_text(documents: &[ChartDocument]) -> Vec<u8> {
 /// Filters the output of [`helm_text`] as `helm template --show-only` does for a pattern such as `templates/*.yaml`.
 /// The result is empty if no template matches.
 #[must_use]
-pub fn helm_shown(text: &[u8], pattern: &str) -> Vec<u8> {
+pub fn helm_show_only(text: &[u8], pattern: &str) -> Vec<u8> {
     let is_meant = |document: &&[u8]| {
         let first = document.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let source = first.strip_prefix(b"# Source: ").and_then(|source| str::from_utf8(source).ok());
@@ -248,11 +248,11 @@ pub fn helm_shown(text: &[u8], pattern: &str) -> Vec<u8> {
 ///
 /// # Errors
 /// The template fails to parse or execute.
-pub fn helm_release_name(template: &str, circumstances: Circumstances) -> Result<String, RenderError> {
+pub fn helm_release_name(template: &str, circumstances: TimeAndSeed) -> Result<String, RenderError> {
     Ok(release_name(template, Some(circumstances))?)
 }
 
-pub(crate) fn release_name(template: &str, circumstances: Option<Circumstances>) -> Result<String, Problem> {
+pub(crate) fn release_name(template: &str, circumstances: Option<TimeAndSeed>) -> Result<String, Problem> {
     let wrong = |error: windlass_template::go::Error| failed(error.to_string());
     let mut templates = Templates::new(sprig::functions());
     templates.parse("name-template", template).map_err(wrong)?;
@@ -266,7 +266,7 @@ fn failed(message: impl Into<String>) -> Problem {
 }
 
 /// Merges all values files and `--set` arguments into one map, in Helm's order of precedence.
-fn together(given: &HelmValues, read: &ReadFile<'_>, corrections: Corrections) -> Result<Map, String> {
+fn merge_user_values(given: &HelmValues, read: &ReadFile<'_>, corrections: Corrections) -> Result<Map, String> {
     let mut all = values::empty();
     for (name, content) in &given.files {
         let file =
@@ -297,12 +297,12 @@ fn together(given: &HelmValues, read: &ReadFile<'_>, corrections: Corrections) -
 }
 
 /// The rendered documents of a chart and the template steps used by all rendering passes.
-struct Printed {
+struct RenderedChart {
     documents: Vec<ChartDocument>,
     steps: usize,
 }
 
-fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limits) -> Result<Printed, Problem> {
+fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limits) -> Result<RenderedChart, Problem> {
     let version = match options.kube_version.as_str() {
         "" => KUBERNETES_VERSION,
         named => named,
@@ -345,15 +345,15 @@ fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limit
     };
     let within =
         windlass_template::Limits { output_bytes: limits.bundle_bytes, depth: limits.depth, steps: limits.steps };
-    let session = |circumstances| Session::new(&within, circumstances).until(options.given_up.clone());
+    let session = |circumstances| Session::new(&within, circumstances).with_cancellation(options.given_up.clone());
     let documents = match options.chance {
         Chance::None | Chance::Fresh(_) => render(&session(options.chance.circumstances())),
-        Chance::Kept(circumstances) => chance::settled(&circumstances.seed, &|draws: Draws| {
-            let session = session(Some(circumstances)).drawing(draws);
+        Chance::Kept(circumstances) => chance::render_with_stable_values(&circumstances.seed, &|draws: Draws| {
+            let session = session(Some(circumstances)).with_draws(draws);
             render(&session).map(|documents| (documents, session.drawn()))
         }),
     }?;
-    Ok(Printed { documents, steps: steps.get() })
+    Ok(RenderedChart { documents, steps: steps.get() })
 }
 
 fn documents(

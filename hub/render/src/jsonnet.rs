@@ -6,7 +6,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 use serde::Deserialize;
 use serde_json::Value;
 use windlass_protocol::{
-    jsonnet::{File, Imports, Input, Inputs},
+    jsonnet::{File, Imports, Input, JsonnetInputs},
     resource::{ApplicationSource, parse},
 };
 
@@ -37,13 +37,13 @@ struct Variable {
 }
 
 /// The source and build environment in which Jsonnet files are evaluated.
-pub(crate) struct Setting<'a> {
+pub(crate) struct JsonnetContext<'a> {
     pub(crate) root: &'a str,
     pub(crate) source: &'a ApplicationSource,
     pub(crate) environment: &'a BuildEnvironment,
 }
 
-impl Setting<'_> {
+impl JsonnetContext<'_> {
     /// Evaluates a Jsonnet file and appends the resulting manifest, or array of manifests, to `manifests`.
     pub(crate) fn render(
         &self,
@@ -60,10 +60,10 @@ impl Setting<'_> {
         let value = evaluator.evaluate(file, &inputs, &mut Importer { reader, libraries }).map_err(|failure| {
             let (place, line) = failure.place.unwrap_or_else(|| (file.path.clone(), 0));
             let problem = Problem::new(ProblemKind::Syntax, failure.message).in_file(&place).at_line(line);
-            if place == file.path { problem } else { problem.while_(format!("evaluating {}", file.path)) }
+            if place == file.path { problem } else { problem.with_context(format!("evaluating {}", file.path)) }
         })?;
         // One line of Jsonnet can produce megabytes, so charge the output to the memory limit.
-        reader.hold(crate::request::size(&value)).map_err(|problem| problem.in_file(&file.path))?;
+        reader.charge_bytes(crate::request::size(&value)).map_err(|problem| problem.in_file(&file.path))?;
         let values = if let Value::Array(values) = value { values } else { vec![value] };
         // `if` without `else` gives null.
         values
@@ -74,7 +74,7 @@ impl Setting<'_> {
 
     /// Returns the external variables and arguments, and the import directories in go-jsonnet's search order (last
     /// library first).
-    fn options(&self) -> Result<(Inputs, Vec<String>), Problem> {
+    fn options(&self) -> Result<(JsonnetInputs, Vec<String>), Problem> {
         let options: Options = match self.source.directory.as_ref().and_then(|options| options.jsonnet.as_ref()) {
             Some(given) => parse(FIELD, &given.0).map_err(|error| Problem::field(error.to_string()))?.value,
             None => Options::default(),
@@ -88,7 +88,10 @@ impl Setting<'_> {
         let libraries = options.libs.iter().flatten().rev().map(String::as_str).chain([self.root]);
         let libraries: Result<_, _> =
             libraries.map(|library| path::join("", library.trim_start_matches('/'))).collect();
-        Ok((Inputs { variables, arguments }, libraries.map_err(|problem| problem.in_field(format!("{FIELD}.libs")))?))
+        Ok((
+            JsonnetInputs { variables, arguments },
+            libraries.map_err(|problem| problem.in_field(format!("{FIELD}.libs")))?,
+        ))
     }
 }
 
@@ -114,6 +117,6 @@ impl Imports for Importer<'_, '_> {
     }
 
     fn given_up(&self) -> Option<Arc<AtomicBool>> {
-        self.reader.given_up()
+        self.reader.cancellation_flag()
     }
 }

@@ -56,7 +56,7 @@ use self::{
 };
 use crate::{
     error::{Problem, RenderError},
-    helm::Chance,
+    helm::Randomness,
     limits::Limits,
     reader::Reader,
     tree::Tree,
@@ -85,7 +85,7 @@ pub struct KustomizeHelm {
     pub kube_version: String,
     /// The `--helm-api-versions` flags.
     pub api_versions: Vec<String>,
-    pub chance: Chance,
+    pub chance: Randomness,
 }
 
 /// The restriction on which files a kustomization may read.
@@ -112,14 +112,14 @@ pub enum Reorder {
 
 /// The result of a Kustomize build.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Built {
+pub struct KustomizeOutput {
     /// The manifests, in output order.
     pub manifests: Vec<Value>,
     /// Warnings about deprecated fields, merged duplicate keys and unused variables.
     pub warnings: Vec<String>,
 }
 
-impl Built {
+impl KustomizeOutput {
     /// Returns the manifests exactly as `kustomize build` prints them.
     #[must_use]
     pub fn to_yaml(&self) -> String {
@@ -137,11 +137,11 @@ pub fn kustomize_build(
     path: &str,
     options: &KustomizeFlags,
     limits: &Limits,
-) -> Result<Built, RenderError> {
+) -> Result<KustomizeOutput, RenderError> {
     let mut reader = Reader::new(tree, limits);
     let path = crate::path::join("", path)?;
     let manifests = build_adjusted(&mut reader, &path, options, &mut |_, _| Ok(()))?;
-    Ok(Built { manifests, warnings: reader.warnings })
+    Ok(KustomizeOutput { manifests, warnings: reader.warnings })
 }
 
 /// Splits an image reference into name, tag and digest.
@@ -203,7 +203,7 @@ impl Finish {
                 *labels = Node::Mapping(Vec::new());
             }
             fields::set_field(labels, "app.kubernetes.io/managed-by", label)?;
-            resource.settle();
+            resource.propagate_shared_edits();
         }
         let mut annotations = resource.annotations();
         annotations.retain(|name, _| !build_annotations::is_build_annotation(name));

@@ -29,24 +29,24 @@ mod request;
 mod secrets;
 mod tree;
 
-pub use windlass_template::go::Circumstances;
+pub use windlass_template::go::TimeAndSeed;
 
 pub use crate::{
     corrections::Corrections,
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,
-    directory::holds_manifests,
+    directory::contains_manifests,
     environment::BuildEnvironment,
     error::{Problem, ProblemKind, RenderError},
     helm::{
-        ArchiveError, ArchiveLimits, Chance, ChartAt, ChartDocument, HelmOptions, HelmValues, HelmWarnings, ReadFile,
-        helm_release_name, helm_shown, helm_template, helm_text, unpack_chart, unpack_files,
+        ArchiveError, ArchiveLimits, ChartDocument, ChartLocation, HelmOptions, HelmValues, HelmWarnings, Randomness,
+        ReadFile, helm_release_name, helm_show_only, helm_template, helm_text, unpack_chart, unpack_files,
     },
-    kustomize::{Built, KustomizeFlags, KustomizeHelm, LoadRestrictions, Reorder, kustomize_build},
+    kustomize::{KustomizeFlags, KustomizeHelm, KustomizeOutput, LoadRestrictions, Reorder, kustomize_build},
     limits::{Limits, STACK_BYTES},
-    mounted::Mounted,
+    mounted::MountedTree,
     remote::{GitDirectory, is_web_address},
-    request::{Rendered, Request, render, render_all},
+    request::{RenderedSource, Request, render, render_all},
     secrets::find_unresolved_secret,
     tree::{Entry, EntryKind, MemoryTree, Remote, Tree, TreeError},
 };

@@ -18,7 +18,7 @@ use crate::{
 /// Fetched content is mounted at a path derived from its URL, so that errors can name it and the render cache can track
 /// it.
 #[derive(Clone)]
-pub struct Mounted {
+pub struct MountedTree {
     base: Arc<dyn Tree>,
     /// The mounted content by path. Mounts can nest, as submodules do, and the longest matching path wins.
     mounts: BTreeMap<String, Mount>,
@@ -36,13 +36,13 @@ enum Mount {
     Copy(String),
 }
 
-impl std::fmt::Debug for Mounted {
+impl std::fmt::Debug for MountedTree {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Mounted").field("remotes", &self.remotes).finish_non_exhaustive()
     }
 }
 
-impl Mounted {
+impl MountedTree {
     /// Creates a tree that contains only the files of `base`.
     #[must_use]
     pub fn new(base: Arc<dyn Tree>) -> Self {
@@ -50,14 +50,14 @@ impl Mounted {
     }
 
     pub fn add_file(&mut self, url: &str, content: impl Into<Arc<[u8]>>) {
-        let root = place(url);
+        let root = mount_path(url);
         self.mounts.insert(root.clone(), Mount::File(content.into()));
         self.remotes.insert(url.to_owned(), Remote { path: root.clone(), root });
     }
 
     /// Maps `url` to a directory of a mounted repository. Returns `false` if that repository has not been added yet.
     pub fn refer(&mut self, url: &str, directory: &GitDirectory) -> bool {
-        let root = repository_place(directory);
+        let root = repository_mount_path(directory);
         let present = self.mounts.contains_key(&root);
         let path = if directory.path.is_empty() { root.clone() } else { format!("{root}/{}", directory.path) };
         if present {
@@ -68,12 +68,12 @@ impl Mounted {
 
     /// Mounts the files of a remote repository. Call [`refer`](Self::refer) to map a URL to it.
     pub fn add_repository(&mut self, directory: &GitDirectory, tree: Arc<dyn Tree>) {
-        self.mounts.insert(repository_place(directory), Mount::Tree(tree));
+        self.mounts.insert(repository_mount_path(directory), Mount::Tree(tree));
     }
 
     /// Adds the files of a submodule at its path in a repository.
     pub fn add_submodule(&mut self, directory: &GitDirectory, path: &str, tree: Arc<dyn Tree>) {
-        self.mounts.insert(format!("{}/{}", repository_place(directory), place(path)), Mount::Tree(tree));
+        self.mounts.insert(format!("{}/{}", repository_mount_path(directory), mount_path(path)), Mount::Tree(tree));
     }
 
     /// Mounts the files of the source whose `ref` is `name`, and returns their root directory.
@@ -120,7 +120,7 @@ impl Mounted {
     }
 }
 
-impl Tree for Mounted {
+impl Tree for MountedTree {
     fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError> {
         match self.find(path) {
             None => self.base.read(path),
@@ -202,13 +202,13 @@ fn inside(directory: &str, path: &str) -> String {
     }
 }
 
-fn repository_place(directory: &GitDirectory) -> String {
+fn repository_mount_path(directory: &GitDirectory) -> String {
     let reference = if directory.reference.is_empty() { "HEAD" } else { &directory.reference };
-    place(&format!("{}?ref={reference}", directory.repository))
+    mount_path(&format!("{}?ref={reference}", directory.repository))
 }
 
 /// Converts a URL to a mount path. The path has no `..` segments, and different URLs get different paths.
-fn place(url: &str) -> String {
+fn mount_path(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").map_or(("", url), |(scheme, rest)| (scheme, rest));
     let parts = rest.split('/').map(|part| match part {
         "" => "%",
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn inserted_files_appear_in_directory_listings() {
         let base = MemoryTree::new([("app/Chart.yaml", "chart"), ("lib/a", "library"), ("app-2", "")]);
-        let (base, mut mounted) = (Arc::new(base.clone()), Mounted::new(Arc::new(base)));
+        let (base, mut mounted) = (Arc::new(base.clone()), MountedTree::new(Arc::new(base)));
         let names = |tree: &dyn Tree, path: &str| -> Vec<(String, EntryKind)> {
             tree.list(path).unwrap().unwrap().into_iter().map(|entry| (entry.name, entry.kind)).collect()
         };
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn fetched_content_is_mounted_at_url_paths() {
         let tree = |files: &[(&str, &str)]| -> Arc<dyn Tree> { Arc::new(MemoryTree::new(files.iter().copied())) };
-        let mut mounted = Mounted::new(tree(&[("a", "base")]));
+        let mut mounted = MountedTree::new(tree(&[("a", "base")]));
         let url = "https://h.example/o/r/deep?ref=v1";
         let directory = GitDirectory::parse(url).unwrap();
         assert!(!mounted.refer(url, &directory) && mounted.remote(url).is_none());

@@ -68,7 +68,7 @@ impl<'t> Reader<'t> {
     }
 
     /// Returns the flag that the caller sets to cancel the rendering.
-    pub(crate) fn given_up(&self) -> Option<Arc<AtomicBool>> {
+    pub(crate) fn cancellation_flag(&self) -> Option<Arc<AtomicBool>> {
         self.given_up.clone()
     }
 
@@ -91,8 +91,8 @@ impl<'t> Reader<'t> {
 
     /// Reads the file at `path`, or returns `None` if there is none.
     pub(crate) fn file(&mut self, path: &str) -> Result<Option<Arc<[u8]>>, Problem> {
-        self.note(path);
-        self.spend(1)?;
+        self.record_path(path);
+        self.charge_steps(1)?;
         let content = self.tree.read(path).map_err(Problem::from)?;
         if let Some(content) = &content {
             let size = u64::try_from(content.len()).unwrap_or(u64::MAX);
@@ -103,7 +103,7 @@ impl<'t> Reader<'t> {
                 );
                 return Err(Problem::new(ProblemKind::Limit, message).in_file(path));
             }
-            self.hold(content.len()).map_err(|problem| problem.in_file(path))?;
+            self.charge_bytes(content.len()).map_err(|problem| problem.in_file(path))?;
         }
         Ok(content)
     }
@@ -112,7 +112,7 @@ impl<'t> Reader<'t> {
     ///
     /// # Errors
     /// The total exceeds `render_bytes`.
-    pub(crate) fn hold(&mut self, bytes: usize) -> Result<(), Problem> {
+    pub(crate) fn charge_bytes(&mut self, bytes: usize) -> Result<(), Problem> {
         self.bytes = self.bytes.saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
         let limit = self.limits.render_bytes;
         if self.bytes > limit { Err(Problem::limit("render_bytes", limit)) } else { Ok(()) }
@@ -120,7 +120,7 @@ impl<'t> Reader<'t> {
 
     /// Lists the directory at `path`, or returns `None` if there is none.
     pub(crate) fn directory(&mut self, path: &str) -> Result<Option<Vec<Entry>>, Problem> {
-        self.note(path);
+        self.record_path(path);
         let entries = self.tree.list(path).map_err(Problem::from)?;
         self.entries = self.entries.saturating_add(entries.as_ref().map_or(0, Vec::len));
         if self.entries > self.limits.tree_files {
@@ -144,7 +144,7 @@ impl<'t> Reader<'t> {
     pub(crate) fn link(&mut self, path: &str) -> Result<Result<bool, &'static str>, Problem> {
         match self.tree.list(path) {
             Ok(entries) => {
-                self.note(path);
+                self.record_path(path);
                 Ok(Ok(entries.is_none()))
             }
             // The link's target is part of its directory's object ID, so the path need not be recorded.
@@ -158,7 +158,7 @@ impl<'t> Reader<'t> {
         let real = self.tree.without_links(path).map_err(Problem::from)?;
         if real.is_some() {
             // Record the link, because its target can change while the files behind it stay the same.
-            self.note(path);
+            self.record_path(path);
         }
         Ok(real)
     }
@@ -189,7 +189,7 @@ impl<'t> Reader<'t> {
     ///
     /// # Errors
     /// The total exceeds the limit, or the rendering was cancelled.
-    pub(crate) fn spend(&mut self, steps: usize) -> Result<(), Problem> {
+    pub(crate) fn charge_steps(&mut self, steps: usize) -> Result<(), Problem> {
         self.steps = self.steps.saturating_add(steps);
         if self.steps > self.limits.steps {
             return Err(Problem::limit("steps", self.limits.steps));
@@ -199,7 +199,7 @@ impl<'t> Reader<'t> {
     }
 
     /// Records that the output depends on `path`.
-    fn note(&mut self, path: &str) {
+    fn record_path(&mut self, path: &str) {
         if !self.read.contains(path) {
             self.read.insert(path.to_owned());
         }

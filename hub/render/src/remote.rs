@@ -1,7 +1,7 @@
 //! Parses the remote references of a kustomization: file URLs and Git repository directories.
 //!
 //! Nothing is fetched here. The renderer reports a URL that is not in its tree (`Problem::remote`). The caller then
-//! fetches it, adds it to a [`Mounted`](crate::Mounted) tree and renders again.
+//! fetches it, adds it to a [`MountedTree`](crate::MountedTree) tree and renders again.
 
 use windlass_protocol::{percent, time::Millis};
 

@@ -46,14 +46,14 @@ impl std::fmt::Debug for Request<'_> {
 
 /// The result of rendering one source.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rendered {
+pub struct RenderedSource {
     /// The tool that rendered the source.
     pub source_type: SourceType,
     /// The manifests in the tool's output order, with `List` resources expanded.
     pub manifests: Vec<Value>,
     /// Warnings for the author of the source.
     pub warnings: Vec<String>,
-    /// The files that were skipped because they could not be read as manifests. See [`crate::holds_manifests`].
+    /// The files that were skipped because they could not be read as manifests. See [`crate::contains_manifests`].
     pub unreadable: Vec<String>,
     /// Whether a Helm chart was rendered. The result then also depends on the cluster's capabilities and the random
     /// seed.
@@ -67,7 +67,7 @@ pub struct Rendered {
 ///
 /// # Errors
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
-pub fn render(request: &Request<'_>) -> Result<Rendered, RenderError> {
+pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let mut reader = Reader::new(request.tree, request.limits);
     reader.corrections = request.environment.corrections;
     let root = path::join("", request.source.path.trim_matches('/'))
@@ -92,7 +92,7 @@ pub fn render(request: &Request<'_>) -> Result<Rendered, RenderError> {
     check_limits(&manifests, request.limits)?;
     let read = reader.object_ids()?;
     let Reader { warnings, unreadable, has_charts, .. } = reader;
-    Ok(Rendered { source_type, manifests, warnings, unreadable, has_charts, read })
+    Ok(RenderedSource { source_type, manifests, warnings, unreadable, has_charts, read })
 }
 
 /// Renders all sources of an Application, with one size limit for their combined output. A source that only provides a
@@ -100,13 +100,13 @@ pub fn render(request: &Request<'_>) -> Result<Rendered, RenderError> {
 ///
 /// # Errors
 /// Returns the index and error of the first source that fails to render.
-pub fn render_all(requests: &[Request<'_>]) -> Result<Vec<Option<Rendered>>, (usize, RenderError)> {
+pub fn render_all(requests: &[Request<'_>]) -> Result<Vec<Option<RenderedSource>>, (usize, RenderError)> {
     if let [only] = requests {
         return render(only).map(|rendered| vec![Some(rendered)]).map_err(|error| (0, error));
     }
     let (mut all, mut bytes) = (Vec::new(), 0_usize);
     for (index, request) in requests.iter().enumerate() {
-        let rendered = (!request.source.is_only_referred()).then(|| render(request)).transpose();
+        let rendered = (!request.source.is_ref_only()).then(|| render(request)).transpose();
         let rendered = rendered.map_err(|error| (index, error.of_source(index)))?;
         bytes = rendered.iter().flat_map(|it| &it.manifests).map(size).fold(bytes, usize::saturating_add);
         if bytes > request.limits.bundle_bytes {
@@ -167,7 +167,7 @@ fn check_limits(manifests: &[Value], limits: &Limits) -> Result<(), Problem> {
         if bytes > limits.manifest_bytes {
             let text = |pointer: &str| manifest.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
             let message = format!("the manifest of {} '{}' has {} bytes", text("/kind"), text("/metadata/name"), bytes);
-            return Err(Problem::limit("manifest_bytes", limits.manifest_bytes).while_(message));
+            return Err(Problem::limit("manifest_bytes", limits.manifest_bytes).with_context(message));
         }
         bundle = bundle.saturating_add(bytes);
     }

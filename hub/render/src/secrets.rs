@@ -149,7 +149,7 @@ pub fn find_unresolved_secret(resource: &Value) -> Option<Problem> {
     let (refuses_placeholders, has_path) = (!is_ignored_by_vault(resource), has_vault_path(resource));
     // The child Application is checked when it is rendered, with its own annotation.
     let is_application = group == "argoproj.io" && matches!(kind, "Application" | "ApplicationSet");
-    let is_skipped = |path: &[Step<'_>], _: &Value| {
+    let is_skipped = |path: &[FieldSegment<'_>], _: &Value| {
         is_application && matches!(path.last(), Some(Step::Key("helm" | "kustomize" | "plugin")))
     };
     let mut found: Option<(String, &str)> = None;
@@ -224,13 +224,13 @@ fn shown(name: &str) -> &str {
 
 /// One step of the path to a field.
 #[derive(Clone, Copy)]
-enum Step<'v> {
+enum FieldSegment<'v> {
     Key(&'v str),
     Index(usize),
 }
 
-fn field_name(path: &[Step<'_>]) -> String {
-    let step = |step: &Step<'_>| match step {
+fn field_name(path: &[FieldSegment<'_>]) -> String {
+    let step = |step: &FieldSegment<'_>| match step {
         Step::Key(key) => format!(".{}", shown(key)),
         Step::Index(index) => format!("[{index}]"),
     };
@@ -241,15 +241,15 @@ fn field_name(path: &[Step<'_>]) -> String {
 /// Calls `visit` with every string value and its path, except below values for which `is_skipped` returns true.
 fn visit_strings<'v>(
     value: &'v Value,
-    is_skipped: &impl Fn(&[Step<'v>], &Value) -> bool,
-    visit: &mut impl FnMut(&[Step<'v>], &str),
+    is_skipped: &impl Fn(&[FieldSegment<'v>], &Value) -> bool,
+    visit: &mut impl FnMut(&[FieldSegment<'v>], &str),
 ) {
     // The YAML and JSON parsers limit the depth.
     fn descend<'v>(
         value: &'v Value,
-        path: &mut Vec<Step<'v>>,
-        is_skipped: &impl Fn(&[Step<'v>], &Value) -> bool,
-        visit: &mut impl FnMut(&[Step<'v>], &str),
+        path: &mut Vec<FieldSegment<'v>>,
+        is_skipped: &impl Fn(&[FieldSegment<'v>], &Value) -> bool,
+        visit: &mut impl FnMut(&[FieldSegment<'v>], &str),
     ) {
         if is_skipped(path, value) {
             return;

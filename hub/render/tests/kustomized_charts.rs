@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use windlass_render::{
-    BuildEnvironment, Chance, ChartDependency, ChartOrigin, Circumstances, KustomizeFlags, KustomizeHelm, Limits,
-    MemoryTree, Mounted, RenderError, Rendered, Request, Tree, kustomize_build, render,
+    BuildEnvironment, ChartDependency, ChartOrigin, KustomizeFlags, KustomizeHelm, Limits, MemoryTree, MountedTree,
+    Randomness, RenderError, RenderedSource, Request, TimeAndSeed, Tree, kustomize_build, render,
 };
 
 const CHART: [(&str, &str); 3] = [
@@ -29,12 +29,12 @@ fn tree(kustomization: &str, charts: &[&str]) -> Arc<dyn Tree> {
     Arc::new(MemoryTree::new(charts.chain([("app/kustomization.yaml".to_owned(), kustomization.to_owned())])))
 }
 
-fn run(tree: &dyn Tree, hub: &str, kustomize: Value) -> Result<Rendered, RenderError> {
+fn run(tree: &dyn Tree, hub: &str, kustomize: Value) -> Result<RenderedSource, RenderError> {
     let environment = BuildEnvironment {
         kustomize_build_options: hub.to_owned(),
         kube_version: "v1.33.4".to_owned(),
         api_versions: vec!["example.com/v1".to_owned()].into(),
-        chance: Chance::Kept(Circumstances { now_millis: 1_700_000_000_000, seed: [1; 32] }),
+        chance: Chance::Kept(TimeAndSeed { now_millis: 1_700_000_000_000, seed: [1; 32] }),
         ..BuildEnvironment::default()
     };
     let source = serde_json::from_value(json!({"path": "app", "kustomize": kustomize})).expect("a source");
@@ -99,7 +99,7 @@ fn missing_charts_are_requested_together_and_found_once_mounted() {
         "`helm pull web --repo https://charts.example/stable --version \"1.x\" --untar --untardir charts/web-1.x`";
     assert!(missing.to_string().contains(how), "{missing}");
 
-    let mut mounted = Mounted::new(tree);
+    let mut mounted = MountedTree::new(tree);
     for place in ["app/charts/web-1.x/web", "app/charts/web"] {
         mounted.insert_tree(place, Arc::new(MemoryTree::new(chart(""))));
     }
@@ -119,7 +119,7 @@ fn remote_base_cannot_use_charts_outside_its_repository() {
         let files = chart("charts/web/")
             .into_iter()
             .chain([("base/kustomization.yaml".to_owned(), base), ("base/values.yaml".to_owned(), "{}".to_owned())]);
-        let mut mounted = Mounted::new(tree(&format!("resources: ['{BASE}']\n"), &["app/charts/web/"]));
+        let mut mounted = MountedTree::new(tree(&format!("resources: ['{BASE}']\n"), &["app/charts/web/"]));
         mounted.add_repository(&directory, Arc::new(MemoryTree::new(files)));
         mounted.refer(BASE, &directory);
         let rendered = run(&mounted, "--enable-helm", json!({}));
@@ -139,7 +139,7 @@ fn charts_share_the_limits_of_their_build() {
     let tree = tree(&format!("helmCharts:\n{charts}"), &["app/charts/web/"]);
     let build = |limits: &Limits| {
         let helm = KustomizeHelm {
-            chance: Chance::Fresh(Circumstances { now_millis: 0, seed: [2; 32] }),
+            chance: Chance::Fresh(TimeAndSeed { now_millis: 0, seed: [2; 32] }),
             ..KustomizeHelm::default()
         };
         let flags = KustomizeFlags { helm: Some(helm), ..KustomizeFlags::default() };

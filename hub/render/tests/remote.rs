@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use windlass_render::{
-    Built, GitDirectory, KustomizeFlags, Limits, LoadRestrictions, MemoryTree, Mounted, ProblemKind, RenderError, Tree,
-    kustomize_build,
+    GitDirectory, KustomizeFlags, KustomizeOutput, Limits, LoadRestrictions, MemoryTree, MountedTree, ProblemKind,
+    RenderError, Tree, kustomize_build,
 };
 
 const FILE: &str = "https://files.example/a.yaml";
@@ -16,15 +16,15 @@ fn tree(files: &[(&str, &str)]) -> Arc<dyn Tree> {
     Arc::new(MemoryTree::new(files.iter().copied()))
 }
 
-fn build(tree: &dyn Tree) -> Result<Built, RenderError> {
+fn build(tree: &dyn Tree) -> Result<KustomizeOutput, RenderError> {
     let flags = KustomizeFlags { load_restrictions: LoadRestrictions::None, ..KustomizeFlags::default() };
     kustomize_build(tree, ".", &flags, &Limits::default())
 }
 
 /// Returns a kustomization with a remote file and a remote base, with `repository` mounted as the base's repository.
-fn mounted(repository: &[(&str, &str)]) -> Mounted {
+fn mounted(repository: &[(&str, &str)]) -> MountedTree {
     let text = format!("namePrefix: x-\nbuildMetadata: [originAnnotations]\nresources:\n- {FILE}\n- {BASE}\n");
-    let mut mounted = Mounted::new(tree(&[("kustomization.yaml", &text), ("secret", "own")]));
+    let mut mounted = MountedTree::new(tree(&[("kustomization.yaml", &text), ("secret", "own")]));
     let missing = build(&mounted).expect_err("nothing is fetched yet");
     assert_eq!(missing.remotes(), [FILE, BASE], "{missing}");
     mounted.add_file(FILE, CONFIG_MAP.replace("NAME", "a").into_bytes());
@@ -73,7 +73,7 @@ fn a_remote_base_stays_in_its_repository() {
 #[test]
 fn repository_url_is_rejected_where_a_file_is_expected() {
     let text = format!("resources: [a]\npatches: [{{path: '{BASE}'}}]\n");
-    let mut mounted = Mounted::new(tree(&[("kustomization.yaml", &text), ("a", CONFIG_MAP)]));
+    let mut mounted = MountedTree::new(tree(&[("kustomization.yaml", &text), ("a", CONFIG_MAP)]));
     let directory = GitDirectory::parse(BASE).expect("a repository");
     assert_eq!(build(&mounted).expect_err("not fetched").remotes(), [BASE]);
     mounted.add_repository(&directory, tree(&[("deploy/base", "a file")]));

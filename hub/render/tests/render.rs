@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use windlass_protocol::resource::ApplicationSource;
 use windlass_render::{
-    BuildEnvironment, Entry, EntryKind, KustomizeFlags, Limits, MemoryTree, ProblemKind, RenderError, Rendered,
+    BuildEnvironment, Entry, EntryKind, KustomizeFlags, Limits, MemoryTree, ProblemKind, RenderError, RenderedSource,
     Request, SourceType, Tree, TreeError, kustomize_build, render,
 };
 
@@ -52,11 +52,11 @@ fn environment() -> BuildEnvironment {
     }
 }
 
-fn run(files: &[(&str, &str)], value: Value) -> Result<Rendered, RenderError> {
+fn run(files: &[(&str, &str)], value: Value) -> Result<RenderedSource, RenderError> {
     run_in(files, value, &environment())
 }
 
-fn run_in(files: &[(&str, &str)], value: Value, environment: &BuildEnvironment) -> Result<Rendered, RenderError> {
+fn run_in(files: &[(&str, &str)], value: Value, environment: &BuildEnvironment) -> Result<RenderedSource, RenderError> {
     let tree = MemoryTree::new(files.iter().map(|(path, content)| (*path, content.as_bytes())));
     render(&Request { tree: &tree, source: &source(value), environment, limits: &Limits::default() })
 }
@@ -165,7 +165,7 @@ fn patches_are_read_as_windows_saves_them() {
     assert_eq!(built.expect("read").manifests.len(), 1);
 }
 
-fn names(rendered: &Rendered) -> Vec<String> {
+fn names(rendered: &RenderedSource) -> Vec<String> {
     let name = |manifest: &Value| {
         let text = |pointer: &str| manifest.pointer(pointer).and_then(Value::as_str).unwrap_or("?").to_owned();
         format!("{}/{}", text("/kind"), text("/metadata/name"))
@@ -569,7 +569,7 @@ fn a_list_of_patches_merges_by_keys_and_prepends() {
 }
 
 /// Renders a directory that contains an ordinary manifest and the given file.
-fn beside(name: &str, content: &[u8]) -> Result<Rendered, RenderError> {
+fn beside(name: &str, content: &[u8]) -> Result<RenderedSource, RenderError> {
     let path = format!("app/{name}");
     let tree = MemoryTree::new([("app/one.yaml", CONFIG_MAP.as_bytes()), (path.as_str(), content)]);
     let (source, environment, limits) =

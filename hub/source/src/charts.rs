@@ -26,66 +26,66 @@ use tokio::time::Instant;
 
 use self::{
     archive::ChartTree,
-    index::Release,
-    source::Source,
-    store::{Key, Store},
+    index::ChartVersion,
+    source::ChartClient,
+    store::{ArchiveCache, ArchiveKey},
     transfer::Transfer,
 };
 use super::{Chart, CommitId, SourceConfig, SourceError};
 use crate::{
-    credentials::repository::{Fingerprint, Place, Remote},
-    git::{backend::Backend, reference::Wanted, resolve::Resolved},
+    credentials::repository::{Fingerprint, Remote, RepositoryLocation},
+    git::{backend::Backend, reference::TargetRevision, resolve::ResolvedRevision},
 };
 
 pub(super) use self::archive::{Archive, ArchiveDigest};
 
 /// How long an unused `index.yaml` stays cached. This is longer than the interval between two polls.
-const INDEX_KEPT: Duration = Duration::from_secs(900);
+const INDEX_IDLE_TTL: Duration = Duration::from_secs(900);
 /// The maximum number of chart versions whose archive digest is cached.
-const KNOWN_MAX: usize = 10_000;
+const CACHED_VERSIONS_MAX: usize = 10_000;
 
 /// The caches for Helm charts: archives, repository indexes and resolved versions.
 #[derive(Debug)]
 pub(super) struct Charts {
-    store: Store,
+    store: ArchiveCache,
     /// The cached indexes by repository and credentials, each with the time of its last use.
     indexes: Mutex<BTreeMap<(String, Fingerprint), (Instant, SharedIndex)>>,
-    known: Mutex<BTreeMap<Version, Known>>,
+    known: Mutex<BTreeMap<VersionKey, CachedVersion>>,
 }
 
 /// A cached `index.yaml` that pollers share. It is `None` until the first download.
-type SharedIndex = Arc<tokio::sync::Mutex<Option<Index>>>;
+type SharedIndex = Arc<tokio::sync::Mutex<Option<CachedIndex>>>;
 
 /// The cache key of a chart version: repository URL, credentials fingerprint, chart name and version.
-type Version = (String, Fingerprint, String, String);
+type VersionKey = (String, Fingerprint, String, String);
 
 /// A resolved chart version: its entry in the repository, and the archive that was downloaded for it.
 #[derive(Clone, Debug)]
-struct Known {
-    release: Release,
+struct CachedVersion {
+    release: ChartVersion,
     archive: Archive,
 }
 
 /// The most recently downloaded `index.yaml` of a Helm repository.
 #[derive(Debug)]
-struct Index {
+struct CachedIndex {
     /// The time at which the last request for the index started.
     began: Instant,
     /// The `If-None-Match` and `If-Modified-Since` headers for the next conditional request.
     validators: HeaderMap,
     /// The compressed text of the index. It is only parsed again when another chart of the repository is requested.
     packed: Arc<[u8]>,
-    charts: BTreeMap<String, Option<Arc<[Release]>>>,
+    charts: BTreeMap<String, Option<Arc<[ChartVersion]>>>,
 }
 
 impl Charts {
     pub(super) fn new(config: &SourceConfig) -> Self {
-        Self { store: Store::new(config), indexes: Mutex::default(), known: Mutex::default() }
+        Self { store: ArchiveCache::new(config), indexes: Mutex::default(), known: Mutex::default() }
     }
 
     fn index(&self, remote: &Remote) -> SharedIndex {
         let mut indexes = self.indexes.lock().unwrap_or_else(PoisonError::into_inner);
-        indexes.retain(|_, (used, _)| used.elapsed() < INDEX_KEPT);
+        indexes.retain(|_, (used, _)| used.elapsed() < INDEX_IDLE_TTL);
         let (used, index) = indexes
             .entry((remote.label.clone(), remote.fingerprint()))
             .or_insert_with(|| (Instant::now(), Arc::default()));
@@ -93,20 +93,20 @@ impl Charts {
         Arc::clone(index)
     }
 
-    fn known(&self, version: &Version) -> Option<Known> {
+    fn cached_version(&self, version: &VersionKey) -> Option<CachedVersion> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).get(version).cloned()
     }
 
-    fn remember(&self, version: Version, known: Known) {
+    fn remember(&self, version: VersionKey, known: CachedVersion) {
         let mut all = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= KNOWN_MAX {
+        if all.len() >= CACHED_VERSIONS_MAX {
             all.pop_first();
         }
         all.insert(version, known);
     }
 }
 
-fn name(remote: &Remote, chart: &Chart, version: &str) -> Version {
+fn version_key(remote: &Remote, chart: &Chart, version: &str) -> VersionKey {
     (remote.label.clone(), remote.fingerprint(), chart.name.clone(), version.to_owned())
 }
 
@@ -117,9 +117,9 @@ impl Backend {
         &self,
         remote: &Remote,
         chart: &Chart,
-        wanted: &Wanted,
+        wanted: &TargetRevision,
         since: Instant,
-    ) -> Result<Resolved, SourceError> {
+    ) -> Result<ResolvedRevision, SourceError> {
         let limit = self.config().operation_timeout;
         let finding = Box::pin(self.find_chart(remote, chart, wanted, since));
         let late = |_| SourceError::TimedOut { repository: remote.label.clone(), seconds: limit.as_secs() };
@@ -130,9 +130,9 @@ impl Backend {
         &self,
         remote: &Remote,
         chart: &Chart,
-        wanted: &Wanted,
+        wanted: &TargetRevision,
         since: Instant,
-    ) -> Result<Resolved, SourceError> {
+    ) -> Result<ResolvedRevision, SourceError> {
         // The lock makes concurrent callers download an archive only once. It is taken before any permit, so that a
         // waiting caller does not use up a permit.
         let exclusive = Arc::clone(&self.mirror(remote).exclusive);
@@ -149,7 +149,7 @@ impl Backend {
         // An exact version is treated as immutable: without a `name`, it is only polled again on a refresh.
         let is_fixed = version == wanted.text();
         let name = (!is_fixed).then(|| version.clone());
-        Ok(Resolved { commit: CommitId::of_chart(&version, archive), name, listed_at: Some(listed_at) })
+        Ok(ResolvedRevision { commit: CommitId::of_chart(&version, archive), name, listed_at: Some(listed_at) })
     }
 
     /// Returns the files of a chart version. Downloads the archive again if it is no longer cached.
@@ -162,7 +162,7 @@ impl Backend {
         if let Some(tree) = self.open_chart(remote, version).await {
             return Ok(tree);
         }
-        let wanted = chart.wanted(version.as_str())?;
+        let wanted = chart.parse_revision(version.as_str())?;
         let found = self.resolve_chart(remote, chart, &wanted, Instant::now()).await?.commit;
         let gone = || SourceError::Disk {
             repository: remote.label.clone(),
@@ -175,7 +175,7 @@ impl Backend {
     }
 
     async fn open_chart(&self, remote: &Remote, version: &CommitId) -> Option<Arc<ChartTree>> {
-        let key = Key::new(&remote.label, version.archive()?);
+        let key = ArchiveKey::new(&remote.label, version.archive()?);
         if let Some(tree) = self.charts().store.unpacked(key) {
             return Some(tree);
         }
@@ -186,8 +186,8 @@ impl Backend {
 
     /// Returns the ID of a chart version if it was resolved with these credentials before and its archive is still
     /// cached.
-    pub(super) async fn held_version(&self, remote: &Remote, chart: &Chart, version: &str) -> Option<CommitId> {
-        let known = self.charts().known(&name(remote, chart, version))?;
+    pub(super) async fn cached_chart_version(&self, remote: &Remote, chart: &Chart, version: &str) -> Option<CommitId> {
+        let known = self.charts().cached_version(&version_key(remote, chart, version))?;
         let found = CommitId::of_archive(version, known.archive);
         self.open_chart(remote, &found).await.map(|_| found)
     }
@@ -198,9 +198,9 @@ impl Backend {
         if chart.is_oci { source.check_registry().await } else { source.releases(Instant::now()).await.map(drop) }
     }
 
-    fn source<'a>(&'a self, remote: &'a Remote, chart: &'a Chart) -> Result<Source<'a>, SourceError> {
+    fn source<'a>(&'a self, remote: &'a Remote, chart: &'a Chart) -> Result<ChartClient<'a>, SourceError> {
         let label = &remote.label;
-        let Place::Http(place) = &remote.place else {
+        let Place::Http(place) = &remote.location else {
             let reason =
                 "Helm charts cannot be read from a local path; use an https://, http:// or oci:// URL".to_owned();
             return Err(SourceError::Url { repository: label.clone(), reason });
@@ -212,6 +212,6 @@ impl Backend {
             own,
             others: self.client().get(&remote.access.for_others(), label)?,
         };
-        Ok(Source { backend: self, remote, chart, place, transfer })
+        Ok(ChartClient { backend: self, remote, chart, base_url: place, transfer })
     }
 }

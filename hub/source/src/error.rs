@@ -75,7 +75,7 @@ pub enum SourceError {
 impl SourceError {
     /// Returns whether the error definitively shows that the reference has no usable revision. Other errors leave the
     /// revision unknown for now.
-    pub fn is_answer(&self) -> bool {
+    pub fn is_definitive(&self) -> bool {
         match self {
             Self::Url { .. }
             | Self::Reference { .. }

@@ -23,8 +23,8 @@ use crate::{
     credentials::repository::{Fingerprint, Remote},
     git::{
         backend::Backend,
-        reference::{CommitId, Wanted},
-        resolve::Resolved,
+        reference::{CommitId, TargetRevision},
+        resolve::ResolvedRevision,
     },
 };
 
@@ -64,9 +64,9 @@ impl Sources {
         let shutdown = CancellationToken::new();
         let backend = Arc::new(Backend::new(config, shutdown.clone()));
         let (commands, inbox) = mpsc::channel(Self::QUEUE);
-        let owner = Owner { backend: Arc::clone(&backend), pollers: BTreeMap::new(), idle: JoinSet::new() };
+        let owner = PollerSupervisor { backend: Arc::clone(&backend), pollers: BTreeMap::new(), idle: JoinSet::new() };
         tokio::spawn(owner.run(inbox, shutdown.clone()));
-        tokio::spawn(Arc::clone(&backend).keep_tidy());
+        tokio::spawn(Arc::clone(&backend).remove_idle_periodically());
         Self { commands, backend, _alive: Arc::new(shutdown.drop_guard()) }
     }
 
@@ -123,10 +123,10 @@ impl Sources {
 
     /// Returns the ID of an immutable revision (a full commit ID, chart version or digest) if its files are cached and
     /// these credentials may read them. Never contacts the server.
-    pub async fn held(&self, repository: &Repository, revision: &str) -> Option<CommitId> {
+    pub async fn cached_revision(&self, repository: &Repository, revision: &str) -> Option<CommitId> {
         let remote = Arc::new(self.backend.admit(repository).ok()?);
         if let Some(chart) = &remote.chart {
-            return self.backend.held_version(&remote, chart, revision).await;
+            return self.backend.cached_chart_version(&remote, chart, revision).await;
         }
         let commit = CommitId::parse(revision)?;
         self.backend.has(&remote, &commit).await.then_some(commit)
@@ -134,9 +134,12 @@ impl Sources {
 
     /// Converts the revision string of a rendered bundle back to a [`CommitId`]. Contacts the repository only for a
     /// chart version or digest that is not cached.
-    pub async fn recall(&self, repository: &Repository, revision: &str) -> Result<CommitId, SourceError> {
-        let known =
-            if repository.chart.is_some() { self.held(repository, revision).await } else { CommitId::parse(revision) };
+    pub async fn resolve_pinned(&self, repository: &Repository, revision: &str) -> Result<CommitId, SourceError> {
+        let known = if repository.chart.is_some() {
+            self.cached_revision(repository, revision).await
+        } else {
+            CommitId::parse(revision)
+        };
         match known {
             Some(commit) => Ok(commit),
             None => self.resolve(repository, revision).await,
@@ -178,8 +181,8 @@ impl Sources {
     fn target(&self, repository: &Repository, reference: &str) -> Result<Target, SourceError> {
         let remote = self.backend.admit(repository)?;
         let (wanted, url) = match &remote.chart {
-            Some(chart) => (chart.wanted(reference)?, &repository.url),
-            None => (Wanted::parse(reference)?, &remote.label),
+            Some(chart) => (chart.parse_revision(reference)?, &repository.url),
+            None => (TargetRevision::parse(reference)?, &remote.label),
         };
         Ok(Target { wanted, name: normalize_url(url), remote: Arc::new(remote) })
     }
@@ -189,16 +192,16 @@ impl Sources {
 #[derive(Debug, Clone)]
 struct Target {
     remote: Arc<Remote>,
-    wanted: Wanted,
+    wanted: TargetRevision,
     /// The repository's normalized URL.
     name: String,
 }
 
 /// Identifies a poller: repository URL, chart name, credentials fingerprint and revision.
-type Key = (String, String, Fingerprint, String);
+type PollerKey = (String, String, Fingerprint, String);
 
 impl Target {
-    fn key(&self) -> Key {
+    fn key(&self) -> PollerKey {
         let chart = self.remote.chart.as_ref().map(|chart| chart.name.clone()).unwrap_or_default();
         (self.remote.label.clone(), chart, self.remote.fingerprint(), self.wanted.text().to_owned())
     }
@@ -216,11 +219,11 @@ fn failed(error: SourceError) -> watch::Receiver<RefState> {
 }
 
 /// The task that owns the table of pollers, and starts and stops them.
-struct Owner {
+struct PollerSupervisor {
     backend: Arc<Backend>,
-    pollers: BTreeMap<Key, Poller>,
+    pollers: BTreeMap<PollerKey, Poller>,
     /// One task per poller, which completes when the poller's last receiver is dropped.
-    idle: JoinSet<Key>,
+    idle: JoinSet<PollerKey>,
 }
 
 struct Poller {
@@ -230,7 +233,7 @@ struct Poller {
     stop: CancellationToken,
 }
 
-impl Owner {
+impl PollerSupervisor {
     async fn run(mut self, mut inbox: mpsc::Receiver<Command>, shutdown: CancellationToken) {
         // Cancels every poller and operation when this task ends, even if the runtime drops it.
         let _stop = shutdown.drop_guard();
@@ -293,7 +296,7 @@ impl Owner {
             wake: Arc::clone(&poller.wake),
             failures: 0,
             polls: 0,
-            asked_at: None,
+            refreshed_at: None,
         };
         let stop = poller.stop.clone();
         tokio::spawn(async move {
@@ -307,7 +310,7 @@ impl Owner {
         receiver
     }
 
-    fn watch_idle(&mut self, key: Key, state: watch::Sender<RefState>) {
+    fn watch_idle(&mut self, key: PollerKey, state: watch::Sender<RefState>) {
         let stop = self.backend.shutdown().clone();
         self.idle.spawn(async move {
             tokio::select! {
@@ -318,7 +321,7 @@ impl Owner {
         });
     }
 
-    fn handle_idle(&mut self, key: Key) {
+    fn handle_idle(&mut self, key: PollerKey) {
         if self.backend.shutdown().is_cancelled() {
             return;
         }
@@ -343,23 +346,23 @@ struct PollTask {
     failures: u32,
     polls: u64,
     /// The time of the last requested refresh.
-    asked_at: Option<Instant>,
+    refreshed_at: Option<Instant>,
 }
 
 /// How long after a requested refresh failed polls are retried without backoff. The user may still be waiting for the
 /// result.
-const ASKED_RECENTLY: Duration = Duration::from_secs(600);
+const FAST_RETRY_WINDOW: Duration = Duration::from_secs(600);
 
 impl PollTask {
     async fn run(mut self) {
         let mirror = self.backend.mirror(&self.target.remote);
         let _follower = mirror.listings.follow(self.target.remote.fingerprint(), &self.target.wanted);
-        let (mut awaited, mut since) = (Awaited::Nobody, Instant::now());
+        let (mut awaited, mut since) = (Awaited::Automatic, Instant::now());
         loop {
             let outcome = self.backend.resolve_since(&self.target.remote, &self.target.wanted, since).await;
             self.polls += 1;
-            if awaited == Awaited::Somebody {
-                self.asked_at = Some(since);
+            if awaited == Awaited::Refresh {
+                self.refreshed_at = Some(since);
             }
             let pause = self.pause(&outcome);
             self.publish(outcome, since, awaited);
@@ -372,12 +375,12 @@ impl PollTask {
             tokio::pin!(sleep);
             (awaited, since) = loop {
                 tokio::select! {
-                    () = self.wake.notified() => break (Awaited::Somebody, Instant::now()),
-                    () = &mut sleep => break (Awaited::Nobody, Instant::now()),
-                    () = mirror.damage.notified() => break (Awaited::Nobody, Instant::now()),
-                    () = mirror.listings.news.notified(), if pause.is_some() => {
+                    () = self.wake.notified() => break (Awaited::Refresh, Instant::now()),
+                    () = &mut sleep => break (Awaited::Automatic, Instant::now()),
+                    () = mirror.damage.notified() => break (Awaited::Automatic, Instant::now()),
+                    () = mirror.listings.updated.notified(), if pause.is_some() => {
                         if let Some(began) = mirror.listings.newest(self.target.remote.fingerprint()) {
-                            break (Awaited::Nobody, began);
+                            break (Awaited::Automatic, began);
                         }
                     }
                 }
@@ -386,7 +389,7 @@ impl PollTask {
     }
 
     /// Returns the delay before the next poll, or `None` for an immutable revision that has been fetched.
-    fn pause(&mut self, outcome: &Result<Resolved, SourceError>) -> Option<Duration> {
+    fn pause(&mut self, outcome: &Result<ResolvedRevision, SourceError>) -> Option<Duration> {
         let config = self.backend.config();
         let period = config.poll_period;
         match outcome {
@@ -396,7 +399,7 @@ impl PollTask {
                 Some(period + self.jitter(config.poll_jitter))
             }
             Err(error) if error.is_transient() => {
-                let is_awaited = self.asked_at.is_some_and(|asked| asked.elapsed() < ASKED_RECENTLY);
+                let is_awaited = self.refreshed_at.is_some_and(|asked| asked.elapsed() < FAST_RETRY_WINDOW);
                 let factor = if is_awaited { 1 } else { 2u32.saturating_pow(self.failures.min(16)) };
                 self.failures = self.failures.saturating_add(1);
                 let delay = config.retry_delay.saturating_mul(factor).min(period);
@@ -418,10 +421,10 @@ impl PollTask {
         most.mul_f64(f64::from(share) / 255.0)
     }
 
-    fn publish(&self, outcome: Result<Resolved, SourceError>, began: Instant, awaited: Awaited) {
+    fn publish(&self, outcome: Result<ResolvedRevision, SourceError>, began: Instant, awaited: PollTrigger) {
         let read_at = outcome.as_ref().ok().and_then(|resolved| resolved.listed_at).unwrap_or(began);
         self.state.send_if_modified(|state| {
-            let first = state.read_at.replace(read_at).is_none() || awaited == Awaited::Somebody;
+            let first = state.read_at.replace(read_at).is_none() || awaited == Awaited::Refresh;
             match outcome {
                 Ok(resolved) => {
                     let same = state.error.is_none() && state.commit.as_ref() == Some(&resolved.commit);
@@ -436,7 +439,7 @@ impl PollTask {
                 Err(error) => {
                     tracing::warn!(revision = self.target.wanted.text(), %error, "failed to poll a repository");
                     let same = state.error.as_ref() == Some(&error);
-                    if error.is_answer() {
+                    if error.is_definitive() {
                         // Clear the commit, so that a later network error does not make it look valid again.
                         state.commit = None;
                     }
@@ -450,7 +453,7 @@ impl PollTask {
 
 /// Whether a poll was triggered by a refresh. If so, subscribers are notified even if nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Awaited {
-    Nobody,
-    Somebody,
+enum PollTrigger {
+    Automatic,
+    Refresh,
 }

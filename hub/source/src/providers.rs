@@ -1,4 +1,4 @@
-//! Sends the HTTP requests of an [`Inquiry`], a generator's query to an SCM provider or plugin. Limits their number,
+//! Sends the HTTP requests of an [`QueryRun`], a generator's query to an SCM provider or plugin. Limits their number,
 //! size and duration, and blocks addresses that an ApplicationSet's author must not reach.
 //!
 //! Redirects are followed only within the same origin, so credentials never reach another server.
@@ -20,10 +20,10 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use windlass_generate::provider::{
-    Answer, Authorization, Call, Connection, HEADERS, Inquiry, Method, Objects as Lookup, ProviderError, Reads,
-    Request, Response,
+    Authorization, Call, Connection, HEADERS, Method, Objects as Lookup, ProviderError, ProviderResponse, QueryRun,
+    Reads, Request, Response,
 };
-use windlass_transport::servers::{self, Others};
+use windlass_transport::servers::{self, ExtraRoots};
 
 use crate::{credentials::github_app, describe, network::outgoing::Addresses};
 
@@ -61,7 +61,7 @@ impl Client {
     }
 
     /// Sends all requests of a provider query and returns its result.
-    pub async fn inquire(&self, mut inquiry: Inquiry) -> Result<Answer, ProviderError> {
+    pub async fn inquire(&self, mut inquiry: QueryRun) -> Result<ProviderResponse, ProviderError> {
         let connection = inquiry.connection().clone();
         self.check(&connection.api)?;
         let client = self.client(&connection)?;
@@ -212,6 +212,6 @@ async fn read(call: &Call, mut response: reqwest::Response) -> Result<Response, 
 ///
 /// # Errors
 /// Fails if the generator's settings are invalid or a request to the provider fails.
-pub async fn ask_once(request: &Request, objects: &(dyn Lookup + Sync)) -> Result<Answer, ProviderError> {
-    Client::new(Vec::new(), Addresses::default()).inquire(Inquiry::new(request, objects)?).await
+pub async fn query_once(request: &Request, objects: &(dyn Lookup + Sync)) -> Result<ProviderResponse, ProviderError> {
+    Client::new(Vec::new(), Addresses::default()).inquire(QueryRun::new(request, objects)?).await
 }

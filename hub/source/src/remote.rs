@@ -13,7 +13,7 @@ use std::{
 };
 
 use tokio::sync::watch;
-use windlass_render::{GitDirectory, Mounted, Tree, is_web_address};
+use windlass_render::{GitDirectory, MountedTree, Tree, is_web_address};
 
 use super::{CommitId, CommitTree, RefState, Repository, SourceError, Sources};
 use crate::credentials::repository::redact;
@@ -22,7 +22,7 @@ use crate::credentials::repository::redact;
 #[derive(Clone, Debug)]
 pub struct Remotes {
     sources: Sources,
-    held: Arc<Mutex<BTreeMap<String, Held>>>,
+    held: Arc<Mutex<BTreeMap<String, CachedRemote>>>,
 }
 
 /// A downloaded Helm chart: its original archive and its unpacked files.
@@ -41,16 +41,16 @@ impl fmt::Debug for FetchedChart {
 
 /// A cached remote file or reference subscription that a render has used recently.
 #[derive(Debug)]
-struct Held {
+struct CachedRemote {
     /// The repository and credentials that this entry was fetched with. Callers with other credentials must not reuse
     /// it.
     repository: Repository,
     used: Instant,
-    what: What,
+    what: RemoteContent,
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum RemoteContent {
     Reference(watch::Receiver<RefState>),
     /// A downloaded file. `content` is `None` if the server has no such file.
     File {
@@ -80,7 +80,7 @@ impl Remotes {
         &self,
         url: &str,
         repository: &(dyn Fn(&str) -> Repository + Send + Sync),
-        mounted: &mut Mounted,
+        mounted: &mut MountedTree,
     ) -> Result<(), SourceError> {
         // The error from the file download is reported only if the URL is not a repository either.
         let mut unread = None;
@@ -111,7 +111,7 @@ impl Remotes {
         &self,
         directory: &GitDirectory,
         repository: &(dyn Fn(&str) -> Repository + Send + Sync),
-        mounted: &mut Mounted,
+        mounted: &mut MountedTree,
     ) -> Result<(), SourceError> {
         let place = repository(&directory.repository);
         let commit = self.commit(&place, &directory.reference).await?;
@@ -129,7 +129,7 @@ impl Remotes {
         directory: &GitDirectory,
         tree: Arc<CommitTree>,
         repository: &(dyn Fn(&str) -> Repository + Send + Sync),
-        mounted: &mut Mounted,
+        mounted: &mut MountedTree,
     ) -> Result<(), SourceError> {
         let mut open = vec![(String::new(), directory.repository.clone(), tree)];
         let mut count = 0;
@@ -148,7 +148,7 @@ impl Remotes {
                     });
                 }
                 let path = format!("{above}{}", submodule.path);
-                let inner_url = submodule.url_beside(&url);
+                let inner_url = submodule.resolve_url(&url);
                 let inner = self.tree(&repository(&inner_url), &submodule.commit).await?;
                 mounted.add_submodule(directory, &path, Arc::clone(&inner) as _);
                 open.push((format!("{path}/"), inner_url, inner));
@@ -183,7 +183,7 @@ impl Remotes {
             Some(What::Reference(states)) => states,
             _ => {
                 let states = self.sources.subscribe(repository, reference).await;
-                self.hold(key, repository, What::Reference(states.clone()));
+                self.cache(key, repository, What::Reference(states.clone()));
                 states
             }
         };
@@ -203,20 +203,20 @@ impl Remotes {
             return Ok(content);
         }
         let content = backend.read_file(address).await?.map(Arc::from);
-        self.hold(address.url.clone(), address, What::File { read: Instant::now(), content: content.clone() });
+        self.cache(address.url.clone(), address, What::File { read: Instant::now(), content: content.clone() });
         Ok(content)
     }
 
-    fn held(&self, key: &str, repository: &Repository) -> Option<What> {
+    fn held(&self, key: &str, repository: &Repository) -> Option<RemoteContent> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let found = held.get_mut(key).filter(|held| held.repository == *repository)?;
         found.used = Instant::now();
         Some(found.what.clone())
     }
 
-    fn hold(&self, key: String, repository: &Repository, what: What) {
+    fn cache(&self, key: String, repository: &Repository, what: RemoteContent) {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         held.retain(|_, held| held.used.elapsed() < Self::KEPT);
-        held.insert(key, Held { repository: repository.clone(), used: Instant::now(), what });
+        held.insert(key, CachedRemote { repository: repository.clone(), used: Instant::now(), what });
     }
 }

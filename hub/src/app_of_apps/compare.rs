@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use windlass_engine::{
-    Environment, Failure, FailureReason, Outcome, Reconciler, Work, prepare::owner_label, sync::Managed,
+    Environment, Failure, FailureReason, Outcome, Reconciler, Work, prepare::owner_label, sync::ManagedObject,
 };
 use windlass_hub_core::{ObjectKey, State, app_of_apps, rules};
 use windlass_hub_state::{
@@ -33,7 +33,7 @@ pub(crate) async fn compare(
     bundles: &Bundles,
     sealer: &Sealer,
     application: &NamespacedName,
-) -> Result<Vec<(ObjectKey, Managed)>, BundleError> {
+) -> Result<Vec<(ObjectKey, ManagedObject)>, BundleError> {
     let record = state.assignment(application).filter(|record| record.cluster == app_of_apps::CLUSTER);
     let Some(record) = record else { return Ok(Vec::new()) };
     let Some(target) = &record.target else { return Ok(Vec::new()) };
@@ -44,7 +44,7 @@ pub(crate) async fn compare(
     let resume = state.parent(application).filter(|parent| parent.uid == record.uid);
     let resume = resume.and_then(|parent| serde_json::from_str(&parent.resume).ok());
     let environment = Environment { extension: Arc::new(Scripts::default()), ..Environment::default() };
-    let mut machine = Reconciler::new(looking(assignment), resume, Arc::new(environment));
+    let mut machine = Reconciler::new(without_sync(assignment), resume, Arc::new(environment));
     machine.handle_kinds(port::kinds());
     machine.handle_rules(ApplicationRules {
         skip_reconcile: false,
@@ -71,7 +71,7 @@ pub(crate) async fn compare(
 }
 
 /// Returns the assignment with automated sync and any pending operation removed, so that the engine only compares.
-fn looking(assignment: Assignment) -> Assignment {
+fn without_sync(assignment: Assignment) -> Assignment {
     let policy = AssignmentPolicy { automated: None, ..assignment.policy };
     Assignment { released: None, operation: None, policy, ..assignment }
 }

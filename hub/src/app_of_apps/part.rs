@@ -27,7 +27,7 @@ use windlass_protocol::{
 };
 use windlass_store::blobs::BlobLease;
 
-use super::port::Port;
+use super::port::HubApiAdapter;
 
 const GROUP: &str = "windlass.io";
 const VERSION: &str = "v1alpha1";
@@ -38,20 +38,20 @@ const BUNDLES_MAX: usize = 4;
 
 /// The sync waves that the agent applies, for each recent bundle of one Application.
 #[derive(Debug, Default)]
-pub(super) struct Parts {
-    bundles: Vec<(Digest, Vec<Stage>)>,
+pub(super) struct AgentWaves {
+    bundles: Vec<(Digest, Vec<AgentWave>)>,
 }
 
 /// One sync wave of the agent: the synthetic `Part` object and the bundle of all resources up to that wave.
 #[derive(Debug)]
-struct Stage {
+struct AgentWave {
     manifest: Value,
     bundle: Digest,
     /// Protects the bundle's blobs from garbage collection until the replicated state references them.
     lease: BlobLease,
 }
 
-pub(super) fn serve(kinds: &mut Kinds) {
+pub(super) fn register_kind(kinds: &mut Kinds) {
     kinds.insert(GroupKind::new(GROUP, KIND), Scope::Cluster, VERSION);
 }
 
@@ -109,14 +109,14 @@ fn waves(manifests: &[Value], hubs: impl Iterator<Item = i64>) -> Vec<(i64, Vec<
     at.into_iter().map(|now| (now, up_to(now))).collect()
 }
 
-impl Parts {
+impl AgentWaves {
     /// Returns the manifests that the hub's engine applies: objects of the hub's API, plus one `Part` per wave of the
     /// agent.
     ///
     /// `shared` is true if the agent already runs resources of this Application.
     pub(super) async fn split(
         &mut self,
-        port: &Port,
+        port: &HubApiAdapter,
         bundle: &Digest,
         manifests: Vec<Value>,
         namespace: &str,
@@ -144,9 +144,9 @@ impl Parts {
                 },
                 "spec": {"bundle": bundle.to_string()},
             });
-            Stage { manifest, bundle, lease }
+            AgentWave { manifest, bundle, lease }
         };
-        let stages: Vec<Stage> = stored.into_iter().map(stage).collect();
+        let stages: Vec<AgentWave> = stored.into_iter().map(stage).collect();
         own.extend(stages.iter().map(|stage| stage.manifest.clone()));
         self.bundles.retain(|(known, _)| known != bundle);
         self.bundles.push((*bundle, stages));
@@ -160,10 +160,10 @@ impl Parts {
         let record = state.parent(&assignment.application).filter(|record| record.uid == assignment.uid);
         let Some(part) = record.and_then(|record| record.part.as_ref()) else { return Vec::new() };
         let given = part.released.as_ref().map(|bundle| bundle.digest);
-        let at = |stages: &[Stage]| stages.iter().position(|stage| Some(stage.bundle) == given);
+        let at = |stages: &[AgentWave]| stages.iter().position(|stage| Some(stage.bundle) == given);
         let found = self.bundles.iter().rev().find_map(|(_, stages)| Some((stages, at(stages)?)));
         let Some((stages, current)) = found else { return Vec::new() };
-        let object = |(index, stage): (usize, &Stage)| {
+        let object = |(index, stage): (usize, &AgentWave)| {
             let mut object =
                 prepare::prepare(&stage.manifest, &ResourceKey::of(&stage.manifest), &assignment.tracking_name);
             fields::set(&mut object, &["metadata", "uid"], json!(format!("{}/{index}", assignment.uid)));
@@ -176,7 +176,7 @@ impl Parts {
 
     /// Finds the wave whose bundle digest is `bundle`. Returns the digest of the full bundle, the wave, and whether it
     /// is the last wave.
-    fn find(&self, bundle: &str) -> Option<(&Digest, &Stage, bool)> {
+    fn find(&self, bundle: &str) -> Option<(&Digest, &AgentWave, bool)> {
         self.bundles.iter().rev().find_map(|(whole, stages)| {
             let index = stages.iter().position(|stage| stage.bundle.to_string() == bundle)?;
             Some((whole, stages.get(index)?, index + 1 == stages.len()))
@@ -186,7 +186,7 @@ impl Parts {
     /// Applies a `Part` object by assigning the bundle of its wave to the `in-cluster` agent.
     pub(super) async fn apply(
         &self,
-        port: &Port,
+        port: &HubApiAdapter,
         machine: &Reconciler,
         apply: &Apply,
         now: Millis,
@@ -212,7 +212,7 @@ impl Parts {
                     .to_owned(),
             );
         };
-        if let Err(error) = port.bundles.secure([&stage.lease]).await {
+        if let Err(error) = port.bundles.replicate([&stage.lease]).await {
             return failed(FailureReason::Unavailable, error.to_string());
         }
         let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
@@ -304,7 +304,7 @@ fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
 }
 
 /// Replaces the synthetic `Part` objects in `view` with the resources and status that the agent reported.
-pub(super) async fn merge(view: &mut StatusView, port: &Port) {
+pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
     let state = port.replica.state();
     let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
     let Some(part) = record.and_then(|record| record.part.as_ref()) else { return };

@@ -32,7 +32,7 @@ const SERVED: [Kind; 6] =
 
 /// The adapter through which the sync engine reads and writes objects in the hub's own API. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Port {
+pub(crate) struct HubApiAdapter {
     pub(crate) replica: Replica,
     pub(crate) bundles: Bundles,
     pub(crate) sealer: Arc<Sealer>,
@@ -40,7 +40,7 @@ pub(crate) struct Port {
 }
 
 /// An object of the hub's API in the form that is passed to the sync engine.
-pub(super) struct Live {
+pub(super) struct LiveHubObject {
     pub(super) object: Arc<Value>,
     /// Whether this is an Application or ApplicationSet whose stored status does not reflect its latest spec yet.
     pub(super) is_unready: bool,
@@ -53,7 +53,7 @@ pub(super) fn kinds() -> Arc<Kinds> {
         let scope = if info.namespaced { Scope::Namespaced } else { Scope::Cluster };
         kinds.insert(GroupKind::new(info.group, info.name), scope, info.version);
     }
-    part::serve(&mut kinds);
+    part::register_kind(&mut kinds);
     Arc::new(kinds)
 }
 
@@ -79,7 +79,7 @@ pub(super) fn object_key(key: &ResourceKey) -> Result<ObjectKey, Failure> {
 
 /// Returns the current object for `key`, with Secret data decrypted and the health of Applications and ApplicationSets
 /// updated.
-pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Live> {
+pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<LiveHubObject> {
     let record = state.object(key)?;
     let mut object = record.value();
     let mut is_unready = false;
@@ -114,7 +114,7 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
         }
         _ => {}
     }
-    Some(Live { object: Arc::new(object), is_unready })
+    Some(LiveHubObject { object: Arc::new(object), is_unready })
 }
 
 /// Returns the objects of `kind` whose owner label equals `label`, plus the existing objects listed in `keys`.
@@ -124,7 +124,7 @@ pub(super) fn observe(
     kind: &GroupKind,
     label: &String,
     keys: &[ResourceKey],
-) -> Vec<(ObjectKey, Live)> {
+) -> Vec<(ObjectKey, LiveHubObject)> {
     let Some(kind) = kind_of(&kind.group, &kind.kind) else { return Vec::new() };
     let labelled = state.objects(kind, None).filter(|(_, record)| record.labels.get(OWNER_LABEL) == Some(label));
     let mut found: Vec<ObjectKey> = labelled.map(|(key, _)| key.clone()).collect();
@@ -134,7 +134,7 @@ pub(super) fn observe(
     found.into_iter().filter_map(|key| live(sealer, state, &key).map(|live| (key, live))).collect()
 }
 
-impl Port {
+impl HubApiAdapter {
     /// Applies one object if the Application is authorized to write it.
     pub(super) async fn apply(&self, application: &NamespacedName, apply: &Apply) -> Outcome {
         let applied = async {
@@ -197,7 +197,7 @@ impl Port {
     }
 
     /// Stores the sync progress in the replicated state, so that the next leader can resume the operation.
-    pub(super) async fn keep(
+    pub(super) async fn save_progress(
         &self,
         application: &NamespacedName,
         incarnation: Incarnation,

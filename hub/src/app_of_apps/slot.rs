@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_engine::{
-    End, Environment, GroupKind, LiveChange, Outcome, Reconciler, ResumePoint, Work, hook::releasing, pair::untracking,
-    prepare::owner_label, sync::TimeOfDay,
+    DeletionProgress, Environment, GroupKind, LiveChange, Outcome, Reconciler, ResumePoint, Work,
+    hook::finalizer_removal_patch, pair::untracking_patch, prepare::owner_label, sync::TimeOfDay,
 };
 use windlass_hub_core::{Change, ChangeType, ObjectKey, State, feature::Feature};
 use windlass_protocol::{
@@ -20,8 +20,8 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Clock,
-    part::{self, Parts},
-    port::{self, Port},
+    part::{self, AgentWaves},
+    port::{self, HubApiAdapter},
 };
 
 /// The maximum number of actions that one reconciler performs before other Applications get a turn.
@@ -30,35 +30,35 @@ const ACTIONS_PER_TURN: usize = 256;
 const DETAIL_EVERY: Millis = Millis::from_secs(1);
 /// The polling interval for conditions that raise no event: an unreadable bundle, or a child Application that is not
 /// ready.
-const LOOK_EVERY: Millis = Millis::from_secs(1);
+const POLL_INTERVAL: Millis = Millis::from_secs(1);
 /// The smallest change of the wall-clock offset that is treated as a clock correction. Smaller changes are rounding
 /// errors.
 const CORRECTION_MIN: Millis = Millis::from_secs(1);
 
 /// The reconciler and reporting state of one app-of-apps Application.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct ParentSync {
     reconciler: Reconciler,
     /// The value of the owner label on the objects that this Application manages.
     label: String,
-    parts: Parts,
+    parts: AgentWaves,
     /// Bundles that could not be read.
     failed: BTreeSet<Digest>,
     /// Child Applications and ApplicationSets whose status does not reflect their latest spec yet. They are polled.
     unready: BTreeSet<ObjectKey>,
     dirty: bool,
-    look_at: Millis,
+    poll_at: Millis,
     report_at: Option<Millis>,
     /// The last status report that was committed.
     told: Option<Receipt>,
     /// The last reported reason why the Application's deletion is failing.
-    end_told: String,
+    reported_deletion_error: String,
     detail_at: Millis,
     /// The offset from monotonic time to the hub's time of day.
     clock_offset: ClockOffset,
 }
 
-impl Slot {
+impl ParentSync {
     pub(super) fn new(
         assignment: Assignment,
         resume: Option<String>,
@@ -76,14 +76,14 @@ impl Slot {
         Self {
             reconciler,
             label,
-            parts: Parts::default(),
+            parts: AgentWaves::default(),
             failed: BTreeSet::new(),
             unready: BTreeSet::new(),
             dirty: true,
-            look_at: now.plus(LOOK_EVERY),
+            poll_at: now.plus(POLL_INTERVAL),
             report_at: None,
             told: None,
-            end_told: String::new(),
+            reported_deletion_error: String::new(),
             detail_at: Millis(0),
             clock_offset: ClockOffset::default(),
         }
@@ -100,7 +100,7 @@ impl Slot {
     }
 
     /// Passes the Application's current rules, such as sync windows and pauses, to the reconciler.
-    pub(super) fn follow(&mut self, rules: ApplicationRules) {
+    pub(super) fn set_rules(&mut self, rules: ApplicationRules) {
         self.dirty |= self.reconciler.handle_rules(rules);
     }
 
@@ -110,13 +110,13 @@ impl Slot {
     }
 
     /// Makes the reconciler compare all resources again.
-    pub(super) fn look_again(&mut self) {
+    pub(super) fn refresh(&mut self) {
         self.reconciler.handle_refresh();
         self.dirty = true;
     }
 
     /// Passes an object change to the reconciler if the Application owns or needs the object.
-    pub(super) fn notice(&mut self, port: &Port, state: &State, change: &Change) {
+    pub(super) fn handle_change(&mut self, port: &HubApiAdapter, state: &State, change: &Change) {
         let key = port::resource_key(&change.key);
         let records = std::iter::once(&change.object).chain(&change.previous);
         let mut labels = records.filter_map(|record| record.labels.get(OWNER_LABEL));
@@ -128,11 +128,11 @@ impl Slot {
             self.unready.remove(&change.key);
             self.reconciler.handle_live(LiveChange::Gone { key, uid: change.object.uid.clone() });
         } else {
-            self.look_at_one(port, state, &change.key);
+            self.reload_object(port, state, &change.key);
         }
     }
 
-    fn look_at_one(&mut self, port: &Port, state: &State, key: &ObjectKey) {
+    fn reload_object(&mut self, port: &HubApiAdapter, state: &State, key: &ObjectKey) {
         // If the object was deleted in the meantime, a separate event reports that.
         if let Some(live) = port::live(&port.sealer, state, key) {
             self.note_unready(key, live.is_unready);
@@ -149,18 +149,18 @@ impl Slot {
     }
 
     /// Handles clock corrections and expired timers, and marks the reconciler as dirty if it has work.
-    pub(super) fn wake(&mut self, port: &Port, state: &State, now: Millis) {
+    pub(super) fn wake(&mut self, port: &HubApiAdapter, state: &State, now: Millis) {
         let offset = ClockOffset::between(now, port.replica.time_of_day());
         if offset.distance(self.clock_offset) >= CORRECTION_MIN {
             (self.clock_offset, self.dirty) = (offset, true);
             self.reconciler.handle_time_of_day(TimeOfDay { offset, is_provisional: false });
         }
-        if self.look_at <= now {
-            self.look_at = now.plus(LOOK_EVERY);
+        if self.poll_at <= now {
+            self.poll_at = now.plus(POLL_INTERVAL);
             self.dirty |= !self.failed.is_empty() || !self.unready.is_empty();
             self.failed.clear();
             for key in std::mem::take(&mut self.unready) {
-                self.look_at_one(port, state, &key);
+                self.reload_object(port, state, &key);
             }
         }
         self.dirty |= self.reconciler.poll_timeout().is_some_and(|at| at <= now);
@@ -172,13 +172,13 @@ impl Slot {
 
     /// Returns the time of the next timer, poll or status report, if any is pending.
     pub(super) fn next_wake(&self) -> Option<Millis> {
-        let look = (!self.failed.is_empty() || !self.unready.is_empty()).then_some(self.look_at);
+        let look = (!self.failed.is_empty() || !self.unready.is_empty()).then_some(self.poll_at);
         let now = self.dirty.then_some(Millis(0));
         [self.reconciler.poll_timeout(), self.report_at, look, now].into_iter().flatten().min()
     }
 
     /// Performs the reconciler's actions in order, until it is idle or reaches `ACTIONS_PER_TURN`.
-    pub(super) async fn drive(&mut self, port: &Port, clock: Clock, incarnation: Incarnation) {
+    pub(super) async fn drive(&mut self, port: &HubApiAdapter, clock: Clock, incarnation: Incarnation) {
         self.report_at = Some(Millis(0));
         for _ in 0..ACTIONS_PER_TURN {
             self.load(port).await;
@@ -191,7 +191,7 @@ impl Slot {
         }
     }
 
-    async fn load(&mut self, port: &Port) {
+    async fn load(&mut self, port: &HubApiAdapter) {
         for digest in self.reconciler.missing_bundles() {
             if self.failed.contains(&digest) {
                 continue;
@@ -212,7 +212,7 @@ impl Slot {
         }
     }
 
-    async fn perform(&mut self, work: Work, port: &Port, now: Millis, incarnation: Incarnation) -> Outcome {
+    async fn perform(&mut self, work: Work, port: &HubApiAdapter, now: Millis, incarnation: Incarnation) -> Outcome {
         let application = self.reconciler.assignment().application.clone();
         match work {
             Work::Observe { kind, keys, .. } => Outcome::Observed(self.observe(port, &kind, &keys)),
@@ -232,18 +232,18 @@ impl Slot {
             }
             Work::Untrack { key, uid } => {
                 let name = self.reconciler.assignment().tracking_name.clone();
-                port.patch(&application, &key, uid.as_deref(), |live| untracking(live, &name)).await
+                port.patch(&application, &key, uid.as_deref(), |live| untracking_patch(live, &name)).await
             }
             Work::LetGo { key, uid } => {
-                port.patch(&application, &key, uid.as_deref(), |live| Some(releasing(live))).await
+                port.patch(&application, &key, uid.as_deref(), |live| Some(finalizer_removal_patch(live))).await
             }
             // Objects of the hub's API have no Pods.
             Work::Pods { .. } => Outcome::Observed(Vec::new()),
-            Work::Persist(point) => port.keep(&application, incarnation, &point).await,
+            Work::Persist(point) => port.save_progress(&application, incarnation, &point).await,
         }
     }
 
-    fn observe(&mut self, port: &Port, kind: &GroupKind, keys: &[ResourceKey]) -> Vec<Arc<serde_json::Value>> {
+    fn observe(&mut self, port: &HubApiAdapter, kind: &GroupKind, keys: &[ResourceKey]) -> Vec<Arc<serde_json::Value>> {
         let state = port.replica.state();
         if part::is_part_kind(kind) {
             return self.parts.live(&state, self.reconciler.assignment());
@@ -266,15 +266,15 @@ impl Slot {
 
     /// Returns a status report if the status has changed, with a lease on the blob that contains the per-resource
     /// status.
-    pub(super) async fn receipt(&mut self, port: &Port, now: Millis) -> Option<(Receipt, Option<BlobLease>)> {
+    pub(super) async fn receipt(&mut self, port: &HubApiAdapter, now: Millis) -> Option<(Receipt, Option<BlobLease>)> {
         self.report_at = None;
         let mut view = self.reconciler.status();
         let (application, uid) = (view.application.clone(), view.uid.clone());
         match &view.end {
             None => {}
             Some(End::Done) => return Some((Receipt::Ended { application, uid }, None)),
-            Some(End::Failing(message)) if *message != self.end_told => {
-                self.end_told.clone_from(message);
+            Some(End::Failing(message)) if *message != self.reported_deletion_error => {
+                self.reported_deletion_error.clone_from(message);
                 return Some((Receipt::EndFailed { application, uid, message: message.clone() }, None));
             }
             Some(End::Failing(_) | End::Pending(_)) => return None,
@@ -310,11 +310,11 @@ impl Slot {
             self.report_at = Some(due.max(now.plus(DETAIL_EVERY)));
         }
         let receipt = view.receipt(self.clock_offset.apply(now), detail);
-        self.told.as_ref().is_none_or(|told| receipt.is_news_after(told)).then_some((receipt, lease))
+        self.told.as_ref().is_none_or(|told| receipt.needs_sending_after(told)).then_some((receipt, lease))
     }
 
     /// Records that `receipt` was committed, so that only later changes are reported.
-    pub(super) fn told(&mut self, receipt: &Receipt) {
+    pub(super) fn reported(&mut self, receipt: &Receipt) {
         if receipt.assignment().is_some() {
             self.reconciler.acknowledge_report();
             self.told = Some(receipt.clone());

@@ -135,7 +135,7 @@ fn write_file(directory: &Path, name: &str, backup: &Backup) -> Result<Summary, 
         return Err(BackupError::Exists(path.display().to_string()));
     }
     remove_partial(directory)?;
-    disk::room(directory)?;
+    disk::available_bytes(directory)?;
     let partial = directory.join(format!("{name}{PARTIAL}"));
     let result = (|| {
         let file = disk::create_private(&partial).map_err(BackupError::file("create", &partial))?;
@@ -194,7 +194,7 @@ async fn upload(s3: &S3, name: &str, backup: &Arc<Backup>) -> Result<Summary, Ba
     match (uploaded, written) {
         (Ok(_), Ok(summary)) => Ok(summary),
         // If the upload fails, the writer only sees a broken pipe. Report its error only if it caused the abort.
-        (Err(super::S3Error::GivenUp), Err(error)) => Err(error),
+        (Err(super::S3Error::Aborted), Err(error)) => Err(error),
         (Err(error), _) => Err(error.into()),
         (Ok(_), Err(error)) => Err(error),
     }

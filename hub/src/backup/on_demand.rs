@@ -16,14 +16,14 @@ const STREAMS_MAX: usize = 2;
 
 /// Creates backups for API requests, and limits how many run concurrently.
 #[derive(Clone, Debug)]
-pub(crate) struct BackupDesk {
+pub(crate) struct OnDemandBackups {
     source: BackupSource,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-impl BackupDesk {
+impl OnDemandBackups {
     pub(crate) fn new(source: BackupSource) -> Self {
-        Self { source, places: Arc::new(Semaphore::new(STREAMS_MAX)) }
+        Self { source, permits: Arc::new(Semaphore::new(STREAMS_MAX)) }
     }
 
     /// Starts a backup of this hub's current state and returns it as a stream.
@@ -31,7 +31,7 @@ impl BackupDesk {
     /// # Errors
     /// Returns [`BackupError::Busy`] if too many backups are running, or another error if the backup cannot be started.
     pub(crate) async fn stream(&self) -> Result<BackupStream, BackupError> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
+        let place = Arc::clone(&self.permits).try_acquire_owned();
         let place = place.map_err(|_| BackupError::Busy { limit: STREAMS_MAX })?;
         let backup = Backup::take(&self.source, wall_clock()).await?;
         // Check before streaming starts, while the client can still receive the error message.
@@ -60,6 +60,6 @@ impl BackupDesk {
                 Err(error) => Err(io::Error::other(error)),
             }
         });
-        Ok(BackupStream { name, pieces: Box::pin(pieces.chain(end)) })
+        Ok(BackupStream { name, chunks: Box::pin(pieces.chain(end)) })
     }
 }

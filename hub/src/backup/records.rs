@@ -18,7 +18,7 @@ use windlass_protocol::{backup::Header, ids::Digest};
 
 use super::{
     BackupError,
-    stream::{OpenedReader, SealedWriter},
+    stream::{DecryptingReader, EncryptingWriter},
 };
 
 const TRUST: u8 = 1;
@@ -51,13 +51,13 @@ pub(super) enum Record {
 }
 
 pub(super) struct RecordWriter<W: Write> {
-    out: DeflateEncoder<SealedWriter<W>>,
+    out: DeflateEncoder<EncryptingWriter<W>>,
 }
 
 impl<W: Write> RecordWriter<W> {
     pub(super) fn start(out: W, header: &Header, sealer: &Sealer) -> Result<Self, BackupError> {
         sealer.require_in_file()?;
-        let sealed = SealedWriter::start(out, header, sealer)?;
+        let sealed = EncryptingWriter::start(out, header, sealer)?;
         Ok(Self { out: DeflateEncoder::new(sealed, Compression::fast()) })
     }
 
@@ -93,12 +93,12 @@ impl<W: Write> RecordWriter<W> {
 }
 
 pub(super) struct RecordReader<R: Read> {
-    input: DeflateDecoder<OpenedReader<R>>,
+    input: DeflateDecoder<DecryptingReader<R>>,
 }
 
 impl<R: Read> RecordReader<R> {
     pub(super) fn start(input: R, sealer: &Sealer) -> Result<Self, BackupError> {
-        Ok(Self { input: DeflateDecoder::new(OpenedReader::start(input, sealer)?) })
+        Ok(Self { input: DeflateDecoder::new(DecryptingReader::start(input, sealer)?) })
     }
 
     pub(super) fn header(&self) -> &Header {

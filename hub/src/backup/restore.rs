@@ -1,7 +1,7 @@
 //! Restores a backup into an empty directory as the first hub of a new hub cluster.
 //!
 //! The new hub cluster has its own cluster ID, store and issuing key, and keeps the old trust domain and root CA. Its
-//! state is the backup's state after [`Command::Restored`], which raises the epoch, advances the revision past any that
+//! state is the backup's state after [`Command::RestoreSummary`], which raises the epoch, advances the revision past any that
 //! the old hubs can have issued, and makes this hub the only member.
 //!
 //! All files are built in a temporary subdirectory and then moved into place. The store is moved last, so `serve` never
@@ -22,7 +22,7 @@ use windlass_hub_core::{
     command::{HubAnnouncement, Part, Write},
     snapshot, state,
 };
-use windlass_hub_state::{live::picture, sealing::Sealer, trust::Trust};
+use windlass_hub_state::{live::snapshot_source, sealing::Sealer, trust::Trust};
 use windlass_protocol::{
     backup::Header,
     ids::{Digest, Epoch, RequestId, StateRevision},
@@ -30,7 +30,7 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
     time::Millis,
 };
-use windlass_raft::{Peer, found_from};
+use windlass_raft::{Peer, write_initial_snapshot};
 use windlass_store::{
     Identity, Store, StoreId, StoreOptions,
     blobs::{BlobDigest, BlobOptions, BlobStore},
@@ -57,7 +57,7 @@ const BATCH_BLOBS: usize = 10_000;
 
 /// The result of a successful restore.
 #[derive(Debug)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The header of the restored backup.
     pub header: Header,
     pub cluster_id: String,
@@ -91,7 +91,7 @@ pub fn restore(
     input: impl Read,
     access: AdminAccess,
     now: Millis,
-) -> Result<Restored, BackupError> {
+) -> Result<RestoreSummary, BackupError> {
     check_target(config)?;
     // Check the key before creating any files.
     let reader = RecordReader::start(input, sealer)?;
@@ -185,19 +185,19 @@ fn fill<R: Read>(
     reader: RecordReader<R>,
     access: AdminAccess,
     now: Millis,
-) -> Result<Restored, BackupError> {
+) -> Result<RestoreSummary, BackupError> {
     let Content { header, mut state, end } = read(&config.data.join("blobs"), reader)?;
     let serial = sealer.random()?.iter().take(16).fold(0_u128, |serial, byte| serial << 8 | u128::from(*byte)) >> 1;
     let trust = Trust::restore(&config.trust(), sealer, state.trust(), NODE, now, serial)?;
     let identity = Identity { cluster: StoreId::random()?, node: NODE, store: StoreId::random()? };
     let hub = announcement(config, Some(NODE), config.agent_addresses());
-    let founder = Founder { identity, key: trust.issuer_digest(), hub: &hub, now };
+    let founder = FirstHub { identity, key: trust.issuer_digest(), hub: &hub, now };
     let admin = take_over(sealer, &mut state, founder, access)?;
     let (epoch, revision) = (state.meta().epoch, state.meta().revision);
     let peer = Peer { name: hub.name, address: hub.address };
-    found_from(&config.data.join("snapshots"), NODE, peer, picture(Arc::new(state)))?;
+    write_initial_snapshot(&config.data.join("snapshots"), NODE, peer, snapshot_source(Arc::new(state)))?;
     Store::create(&config.data.join("store"), identity, &StoreOptions::default())?.close();
-    Ok(Restored {
+    Ok(RestoreSummary {
         header,
         cluster_id: identity.cluster.to_string(),
         epoch,
@@ -257,7 +257,7 @@ fn read<R: Read>(blobs: &Path, mut reader: RecordReader<R>) -> Result<Content, B
 }
 
 /// The identity and addresses of the first hub of the restored hub cluster.
-struct Founder<'a> {
+struct FirstHub<'a> {
     identity: Identity,
     key: Digest,
     hub: &'a HubAnnouncement,
@@ -268,7 +268,7 @@ struct Founder<'a> {
 fn take_over(
     sealer: &Sealer,
     state: &mut State,
-    founder: Founder<'_>,
+    founder: FirstHub<'_>,
     access: AdminAccess,
 ) -> Result<Option<AdminToken>, BackupError> {
     let apply = |state: &mut State, command: Command| -> Result<(), BackupError> {
@@ -305,13 +305,13 @@ fn take_over(
         return Ok(None);
     }
     let token = AdminToken::new(sealer.random()?);
-    let write = admit(state, sealer, &token)?;
+    let write = replace_admin_token(state, sealer, &token)?;
     apply(state, Command::Write { writes: vec![write] })?;
     Ok(Some(token))
 }
 
 /// Returns the write that replaces the admin token and leaves other accounts unchanged.
-fn admit(state: &State, sealer: &Sealer, token: &AdminToken) -> Result<Write, BackupError> {
+fn replace_admin_token(state: &State, sealer: &Sealer, token: &AdminToken) -> Result<Write, BackupError> {
     let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, ACCOUNTS_SECRET);
     let Some(record) = state.object(&key) else {
         let uid = Digest(sealer.random()?).to_string();

@@ -27,12 +27,12 @@ const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The S3 read timeout. It applies to each uploaded part and each downloaded chunk, not to a whole transfer.
-const SILENCE_MAX: &str = "300 seconds";
+const READ_TIMEOUT: &str = "300 seconds";
 /// The region that is used if none is configured.
 const REGION: &str = "us-east-1";
 /// Environment variables from which the S3 client can obtain credentials: an access key, or the identity of the Pod or
 /// container.
-const AMBIENT: [&str; 4] = [
+const CREDENTIAL_VARIABLES: [&str; 4] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_WEB_IDENTITY_TOKEN_FILE",
     "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
@@ -69,7 +69,7 @@ pub enum S3Error {
     Unreachable { service: String, detail: String },
     /// The upload was aborted because writing the backup failed.
     #[error("aborted the S3 upload because the backup could not be written")]
-    GivenUp,
+    Aborted,
 }
 
 /// An S3 client for the backups under one bucket and prefix.
@@ -86,7 +86,7 @@ impl S3 {
         let mut options = ClientOptions::new()
             .with_connect_timeout(CONNECT_TIME_MAX)
             .with_timeout_disabled()
-            .with_config(ClientConfigKey::ReadTimeout, SILENCE_MAX)
+            .with_config(ClientConfigKey::ReadTimeout, READ_TIMEOUT)
             .with_allow_http(settings.endpoint.as_deref().is_some_and(|url| url.starts_with("http://")));
         if let Some(path) = &settings.ca_file {
             let pem = fs::read(path).map_err(|error| bad("ca_file", format!("{}: {error}", path.display())))?;
@@ -103,7 +103,7 @@ impl S3 {
                 .with_access_key_id(read(id, "access_key_file")?)
                 .with_secret_access_key(read(secret, "secret_key_file")?)
                 .with_region(region.unwrap_or_else(|| REGION.to_owned())),
-            (None, None) if AMBIENT.iter().any(|name| std::env::var_os(name).is_some()) => {
+            (None, None) if CREDENTIAL_VARIABLES.iter().any(|name| std::env::var_os(name).is_some()) => {
                 let builder = AmazonS3Builder::from_env();
                 let known = std::env::var_os("AWS_REGION").or_else(|| std::env::var_os("AWS_DEFAULT_REGION"));
                 match region {
@@ -168,7 +168,7 @@ impl S3 {
             }
             drop(pieces);
             if !whole.await {
-                return Err(S3Error::GivenUp);
+                return Err(S3Error::Aborted);
             }
             upload.put_part(part.split().freeze().into()).await.map_err(failed)?;
             upload.complete().await.map_err(failed)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use windlass_hub_core::{
     Command, Envelope, State,
-    command::{ENVELOPE_OBJECTS_MAX, Resealed},
+    command::{ENVELOPE_OBJECTS_MAX, ReencryptedSecret},
 };
 use windlass_hub_state::sealing::Sealer;
 use windlass_protocol::{ids::RequestId, resource::Kind, time::Millis};
@@ -20,7 +20,12 @@ pub(super) fn reencrypt_secrets(state: Arc<State>, sealer: &Sealer, now: Millis)
     for (key, record) in state.objects(Kind::Secret, None) {
         if let Some(sealed) = record.sealed.as_deref().filter(|sealed| sealer.is_outdated(current, sealed)) {
             let sealed = sealer.reseal_secret(current, &key.name, sealed)?;
-            secrets.push(Resealed { key: key.clone(), uid: record.uid.clone(), revision: record.revision, sealed });
+            secrets.push(ReencryptedSecret {
+                key: key.clone(),
+                uid: record.uid.clone(),
+                revision: record.revision,
+                sealed,
+            });
         }
     }
     if secrets.is_empty() {

@@ -12,7 +12,7 @@ use windlass_protocol::backup::{BackupError as Outside, CHUNK_BYTES, FrameReader
 use super::BackupError;
 
 /// A writer that encrypts the content of a backup chunk by chunk.
-pub(super) struct SealedWriter<W: Write> {
+pub(super) struct EncryptingWriter<W: Write> {
     frames: FrameWriter<W>,
     key: LessSafeKey,
     associated: [u8; 32],
@@ -20,7 +20,7 @@ pub(super) struct SealedWriter<W: Write> {
     number: u64,
 }
 
-impl<W: Write> SealedWriter<W> {
+impl<W: Write> EncryptingWriter<W> {
     pub(super) fn start(out: W, header: &Header, sealer: &Sealer) -> Result<Self, BackupError> {
         let key = sealer.backup_key(&header.key_id, &header.salt)?;
         let frames = FrameWriter::start(out, header)?;
@@ -46,7 +46,7 @@ impl<W: Write> SealedWriter<W> {
     }
 }
 
-impl<W: Write> Write for SealedWriter<W> {
+impl<W: Write> Write for EncryptingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // Write a full chunk only when more data arrives, because until then it could be the last chunk.
         if self.content.len() == CHUNK_BYTES && !bytes.is_empty() {
@@ -64,8 +64,8 @@ impl<W: Write> Write for SealedWriter<W> {
     }
 }
 
-/// A reader that decrypts the output of a [`SealedWriter`].
-pub(super) struct OpenedReader<R: Read> {
+/// A reader that decrypts the output of a [`EncryptingWriter`].
+pub(super) struct DecryptingReader<R: Read> {
     frames: FrameReader<R>,
     key: LessSafeKey,
     associated: [u8; 32],
@@ -75,7 +75,7 @@ pub(super) struct OpenedReader<R: Read> {
     number: u64,
 }
 
-impl<R: Read> OpenedReader<R> {
+impl<R: Read> DecryptingReader<R> {
     /// Reads the header, and checks that this hub has the operator key and supports the state version.
     pub(super) fn start(input: R, sealer: &Sealer) -> Result<Self, BackupError> {
         let frames = FrameReader::start(input)?;
@@ -126,7 +126,7 @@ impl<R: Read> OpenedReader<R> {
     }
 }
 
-impl<R: Read> Read for OpenedReader<R> {
+impl<R: Read> Read for DecryptingReader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while self.taken == self.content {
             if !self.advance().map_err(io::Error::other)? {

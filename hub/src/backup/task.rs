@@ -31,7 +31,7 @@ use crate::config::BackupSettings;
 /// The name of the ConfigMap in the control namespace that records the status of scheduled backups.
 pub const BACKUP_OBJECT: &str = "windlass-backup";
 /// The interval at which the hub checks whether a backup is due.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry delay after the first failed backup. It doubles with each further failure.
 const RETRY_FIRST: Millis = Millis::from_secs(5);
 /// The maximum delay between retries of a failed backup.
@@ -40,7 +40,7 @@ const RETRY_MAX: Millis = Millis::from_secs(1_800);
 const SHOWN_MAX: usize = 100;
 /// The number of scheduled backup names to remember, as a multiple of `backup.keep`. Each of up to seven hubs may have
 /// its own directory. A backup whose name is forgotten is never deleted.
-const MADE_FOR_EACH: usize = 7;
+const TRACKED_NAMES_FACTOR: usize = 7;
 /// The maximum length, in characters, of the error message in the status ConfigMap.
 const ERROR_CHARS_MAX: usize = 1_000;
 
@@ -53,7 +53,7 @@ pub struct Backups {
 
 /// The progress of the backup schedule, as read from the status ConfigMap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Remembered {
+struct ScheduleStatus {
     last: Option<Millis>,
     attempts: u32,
     next_attempt: Option<Millis>,
@@ -64,7 +64,7 @@ struct Remembered {
 }
 
 /// A backup that was written to and verified at every destination.
-struct Made {
+struct CompletedBackup {
     name: String,
     addresses: Vec<String>,
     summary: Summary,
@@ -74,14 +74,14 @@ struct Made {
 }
 
 /// A backup attempt that failed, with the step that failed.
-struct Unmade {
+struct FailedBackup {
     step: &'static str,
     error: BackupError,
     /// The locations that did receive a complete copy.
     addresses: Vec<String>,
 }
 
-impl Unmade {
+impl FailedBackup {
     fn at(step: &'static str) -> impl FnOnce(BackupError) -> Self {
         move |error| Self { step, error, addresses: Vec::new() }
     }
@@ -99,7 +99,7 @@ impl Backups {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
             if !self.is_due(wall_clock()).await {
                 continue;
@@ -112,34 +112,34 @@ impl Backups {
     }
 
     async fn is_due(&self, now: Millis) -> bool {
-        if !self.source.replica.leads() || now < self.next(&self.source.replica.state()) {
+        if !self.source.replica.is_leader() || now < self.next(&self.source.replica.state()) {
             return false;
         }
         // Catch up with the log first, because the previous leader may have just recorded a backup.
         self.source.replica.read_barrier().await.is_ok()
-            && self.source.replica.leads()
+            && self.source.replica.is_leader()
             && now >= self.next(&self.source.replica.state())
     }
 
     fn next(&self, state: &State) -> Millis {
-        let remembered = Remembered::of(state);
+        let remembered = ScheduleStatus::of(state);
         let due = self.settings.schedule.due(remembered.last);
         remembered.next_attempt.map_or(due, |retry| retry.max(due))
     }
 
     async fn attempt(&self) {
         let now = wall_clock();
-        let remembered = Remembered::of(&self.source.replica.state());
+        let remembered = ScheduleStatus::of(&self.source.replica.state());
         let attempts = remembered.attempts.saturating_add(1);
         let told = match self.make(now, remembered).await {
             Ok(made) => {
-                let Made { name, addresses, summary, .. } = &made;
+                let CompletedBackup { name, addresses, summary, .. } = &made;
                 let (bytes, revision) = (summary.bytes, summary.header.revision.0);
                 let at = addresses.join(", ");
                 tracing::info!(backup = name, bytes, revision, at, "created and verified a scheduled backup");
                 made.facts(self.settings.schedule.due(Some(now)))
             }
-            Err(Unmade { step, error, addresses }) => {
+            Err(FailedBackup { step, error, addresses }) => {
                 let error = error.to_string();
                 let doubled = RETRY_FIRST.0.saturating_mul(1 << attempts.saturating_sub(1).min(16));
                 let next = now.plus(Millis(doubled).min(RETRY_MAX));
@@ -153,7 +153,7 @@ impl Backups {
                 facts
             }
         };
-        if let Err(error) = self.remember(told).await {
+        if let Err(error) = self.update_status(told).await {
             tracing::error!(%error, "failed to record the backup result in the ConfigMap windlass-backup");
         }
     }
@@ -162,8 +162,8 @@ impl Backups {
     ///
     /// The copy from an earlier, partly failed attempt is deleted wherever the new backup was written. Otherwise each
     /// retry would leave another file.
-    async fn make(&self, now: Millis, remembered: Remembered) -> Result<Made, Unmade> {
-        let Remembered { partial: before, made: mut own, .. } = remembered;
+    async fn make(&self, now: Millis, remembered: ScheduleStatus) -> Result<CompletedBackup, FailedBackup> {
+        let ScheduleStatus { partial: before, made: mut own, .. } = remembered;
         let mut places = Vec::new();
         let mut unmade = None;
         if let Some(directory) = &self.settings.directory {
@@ -171,10 +171,10 @@ impl Backups {
         }
         match self.settings.s3.as_ref().map(S3::open) {
             Some(Ok(s3)) => places.push(Destination::S3(s3)),
-            Some(Err(error)) => unmade = Some(Unmade::at("open the destination")(error.into())),
+            Some(Err(error)) => unmade = Some(FailedBackup::at("open the destination")(error.into())),
             None => {}
         }
-        let backup = Backup::take(&self.source, now).await.map_err(Unmade::at("capture the state"))?;
+        let backup = Backup::take(&self.source, now).await.map_err(FailedBackup::at("capture the state"))?;
         let (backup, name) = (Arc::new(backup), file_name(now));
         let mut summary = None;
         let mut written = Vec::new();
@@ -184,20 +184,23 @@ impl Backups {
                     summary = Some(saved);
                     written.push(place);
                 }
-                Err(error) => unmade = unmade.or_else(|| Some(Unmade::at("write and verify")(error))),
+                Err(error) => unmade = unmade.or_else(|| Some(FailedBackup::at("write and verify")(error))),
             }
         }
         if !before.is_empty() {
-            self.withdraw(&before, &written).await;
+            self.delete_partial(&before, &written).await;
         }
         if let Some(unmade) = unmade {
-            return Err(Unmade { addresses: written.iter().map(|place| place.address(&name)).collect(), ..unmade });
+            return Err(FailedBackup {
+                addresses: written.iter().map(|place| place.address(&name)).collect(),
+                ..unmade
+            });
         }
         let none = || BackupError::NoDirectory(PathBuf::from("of [backup]"));
-        let summary = summary.ok_or_else(none).map_err(Unmade::at("open the destination"))?;
+        let summary = summary.ok_or_else(none).map_err(FailedBackup::at("open the destination"))?;
         let mut kept = Vec::new();
         own.insert(name.clone());
-        while own.len() > self.settings.keep.saturating_mul(MADE_FOR_EACH) {
+        while own.len() > self.settings.keep.saturating_mul(TRACKED_NAMES_FACTOR) {
             own.pop_first();
         }
         if summary.missing > 0 {
@@ -208,14 +211,14 @@ impl Backups {
             );
         } else {
             for place in &places {
-                kept = place.prune(self.settings.keep, &own).await.map_err(Unmade::at("remove old backups"))?;
+                kept = place.prune(self.settings.keep, &own).await.map_err(FailedBackup::at("remove old backups"))?;
             }
         }
         let addresses = places.iter().map(|place| place.address(&name)).collect();
-        Ok(Made { name, addresses, summary, kept, own })
+        Ok(CompletedBackup { name, addresses, summary, kept, own })
     }
 
-    async fn withdraw(&self, name: &str, written: &[&Destination]) {
+    async fn delete_partial(&self, name: &str, written: &[&Destination]) {
         for place in written {
             if let Err(error) = place.remove(name).await {
                 tracing::warn!(%error, backup = place.address(name), "failed to delete a backup left by an earlier, partly failed attempt");
@@ -224,7 +227,7 @@ impl Backups {
     }
 
     /// Merges `facts` into the data of the status ConfigMap. An empty value removes its key.
-    async fn remember(&self, facts: BTreeMap<&'static str, String>) -> anyhow::Result<()> {
+    async fn update_status(&self, facts: BTreeMap<&'static str, String>) -> anyhow::Result<()> {
         let replica = &self.source.replica;
         let key = object();
         let record = replica.state().object(&key).cloned();
@@ -254,7 +257,7 @@ impl Backups {
     }
 }
 
-impl Remembered {
+impl ScheduleStatus {
     /// Reads the status ConfigMap. Missing or invalid values get their defaults, which at worst causes an extra backup.
     fn of(state: &State) -> Self {
         let Some(record) = state.object(&object()) else { return Self::default() };
@@ -276,7 +279,7 @@ impl Remembered {
     }
 }
 
-impl Made {
+impl CompletedBackup {
     fn facts(self, next: Millis) -> BTreeMap<&'static str, String> {
         let Summary { header, bytes, missing, .. } = self.summary;
         BTreeMap::from([

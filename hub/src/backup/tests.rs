@@ -12,7 +12,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use windlass_hub_core::{
     Command, ObjectKey, State, brake,
-    command::{Part, Planned, TargetChange, Withdrawal, Write},
+    command::{Part, PlannedChange, TargetChange, Withdrawal, Write},
     state::TrustRecord,
 };
 use windlass_hub_state::{blobs::BundleLimits, live::LiveState, sealing::Sealer};
@@ -125,7 +125,7 @@ impl World {
             owner: ObjectKey::new(Kind::Application, "argocd", name),
             cause: RolloutCause::Commit,
             parts: 0,
-            changes: vec![Planned { generation: 1, replaces: None, change }],
+            changes: vec![PlannedChange { generation: 1, replaces: None, change }],
         });
     }
 

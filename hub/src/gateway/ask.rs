@@ -13,13 +13,13 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout, timeout_at},
 };
-use windlass_hub_api::{Answer, ScopedRequest};
+use windlass_hub_api::{AgentResponseStream, ScopedRequest};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::replica::Replica;
 use windlass_protocol::{
     ask::{
-        ANSWER_SECONDS, ASKS_MAX, AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, FOLLOW_SECONDS,
-        FOLLOWS_MAX, PART_BYTES, STALL_SECONDS,
+        AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX,
+        FIRST_RESPONSE_SECONDS, FOLLOW_SECONDS, FOLLOWS_MAX, PART_BYTES, STALL_SECONDS,
     },
     codec, json,
     resource::{ClusterPhase, Kind},
@@ -33,7 +33,7 @@ use windlass_transport::{
 use super::Registry;
 
 /// The timeout for an agent's first reply: the agent's own deadline plus time for the round trip.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(ANSWER_SECONDS + 2);
+const ANSWER_DEADLINE: Duration = Duration::from_secs(FIRST_RESPONSE_SECONDS + 2);
 /// The timeout between two parts of a response, except when following logs.
 const PART_DEADLINE: Duration = Duration::from_secs(STALL_SECONDS);
 /// The maximum duration of a followed log stream. The hub enforces it in case the agent does not.
@@ -48,10 +48,10 @@ const SCOPED_FORWARD_VERSION: u32 = 7;
 
 /// A client for sending requests to the agent of one session. Clones share the concurrency limits.
 #[derive(Clone, Debug)]
-pub(super) struct Asker {
+pub(super) struct AgentClient {
     connection: Connection,
     /// Whether the agent supports on-demand requests.
-    knows: bool,
+    supports_requests: bool,
     /// Whether the agent accepts [`AskRequest::Scope`].
     enforces_scope: bool,
     all: Arc<Semaphore>,
@@ -67,30 +67,30 @@ enum Forward {
 
 /// Routes requests to an agent, whichever hub it is connected to. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Questions {
+pub struct AgentRequests {
     replica: Replica,
     registry: Arc<Registry>,
 }
 
 /// A response that is being received from an agent. It occupies its concurrency permits until it is dropped.
-struct Reading {
+struct ResponseReader {
     control: FrameSender,
     replies: FrameReceiver,
     follows: bool,
     until: Instant,
     /// The number of parts delivered to the caller for which the agent has not yet been given new flow-control credit.
     owed: u32,
-    _places: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
+    _permits: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 }
 
-impl Asker {
+impl AgentClient {
     pub(super) fn new(connection: Connection, knows: bool, enforces_scope: bool) -> Self {
-        let (all, follows) = (Semaphore::new(ASKS_MAX), Semaphore::new(FOLLOWS_MAX));
-        Self { connection, knows, enforces_scope, all: Arc::new(all), follows: Arc::new(follows) }
+        let (all, follows) = (Semaphore::new(CONCURRENT_REQUESTS_MAX), Semaphore::new(FOLLOWS_MAX));
+        Self { connection, supports_requests: knows, enforces_scope, all: Arc::new(all), follows: Arc::new(follows) }
     }
 
     /// Sends a request with its scope. An agent that does not enforce scopes gets only requests whose result the hub can filter.
-    async fn ask_scoped(self, cluster: &str, scoped: ScopedRequest) -> Result<Answer, AskError> {
+    async fn ask_scoped(self, cluster: &str, scoped: ScopedRequest) -> Result<AgentResponseStream, AskError> {
         let ScopedRequest { request, scope, must_be_enforced } = scoped;
         if must_be_enforced && !self.enforces_scope {
             let project = &scope.permitted.project;
@@ -105,8 +105,13 @@ impl Asker {
     }
 
     /// Sends a request, and returns the response stream once the agent has accepted it.
-    async fn ask(self, cluster: &str, request: AskRequest, scope: Option<AskScope>) -> Result<Answer, AskError> {
-        if !self.knows {
+    async fn ask(
+        self,
+        cluster: &str,
+        request: AskRequest,
+        scope: Option<AskScope>,
+    ) -> Result<AgentResponseStream, AskError> {
+        if !self.supports_requests {
             let message =
                 format!("the agent of cluster {cluster} is too old to support this request: upgrade the agent");
             return Err(AskError::new(AskFailure::TooOld, message));
@@ -119,7 +124,7 @@ impl Asker {
             })
         };
         let follows = request.follows();
-        let one = place(self.all, "agent requests", ASKS_MAX)?;
+        let one = place(self.all, "agent requests", CONCURRENT_REQUESTS_MAX)?;
         let two = if follows { Some(place(self.follows, "followed logs", FOLLOWS_MAX)?) } else { None };
         let opening = async {
             let (mut control, mut replies) = self.connection.open_bi().await?;
@@ -136,7 +141,8 @@ impl Asker {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => return Err(broken(cluster, &error.to_string())),
             Err(_) => {
-                let message = format!("the agent of cluster {cluster} did not respond within {ANSWER_SECONDS} s");
+                let message =
+                    format!("the agent of cluster {cluster} did not respond within {FIRST_RESPONSE_SECONDS} s");
                 return Err(AskError::new(AskFailure::Timeout, message));
             }
         };
@@ -146,14 +152,17 @@ impl Asker {
             _ => return Err(broken(cluster, "the stream closed before the first reply")),
         }
         let until = Instant::now() + FOLLOW_DEADLINE;
-        let reading = Reading { control, replies, follows, until, owed: 0, _places: (one, two) };
+        let reading = ResponseReader { control, replies, follows, until, owed: 0, _permits: (one, two) };
         let cluster = cluster.to_owned();
         Ok(unfold(Some(reading), move |reading| read(reading, cluster.clone())).boxed())
     }
 }
 
 /// Returns the next part of a response and the state for the following call. An error ends the stream.
-async fn read(reading: Option<Reading>, cluster: String) -> Option<(Result<Bytes, AskError>, Option<Reading>)> {
+async fn read(
+    reading: Option<ResponseReader>,
+    cluster: String,
+) -> Option<(Result<Bytes, AskError>, Option<ResponseReader>)> {
     let mut reading = reading?;
     match reading.next().await {
         Ok(Some(AskReply::Part { content })) => {
@@ -168,7 +177,7 @@ async fn read(reading: Option<Reading>, cluster: String) -> Option<(Result<Bytes
     }
 }
 
-impl Reading {
+impl ResponseReader {
     async fn next(&mut self) -> Result<Option<AskReply>, String> {
         if self.owed > 0 {
             let parts = std::mem::take(&mut self.owed);
@@ -183,7 +192,7 @@ impl Reading {
     }
 }
 
-impl Questions {
+impl AgentRequests {
     /// Creates a router that uses `registry` for local sessions and `replica` to reach other hubs.
     #[must_use]
     pub const fn new(replica: Replica, registry: Arc<Registry>) -> Self {
@@ -195,10 +204,10 @@ impl Questions {
     ///
     /// # Errors
     /// Fails if the agent is not connected to any hub or rejects the request.
-    pub async fn ask(&self, cluster: &str, request: ScopedRequest) -> Result<Answer, AskError> {
+    pub async fn ask(&self, cluster: &str, request: ScopedRequest) -> Result<AgentResponseStream, AskError> {
         let state = self.replica.state();
         let name = state.cluster(cluster).map_or(cluster, |record| record.name.as_str());
-        if let Some(asker) = self.registry.asker(cluster) {
+        if let Some(asker) = self.registry.agent_client(cluster) {
             return asker.ask_scoped(name, request).await;
         }
         let node = self.replica.raft().identity().node;
@@ -233,7 +242,7 @@ impl Questions {
         let state = self.replica.state();
         let (Forward::V1 { cluster, .. } | Forward::V2 { cluster, .. }) = &forward;
         let name = state.cluster(cluster).map_or(cluster, |record| &record.name).clone();
-        let answer = match (self.registry.asker(cluster).ok_or_else(|| unreachable(&state, cluster)), forward) {
+        let answer = match (self.registry.agent_client(cluster).ok_or_else(|| unreachable(&state, cluster)), forward) {
             (Err(error), _) => Err(error),
             (Ok(asker), Forward::V1 { request, .. }) => asker.ask(&name, *request, None).await,
             (Ok(asker), Forward::V2 { request, .. }) => asker.ask_scoped(&name, *request).await,
@@ -255,7 +264,7 @@ impl Questions {
 }
 
 /// Waits until the agent connected to hub `holder` has accepted a forwarded request, then returns its response stream.
-async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<Answer, AskError> {
+async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<AgentResponseStream, AskError> {
     let first = timeout(ANSWER_DEADLINE + Duration::from_secs(2), reply(&mut stream, &name, holder)).await;
     let message = || format!("the agent of cluster {name} is connected to hub {holder}, which did not respond in time");
     match first.map_err(|_| AskError::new(AskFailure::Timeout, message()))?? {

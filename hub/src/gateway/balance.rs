@@ -32,7 +32,7 @@ pub(super) struct Balance {
 impl Balance {
     /// Returns how many agents hub `me` should move now. Call it once per second with the recorded session count of
     /// every hub.
-    pub(super) fn turn(&mut self, now: Instant, me: u64, sessions: &BTreeMap<u64, usize>) -> usize {
+    pub(super) fn agents_to_move(&mut self, now: Instant, me: u64, sessions: &BTreeMap<u64, usize>) -> usize {
         let mine = sessions.get(&me).copied().unwrap_or_default();
         let total: usize = sessions.values().sum();
         self.dead_until.retain(|node, until| *until > now && sessions.get(node) == Some(&0));
@@ -85,7 +85,7 @@ mod tests {
             for second in 0..seconds {
                 let now = start + Duration::from_secs(second);
                 for node in self.living.clone() {
-                    let leaving = self.balances.get_mut(&node).unwrap().turn(now, node, &self.sessions);
+                    let leaving = self.balances.get_mut(&node).unwrap().agents_to_move(now, node, &self.sessions);
                     self.moved += leaving;
                     let others: Vec<u64> = self.living.iter().copied().filter(|other| *other != node).collect();
                     for _ in 0..leaving {

@@ -9,11 +9,11 @@ use windlass_hub_core::{Command, Rejection, wording};
 use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{
     ids::Digest,
-    message::{EnrolReply, EnrolRequest, Enrolled, Retry, StreamOpen},
+    message::{AgentEnrolment, EnrolReply, EnrolRequest, Retry, StreamOpen},
 };
 use windlass_transport::{endpoint::Connection, identity::SubjectKey};
 
-use super::{GOODBYE, Gateway};
+use super::{CLOSE_TIMEOUT, Gateway};
 
 /// The time limit for an unauthenticated connection. Enrolment needs only one round trip, and idle connections must not
 /// occupy slots.
@@ -55,7 +55,7 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
     sender.send(&reply).await?;
     sender.finish().await?;
     // Wait for the reply to be delivered before the connection is closed.
-    let _ = tokio::time::timeout(GOODBYE, sender.delivered()).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, sender.delivered()).await;
     Ok(())
 }
 
@@ -81,7 +81,7 @@ async fn certify(
         Err(error) => return refused(error.to_string(), Retry::Later),
     };
     let command = command(Digest(key.digest()), serial);
-    let reply = match gateway.replica.propose_for_stranger(subject, source, command).await {
+    let reply = match gateway.replica.propose_unauthenticated(subject, source, command).await {
         Ok(reply) => reply,
         Err(CommandError::Rejected(rejection)) => {
             return refused(rejection_message(&rejection), Retry::Never);
@@ -94,7 +94,7 @@ async fn certify(
     match gateway.trust.agent_certificate(&key, &cluster, &cluster_uid, serial, gateway.replica.time_of_day()) {
         Ok(chain) => {
             let (roots, hubs) = gateway.trusted(&gateway.replica.state());
-            EnrolReply::Accepted(Enrolled { cluster, cluster_uid, chain, roots, hubs })
+            EnrolReply::Accepted(AgentEnrolment { cluster, cluster_uid, chain, roots, hubs })
         }
         Err(error) => refused(error.to_string(), Retry::Later),
     }

@@ -31,7 +31,7 @@ use windlass_protocol::{
     json::Json,
 };
 
-use self::pending::{Batch, Pending};
+use self::pending::{Batch, PendingQueue};
 use super::Registry;
 
 pub(super) use self::{judge::Admission, pending::RECEIPTS_BYTES_MAX};
@@ -39,7 +39,7 @@ pub(super) use self::{judge::Admission, pending::RECEIPTS_BYTES_MAX};
 /// The minimum interval between batches that are not full. It limits them to twenty log entries per second.
 const PERIOD: Duration = Duration::from_millis(50);
 /// The grace period before a disconnection is recorded. An agent that reconnects to any hub within it stays Connected.
-const ABSENCE: Duration = Duration::from_secs(2);
+const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 /// The maximum number of queued status reports across all sessions, above which sessions stop reading. At 512 bytes
 /// each, they use 25 MiB.
 const RECEIPTS_WAITING_MAX: usize = 50_000;
@@ -52,9 +52,9 @@ const SETTLE_STEP: Duration = Duration::from_millis(2);
 
 /// The outcome of a session admission or of status reports submitted to the outbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum CommitOutcome {
     /// The change is recorded in the replicated state.
-    Taken,
+    Committed,
     /// The change was rejected. The session ends with this message.
     Refused(String),
     /// The outcome is unknown or the failure is temporary. The agent must reconnect.
@@ -62,18 +62,18 @@ pub(super) enum Verdict {
 }
 
 /// The outbox's interface to the Raft log and the replicated state, which tests can replace.
-pub(super) trait Ledger: Send + Sync + 'static {
+pub(super) trait CommandLog: Send + Sync + 'static {
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), CommandError>>;
     fn state(&self) -> Arc<State>;
 }
 
-/// The [`Ledger`] implementation that uses this hub's Raft replica.
-pub(super) struct GroupLedger {
+/// The [`CommandLog`] implementation that uses this hub's Raft replica.
+pub(super) struct RaftCommandLog {
     pub(super) replica: Replica,
     pub(super) subject: String,
 }
 
-impl Ledger for GroupLedger {
+impl CommandLog for RaftCommandLog {
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), CommandError>> {
         Box::pin(async move { self.replica.propose(&self.subject, "gateway", Vec::new(), command).await.map(drop) })
     }
@@ -86,9 +86,9 @@ impl Ledger for GroupLedger {
 /// The queue that batches the changes of all agent sessions on this hub into the Raft log.
 pub(crate) struct Outbox {
     node: u64,
-    ledger: Box<dyn Ledger>,
+    ledger: Box<dyn CommandLog>,
     registry: Arc<Registry>,
-    pending: std::sync::Mutex<Pending>,
+    pending: std::sync::Mutex<PendingQueue>,
     wake: Notify,
     room: Semaphore,
 }
@@ -100,7 +100,7 @@ impl std::fmt::Debug for Outbox {
 }
 
 impl Outbox {
-    pub(super) fn new(node: u64, ledger: Box<dyn Ledger>, registry: Arc<Registry>) -> Self {
+    pub(super) fn new(node: u64, ledger: Box<dyn CommandLog>, registry: Arc<Registry>) -> Self {
         Self {
             node,
             ledger,
@@ -113,7 +113,7 @@ impl Outbox {
 
     /// Records a new session. Returns once the state lists this hub and this agent process for the cluster, or rejects
     /// them.
-    pub(super) async fn connected(&self, admission: Admission) -> Verdict {
+    pub(super) async fn connected(&self, admission: Admission) -> CommitOutcome {
         let (reply, answer) = oneshot::channel();
         self.change(|pending| pending.connected(admission, reply));
         answer
@@ -123,7 +123,7 @@ impl Outbox {
 
     /// Schedules recording that a cluster has disconnected, after its last session on this hub has ended.
     pub(super) fn disconnected(&self, cluster: &str, incarnation: Incarnation) {
-        let due = Instant::now() + ABSENCE;
+        let due = Instant::now() + RECONNECT_GRACE;
         self.change(|pending| pending.disconnected(cluster, incarnation, due));
     }
 
@@ -138,7 +138,7 @@ impl Outbox {
     }
 
     /// Commits one upload of status reports. Waits first if too many reports are queued.
-    pub(super) async fn receipts(&self, batch: ReceiptBatch) -> Verdict {
+    pub(super) async fn receipts(&self, batch: ReceiptBatch) -> CommitOutcome {
         let count = u32::try_from(batch.receipts.len()).unwrap_or(u32::MAX);
         let Ok(_room) = self.room.acquire_many(count).await else {
             return Verdict::Unknown("the hub is shutting down".to_owned());
@@ -156,7 +156,7 @@ impl Outbox {
         Ok(())
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Pending) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut PendingQueue) -> T) -> T {
         let changed = change(&mut self.pending.lock().unwrap_or_else(std::sync::PoisonError::into_inner));
         self.wake.notify_one();
         changed
@@ -186,7 +186,7 @@ impl Outbox {
         let _ = self.propose(self.node, last.sessions, last.receipts).await;
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, Pending> {
+    fn locked(&self) -> std::sync::MutexGuard<'_, PendingQueue> {
         self.pending.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
@@ -196,9 +196,9 @@ impl Outbox {
             let recorded = state
                 .cluster(cluster)
                 .is_some_and(|record| record.session == Some(self.node) && record.incarnation == incarnation);
-            recorded && !self.registry.holds(cluster)
+            recorded && !self.registry.is_connected(cluster)
         };
-        let now = if all { Instant::now() + ABSENCE } else { Instant::now() };
+        let now = if all { Instant::now() + RECONNECT_GRACE } else { Instant::now() };
         self.locked().take(self.node, &state, now, absent)
     }
 
@@ -235,7 +235,7 @@ impl Outbox {
             let state = self.ledger.state();
             let late = Instant::now() >= deadline;
             batch.waiters =
-                batch.waiters.drain(..).filter_map(|waiter| waiter.judge(&state, self.node, late)).collect();
+                batch.waiters.drain(..).filter_map(|waiter| waiter.resolve(&state, self.node, late)).collect();
             if !batch.waiters.is_empty() {
                 tokio::time::sleep(SETTLE_STEP).await;
             }

@@ -15,7 +15,7 @@ use windlass_protocol::{
     message::GoAway,
 };
 
-use super::ask::Asker;
+use super::ask::AgentClient;
 
 /// The maximum number of refresh and disconnect commands queued for one session. A session that exceeds it is closed.
 const WAITING_MAX: usize = 64;
@@ -26,7 +26,7 @@ const SPREAD: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionCommand {
     /// Reread the state, because the desired state may have changed or another session may have been admitted.
-    Look,
+    StateChanged,
     /// Reread the state, because the root certificates or hub addresses may have changed.
     Trust,
     /// Reread the state, because the agent's rules, such as sync windows and resource customizations, may have changed.
@@ -60,14 +60,14 @@ pub(super) struct Entry {
     id: u64,
     /// The incarnation number of the agent process, or zero until the session is admitted.
     incarnation: AtomicU64,
-    asker: Mutex<Option<Asker>>,
-    mail: Mutex<Mail>,
+    asker: Mutex<Option<AgentClient>>,
+    mail: Mutex<PendingCommands>,
     wake: Notify,
 }
 
 /// The pending commands of one session. Repeated notifications collapse into flags, so an idle session needs no queue.
 #[derive(Debug, Default)]
-struct Mail {
+struct PendingCommands {
     look: bool,
     trust: bool,
     rules: bool,
@@ -104,12 +104,12 @@ impl Registry {
     }
 
     /// Returns whether this hub has an admitted session for the cluster.
-    pub(super) fn holds(&self, cluster: &str) -> bool {
+    pub(super) fn is_connected(&self, cluster: &str) -> bool {
         self.lock().get(cluster).is_some_and(|entries| entries.iter().any(|entry| entry.incarnation().is_some()))
     }
 
     /// Returns the request client of the cluster's newest admitted session on this hub.
-    pub(super) fn asker(&self, cluster: &str) -> Option<Asker> {
+    pub(super) fn agent_client(&self, cluster: &str) -> Option<AgentClient> {
         let sessions = self.lock();
         let entries = sessions.get(cluster)?.iter();
         let newest = entries.filter(|entry| entry.incarnation().is_some()).max_by_key(|entry| entry.incarnation())?;
@@ -117,7 +117,7 @@ impl Registry {
     }
 
     /// Returns the clusters that have an admitted session on this hub, each with its newest agent incarnation.
-    pub(super) fn held(&self) -> BTreeMap<String, Incarnation> {
+    pub(super) fn admitted_sessions(&self) -> BTreeMap<String, Incarnation> {
         let sessions = self.lock();
         let newest = sessions.iter().filter_map(|(cluster, entries)| {
             let newest = entries.iter().filter_map(|entry| entry.incarnation()).max()?;
@@ -170,7 +170,7 @@ impl Entry {
     fn put(&self, command: SessionCommand) {
         let mut mail = self.mail.lock().unwrap_or_else(PoisonError::into_inner);
         match command {
-            SessionCommand::Look => mail.look = true,
+            SessionCommand::StateChanged => mail.look = true,
             SessionCommand::Trust => mail.trust = true,
             SessionCommand::Rules => mail.rules = true,
             SessionCommand::Leave { reason, after } => {
@@ -197,7 +197,7 @@ impl Registration {
     }
 
     /// Stores the client through which API requests are sent to this session's agent.
-    pub(super) fn answers(&self, asker: Asker) {
+    pub(super) fn set_agent_client(&self, asker: AgentClient) {
         *self.entry.asker.lock().unwrap_or_else(PoisonError::into_inner) = Some(asker);
     }
 
@@ -227,7 +227,7 @@ impl Registration {
             return Some(Some(SessionCommand::Rules));
         }
         if std::mem::take(&mut mail.look) {
-            return Some(Some(SessionCommand::Look));
+            return Some(Some(SessionCommand::StateChanged));
         }
         if std::mem::take(&mut mail.trust) {
             return Some(Some(SessionCommand::Trust));
@@ -281,9 +281,9 @@ mod tests {
         let registry = Arc::new(Registry::default());
         let session = registered(&registry, "c");
         for _ in 0..1_000 {
-            registry.send("c", &SessionCommand::Look);
+            registry.send("c", &SessionCommand::StateChanged);
         }
-        assert_eq!(session.next().await, Some(SessionCommand::Look));
+        assert_eq!(session.next().await, Some(SessionCommand::StateChanged));
         assert!(session.take().is_none(), "repeated notifications are merged");
         let refresh = SessionCommand::Refresh { application: NamespacedName::new("argocd", "a"), hard: false };
         for _ in 0..=WAITING_MAX {
@@ -306,10 +306,10 @@ mod tests {
     fn only_admitted_sessions_are_reported_as_connected() {
         let registry = Arc::new(Registry::default());
         let waiting = registry.register("c");
-        assert!(!registry.holds("c"));
+        assert!(!registry.is_connected("c"));
         let held = registered(&registry, "c");
-        assert!(registry.holds("c"));
-        assert_eq!(registry.held(), BTreeMap::from([("c".to_owned(), Incarnation(1))]));
+        assert!(registry.is_connected("c"));
+        assert_eq!(registry.admitted_sessions(), BTreeMap::from([("c".to_owned(), Incarnation(1))]));
         drop((waiting, held));
         assert_eq!(registry.count(), 0);
     }

@@ -18,14 +18,14 @@ use windlass_protocol::ids::Incarnation;
 /// The sessions on which this hub and the replicated state disagree. They are repaired if the next check finds them
 /// too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Suspects {
+pub(super) struct SessionMismatches {
     /// Sessions that the state records for this hub but that are not open.
     stale: BTreeSet<(String, Incarnation)>,
     /// Sessions that are open but that the state does not record for this hub.
     unknown: BTreeSet<(String, Incarnation)>,
 }
 
-impl Suspects {
+impl SessionMismatches {
     pub(super) fn find(state: &State, node: u64, held: &BTreeMap<String, Incarnation>) -> Self {
         let stale =
             state.clusters().filter(|(cluster, record)| record.session == Some(node) && !held.contains_key(*cluster));
@@ -104,14 +104,14 @@ mod tests {
     fn a_difference_is_repaired_after_two_checks() {
         let state = state();
         // `a` was lost in a restart, `b` has a session from an older agent process, and `c` is recorded on another hub.
-        let first = Suspects::find(&state, 1, &held(&[("b", 4), ("c", 5)]));
-        assert_eq!(first.confirmed(&Suspects::default()), (Vec::new(), Vec::new()));
+        let first = SessionMismatches::find(&state, 1, &held(&[("b", 4), ("c", 5)]));
+        assert_eq!(first.confirmed(&SessionMismatches::default()), (Vec::new(), Vec::new()));
         let (changes, unknown) = first.confirmed(&first);
         let (cluster, incarnation) = ("a".to_owned(), Incarnation(5));
         assert_eq!(changes, [SessionChange::Disconnected { cluster, incarnation }]);
         assert_eq!(unknown, ["b", "c"]);
         // The differences disappeared before the second check, so nothing is repaired.
-        let second = Suspects::find(&state, 1, &held(&[("a", 5), ("b", 5)]));
+        let second = SessionMismatches::find(&state, 1, &held(&[("a", 5), ("b", 5)]));
         assert_eq!(second.confirmed(&first), (Vec::new(), Vec::new()));
     }
 

@@ -24,7 +24,7 @@ impl RulesCache {
     /// Returns the rules document including each Application's last reported sync, for an agent that has no local
     /// state. Falls back to the plain document if that is too large.
     pub(super) fn recalling(&self, state: &State, cluster: &str) -> Option<RulesDocument> {
-        let document = self.common(state).recalling(state, cluster, calendar::moment(state));
+        let document = self.common(state).document_with_last_reports(state, cluster, calendar::moment(state));
         document.ok().or_else(|| self.document(state, cluster))
     }
 

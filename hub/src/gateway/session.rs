@@ -37,10 +37,10 @@ use windlass_transport::{
 
 use self::{admission::refused, blobs::BlobStream};
 use super::{
-    GOODBYE, Gateway, SessionCommand,
-    ask::Asker,
+    CLOSE_TIMEOUT, Gateway, SessionCommand,
+    ask::AgentClient,
     enrol::positive,
-    outbox::{RECEIPTS_BYTES_MAX, Verdict},
+    outbox::{CommitOutcome, RECEIPTS_BYTES_MAX},
     registry::Registration,
 };
 
@@ -76,9 +76,9 @@ struct Streams {
 }
 
 /// The outbox's result for a session's admission or status reports.
-enum Answer {
-    Admitted(Verdict),
-    Committed(ReceiptSeq, Verdict),
+enum OutboxResult {
+    Admitted(CommitOutcome),
+    Committed(ReceiptSeq, CommitOutcome),
 }
 
 struct Session {
@@ -95,13 +95,13 @@ struct Session {
     takes_dismissals: bool,
     connection: Connection,
     /// Whether the agent supports on-demand requests, such as for logs.
-    asks: bool,
+    supports_requests: bool,
     /// Whether the agent restricts on-demand requests to the resources that the Application's project permits.
     enforces_scope: bool,
     /// Whether the agent accepts a deleted Application's last assignment together with its tombstone.
     takes_ended: bool,
     /// The admission or commit that the outbox is processing for this session. There is at most one at a time.
-    waiting: Option<BoxFuture<'static, Answer>>,
+    waiting: Option<BoxFuture<'static, OutboxResult>>,
     /// Status reports that arrived during the current commit. They are committed together afterwards.
     gathered: Vec<(ReceiptSeq, Receipt)>,
     blobs: BlobStream,
@@ -144,7 +144,7 @@ pub(super) async fn serve(
         admitted: false,
         takes_dismissals: false,
         connection: connection.clone(),
-        asks: false,
+        supports_requests: false,
         enforces_scope: false,
         takes_ended: false,
         waiting: None,
@@ -160,15 +160,15 @@ pub(super) async fn serve(
     };
     let result = session.drive(&mut streams, &force).await;
     if let Some(frame) = result.as_ref().err().and_then(|error| session.last_frame(error)) {
-        let _ = tokio::time::timeout(GOODBYE, streams.control.send(&frame)).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, streams.control.send(&frame)).await;
     }
     let (admitted, incarnation) = (session.admitted, session.incarnation);
     drop(session);
-    if admitted && !gateway.registry.holds(cluster) {
+    if admitted && !gateway.registry.is_connected(cluster) {
         gateway.outbox.disconnected(cluster, incarnation);
     }
     let _ = streams.control.finish().await;
-    let _ = tokio::time::timeout(GOODBYE, streams.control.delivered()).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, streams.control.delivered()).await;
     result
 }
 
@@ -218,7 +218,7 @@ impl Session {
                 }
                 answer = answer(&mut self.waiting), if self.waiting.is_some() => {
                     self.waiting = None;
-                    self.answered(answer).await?;
+                    self.handle_outbox_result(answer).await?;
                     let gathered = std::mem::take(&mut self.gathered);
                     self.commit(gathered);
                 }
@@ -255,7 +255,7 @@ impl Session {
             self.send_time();
         }
         if self.rules_at <= now {
-            self.tell_rules(&self.gateway.replica.state());
+            self.send_rules(&self.gateway.replica.state());
         }
         if let Some((_, reason)) = self.leave.take_if(|(at, _)| *at <= now) {
             if !self.admitted {
@@ -274,15 +274,15 @@ impl Session {
                     bail!("{reason}");
                 }
             }
-            SessionCommand::Look => {
+            SessionCommand::StateChanged => {
                 self.ensure_current()?;
                 let state = self.gateway.replica.state();
                 if let Some(record) = state.cluster(&self.cluster) {
                     self.machine.handle_changed(state.meta().epoch, record.generation);
                 }
             }
-            SessionCommand::Trust => self.tell_trust(),
-            SessionCommand::Rules => self.tell_rules(&self.gateway.replica.state()),
+            SessionCommand::Trust => self.send_trust(),
+            SessionCommand::Rules => self.send_rules(&self.gateway.replica.state()),
             SessionCommand::Refresh { application, hard } => self.machine.handle_refresh(application, hard),
             SessionCommand::Leave { reason, after } => {
                 self.leave.get_or_insert_with(|| (Instant::now() + after, reason));
@@ -296,12 +296,12 @@ impl Session {
         self.machine.handle_time(self.gateway.replica.time_of_day());
     }
 
-    fn tell_trust(&mut self) {
+    fn send_trust(&mut self) {
         let (roots, hubs) = self.gateway.trusted(&self.gateway.replica.state());
         self.machine.handle_trust(&roots, &hubs);
     }
 
-    fn tell_rules(&mut self, state: &State) {
+    fn send_rules(&mut self, state: &State) {
         self.rules_at = Instant::now() + RULES_EVERY;
         self.machine.reconsider_withheld();
         if let Some(rules) = self.gateway.rules.document(state, &self.cluster) {
@@ -309,22 +309,26 @@ impl Session {
         }
     }
 
-    async fn answered(&mut self, answer: Answer) -> anyhow::Result<()> {
+    async fn handle_outbox_result(&mut self, answer: OutboxResult) -> anyhow::Result<()> {
         match answer {
-            Answer::Admitted(Verdict::Taken) => {
+            Answer::Admitted(Verdict::Committed) => {
                 self.admitted = true;
-                self.registration.answers(Asker::new(self.connection.clone(), self.asks, self.enforces_scope));
+                self.registration.set_agent_client(AgentClient::new(
+                    self.connection.clone(),
+                    self.supports_requests,
+                    self.enforces_scope,
+                ));
                 self.registration.admitted(self.incarnation);
                 self.machine.handle_admitted();
                 self.send_time();
-                self.tell_trust();
-                self.tell_rules(&self.gateway.replica.state());
+                self.send_trust();
+                self.send_rules(&self.gateway.replica.state());
                 // Pick up any changes since the session started.
-                self.command(SessionCommand::Look)
+                self.command(SessionCommand::StateChanged)
             }
             Answer::Admitted(Verdict::Refused(_)) => self.admissible().await,
             Answer::Admitted(Verdict::Unknown(reason)) => Err(refused(&reason)),
-            Answer::Committed(up_to, Verdict::Taken) => {
+            Answer::Committed(up_to, Verdict::Committed) => {
                 self.machine.handle_committed(up_to);
                 Ok(())
             }
@@ -343,10 +347,10 @@ impl Session {
                 HubAction::Control(message) => streams.control.send(&message).await?,
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
                 HubAction::Admit { incarnation, agreed } => {
-                    self.asks = agreed.knows(ask::CAPABILITY);
-                    self.enforces_scope = agreed.knows(ask::SCOPE_CAPABILITY);
-                    self.takes_ended = agreed.knows(ENDED_CAPABILITY);
-                    self.takes_dismissals = agreed.knows(DISMISSAL_CAPABILITY);
+                    self.supports_requests = agreed.has_capability(ask::CAPABILITY);
+                    self.enforces_scope = agreed.has_capability(ask::SCOPE_CAPABILITY);
+                    self.takes_ended = agreed.has_capability(ENDED_CAPABILITY);
+                    self.takes_dismissals = agreed.has_capability(DISMISSAL_CAPABILITY);
                     self.admit(incarnation).await?;
                 }
                 HubAction::Acknowledged { epoch, generation } => {
@@ -393,9 +397,9 @@ impl Session {
                 self.machine.handle_rules(&rules);
             }
         } else {
-            self.tell_rules(&state);
+            self.send_rules(&state);
         }
-        let delta = if self.takes_ended { desired::recalling } else { desired::delta };
+        let delta = if self.takes_ended { desired::delta_with_deletions } else { desired::delta };
         let mut parts = delta(&state, &self.cluster, epoch, generation);
         let newest = parts.last().map(|part| (part.epoch, part.to));
         if agent_upgrade::withhold(&state, &self.cluster, self.machine.missing_features(), &mut parts)
@@ -473,7 +477,7 @@ fn fitting(receipts: &[(ReceiptSeq, Receipt)]) -> usize {
     receipts.iter().take(RECEIPTS_MAX).take_while(fits).count().max(1)
 }
 
-async fn answer(waiting: &mut Option<BoxFuture<'static, Answer>>) -> Answer {
+async fn answer(waiting: &mut Option<BoxFuture<'static, OutboxResult>>) -> OutboxResult {
     match waiting {
         Some(waiting) => waiting.await,
         None => std::future::pending().await,

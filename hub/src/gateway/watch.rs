@@ -13,12 +13,12 @@ use windlass_protocol::message::GoAway;
 use super::{
     Gateway, SessionCommand,
     balance::Balance,
-    contact::{Contact, Turn},
-    review::{Suspects, stale_of_others},
+    contact::{ContactChange, LeaderContact},
+    review::{SessionMismatches, stale_of_others},
 };
 
 /// The interval at which the gateway checks its contact with the Raft leader.
-const LOOK: Duration = Duration::from_millis(250);
+const CONTACT_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which open sessions are compared with the state. A difference is repaired after two consecutive
 /// checks.
 const REVIEW: Duration = Duration::from_secs(5);
@@ -27,24 +27,24 @@ const REVIEW: Duration = Duration::from_secs(5);
 const FOLLOWER_LOST: Duration = Duration::from_secs(30);
 
 /// The state that the gateway's periodic checks keep between runs.
-struct Watch {
+struct PeriodicChecks {
     gateway: Gateway,
-    contact: Contact,
-    suspects: Suspects,
+    contact: LeaderContact,
+    suspects: SessionMismatches,
     balance: Balance,
     followers: BTreeMap<u64, (Option<u64>, Instant)>,
 }
 
 pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
     let now = Instant::now();
-    let mut watch = Watch {
+    let mut watch = PeriodicChecks {
         gateway,
-        contact: Contact::new(now),
-        suspects: Suspects::default(),
+        contact: LeaderContact::new(now),
+        suspects: SessionMismatches::default(),
         balance: Balance::default(),
         followers: BTreeMap::new(),
     };
-    let mut look = interval(LOOK);
+    let mut look = interval(CONTACT_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Delay the first checks, so that a starting hub can catch up and its agents can reconnect.
     let (mut review, mut balance) = (now + REVIEW, now + Duration::from_secs(1));
@@ -66,11 +66,11 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
     }
 }
 
-impl Watch {
+impl PeriodicChecks {
     async fn contact(&mut self) {
         // A hub without the current operator key cannot decrypt manifests, so treat it as having no leader.
-        let age = self.gateway.replica.raft().leader_contact().await.filter(|_| self.gateway.bundles.holds_key());
-        match self.contact.look(Instant::now(), age) {
+        let age = self.gateway.replica.raft().leader_contact().await.filter(|_| self.gateway.bundles.has_current_key());
+        match self.contact.update(Instant::now(), age) {
             None => {}
             Some(Turn::Found) => {
                 tracing::info!("this hub has regained contact with the leader and accepts agents again");
@@ -102,7 +102,7 @@ impl Watch {
                 *count += 1;
             }
         }
-        let leaving = self.balance.turn(Instant::now(), self.gateway.node, &sessions);
+        let leaving = self.balance.agents_to_move(Instant::now(), self.gateway.node, &sessions);
         if leaving > 0 {
             let total: usize = sessions.values().sum();
             tracing::debug!(leaving, total, "moving agents to other hubs to balance the load");
@@ -113,7 +113,7 @@ impl Watch {
     async fn review(&mut self) {
         let suspects = {
             let state = self.gateway.replica.state();
-            Suspects::find(&state, self.gateway.node, &self.gateway.registry.held())
+            SessionMismatches::find(&state, self.gateway.node, &self.gateway.registry.admitted_sessions())
         };
         let (changes, unknown) = suspects.confirmed(&self.suspects);
         self.suspects = suspects;
@@ -134,7 +134,7 @@ impl Watch {
 
     /// On the leader, records the agents of unreachable follower hubs as disconnected.
     async fn followers(&mut self) {
-        if !self.gateway.replica.leads() {
+        if !self.gateway.replica.is_leader() {
             self.followers.clear();
             return;
         }

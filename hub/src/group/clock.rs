@@ -14,7 +14,7 @@ use windlass_protocol::time::Millis;
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// Publishes this hub's time until shutdown, and logs an error if it differs too much from the other hubs.
-pub async fn tell_clock(replica: Replica, shutdown: CancellationToken) {
+pub async fn publish_clock(replica: Replica, shutdown: CancellationToken) {
     let node = replica.raft().identity().node;
     let mut is_wrong = false;
     // The first tick is immediate, because the recorded time is stale after the hubs were down.
@@ -29,7 +29,7 @@ pub async fn tell_clock(replica: Replica, shutdown: CancellationToken) {
         if command.since_version() > state.meta().version {
             continue;
         }
-        if !state.has_heard(node, now) {
+        if !state.is_clock_current(node, now) {
             let told = tokio::select! {
                 () = shutdown.cancelled() => return,
                 told = replica.propose("hub", "clock", Vec::new(), command) => told,

@@ -19,7 +19,7 @@ const ATTEMPTS_MAX: usize = 5;
 ///
 /// Returns a message if this hub has diverged, in which case the caller must stop it. Returns `None` at shutdown.
 pub async fn compare(replica: Replica, shutdown: CancellationToken) -> Option<String> {
-    let mut picked = replica.live().picked();
+    let mut picked = replica.live().states_to_hash();
     let mut effects = replica.live().effects();
     loop {
         tokio::select! {
@@ -28,7 +28,7 @@ pub async fn compare(replica: Replica, shutdown: CancellationToken) -> Option<St
                 if changed.is_err() {
                     return None;
                 }
-                if let Some(state) = replica.live().take_picked() {
+                if let Some(state) = replica.live().take_state_to_hash() {
                     state_hash(&replica, state).await;
                 }
             }

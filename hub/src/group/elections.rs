@@ -8,18 +8,18 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_state::replica::Replica;
 
 /// The number of elections within [`WINDOW`] that triggers a warning.
-const MANY: usize = 4;
+const WARNING_THRESHOLD: usize = 4;
 const WINDOW: Duration = Duration::from_secs(60);
 /// The minimum interval between two warnings.
-const QUIET: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Logs a warning whenever leader elections are too frequent, until shutdown.
 pub async fn watch_elections(replica: Replica, heartbeat: Duration, shutdown: CancellationToken) {
     let mut status = replica.raft().status();
-    let mut unrest = Unrest::new(status.borrow_and_update().term);
+    let mut unrest = RecentElections::new(status.borrow_and_update().term);
     while let Some(Ok(())) = shutdown.run_until_cancelled(status.changed()).await {
         let term = status.borrow_and_update().term;
-        if unrest.is_notable(term) {
+        if unrest.should_warn(term) {
             tracing::warn!(
                 elections = unrest.elections.len(),
                 seconds = WINDOW.as_secs(),
@@ -32,26 +32,27 @@ pub async fn watch_elections(replica: Replica, heartbeat: Duration, shutdown: Ca
 }
 
 /// The times of recent leader elections and of the last warning about them.
-struct Unrest {
+struct RecentElections {
     term: u64,
     elections: VecDeque<Instant>,
     warned: Option<Instant>,
 }
 
-impl Unrest {
+impl RecentElections {
     const fn new(term: u64) -> Self {
         Self { term, elections: VecDeque::new(), warned: None }
     }
 
     /// Records the current Raft term, and returns whether a warning about frequent elections is due.
-    fn is_notable(&mut self, term: u64) -> bool {
+    fn should_warn(&mut self, term: u64) -> bool {
         if std::mem::replace(&mut self.term, term) == term {
             return false;
         }
         let now = Instant::now();
         self.elections.push_back(now);
         self.elections.retain(|at| now - *at < WINDOW);
-        let is_due = self.elections.len() >= MANY && self.warned.is_none_or(|warned| now - warned >= QUIET);
+        let is_due = self.elections.len() >= WARNING_THRESHOLD
+            && self.warned.is_none_or(|warned| now - warned >= WARNING_INTERVAL);
         if is_due {
             self.warned = Some(now);
         }
@@ -65,7 +66,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_frequent_elections_cause_a_warning() {
-        let mut unrest = Unrest::new(1);
+        let mut unrest = RecentElections::new(1);
         let mut term = 1;
         // Each case is the seconds between elections, the number of elections and the expected warnings.
         for (pause, count, expect) in [(30, 20, 0), (5, 20, 1), (600, 1, 0), (5, 4, 1)] {
@@ -73,8 +74,8 @@ mod tests {
             for _ in 0..count {
                 tokio::time::advance(Duration::from_secs(pause)).await;
                 term += 1;
-                warnings += usize::from(unrest.is_notable(term));
-                assert!(!unrest.is_notable(term), "an unchanged term is not an election");
+                warnings += usize::from(unrest.should_warn(term));
+                assert!(!unrest.should_warn(term), "an unchanged term is not an election");
             }
             assert_eq!(warnings, expect, "each {pause} s");
         }

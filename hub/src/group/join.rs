@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use windlass_hub_core::{Command, command::HubAnnouncement, wording};
 use windlass_hub_state::{
     membership::{parse_token, token_hash},
-    peer_requests::{JoinAnswer, JoinRequest, decode, encode},
+    peer_requests::{JoinRequest, JoinResponse, decode, encode},
     replica::{CommandError, Replica},
     sealing::{Sealer, names},
     trust::{SigningRoot, Trust, operator_key},
@@ -35,14 +35,14 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// The handler for join requests from new hubs.
 #[derive(Debug)]
-pub struct Joins {
+pub struct JoinHandler {
     /// Decrypts the root CA key, which signs the new hub's issuing certificate.
     pub sealer: Arc<Sealer>,
 }
 
-impl Joins {
+impl JoinHandler {
     /// Handles a join request. The request is untrusted, because the new hub has no certificate yet.
-    pub async fn answer(&self, replica: &Replica, remote: SocketAddr, request: &[u8]) -> JoinAnswer {
+    pub async fn answer(&self, replica: &Replica, remote: SocketAddr, request: &[u8]) -> JoinResponse {
         let answer = match decode::<JoinRequest>(request) {
             Ok(request) => self.admit(replica, remote, request).await,
             Err(_) => {
@@ -56,7 +56,7 @@ impl Joins {
         answer
     }
 
-    async fn admit(&self, replica: &Replica, remote: SocketAddr, request: JoinRequest) -> JoinAnswer {
+    async fn admit(&self, replica: &Replica, remote: SocketAddr, request: JoinRequest) -> JoinResponse {
         let JoinRequest::V1 { token, signing_request, store, hub, operator_key } = request;
         let ours = match self.sealer.key_id() {
             Ok(ours) => ours.to_string(),
@@ -73,7 +73,7 @@ impl Joins {
             Err(error) => return refused(format!("invalid certificate signing request: {error}")),
         };
         let command = Command::AdmitHub { hash: token_hash(&token), key: Digest(key.digest()), store, hub };
-        let reply = match replica.propose_for_stranger("hub:unknown", &remote.to_string(), command).await {
+        let reply = match replica.propose_unauthenticated("hub:unknown", &remote.to_string(), command).await {
             Ok(reply) => reply,
             Err(CommandError::Rejected(rejection)) => {
                 return refused(wording::translate(&rejection.to_string()).into_owned());
@@ -91,7 +91,7 @@ impl Joins {
         replica: &Replica,
         key: &SubjectKey,
         admitted: Option<(String, String)>,
-    ) -> anyhow::Result<JoinAnswer> {
+    ) -> anyhow::Result<JoinResponse> {
         let (node, cluster) = admitted.context("internal error: the join result has no node ID")?;
         let node: u64 = node.parse().context("internal error: the join result has an invalid node ID")?;
         let cluster: StoreId =
@@ -136,11 +136,11 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
         token,
         signing_request: key.signing_request()?,
         store: *store.as_bytes(),
-        hub: named(hub)?,
-        operator_key: names(&sealer.held()),
+        hub: with_default_name(hub)?,
+        operator_key: names(&sealer.keys_in_file()),
     };
     let request = encode(&request).map_err(anyhow::Error::msg)?;
-    let answer = ask(address, pin, request, patience).await?;
+    let answer = request_join(address, pin, request, patience).await?;
     let JoinAnswer::V1 { node, cluster, trust_domain, issuer, roots } = answer else {
         bail!("the hub at {address} rejected the join request without giving a reason");
     };
@@ -156,7 +156,7 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
 }
 
 /// Gives the hub a random display name such as `hub-3fa91c` if none is configured.
-fn named(hub: HubAnnouncement) -> anyhow::Result<HubAnnouncement> {
+fn with_default_name(hub: HubAnnouncement) -> anyhow::Result<HubAnnouncement> {
     if !hub.name.is_empty() {
         return Ok(hub);
     }
@@ -173,11 +173,16 @@ async fn create(folder: &Path, identity: Identity) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn ask(address: &str, pin: RootPin, request: Vec<u8>, patience: Duration) -> anyhow::Result<JoinAnswer> {
+async fn request_join(
+    address: &str,
+    pin: RootPin,
+    request: Vec<u8>,
+    patience: Duration,
+) -> anyhow::Result<JoinResponse> {
     let deadline = Instant::now() + patience;
     loop {
         let failure = match join_call(address, pin, request.clone().into()).await {
-            Ok(answer) => match decode::<JoinAnswer>(&answer).map_err(anyhow::Error::msg)? {
+            Ok(answer) => match decode::<JoinResponse>(&answer).map_err(anyhow::Error::msg)? {
                 JoinAnswer::Refused { reason, later: true } => anyhow::anyhow!(reason),
                 JoinAnswer::Refused { reason, later: false } => {
                     bail!("the hub at {address} rejected the join request: {reason}")
@@ -209,6 +214,6 @@ fn is_final(failure: &anyhow::Error) -> bool {
     matches!(dial, Some(DialError::Handshake { source: Closed::Untrusted { .. }, .. }))
 }
 
-fn refused(reason: String) -> JoinAnswer {
+fn refused(reason: String) -> JoinResponse {
     JoinAnswer::Refused { reason, later: false }
 }

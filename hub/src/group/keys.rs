@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
     Command,
-    command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX, Resealed},
+    command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX, ReencryptedSecret},
     state::{HeldKeys, KeyId},
 };
 use windlass_hub_state::{
@@ -57,7 +57,7 @@ struct Renewal {
 pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
     let (mut renewal, mut told) = (None, String::new());
     loop {
-        let looked = shutdown.run_until_cancelled(keeper.look(&mut renewal)).await;
+        let looked = shutdown.run_until_cancelled(keeper.reconcile(&mut renewal)).await;
         let Some(looked) = looked else { return };
         let problem = looked.err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !problem.is_empty() && problem != told {
@@ -71,10 +71,10 @@ pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
 }
 
 impl KeyKeeper {
-    async fn look(&self, renewal: &mut Option<Renewal>) -> anyhow::Result<()> {
+    async fn reconcile(&self, renewal: &mut Option<Renewal>) -> anyhow::Result<()> {
         self.sealer.refresh(&self.file);
         let followed = self.follow(renewal).await;
-        self.tell().await?;
+        self.publish_keys().await?;
         followed?;
         self.sealer.require_in_file().with_context(|| self.file.display().to_string())
     }
@@ -83,11 +83,11 @@ impl KeyKeeper {
         let key = match self.sealer.key_id() {
             Ok(key) => key,
             Err(error) => {
-                self.let_another_lead().await;
+                self.transfer_leadership().await;
                 return Err(error.into());
             }
         };
-        if self.replica.leads() {
+        if self.replica.is_leader() {
             self.reseal_secrets(key).await?;
         }
         if self.trust.sealed_with()? == key {
@@ -99,9 +99,9 @@ impl KeyKeeper {
 
     /// Transfers leadership to a hub that has the current operator key. Without it, this hub cannot decrypt repository
     /// credentials and so cannot plan.
-    async fn let_another_lead(&self) {
+    async fn transfer_leadership(&self) {
         let state = self.replica.state();
-        let Some(key) = state.group_key().filter(|_| self.replica.leads()) else { return };
+        let Some(key) = state.group_key().filter(|_| self.replica.is_leader()) else { return };
         let voters = self.replica.raft().status().borrow().voters.clone();
         let holds = |node: &u64| state.held_keys(*node).is_some_and(|keys| keys.held.contains(&key.id));
         for node in voters.into_keys().filter(holds) {
@@ -128,12 +128,12 @@ impl KeyKeeper {
             }
             bytes += resealed.len();
             let (key, uid, revision) = (name.clone(), record.uid.clone(), record.revision);
-            secrets.push(Resealed { key, uid, revision, sealed: resealed });
+            secrets.push(ReencryptedSecret { key, uid, revision, sealed: resealed });
         }
         self.propose_secrets(secrets).await
     }
 
-    async fn propose_secrets(&self, secrets: Vec<Resealed>) -> anyhow::Result<()> {
+    async fn propose_secrets(&self, secrets: Vec<ReencryptedSecret>) -> anyhow::Result<()> {
         if secrets.is_empty() {
             return Ok(());
         }
@@ -169,9 +169,9 @@ impl KeyKeeper {
     }
 
     /// Records in the replicated state which operator keys this hub has, if the record is out of date.
-    async fn tell(&self) -> anyhow::Result<()> {
+    async fn publish_keys(&self) -> anyhow::Result<()> {
         let (state, node) = (self.replica.state(), self.replica.raft().identity().node);
-        let keys = HeldKeys { held: self.sealer.held(), disk: self.trust.sealed_with()? };
+        let keys = HeldKeys { held: self.sealer.keys_in_file(), disk: self.trust.sealed_with()? };
         let is_known = state.held_keys(node) == Some(&keys) || state.hub(node).is_none_or(|hub| hub.removed);
         let command = Command::HoldKeys { node, keys };
         let has_leader = self.replica.raft().status().borrow().leader.is_some();

@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// One change that brings Raft's membership or the state version in line with the hubs in the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Step {
+enum MembershipChange {
     /// Raise the state version, because all hubs support it.
     Raise(u32),
     /// Remove a deleted hub from Raft.
@@ -33,7 +33,7 @@ enum Step {
     Promote(u64),
 }
 
-impl std::fmt::Display for Step {
+impl std::fmt::Display for MembershipChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Raise(version) => write!(f, "raise the state version to {version}"),
@@ -56,7 +56,7 @@ pub async fn follow(replica: Replica, bundles: Bundles, shutdown: CancellationTo
             changed = status.wait_for(|status| status.role == Role::Leader) => if changed.is_err() { return },
             () = tokio::time::sleep(PERIOD) => {}
         }
-        while replica.leads() {
+        while replica.is_leader() {
             let (state, status) = (replica.state(), replica.raft().status().borrow().clone());
             let Some(step) = next_step(&state, &status) else { break };
             if let Err(reason) = take(&replica, &bundles, step.clone(), &status).await {
@@ -83,7 +83,7 @@ async fn hubs_changed(effects: &mut tokio::sync::broadcast::Receiver<Arc<Vec<Eff
     }
 }
 
-fn next_step(state: &State, status: &Status) -> Option<Step> {
+fn next_step(state: &State, status: &Status) -> Option<MembershipChange> {
     if let Some(version) = state.next_version() {
         return Some(Step::Raise(version));
     }
@@ -113,16 +113,16 @@ fn peer(hub: &HubRecord) -> Peer {
     Peer { name: hub.name.clone(), address: hub.address.clone() }
 }
 
-async fn take(replica: &Replica, bundles: &Bundles, step: Step, status: &Status) -> Result<(), String> {
+async fn take(replica: &Replica, bundles: &Bundles, step: MembershipChange, status: &Status) -> Result<(), String> {
     let raft = replica.raft();
     let changed = match step {
         Step::Raise(version) => {
             let raised = replica.propose("hub", "members", Vec::new(), Command::RaiseVersion { version }).await;
             return raised.map(drop).map_err(|error| error.to_string());
         }
-        Step::Expel(node) => raft.expel(node).await,
+        Step::Expel(node) => raft.remove_member(node).await,
         Step::Learn(node, peer) => raft.add_learner(node, peer).await,
-        Step::Relocate(node, peer) => raft.relocate(node, peer).await,
+        Step::Relocate(node, peer) => raft.update_member(node, peer).await,
         Step::Promote(node) => {
             let learner = status_of(replica, node).await.ok_or("the learner did not respond")?;
             if learner.applied < status.applied.map(|index| index.saturating_sub(LAG_MAX)) {
@@ -158,7 +158,7 @@ mod tests {
         }
     }
 
-    fn check(hubs: &[(u64, bool)], status: &Status, expect: Option<Step>) {
+    fn check(hubs: &[(u64, bool)], status: &Status, expect: Option<MembershipChange>) {
         let mut state = super::super::tests::state_of(hubs);
         assert_eq!(next_step(&state, status), expect, "{hubs:?} {status:?}");
         state = State::default();

@@ -5,11 +5,11 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
 use tokio::io::AsyncRead;
-use windlass_hub_planner::polls::{Polls, Unheard};
+use windlass_hub_planner::polls::{Polls, WebhookNotDelivered};
 use windlass_hub_state::{
     blobs::Bundles,
     membership::{own_status, yield_leadership},
-    peer_requests::{Ask, Told, decode_ask, encode},
+    peer_requests::{PeerRequest, PeerResponse, decode_request, encode},
     replica::Replica,
 };
 use windlass_raft::{
@@ -17,14 +17,14 @@ use windlass_raft::{
     peers::{CallKind, PeerService},
 };
 
-use super::join::Joins;
-use crate::gateway::{Questions, Registry};
+use super::join::JoinHandler;
+use crate::gateway::{AgentRequests, Registry};
 
 /// The server side of the protocol between hubs.
 #[derive(Debug)]
 pub struct GroupService {
     pub replica: Replica,
-    pub joins: Joins,
+    pub joins: JoinHandler,
     /// The agent sessions on this hub, whose count is included in status responses.
     pub registry: Arc<Registry>,
     pub bundles: Bundles,
@@ -33,7 +33,7 @@ pub struct GroupService {
 }
 
 impl GroupService {
-    async fn told(&self, ask: Ask) -> Told {
+    async fn handle_request(&self, ask: PeerRequest) -> PeerResponse {
         let raft = self.replica.raft();
         match ask {
             Ask::Propose(envelope) => match raft.propose(envelope).await {
@@ -60,9 +60,9 @@ impl GroupService {
                 Err(reason) => Told::Failed(reason),
             },
             Ask::Status => Told::Status(own_status(&self.replica, self.registry.count())),
-            Ask::Announce(event) => match self.polls.hasten(&self.replica, event).await {
+            Ask::Announce(event) => match self.polls.poll_now(&self.replica, event).await {
                 Ok(_) => Told::Done,
-                Err(Unheard) => Told::NotLeader,
+                Err(WebhookNotDelivered) => Told::NotLeader,
             },
         }
     }
@@ -74,8 +74,8 @@ impl PeerService for GroupService {
             match kind {
                 CallKind::Raft => self.replica.raft().serve(from, &request).await.map_err(|error| error.to_string()),
                 CallKind::Service => {
-                    let ask = decode_ask(&request)?;
-                    Ok(encode(&self.told(ask).await)?.into())
+                    let ask = decode_request(&request)?;
+                    Ok(encode(&self.handle_request(ask).await)?.into())
                 }
                 CallKind::Bulk => self.bundles.serve_peer(from, request).await,
             }
@@ -95,7 +95,7 @@ impl PeerService for GroupService {
     }
 
     fn stream(&self, request: Bytes) -> BoxFuture<'_, Result<BoxStream<'static, Bytes>, String>> {
-        let questions = Questions::new(self.replica.clone(), Arc::clone(&self.registry));
+        let questions = AgentRequests::new(self.replica.clone(), Arc::clone(&self.registry));
         Box::pin(async move { questions.serve_peer(request).await })
     }
 

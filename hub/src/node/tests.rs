@@ -15,7 +15,7 @@ use windlass_protocol::resource::Kind;
 use windlass_source::{CommitId, Repository};
 
 use self::{
-    forge::{Forge, PULLS},
+    forge::{FakeProvider, PULLS},
     work::Work,
 };
 use crate::{
@@ -108,7 +108,7 @@ fn applications(state: &State) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applications_follow_pull_requests_and_survive_a_provider_error() {
-    let forge = Forge::start().await;
+    let forge = FakeProvider::start().await;
     forge.pulls(&[1, 2]);
     let hub = Hub::start().await;
     let github = json!({"owner": "acme", "repo": "shop", "api": format!("http://{}", forge.address)});

@@ -6,7 +6,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`group`] | Access to the other hubs, and the majority rule |
-//! | `spread` | Replicates blobs to a majority before their digest is proposed ([`Bundles::secure`]) |
+//! | `spread` | Replicates blobs to a majority before their digest is proposed ([`Bundles::replicate`]) |
 //! | `fetch`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
 //! | `read` | Reads for agents and the API, fetching missing blobs on demand |
 //! | `kept` | Protects replicated blobs from garbage collection until they are referenced |
@@ -52,16 +52,16 @@ use windlass_protocol::{
     session::BLOB_BYTES_MAX,
 };
 use windlass_raft::NodeId;
-use windlass_store::blobs::{BlobDigest, BlobError, BlobLease, BlobStore, Collected};
+use windlass_store::blobs::{BlobDigest, BlobError, BlobLease, BlobStore, CollectionStats};
 
-use self::{group::Group, kept::Kept, spread::Waiting, write::Writing};
+use self::{group::Group, kept::TemporaryLeases, spread::ReplicationQueue, write::WriteQueue};
 use crate::sealing::{SealError, Sealer};
 
 pub use self::{
     contents::Contents,
-    group::{BlobGroup, Hubs, NoQuorum, Referenced},
-    repair::{Completeness, Repaired},
-    write::Encoded,
+    group::{BlobGroup, Hubs, NoQuorum, ReferencedBlobs},
+    repair::{Completeness, RepairResult},
+    write::EncodedBundle,
 };
 
 /// Maximum number of decoded bundle indexes (lists of manifests) in the cache.
@@ -75,7 +75,7 @@ pub struct Bundles {
     sealer: Arc<Sealer>,
     indexes: Arc<Mutex<BTreeMap<Digest, Arc<Vec<ResourceRef>>>>>,
     limits: BundleLimits,
-    shared: Arc<Shared>,
+    shared: Arc<SharedBundleState>,
 }
 
 /// Maximum number of bundles that are parsed concurrently. Each can have 64 MiB of manifests and needs several times
@@ -99,23 +99,23 @@ impl Default for Timing {
 }
 
 /// The state shared by all clones of [`Bundles`].
-struct Shared {
+struct SharedBundleState {
     timing: Timing,
     group: OnceLock<Group>,
-    kept: Mutex<Kept>,
-    waiting: Mutex<Waiting>,
-    writing: Mutex<Writing>,
+    kept: Mutex<TemporaryLeases>,
+    waiting: Mutex<ReplicationQueue>,
+    writing: Mutex<WriteQueue>,
     /// Remaining capacity of the write queue, with one permit per byte.
     write_room: Arc<Semaphore>,
     /// Limits how many bundles are parsed concurrently.
     parsers: Arc<Semaphore>,
-    behind: Arc<Semaphore>,
+    background_rounds: Arc<Semaphore>,
     fetches: Semaphore,
     /// Bundles whose index and manifests are all known to be on this disk. It is cleared when a damaged blob is found.
-    whole: Mutex<BTreeSet<Digest>>,
+    complete_bundles: Mutex<BTreeSet<Digest>>,
     /// Referenced blobs that no hub had during the last repair.
     lost: Mutex<BTreeSet<Digest>>,
-    wanted: Notify,
+    repair_needed: Notify,
 }
 
 /// Size limits for a bundle, the rendered manifests of one Application.
@@ -161,7 +161,7 @@ impl Bundles {
     }
 
     fn timed(blobs: BlobStore, sealer: Arc<Sealer>, limits: BundleLimits, timing: Timing) -> Self {
-        let shared = Shared {
+        let shared = SharedBundleState {
             timing,
             group: OnceLock::new(),
             kept: Mutex::default(),
@@ -169,11 +169,11 @@ impl Bundles {
             writing: Mutex::default(),
             write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
             parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
-            behind: spread::behind(),
-            fetches: fetch::places(),
-            whole: Mutex::default(),
+            background_rounds: spread::background_semaphore(),
+            fetches: fetch::fetch_semaphore(),
+            complete_bundles: Mutex::default(),
             lost: Mutex::default(),
-            wanted: Notify::new(),
+            repair_needed: Notify::new(),
         };
         Self { blobs, sealer, indexes: Arc::default(), limits, shared: Arc::new(shared) }
     }
@@ -189,12 +189,12 @@ impl Bundles {
     /// Stores manifests as a bundle on this hub, and returns the bundle's digest and a lease. Blocks on disk IO;
     /// [`Bundles::save`] is faster for many bundles.
     ///
-    /// Pass the lease to [`Bundles::secure`] before proposing the digest, and keep it until the proposal is committed.
+    /// Pass the lease to [`Bundles::replicate`] before proposing the digest, and keep it until the proposal is committed.
     ///
     /// # Errors
     /// Returns [`BundleError`] if a size limit is exceeded or the store fails.
     pub fn put(&self, manifests: &[Value]) -> Result<(Digest, BlobLease), BundleError> {
-        let Encoded { digest, blobs } = self.encode(manifests)?;
+        let EncodedBundle { digest, blobs } = self.encode(manifests)?;
         Ok((digest, self.blobs.put_batch(blobs)?))
     }
 
@@ -202,7 +202,7 @@ impl Bundles {
     ///
     /// # Errors
     /// Returns [`BundleError`] if a size limit is exceeded or a Secret cannot be encrypted.
-    pub fn encode(&self, manifests: &[Value]) -> Result<Encoded, BundleError> {
+    pub fn encode(&self, manifests: &[Value]) -> Result<EncodedBundle, BundleError> {
         let limits = self.limits;
         if manifests.len() > limits.resources {
             let (what, size) = ("the number of resources".to_owned(), manifests.len());
@@ -237,7 +237,7 @@ impl Bundles {
             .map_err(|error| BundleError::Content { digest: Digest([0; 32]), message: error.to_string() })?;
         let digest = Digest::of(&index);
         batch.push((BlobDigest(digest.0), Bytes::from(index)));
-        Ok(Encoded { digest, blobs: batch })
+        Ok(EncodedBundle { digest, blobs: batch })
     }
 
     /// Protects a bundle's index and manifests from garbage collection. Returns `None` if any of them is missing on
@@ -260,8 +260,9 @@ impl Bundles {
     /// # Errors
     /// Returns [`BundleError`] if the store fails or too few hubs respond.
     pub async fn put_detail(&self, digest: Digest, content: Vec<u8>) -> Result<BlobLease, BundleError> {
-        let stored = self.save(Encoded { digest, blobs: vec![(BlobDigest(digest.0), Bytes::from(content))] }).await?;
-        self.secure([&stored]).await?;
+        let stored =
+            self.save(EncodedBundle { digest, blobs: vec![(BlobDigest(digest.0), Bytes::from(content))] }).await?;
+        self.replicate([&stored]).await?;
         Ok(stored)
     }
 
@@ -269,21 +270,25 @@ impl Bundles {
     ///
     /// # Errors
     /// Returns [`BundleError`] if the store fails. A failure never loses a blob that is still needed.
-    pub fn collect(&self, state: &State) -> Result<Collected, BundleError> {
+    pub fn collect(&self, state: &State) -> Result<CollectionStats, BundleError> {
         self.expire_kept();
-        let Referenced { bundles, details, .. } = Referenced::of(state);
+        let ReferencedBlobs { bundles, details, .. } = ReferencedBlobs::of(state);
         let mut keep: BTreeSet<Digest> = bundles.union(&details).copied().collect();
         for bundle in &bundles {
             let Some(resources) = self.index(bundle)? else {
                 // Without the index, this bundle's manifests cannot be distinguished from garbage.
                 tracing::info!(%bundle, "skipping blob garbage collection until a missing manifest index has been fetched from \
                      another hub");
-                self.shared.wanted.notify_one();
-                return Ok(Collected::default());
+                self.shared.repair_needed.notify_one();
+                return Ok(CollectionStats::default());
             };
             keep.extend(resources.iter().map(|resource| resource.digest));
         }
-        self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).retain(|digest| bundles.contains(digest));
+        self.shared
+            .complete_bundles
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|digest| bundles.contains(digest));
         self.indexes.lock().unwrap_or_else(PoisonError::into_inner).retain(|digest, _| keep.contains(digest));
         Ok(self.blobs.collect(&|digest| keep.contains(&Digest(digest.0)))?)
     }
@@ -297,8 +302,8 @@ impl Bundles {
         match self.blobs.get(digest) {
             Err(error @ BlobError::Damaged { .. }) => {
                 tracing::error!(%error, "found a damaged blob on disk");
-                self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).clear();
-                self.shared.wanted.notify_one();
+                self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner).clear();
+                self.shared.repair_needed.notify_one();
                 Ok(None)
             }
             read => Ok(read?),
@@ -330,7 +335,7 @@ impl Bundles {
     }
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for SharedBundleState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared").field("kept", &self.kept).finish_non_exhaustive()
     }

@@ -15,7 +15,7 @@ use crate::replica::wall_clock;
 
 /// A [`Calendar`] that evaluates schedules as Argo CD does: five cron fields and an IANA time zone name.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Almanac;
+pub struct CronCalendar;
 
 /// Returns the current time together with the calendar, for evaluating sync windows.
 pub fn moment(state: &State) -> Moment<'static> {
@@ -23,10 +23,10 @@ pub fn moment(state: &State) -> Moment<'static> {
 }
 
 pub const fn at(now: Millis) -> Moment<'static> {
-    Moment { calendar: &Almanac, now }
+    Moment { calendar: &CronCalendar, now }
 }
 
-impl Almanac {
+impl CronCalendar {
     fn find(window: &SyncWindow, from: Millis, direction: Direction) -> Result<Option<Millis>, String> {
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
         let cron: Cron = parser.parse(&window.schedule).map_err(|error| format!("its schedule: {error}"))?;
@@ -45,7 +45,7 @@ impl Almanac {
     }
 }
 
-impl Calendar for Almanac {
+impl Calendar for CronCalendar {
     fn next(&self, window: &SyncWindow, after: Millis) -> Result<Option<Millis>, String> {
         Self::find(window, after, Direction::Forward)
     }
@@ -64,7 +64,7 @@ mod tests {
         let next = |schedule: &str, zone: &str, after: &str| {
             let (schedule, time_zone) = (schedule.to_owned(), zone.to_owned());
             let window = SyncWindow { schedule, time_zone, ..SyncWindow::default() };
-            let found = Almanac.next(&window, Millis::parse_rfc3339(after).unwrap())?;
+            let found = CronCalendar.next(&window, Millis::parse_rfc3339(after).unwrap())?;
             Ok::<_, String>(found.map(|at| at.rfc3339()).unwrap_or_default())
         };
         for (schedule, zone, after, expected) in [

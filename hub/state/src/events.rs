@@ -87,7 +87,7 @@ mod tests {
 
     fn change(revision: u64, bytes: usize) -> Change {
         let record = ObjectRecord {
-            known: windlass_hub_core::state::Known::default(),
+            known: windlass_hub_core::state::ParsedFields::default(),
             uid: String::new(),
             revision: StateRevision(revision),
             generation: 1,

@@ -90,13 +90,13 @@ impl LiveState {
     }
 
     /// Returns a receiver that is notified whenever a state is selected for the hash comparison between hubs.
-    pub fn picked(&self) -> watch::Receiver<Option<Arc<State>>> {
+    pub fn states_to_hash(&self) -> watch::Receiver<Option<Arc<State>>> {
         self.picked.subscribe()
     }
 
     /// Removes and returns the state that was last selected for hashing. Removing it frees memory, because an old state
     /// retains the old version of every object that has changed since.
-    pub fn take_picked(&self) -> Option<Arc<State>> {
+    pub fn take_state_to_hash(&self) -> Option<Arc<State>> {
         let mut taken = None;
         self.picked.send_if_modified(|picked| {
             taken = picked.take();
@@ -175,7 +175,7 @@ impl Replicated for LiveState {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        picture(self.state())
+        snapshot_source(self.state())
     }
 
     fn restore(&self, input: &mut dyn Read) -> Result<(), RestoreError> {
@@ -222,13 +222,13 @@ pub(crate) fn decode_reply(bytes: &[u8]) -> Result<Result<Reply, Rejection>, Str
 }
 
 /// Wraps `state` so that it can be written as a Raft snapshot.
-pub fn picture(state: Arc<State>) -> Box<dyn SnapshotSource> {
-    Box::new(Picture(state))
+pub fn snapshot_source(state: Arc<State>) -> Box<dyn SnapshotSource> {
+    Box::new(StateSnapshot(state))
 }
 
-struct Picture(Arc<State>);
+struct StateSnapshot(Arc<State>);
 
-impl SnapshotSource for Picture {
+impl SnapshotSource for StateSnapshot {
     fn write(self: Box<Self>, out: &mut dyn Write) -> std::io::Result<()> {
         snapshot::write::<WriteError>(&self.0, |record| {
             let length = u32::try_from(record.len()).map_err(std::io::Error::other)?;

@@ -9,7 +9,7 @@ use windlass_raft::Role;
 use windlass_transport::identity::RootPin;
 
 use crate::{
-    peer_requests::{Ask, MemberStatus, Told, ask},
+    peer_requests::{MemberStatus, PeerRequest, PeerResponse, send_request},
     replica::{CommandError, Replica},
 };
 
@@ -45,7 +45,7 @@ pub fn own_status(replica: &Replica, sessions: usize) -> MemberStatus {
 
 /// Queries the status of the hub `node`. Returns `None` if the request fails.
 pub async fn status_of(replica: &Replica, node: u64) -> Option<MemberStatus> {
-    match ask(replica.peers()?, node, &Ask::Status, STATUS_TIME_MAX).await {
+    match send_request(replica.peers()?, node, &Ask::Status, STATUS_TIME_MAX).await {
         Ok(Told::Status(status)) => Some(status),
         _ => None,
     }
@@ -67,7 +67,7 @@ pub fn transfer(replica: &Replica, to: Option<u64>) -> BoxFuture<'_, Result<(), 
             return Ok(());
         }
         let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
-        match ask(peers, leader, &Ask::Yield { to }, YIELD_TIME_MAX).await {
+        match send_request(peers, leader, &Ask::Yield { to }, YIELD_TIME_MAX).await {
             Ok(Told::Done) => Ok(()),
             Ok(Told::Failed(reason)) => Err(reason),
             Ok(_) => Err("cannot transfer leadership: the leader sent an unexpected response".to_owned()),
@@ -107,7 +107,7 @@ pub async fn yield_leadership(replica: &Replica, to: Option<u64>) -> Result<(), 
     }
     let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
     let campaign = async {
-        if let Err(error) = ask(peers, successor, &Ask::Campaign, STATUS_TIME_MAX).await {
+        if let Err(error) = send_request(peers, successor, &Ask::Campaign, STATUS_TIME_MAX).await {
             tracing::debug!(successor, %error, "failed to make the chosen successor start an election");
         }
     };

@@ -15,13 +15,13 @@ use windlass_raft::{LinkError, peers::Peers};
 use windlass_source::webhook::Event;
 
 /// Maximum size of an encoded request: a forwarded command plus encoding overhead.
-const ASK_BYTES_MAX: usize = ENVELOPE_BYTES_MAX + 1_024;
+const REQUEST_BYTES_MAX: usize = ENVELOPE_BYTES_MAX + 1_024;
 /// Maximum size of an encoded response, which can contain the bodies of the written objects.
-const TOLD_BYTES_MAX: usize = 4 * ENVELOPE_BYTES_MAX - 1_024;
+const RESPONSE_BYTES_MAX: usize = 4 * ENVELOPE_BYTES_MAX - 1_024;
 
 /// A request from one hub to another that is not part of the Raft protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum PeerRequest {
     /// Forwards an encoded command envelope to the leader, which proposes it.
     Propose(Vec<u8>),
     /// Requests from the leader the log index that a linearizable read must wait for.
@@ -39,9 +39,9 @@ pub enum Ask {
     Announce(Event),
 }
 
-/// The response to an [`Ask`].
+/// The response to an [`PeerRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Told {
+pub enum PeerResponse {
     /// The encoded result of a forwarded command.
     Answer(Vec<u8>),
     /// The log index that the caller must have applied before a linearizable read.
@@ -97,7 +97,7 @@ pub enum JoinRequest {
 
 /// The response to a [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum JoinAnswer {
+pub enum JoinResponse {
     /// The hub has been admitted and assigned a node ID.
     V1 {
         node: u64,
@@ -121,7 +121,12 @@ pub enum JoinAnswer {
 ///
 /// # Errors
 /// Returns [`LinkError`] if there is no response or it cannot be decoded.
-pub async fn ask(peers: &Peers, node: u64, ask: &Ask, limit: Duration) -> Result<Told, LinkError> {
+pub async fn send_request(
+    peers: &Peers,
+    node: u64,
+    ask: &PeerRequest,
+    limit: Duration,
+) -> Result<PeerResponse, LinkError> {
     let request = encode(ask).map_err(LinkError::Refused)?;
     let answer = peers.service(node, request.into(), limit).await?;
     decode(&answer).map_err(LinkError::Refused)
@@ -132,15 +137,15 @@ pub async fn ask(peers: &Peers, node: u64, ask: &Ask, limit: Duration) -> Result
 /// # Errors
 /// Returns an error message if the result exceeds the size limit.
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {
-    codec::to_bytes(message, TOLD_BYTES_MAX).map_err(|error| error.to_string())
+    codec::to_bytes(message, RESPONSE_BYTES_MAX).map_err(|error| error.to_string())
 }
 
 /// Decodes a request from another hub.
 ///
 /// # Errors
 /// Returns an error message if the bytes are malformed or come from a newer Windlass version.
-pub fn decode_ask(bytes: &[u8]) -> Result<Ask, String> {
-    codec::from_bytes(bytes, ASK_BYTES_MAX).map_err(|error| error.to_string())
+pub fn decode_request(bytes: &[u8]) -> Result<PeerRequest, String> {
+    codec::from_bytes(bytes, REQUEST_BYTES_MAX).map_err(|error| error.to_string())
 }
 
 /// Decodes a response or a join message from another hub.
@@ -148,5 +153,5 @@ pub fn decode_ask(bytes: &[u8]) -> Result<Ask, String> {
 /// # Errors
 /// Returns an error message if the bytes are malformed or come from a newer Windlass version.
 pub fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    codec::from_bytes(bytes, TOLD_BYTES_MAX).map_err(|error| error.to_string())
+    codec::from_bytes(bytes, RESPONSE_BYTES_MAX).map_err(|error| error.to_string())
 }

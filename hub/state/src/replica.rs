@@ -22,16 +22,16 @@ use windlass_raft::{LinkError, ProposeError, RaftNode, ReadError, peers::Peers};
 
 use crate::{
     live::{LiveState, decode_reply},
-    peer_requests::{Ask, Told, ask},
+    peer_requests::{PeerRequest, PeerResponse, send_request},
 };
 
 /// Total time for which a proposal is retried across elections and lost connections. Its request ID makes retries
 /// idempotent.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for one request to the leader, which may have lost its quorum or its connection. Proposals are retried after
 /// this time.
-const ASK_TIME_MAX: Duration = Duration::from_secs(4);
+const LEADER_REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum time that a follower waits to apply a write that it forwarded, so that clients can read their own writes.
 /// After that it responds anyway.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(2);
@@ -101,7 +101,7 @@ impl Replica {
 
     /// Returns whether this hub is the Raft leader.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         let status = self.raft.status();
         let status = status.borrow();
         status.leader == Some(status.node)
@@ -118,7 +118,7 @@ impl Replica {
             return self.raft.read_index().await.map(drop);
         };
         let not_leader = || ReadError::NotLeader { leader: Some(leader), address: None };
-        match ask(peers, leader, &Ask::ReadIndex, ASK_TIME_MAX).await {
+        match send_request(peers, leader, &Ask::ReadIndex, LEADER_REQUEST_TIMEOUT).await {
             Ok(Told::Index(index)) => {
                 let reached = self.raft.wait_applied(index, CATCH_UP_TIME_MAX).await;
                 if reached { Ok(()) } else { Err(not_leader()) }
@@ -163,7 +163,7 @@ impl Replica {
     ///
     /// # Errors
     /// Same as [`Self::propose`].
-    pub async fn propose_for_stranger(
+    pub async fn propose_unauthenticated(
         &self,
         subject: &str,
         source: &str,
@@ -202,7 +202,7 @@ impl Replica {
     /// Proposes an encoded envelope to the current leader, retrying with the same request ID after timeouts and leader
     /// changes.
     async fn propose_anywhere(&self, encoded: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + PROPOSE_TIMEOUT;
         let (mut status, mut leaves) = (self.raft.status(), self.raft.status());
         let mut open = false;
         loop {
@@ -244,7 +244,7 @@ impl Replica {
         }
         let not_leader = || ProposeError::NotLeader { leader: Some(leader), address: None };
         let Some(peers) = &self.peers else { return Err(not_leader()) };
-        match ask(peers, leader, &Ask::Propose(encoded.to_vec()), ASK_TIME_MAX).await {
+        match send_request(peers, leader, &Ask::Propose(encoded.to_vec()), LEADER_REQUEST_TIMEOUT).await {
             Ok(Told::Answer(answer)) => Ok(answer),
             Ok(Told::Overloaded) => Err(ProposeError::Overloaded { limit: "raft.in_flight" }),
             Ok(Told::TooLarge { size, maximum }) => Err(ProposeError::TooLarge {

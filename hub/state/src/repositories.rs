@@ -22,7 +22,7 @@ use windlass_protocol::{
 };
 use windlass_source::{Access, Chart, Credentials, Installation, Origin, Repository, Scope, TlsOptions};
 
-use self::{reach::Reach, trusted::Trusted};
+use self::{reach::CredentialUrl, trusted::RepositoryTrust};
 use crate::sealing::Sealer;
 
 pub use self::fields::RepositoryFields;
@@ -31,19 +31,19 @@ pub use self::reader::Reader;
 /// The credentials, connection options and trust settings of all registered repositories. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Repositories {
-    exact: Arc<[Arc<Entry>]>,
-    templates: Arc<[Arc<Entry>]>,
-    trusted: Arc<Trusted>,
+    exact: Arc<[Arc<RepositorySecret>]>,
+    templates: Arc<[Arc<RepositorySecret>]>,
+    trusted: Arc<RepositoryTrust>,
     /// A fingerprint that changes whenever one of the source Secrets or ConfigMaps changes.
     pub version: Digest,
 }
 
 /// The parsed content of a `repository` or `repo-creds` Secret.
 #[derive(Clone, Debug)]
-struct Entry {
+struct RepositorySecret {
     /// The project that the Secret is scoped to. Empty for a global Secret.
     project: String,
-    reach: Reach,
+    reach: CredentialUrl,
     credentials: Option<Credentials>,
     access: Access,
     /// Options for fetching Helm charts. `None` for a Git repository.
@@ -56,7 +56,7 @@ struct Entry {
 impl Repositories {
     #[must_use]
     pub fn new(state: &State, sealer: &Sealer) -> Self {
-        let (mut exact, mut templates, mut revisions) = (Vec::<Arc<Entry>>::new(), Vec::new(), Vec::new());
+        let (mut exact, mut templates, mut revisions) = (Vec::<Arc<RepositorySecret>>::new(), Vec::new(), Vec::new());
         for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
             let kind = record.labels.get(SECRET_TYPE_LABEL).map(String::as_str);
             let (Some(kind @ ("repository" | "repo-creds")), Some(sealed)) = (kind, &record.sealed) else { continue };
@@ -67,10 +67,10 @@ impl Repositories {
             }
             let list = if kind == "repository" { &mut exact } else { &mut templates };
             revisions.push(record.revision.0);
-            list.extend(Entry::of(&secret).map(Arc::new));
+            list.extend(RepositorySecret::of(&secret).map(Arc::new));
         }
         templates.sort_by_key(|entry| std::cmp::Reverse(entry.reach.depth()));
-        let trusted = Arc::new(Trusted::new(state, &mut revisions));
+        let trusted = Arc::new(RepositoryTrust::new(state, &mut revisions));
         let version = Digest::of(format!("{revisions:?}").as_bytes());
         Self { exact: exact.into(), templates: templates.into(), trusted, version }
     }
@@ -116,7 +116,7 @@ impl Repositories {
     /// Returns the repository that a user describes in an API request, such as a connection test. Omitted fields fall
     /// back to the registered settings.
     #[must_use]
-    pub fn as_said(&self, url: &str, requested: &RepositoryFields, state: &State) -> Repository {
+    pub fn with_overrides(&self, url: &str, requested: &RepositoryFields, state: &State) -> Repository {
         let project = requested.text("project").trim().to_owned();
         // A tenant that sets connection options, such as a proxy, could redirect global credentials, so it does not get
         // them.
@@ -129,12 +129,12 @@ impl Repositories {
 
     fn described(&self, url: &str, requested: &RepositoryFields) -> Repository {
         let field = |key: &str| if key == "url" { url.to_owned() } else { requested.text(key) };
-        let is_chart = |entry: &Arc<Entry>| entry.charts.is_some();
+        let is_chart = |entry: &Arc<RepositorySecret>| entry.charts.is_some();
         let registered =
-            Reach::of_charts(url).and_then(|wanted| self.exact.iter().find(|entry| entry.reach.is(&wanted)));
+            CredentialUrl::of_charts(url).and_then(|wanted| self.exact.iter().find(|entry| entry.reach.is(&wanted)));
         let mut repository = match charts(&field) {
             Some(requested) => {
-                let known = self.with_credentials(Repository::new(url), Reach::of_charts(url));
+                let known = self.with_credentials(Repository::new(url), CredentialUrl::of_charts(url));
                 known.with_chart(requested)
             }
             None if requested.text("type").is_empty() && registered.is_some_and(is_chart) => {
@@ -152,15 +152,15 @@ impl Repositories {
     }
 
     fn git(&self, url: &str) -> Repository {
-        self.with_credentials(Repository::new(url), Reach::parse(url))
+        self.with_credentials(Repository::new(url), CredentialUrl::parse(url))
     }
 
     fn chart(&self, origin: &Origin) -> Repository {
         let Origin { url, chart: name, passes_credentials, .. } = origin;
-        let wanted = Reach::of_charts(url);
+        let wanted = CredentialUrl::of_charts(url);
         let known = wanted.as_ref().and_then(|wanted| {
             let exact = self.exact.iter().find(|entry| entry.charts.is_some() && entry.reach.is(wanted));
-            exact.or_else(|| self.templates.iter().find(|entry| entry.charts.is_some() && entry.reach.holds(wanted)))
+            exact.or_else(|| self.templates.iter().find(|entry| entry.charts.is_some() && entry.reach.contains(wanted)))
         });
         let mut chart = known.and_then(|entry| entry.charts.clone()).unwrap_or_default();
         chart.name.clone_from(name);
@@ -168,10 +168,10 @@ impl Repositories {
         self.with_credentials(Repository::new(url).with_chart(chart), wanted)
     }
 
-    fn with_credentials(&self, mut repository: Repository, wanted: Option<Reach>) -> Repository {
+    fn with_credentials(&self, mut repository: Repository, wanted: Option<CredentialUrl>) -> Repository {
         let Some(wanted) = wanted else { return repository };
         let exact = || self.exact.iter().filter(|entry| entry.reach.is(&wanted));
-        let templates = || self.templates.iter().filter(|entry| entry.reach.holds(&wanted));
+        let templates = || self.templates.iter().filter(|entry| entry.reach.contains(&wanted));
         let login = exact().chain(templates()).find(|entry| entry.has_credentials());
         if let Some(entry) = login {
             take_keys(&mut repository.access, &entry.access);
@@ -192,7 +192,7 @@ impl Repositories {
     }
 }
 
-impl Entry {
+impl RepositorySecret {
     fn has_credentials(&self) -> bool {
         let Access { tls, ssh_key, installation, .. } = &self.access;
         self.credentials.is_some() || tls.certificate.is_some() || !ssh_key.is_empty() || installation.is_some()
@@ -202,7 +202,7 @@ impl Entry {
         let field = |key: &str| text(secret, key);
         let url = field("url");
         let charts = charts(&field);
-        let reach = if charts.is_some() { Reach::of_charts(&url) } else { Reach::parse(&url) };
+        let reach = if charts.is_some() { CredentialUrl::of_charts(&url) } else { CredentialUrl::parse(&url) };
         Some(Self {
             project: field("project"),
             reach: reach?,

@@ -28,7 +28,7 @@ use windlass_protocol::{
     json,
 };
 
-use self::keys::{Derived, Keys, OperatorKey};
+use self::keys::{DerivedKeys, Keys, OperatorKey};
 use crate::live::LiveState;
 
 pub use self::file::KeyFileProblem;
@@ -53,7 +53,7 @@ pub struct Sealer {
 
 impl fmt::Debug for Sealer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sealer").field("keys", &names(&self.held())).finish_non_exhaustive()
+        f.debug_struct("Sealer").field("keys", &names(&self.keys_in_file())).finish_non_exhaustive()
     }
 }
 
@@ -91,7 +91,7 @@ pub enum SealError {
 /// Whether an operator key rotation also replaces the derived keys, which determine the digests of encrypted blobs and
 /// the random values in templates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Names {
+pub enum DerivedKeyPolicy {
     Stay,
     /// Derive them from the new key, so that the old key reveals nothing about them. Applications whose manifests
     /// depend on them are rolled out again.
@@ -99,9 +99,9 @@ pub enum Names {
 }
 
 /// The operator key that currently encrypts, and the hub cluster's derived keys.
-struct Present {
+struct CurrentKeys {
     key: Arc<OperatorKey>,
-    derived: Derived,
+    derived: DerivedKeys,
 }
 
 impl Sealer {
@@ -148,17 +148,17 @@ impl Sealer {
         Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn present(&self) -> Result<Present, SealError> {
+    fn current_keys(&self) -> Result<CurrentKeys, SealError> {
         let (keys, state) = (self.keys(), self.group.get().map(|group| group.state()));
         if let Some(group) = state.as_ref().and_then(|state| state.group_key()) {
             let key = keys.get(group.id)?;
-            let derived = Derived::of(&open(key, DERIVED, &group.derived)?)?;
-            return Ok(Present { key: Arc::clone(key), derived });
+            let derived = DerivedKeys::of(&open(key, DERIVED, &group.derived)?)?;
+            return Ok(CurrentKeys { key: Arc::clone(key), derived });
         }
         // Before the first rotation, the current key is the one that encrypted the root key.
         let first = state.and_then(|state| sealed_with(&state.trust().sealed_root_key));
         let key = first.map_or_else(|| keys.newest(), |id| keys.get(id))?;
-        Ok(Present { key: Arc::clone(key), derived: key.derived })
+        Ok(CurrentKeys { key: Arc::clone(key), derived: key.derived })
     }
 
     /// Returns the ID of the operator key that currently encrypts.
@@ -166,12 +166,12 @@ impl Sealer {
     /// # Errors
     /// Returns [`SealError::WrongKey`] if this hub does not have the hub cluster's current key.
     pub fn key_id(&self) -> Result<KeyId, SealError> {
-        Ok(self.present()?.key.id)
+        Ok(self.current_keys()?.key.id)
     }
 
     /// Returns the IDs of the keys in this hub's operator key file, with the newest last.
     #[must_use]
-    pub fn held(&self) -> Vec<KeyId> {
+    pub fn keys_in_file(&self) -> Vec<KeyId> {
         self.keys().in_file()
     }
 
@@ -180,7 +180,7 @@ impl Sealer {
     /// # Errors
     /// Same as [`Self::key_id`].
     pub fn name(&self, content: &[u8]) -> Result<Digest, SealError> {
-        Ok(Digest::keyed(&self.present()?.derived.naming, content))
+        Ok(Digest::keyed(&self.current_keys()?.derived.naming, content))
     }
 
     /// Returns the seed for random values in templates. It is the same on every hub.
@@ -188,19 +188,19 @@ impl Sealer {
     /// # Errors
     /// Same as [`Self::key_id`].
     pub fn templates(&self) -> Result<[u8; 32], SealError> {
-        Ok(self.present()?.derived.templates)
+        Ok(self.current_keys()?.derived.templates)
     }
 
     /// Returns the key that authenticates API tokens and login sessions. It is the same on every hub and changes when a
     /// compromised operator key is rotated.
     pub fn credentials(&self) -> Result<[u8; 32], SealError> {
-        Ok(blake3::derive_key("windlass 2026 proofs of credentials", &self.present()?.derived.naming))
+        Ok(blake3::derive_key("windlass 2026 proofs of credentials", &self.current_keys()?.derived.naming))
     }
 
     /// Returns the key record that makes `id` the hub cluster's current operator key, or `None` if nothing would
     /// change.
-    pub(crate) fn succeed(&self, id: KeyId, names: Names) -> Result<Option<GroupKey>, SealError> {
-        let (present, keys) = (self.present()?, self.keys());
+    pub(crate) fn next_group_key(&self, id: KeyId, names: DerivedKeyPolicy) -> Result<Option<GroupKey>, SealError> {
+        let (present, keys) = (self.current_keys()?, self.keys());
         let key = keys.get(id)?;
         let derived = match names {
             Names::Stay => present.derived,
@@ -248,7 +248,7 @@ impl Sealer {
     /// Returns [`SealError::Crypto`] if the random number generator fails, or [`SealError::WrongKey`] if this hub lacks
     /// the current key.
     pub fn seal(&self, context: &[u8], content: &[u8]) -> Result<Vec<u8>, SealError> {
-        self.seal_with(&self.present()?.key, context, content)
+        self.seal_with(&self.current_keys()?.key, context, content)
     }
 
     fn seal_with(&self, key: &OperatorKey, context: &[u8], content: &[u8]) -> Result<Vec<u8>, SealError> {

@@ -10,9 +10,9 @@ mod rotation;
 
 pub use self::root::{change_key, root_material};
 pub use self::{
-    keep::{Listeners, keep},
+    keep::{Listeners, follow_trust_bundle},
     root::{SigningRoot, TrustMaterial},
-    rotation::{RotationError, begin, finish, is_rotating, unready},
+    rotation::{RotationError, begin, finish, is_rotating, unready_clusters},
 };
 
 use std::{
@@ -238,7 +238,7 @@ impl Trust {
         let names = HubNames::new(names)?;
         let validity = Validity::new(now.since(HUB_LIFE).as_secs(), now.plus(HUB_LIFE).as_secs())?;
         let chain = keys.issuer.issue_hub(&key.public(), &node.to_string(), &names, serial, validity)?;
-        Ok(Identity::new(&keys.shown(&chain), key)?)
+        Ok(Identity::new(&keys.presented_chain(&chain), key)?)
     }
 
     /// Issues a certificate for an agent's public key and returns the chain (PEM).

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use self::pack::{Location, Pack};
 use super::{StoreError, disk};
 
-pub use self::collect::Collected;
+pub use self::collect::CollectionStats;
 
 /// The 32-byte key under which a blob is stored. It has the same form as a `windlass_protocol` digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -190,7 +190,7 @@ impl BlobStore {
             blobs.into_iter().filter(|(digest, _)| missing.contains(digest)).collect();
         lease.stored = new.len();
         if !new.is_empty() {
-            disk::room(&self.inner.directory)?;
+            disk::available_bytes(&self.inner.directory)?;
             let number = self.inner.reserve_pack();
             let (pack, located) =
                 Pack::write(&self.inner.directory, number, new.iter().map(|(d, b)| (*d, b.as_ref())))?;

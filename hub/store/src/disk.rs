@@ -96,10 +96,10 @@ pub fn check_free(folder: &Path, needed: u64) -> Result<(), StoreError> {
 ///
 /// # Errors
 /// Returns [`StoreError::LogOnly`] if only the reserve is left.
-pub fn room(folder: &Path) -> Result<u64, StoreError> {
+pub fn available_bytes(folder: &Path) -> Result<u64, StoreError> {
     let free = free(folder)?;
-    match free.checked_sub(LOG_BYTES) {
-        None | Some(0) => Err(StoreError::LogOnly { directory: folder.into(), free, kept: LOG_BYTES }),
+    match free.checked_sub(LOG_RESERVE_BYTES) {
+        None | Some(0) => Err(StoreError::LogOnly { directory: folder.into(), free, kept: LOG_RESERVE_BYTES }),
         Some(room) => Ok(room),
     }
 }
@@ -124,4 +124,4 @@ pub fn remove_file(path: &Path) -> Result<(), StoreError> {
 pub const START_BYTES: u64 = 64 << 20;
 /// Disk space reserved for the Raft log and its snapshots. It lasts a busy fleet for hours, which gives an operator
 /// time to free space.
-const LOG_BYTES: u64 = 256 << 20;
+const LOG_RESERVE_BYTES: u64 = 256 << 20;

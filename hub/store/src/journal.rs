@@ -27,12 +27,12 @@ use std::{
 use windlass_protocol::hex;
 
 use self::{
-    frame::{FrameWriter, Seal, Sum},
+    frame::{FrameWriter, SegmentId, Sum},
     table::{Location, Segment, Table},
 };
 use super::{StoreError, StoreId, SyncHook, Visit, committer::Operation, disk};
 
-pub(super) use self::recover::Recovered;
+pub(super) use self::recover::RecoveredJournal;
 
 /// A read handle for the journal's records. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ pub(super) struct Journal {
 
 /// A record in a new frame: its tree, key, byte range within the frame, and checksum. The checksum is `None` for a
 /// removal.
-type Place = (String, Vec<u8>, std::ops::Range<usize>, Option<Sum>);
+type FrameRecord = (String, Vec<u8>, std::ops::Range<usize>, Option<Sum>);
 
 impl Records {
     pub(super) fn get(&self, tree: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -94,7 +94,7 @@ impl Journal {
     ) -> Result<Self, StoreError> {
         disk::create_directory(directory)?;
         let mut table = Table::default();
-        let segment = create_segment(directory, Seal { store, segment: 0 })?;
+        let segment = create_segment(directory, SegmentId { store, segment: 0 })?;
         table.segments.insert(0, segment);
         let mut journal = Self::resume(directory.into(), store, table, 0, [0; frame::SUM_BYTES], 0, segment_bytes)?;
         journal.commit(operations, None)?;
@@ -166,7 +166,7 @@ impl Journal {
             let sum = operation.content.as_deref().map(frame::sum_of);
             places.push((operation.tree.to_owned(), operation.key, place, sum));
         }
-        let seal = Seal { store: self.store, segment: self.active };
+        let seal = SegmentId { store: self.store, segment: self.active };
         let (bytes, sum) = writer.finish(seal, self.sequence + 1, &self.previous);
         let path = segment_path(&self.records.directory, self.active);
         self.file.write_all_at(&bytes, self.end).map_err(StoreError::io("write", &path))?;
@@ -186,7 +186,7 @@ impl Journal {
     }
 
     /// Updates the index with the records of a committed frame, which makes them visible to readers.
-    fn publish(&self, start: u64, places: Vec<Place>) {
+    fn publish(&self, start: u64, places: Vec<FrameRecord>) {
         let mut table = self.records.table.write().unwrap_or_else(PoisonError::into_inner);
         for (tree, key, place, sum) in places {
             let Some(sum) = sum else {
@@ -203,7 +203,7 @@ impl Journal {
 
     /// Starts a new segment and adds the live records of the segments that will be deleted to its first frame. Returns
     /// the number of the oldest segment to keep.
-    fn rotate(&mut self, writer: &mut FrameWriter, places: &mut Places) -> Result<u64, StoreError> {
+    fn rotate(&mut self, writer: &mut FrameWriter, places: &mut FrameRecords) -> Result<u64, StoreError> {
         let base = self.base_after();
         let next = self.active + 1;
         writer.add(&frame::Operation::Base(base));
@@ -218,7 +218,7 @@ impl Journal {
                 places.push((tree, key, place, Some(sum)));
             }
         }
-        let segment = create_segment(&self.records.directory, Seal { store: self.store, segment: next })?;
+        let segment = create_segment(&self.records.directory, SegmentId { store: self.store, segment: next })?;
         self.file = Arc::clone(&segment.file);
         self.end = segment.bytes;
         self.active = next;
@@ -251,7 +251,7 @@ impl Journal {
     }
 }
 
-type Places = Vec<(String, Vec<u8>, std::ops::Range<usize>, Option<Sum>)>;
+type FrameRecords = Vec<(String, Vec<u8>, std::ops::Range<usize>, Option<Sum>)>;
 
 fn load(
     directory: &Path,
@@ -287,7 +287,7 @@ fn file_of(table: &Table, location: &Location) -> Option<Arc<File>> {
 }
 
 /// Creates a segment file and writes its header. The first commit to the segment syncs it.
-fn create_segment(directory: &Path, seal: Seal) -> Result<Segment, StoreError> {
+fn create_segment(directory: &Path, seal: SegmentId) -> Result<Segment, StoreError> {
     let path = segment_path(directory, seal.segment);
     let file = File::options()
         .create(true)

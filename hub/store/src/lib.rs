@@ -36,7 +36,7 @@ use std::{
 
 use self::{
     committer::{Committer, Request},
-    journal::{Journal, Records, Recovered},
+    journal::{Journal, Records, RecoveredJournal},
     marker::Marker,
 };
 
@@ -93,12 +93,12 @@ pub struct Store {
 struct Inner {
     directory: PathBuf,
     identity: Identity,
-    opened: RwLock<Option<Opened>>,
+    opened: RwLock<Option<OpenHandles>>,
     committer: Committer,
 }
 
 /// The file handles and directory lock that are released when the store is closed.
-struct Opened {
+struct OpenHandles {
     records: Records,
     _lock: File,
 }
@@ -128,7 +128,7 @@ impl Store {
     pub fn create(directory: &Path, identity: Identity, options: &StoreOptions) -> Result<Self, StoreError> {
         disk::create_directory(directory)?;
         let lock = lock(directory)?;
-        if Identity::load(directory)?.is_some() || is_begun(directory) {
+        if Identity::load(directory)?.is_some() || has_journal(directory) {
             return Err(StoreError::Exists { directory: directory.into() });
         }
         let journal = create_journal(directory, identity, Batch::new(), options)?;
@@ -151,7 +151,7 @@ impl Store {
         identity.expect(directory, options)?;
         let lock = lock(directory)?;
         let wiped = || StoreError::Wiped { directory: directory.into(), store: identity.store };
-        let recovered = Recovered::read(&directory.join(JOURNAL), identity.store)?.ok_or_else(wiped)?;
+        let recovered = RecoveredJournal::read(&directory.join(JOURNAL), identity.store)?.ok_or_else(wiped)?;
         let (found, acknowledged) = (recovered.sequence(), Marker::peek(&marker_path(directory))?);
         if found < acknowledged {
             // A node that has lost acknowledged writes must not vote.
@@ -226,7 +226,7 @@ impl Store {
         lock: File,
         options: &StoreOptions,
     ) -> Result<Self, StoreError> {
-        let opened = RwLock::new(Some(Opened { records: journal.records(), _lock: lock }));
+        let opened = RwLock::new(Some(OpenHandles { records: journal.records(), _lock: lock }));
         let marker = Marker::open(&marker_path(directory))?;
         let committer =
             Committer::start(directory, journal, marker, options.before_sync.clone(), options.queue_commits)?;
@@ -275,7 +275,7 @@ fn create_journal(
 }
 
 /// Returns whether `directory` contains a journal, possibly from an interrupted creation.
-fn is_begun(directory: &Path) -> bool {
+fn has_journal(directory: &Path) -> bool {
     directory.join(JOURNAL).exists()
 }
 

@@ -77,7 +77,7 @@ fn slugify(_: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 
 pub(crate) fn to_yaml(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let text = yaml::to_yaml(&to_json(call, arguments.at(0))?);
-    call.session.text(text.len())?;
+    call.session.charge_text(text.len())?;
     Ok(text.strip_suffix('\n').unwrap_or(&text).into())
 }
 
@@ -85,15 +85,15 @@ pub(crate) fn to_yaml(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value
 /// empty input.
 pub(crate) fn from_yaml(call: &Call<'_>, arguments: Arguments<'_>, empty: Value) -> Result<Value, Error> {
     let text = arguments.bytes(0);
-    call.session.work(text.len() / 8)?;
+    call.session.charge_steps(text.len() / 8)?;
     let limits = yaml::Limits { nodes: YAML_NODES_MAX, ..yaml::Limits::default() };
     let options = yaml::Options { duplicates: yaml::DuplicateKeys::LastWins, limits, ..yaml::Options::default() };
     let documents = yaml::values(text, &options);
-    let documents = documents.map_err(|error| format!("error converting YAML to JSON: {}", error.in_go_words()))?;
+    let documents = documents.map_err(|error| format!("error converting YAML to JSON: {}", error.go_yaml_message()))?;
     // Go reads only the first document.
     let json = documents.into_iter().next().map(|document| document.value).unwrap_or_default();
     // Aliases can expand a short document into many values, so charge for each node.
-    call.session.work(count(&json))?;
+    call.session.charge_steps(count(&json))?;
     let value = Value::from_json(&json)?;
     if value.is_nil() {
         return Ok(empty);

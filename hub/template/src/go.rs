@@ -45,9 +45,9 @@ pub use self::{
     call::Call,
     entries::{Entries, Iter},
     function::{Arguments, Body, Function, Functions, Signature, Type},
-    session::{Circumstances, Draws, Session},
+    session::{Draws, Session, TimeAndSeed},
     text::Text,
-    value::{Element, List, Map, Object, Value, Width},
+    value::{Element, GoSlice, Map, Object, Value, Width},
 };
 pub(crate) use self::{
     float::format_float,
@@ -86,7 +86,7 @@ impl From<&str> for Error {
 
 /// Go's `missingkey` option: the result of looking up a key that a map does not contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Missing {
+pub enum MissingKey {
     /// `default` or `invalid`: the result is Go's invalid value, which has no fields and prints as `<no value>`.
     #[default]
     Default,
@@ -98,13 +98,13 @@ pub enum Missing {
 
 /// A cache of parsed templates by source text. The key starts with the text's length, which makes comparisons fast.
 #[derive(Debug, Default)]
-pub struct Known<'t>(BTreeMap<(usize, &'t str), Vec<Arc<Tree>>>);
+pub struct ParseCache<'t>(BTreeMap<(usize, &'t str), Vec<Arc<Tree>>>);
 
 /// A set of named Go templates that can invoke each other.
 #[derive(Clone, Debug)]
 pub struct Templates {
     functions: Arc<Functions>,
-    missing: Missing,
+    missing: MissingKey,
     /// The templates shared with clones of this set. Later templates go into `own`, so cloning stays cheap.
     shared: Arc<BTreeMap<Arc<str>, Arc<Tree>>>,
     own: BTreeMap<Arc<str>, Arc<Tree>>,
@@ -114,7 +114,12 @@ impl Templates {
     /// Creates an empty template set that uses `functions`.
     #[must_use]
     pub fn new(functions: impl Into<Arc<Functions>>) -> Self {
-        Self { functions: functions.into(), missing: Missing::default(), shared: Arc::default(), own: BTreeMap::new() }
+        Self {
+            functions: functions.into(),
+            missing: MissingKey::default(),
+            shared: Arc::default(),
+            own: BTreeMap::new(),
+        }
     }
 
     /// Sets a Go template option, such as `missingkey=error`.
@@ -145,7 +150,7 @@ impl Templates {
     ///
     /// # Errors
     /// Fails like [`Self::parse`].
-    pub fn parse_among<'t>(&mut self, name: &str, text: &'t str, known: &mut Known<'t>) -> Result<(), Error> {
+    pub fn parse_cached<'t>(&mut self, name: &str, text: &'t str, known: &mut ParseCache<'t>) -> Result<(), Error> {
         let key = (text.len(), text);
         if let Some(trees) = known.0.get(&key) {
             let source = name.into();

@@ -127,7 +127,7 @@ struct Block {
 }
 
 /// A block whose closing tag has not been reached yet.
-struct Pending<'a> {
+struct OpenBlock<'a> {
     tag: usize,
     name: &'a str,
     branches: Option<Vec<(usize, Option<Condition>)>>,
@@ -139,7 +139,7 @@ struct Pending<'a> {
 /// Matches opening and closing tags. Returns one entry per tag, which is `Some` for a tag that opens a block.
 fn pair(text: &str, tags: &[Tag<'_>], params: &Params) -> Result<Vec<Option<Block>>, TemplateErrorKind> {
     let mut blocks: Vec<Option<Block>> = tags.iter().map(|_| None).collect();
-    let mut stack: Vec<Pending<'_>> = Vec::new();
+    let mut stack: Vec<OpenBlock<'_>> = Vec::new();
     for (index, tag) in tags.iter().enumerate() {
         match tag.kind {
             Kind::Open { name, condition } => {
@@ -152,7 +152,7 @@ fn pair(text: &str, tags: &[Tag<'_>], params: &Params) -> Result<Vec<Option<Bloc
                     return Err(TemplateErrorKind::Limit { name: "nested blocks", limit: DEPTH });
                 }
                 let branches = condition.map(|condition| vec![(index, Some(condition))]);
-                stack.push(Pending { tag: index, name, branches, last: false, problem: None });
+                stack.push(OpenBlock { tag: index, name, branches, last: false, problem: None });
             }
             Kind::ElseIf(condition) => split(stack.last_mut(), index, Some(condition), params),
             Kind::Else => split(stack.last_mut(), index, None, params),
@@ -181,7 +181,7 @@ fn pair(text: &str, tags: &[Tag<'_>], params: &Params) -> Result<Vec<Option<Bloc
     Ok(blocks)
 }
 
-fn split(open: Option<&mut Pending<'_>>, index: usize, condition: Option<&str>, params: &Params) {
+fn split(open: Option<&mut OpenBlock<'_>>, index: usize, condition: Option<&str>, params: &Params) {
     let Some(open) = open else { return };
     let Some(branches) = &mut open.branches else { return };
     if open.last {
@@ -198,7 +198,7 @@ fn split(open: Option<&mut Pending<'_>>, index: usize, condition: Option<&str>, 
     }
 }
 
-fn check_unclosed(text: &str, tags: &[Tag<'_>], open: &Pending<'_>) -> Result<(), TemplateErrorKind> {
+fn check_unclosed(text: &str, tags: &[Tag<'_>], open: &OpenBlock<'_>) -> Result<(), TemplateErrorKind> {
     if open.branches.is_some() { Err(block_error(text, tags, open.tag, "is never closed")) } else { Ok(()) }
 }
 
@@ -237,7 +237,7 @@ impl Renderer<'_> {
     }
 
     fn choose(&self, branches: &[(usize, Option<Condition>)], close: usize, output: &mut String) {
-        let holds = |condition: &Option<Condition>| condition.as_ref().is_none_or(|it| it.holds(self.params));
+        let holds = |condition: &Option<Condition>| condition.as_ref().is_none_or(|it| it.evaluate(self.params));
         let Some(at) = branches.iter().position(|(_, condition)| holds(condition)) else { return };
         let start = branches.get(at).map_or(close, |(tag, _)| *tag);
         let end = branches.get(at + 1).map_or(close, |(tag, _)| *tag);

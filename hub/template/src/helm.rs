@@ -22,7 +22,7 @@ pub const ROOT: &str = "gotpl";
 
 /// The start and end markers that `required` and `fail` put around their message, so that it can be extracted from the
 /// template error.
-pub const TOLD: [&str; 2] = ["HELM_ERR_START", "HELM_ERR_END"];
+pub const FAILURE_MARKERS: [&str; 2] = ["HELM_ERR_START", "HELM_ERR_END"];
 
 /// The text that Go prints for an absent value. Helm removes it from the output.
 const NO_VALUE: &[u8] = b"<no value>";
@@ -39,7 +39,7 @@ const TABLE: &[Entry] = &[
     ("include", &[T, Any], None, include),
     ("tpl", &[T, Any], None, tpl),
     ("required", &[T, Any], None, required),
-    ("fail", &[T], None, |_, a| Err(told(&a.text(0)))),
+    ("fail", &[T], None, |_, a| Err(marked_failure(&a.text(0)))),
     ("lookup", &[T, T, T, T], None, |_, _| Ok(Value::map(Entries::default()))),
     ("getHostByName", &[T], None, |_, _| Ok("".into())),
     ("toYaml", &[Any], None, |call, a| or_empty(argo::to_yaml(call, a))),
@@ -100,7 +100,7 @@ fn tpl(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
         Error::Template(message) => Error::Template(format!("{step} {}: {message}", quoted(&text))),
         limit => limit,
     };
-    call.session.text(text.len())?;
+    call.session.charge_text(text.len())?;
     let mut templates = call.templates.clone();
     templates.parse(ROOT, &text).map_err(|error| while_("cannot parse template", error))?;
     let rendered = templates.run(ROOT, arguments.at(1), call.session);
@@ -110,20 +110,20 @@ fn tpl(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 
 fn required(_: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     match arguments.at(1) {
-        Value::Missing | Value::Nil => Err(told(&arguments.text(0))),
-        Value::Text(text) if text.bytes().is_empty() => Err(told(&arguments.text(0))),
+        Value::Missing | Value::Nil => Err(marked_failure(&arguments.text(0))),
+        Value::Text(text) if text.bytes().is_empty() => Err(marked_failure(&arguments.text(0))),
         value => Ok(value.clone()),
     }
 }
 
-fn told(message: &str) -> Error {
-    let [start, end] = TOLD;
+fn marked_failure(message: &str) -> Error {
+    let [start, end] = FAILURE_MARKERS;
     format!("{start}{message}{end}").into()
 }
 
 fn to_yaml_pretty(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let text = yaml::to_yaml_pretty(&to_json(call, arguments.at(0))?);
-    call.session.text(text.len())?;
+    call.session.charge_text(text.len())?;
     Ok(text.strip_suffix('\n').unwrap_or(&text).into())
 }
 

@@ -125,12 +125,12 @@ pub fn render_str(text: &str, params: &Params) -> Result<String, TemplateError> 
 }
 
 /// One segment of a field path in a template: a map key or a list index.
-enum Step<'a> {
+enum PathSegment<'a> {
     Key(&'a str),
     Index(usize),
 }
 
-fn path_text(path: &[Step<'_>]) -> String {
+fn path_text(path: &[PathSegment<'_>]) -> String {
     let mut text = String::new();
     for step in path {
         match step {
@@ -150,7 +150,7 @@ fn render_node<'a>(
     node: &'a Value,
     params: &Params,
     budget: &mut Budget,
-    path: &mut Vec<Step<'a>>,
+    path: &mut Vec<PathSegment<'a>>,
 ) -> Result<Value, TemplateErrorKind> {
     budget.step()?;
     if path.len() > budget.limits.depth {

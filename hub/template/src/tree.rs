@@ -6,8 +6,8 @@ use std::sync::{Arc, LazyLock};
 use serde_json::{Map, Value};
 
 use crate::{
-    Limits, Step, TemplateError, TemplateErrorKind, argo,
-    go::{self, Circumstances, Functions, Session, Templates},
+    Limits, PathSegment, TemplateError, TemplateErrorKind, argo,
+    go::{self, Functions, Session, Templates, TimeAndSeed},
     path_text,
 };
 
@@ -17,11 +17,11 @@ use crate::{
 /// `slugify`, `toYaml`, `fromYaml` and `fromYamlArray`. As in Argo CD, map entries with a `null` value are dropped.
 ///
 /// Rendering is deterministic. Functions that need the time or random values (`now`, `randAlpha`, `uuidv4`) fail unless
-/// [`Self::under`] supplies them.
+/// [`Self::with_time_and_seed`] supplies them.
 #[derive(Clone, Debug)]
 pub struct GoTemplate {
     root: Arc<Node>,
-    circumstances: Option<Circumstances>,
+    circumstances: Option<TimeAndSeed>,
 }
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl GoTemplate {
     /// Returns this template with a current time and random seed for the functions that need them. Pass the same values
     /// again to reproduce a rendering.
     #[must_use]
-    pub fn under(&self, circumstances: Circumstances) -> Self {
+    pub fn with_time_and_seed(&self, circumstances: TimeAndSeed) -> Self {
         Self { root: Arc::clone(&self.root), circumstances: Some(circumstances) }
     }
 
@@ -112,7 +112,11 @@ impl GoTemplate {
 }
 
 /// Parses one JSON node recursively. On error, `path` points to the string that failed.
-fn parse_node<'a>(node: &'a Value, set: &Templates, path: &mut Vec<Step<'a>>) -> Result<Node, TemplateErrorKind> {
+fn parse_node<'a>(
+    node: &'a Value,
+    set: &Templates,
+    path: &mut Vec<PathSegment<'a>>,
+) -> Result<Node, TemplateErrorKind> {
     let limit = Limits::default().depth;
     if path.len() > limit {
         return Err(TemplateErrorKind::Limit { name: "levels", limit });
@@ -155,9 +159,9 @@ fn render_node<'a>(
     node: &'a Node,
     data: &go::Value,
     session: &Session,
-    path: &mut Vec<Step<'a>>,
+    path: &mut Vec<PathSegment<'a>>,
 ) -> Result<Value, TemplateErrorKind> {
-    session.work(1)?;
+    session.charge_steps(1)?;
     Ok(match node {
         Node::Scalar(value) => value.clone(),
         Node::Text(text) => Value::String(text.render(data, session)?),

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use serde_json::json;
 use windlass_template::{
     Limits,
-    go::{Arguments, Call, Error, Function, Known, Object, Session, Signature, Templates, Text, Type, Value},
+    go::{Arguments, Call, Error, Function, Object, ParseCache, Session, Signature, Templates, Text, Type, Value},
     sprig,
 };
 
@@ -123,10 +123,10 @@ fn templates_include_each_other_and_texts() {
 fn cached_parsing_matches_separate_parsing() {
     let texts = ["{{ define \"d\" }}{{ .a.b }}{{ end }}{{ template \"d\" . }}", "{{ define \"x0\" }}taken{{ end }}"];
     for text in texts {
-        let (mut apart, mut among, mut known) = (templates(), templates(), Known::default());
+        let (mut apart, mut among, mut known) = (templates(), templates(), ParseCache::default());
         for name in ["x0", "x1", "x2"] {
             apart.parse(name, text).unwrap();
-            among.parse_among(name, text, &mut known).unwrap();
+            among.parse_cached(name, text, &mut known).unwrap();
         }
         let session = Session::new(&Limits::default(), None);
         let data = Value::from_json(&json!({"a": 1})).unwrap();

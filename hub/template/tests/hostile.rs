@@ -6,13 +6,13 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use windlass_template::{GoTemplate, Limits, TemplateErrorKind, go::Circumstances};
+use windlass_template::{GoTemplate, Limits, TemplateErrorKind, go::TimeAndSeed};
 
 fn render(text: &str) -> Result<Value, TemplateErrorKind> {
-    let circumstances = Circumstances { now_millis: 0, seed: [0; 32] };
+    let circumstances = TimeAndSeed { now_millis: 0, seed: [0; 32] };
     let template = GoTemplate::parse(&Value::from(text), &[]).map_err(|error| error.kind)?;
     let data = json!({"a": "text", "list": [1, 2, 3], "map": {"k": "v"}});
-    template.under(circumstances).render(&data, &Limits::default()).map_err(|error| error.kind)
+    template.with_time_and_seed(circumstances).render(&data, &Limits::default()).map_err(|error| error.kind)
 }
 
 #[track_caller]

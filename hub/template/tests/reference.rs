@@ -15,7 +15,7 @@ mod random;
 use std::{fs, path::Path};
 
 use serde_json::Value;
-use windlass_template::{GoTemplate, Limits, TemplateErrorKind, go::Circumstances};
+use windlass_template::{GoTemplate, Limits, TemplateErrorKind, go::TimeAndSeed};
 
 use self::program::Program;
 
@@ -37,9 +37,9 @@ fn data() -> Value {
 }
 
 fn ours(template: &str, options: &[String], data: &Value) -> Answer {
-    let circumstances = Circumstances { now_millis: 1_700_000_000_000, seed: [7; 32] };
+    let circumstances = TimeAndSeed { now_millis: 1_700_000_000_000, seed: [7; 32] };
     let rendered = GoTemplate::parse(&Value::from(template), options)
-        .and_then(|parsed| parsed.under(circumstances).render(data, &Limits::default()));
+        .and_then(|parsed| parsed.with_time_and_seed(circumstances).render(data, &Limits::default()));
     match rendered {
         Ok(value) => Ok(value.as_str().unwrap().to_owned()),
         Err(error) => match error.kind {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::RECEIPT_BYTES_MAX;
 use crate::{
-    checks::CheckAnswer,
+    checks::CheckResult,
     codec,
     ids::{Digest, NamespacedName, OperationId, Ordinal},
     status::{HealthStatus, OperationPhase, SyncStatus},
@@ -31,7 +31,7 @@ pub enum Receipt {
     EndFailed { application: NamespacedName, uid: String, message: String },
     /// The result of a rollout check for the release `ordinal`. Only for hubs with
     /// [`CHECKS_CAPABILITY`](crate::checks::CHECKS_CAPABILITY).
-    Checked { application: NamespacedName, uid: String, ordinal: Ordinal, check: String, answer: CheckAnswer },
+    Checked { application: NamespacedName, uid: String, ordinal: Ordinal, check: String, answer: CheckResult },
     /// The status of an Application that had unhealthy resources before the rollout. Only for hubs with
     /// [`RELEASE_HEALTH_CAPABILITY`].
     V2(AssignmentReceipt, ReleaseHealth),
@@ -83,19 +83,19 @@ impl Receipt {
     /// Returns whether this report must be sent after the previous report `told`: the current status changed, or the
     /// worst health got worse. An improved worst health alone needs no report.
     #[must_use]
-    pub fn is_news_after(&self, told: &Self) -> bool {
-        let is_worse = |(new, told): (Worst, Worst)| new.all > told.all || new.of_release > told.of_release;
-        self.worst().zip(told.worst()).is_some_and(is_worse) || self.of_the_moment() != told.of_the_moment()
+    pub fn needs_sending_after(&self, told: &Self) -> bool {
+        let is_worse = |(new, told): (WorstHealth, WorstHealth)| new.all > told.all || new.of_release > told.of_release;
+        self.worst().zip(told.worst()).is_some_and(is_worse) || self.current_status() != told.current_status()
     }
 
-    fn worst(&self) -> Option<Worst> {
+    fn worst(&self) -> Option<WorstHealth> {
         let all = self.assignment().map(|receipt| receipt.worst_health.max(receipt.health))?;
         let of_release = if let Self::V2(_, release) = self { release.worst_health.max(release.health) } else { all };
-        Some(Worst { all, of_release })
+        Some(WorstHealth { all, of_release })
     }
 
     /// Returns a copy without the worst health and the timestamp, for comparing the current status.
-    fn of_the_moment(&self) -> Self {
+    fn current_status(&self) -> Self {
         let mut now = self.clone();
         if let Self::V1(receipt) | Self::V2(receipt, _) = &mut now {
             (receipt.worst_health, receipt.observed_at) = (HealthStatus::Healthy, Millis::default());
@@ -114,7 +114,7 @@ impl Receipt {
 }
 
 #[derive(Clone, Copy)]
-struct Worst {
+struct WorstHealth {
     all: HealthStatus,
     of_release: HealthStatus,
 }

@@ -408,7 +408,7 @@ pub struct SyncOperationResource {
 impl ApplicationSource {
     /// Returns whether the source produces no manifests and only provides files to other sources through `ref`.
     #[must_use]
-    pub const fn is_only_referred(&self) -> bool {
+    pub const fn is_ref_only(&self) -> bool {
         !self.reference.is_empty() && self.path.is_empty() && self.chart.is_empty()
     }
 }

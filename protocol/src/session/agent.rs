@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::{SessionError, assembly::Assembly};
 use crate::{
     codec,
-    handshake::{self, Agreed},
+    handshake::{self, NegotiatedProtocol},
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     message::{
         AgentControl, Assignment, BlobReply, BlobRequest, BundleIndex, Delta, Dismissal, GoAway, Hello, HubControl,
@@ -34,7 +34,7 @@ pub enum AgentAction {
         /// The node ID of the hub.
         hub: u64,
         /// The negotiated protocol version and capabilities.
-        agreed: Agreed,
+        agreed: NegotiatedProtocol,
     },
     /// Read this blob from disk and pass it to [`AgentSession::handle_loaded`].
     Load(Digest),
@@ -178,7 +178,7 @@ impl AgentSession {
         self.now = self.now.max(now);
         if self.retry_at.is_some_and(|at| at <= self.now) {
             self.retry_at = None;
-            self.say_have();
+            self.send_have();
         }
     }
 
@@ -204,10 +204,10 @@ impl AgentSession {
                     phase: "waiting for the hub's hello",
                 });
             };
-            let agreed = handshake::agree(&self.hello, &hello)?;
+            let agreed = handshake::negotiate_protocol(&self.hello, &hello)?;
             self.phase = Phase::Ready;
             self.actions.push_back(AgentAction::Connected { hub, agreed });
-            self.say_have();
+            self.send_have();
             return Ok(());
         }
         if self.phase == Phase::Ended {
@@ -455,7 +455,7 @@ impl AgentSession {
         }
         let assignments = fetch.change.assignments.into_iter();
         self.held.extend(assignments.map(|(application, assignment)| (application, bundles(&assignment).collect())));
-        self.say_have();
+        self.send_have();
     }
 
     /// Handles a frame on the status report stream.
@@ -466,7 +466,7 @@ impl AgentSession {
         });
     }
 
-    fn say_have(&mut self) {
+    fn send_have(&mut self) {
         let (epoch, generation) = self.have;
         self.actions.push_back(AgentAction::Control(AgentControl::Have { epoch, generation }));
     }

@@ -6,7 +6,7 @@ use super::{SessionError, assembly::Assembly};
 use crate::{
     agent_feature::AgentFeature,
     clock::TIME_CAPABILITY,
-    handshake::{self, Agreed},
+    handshake::{self, NegotiatedProtocol},
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     json::Json,
     message::{
@@ -33,7 +33,7 @@ pub enum HubAction {
         /// The incarnation number of the agent process.
         incarnation: Incarnation,
         /// The negotiated protocol version and capabilities.
-        agreed: Agreed,
+        agreed: NegotiatedProtocol,
     },
     /// Record that the agent has this epoch and generation on disk.
     Acknowledged { epoch: Epoch, generation: Generation },
@@ -127,11 +127,11 @@ impl HubSession {
     pub fn handle_control(&mut self, message: AgentControl) -> Result<(), SessionError> {
         match (self.phase, message) {
             (Phase::AwaitHello, AgentControl::Hello { hello, incarnation }) => {
-                let agreed = handshake::agree(&self.hello, &hello)?;
-                self.trust = super::stated(&hello, super::TRUST_CAPABILITY);
-                self.rules = super::stated(&hello, super::RULES_CAPABILITY);
+                let agreed = handshake::negotiate_protocol(&self.hello, &hello)?;
+                self.trust = super::announced_digest(&hello, super::TRUST_CAPABILITY);
+                self.rules = super::announced_digest(&hello, super::RULES_CAPABILITY);
                 self.missing_features = AgentFeature::missing_from(&hello);
-                self.takes_time = agreed.knows(TIME_CAPABILITY);
+                self.takes_time = agreed.has_capability(TIME_CAPABILITY);
                 self.phase = Phase::Admitting;
                 self.actions.push_back(HubAction::Admit { incarnation, agreed });
                 Ok(())

@@ -10,7 +10,7 @@ mod scalar;
 use serde_json::{Map, Value};
 
 pub(super) use self::scalar::is_printable;
-use self::scalar::{Analysis, Look};
+use self::scalar::{Analysis, OutputStyle};
 use super::{
     Style,
     number::{json_number_text, plain_float},
@@ -58,7 +58,7 @@ pub fn to_yaml_documents<'v>(values: impl IntoIterator<Item = &'v Value>) -> Str
 
 /// Returns the scalar style in which the emitter would print `text`.
 pub(super) fn style_of(text: &str) -> Style {
-    match Analysis::of(text).value_look(text) {
+    match Analysis::of(text).value_style(text) {
         Look::Plain => Style::Plain,
         Look::SingleQuoted => Style::SingleQuoted,
         Look::DoubleQuoted => Style::DoubleQuoted,
@@ -68,7 +68,7 @@ pub(super) fn style_of(text: &str) -> Style {
 
 /// The position of a node relative to its parent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum NodePosition {
     Root,
     Item,
     Value,
@@ -123,7 +123,7 @@ impl Emitter {
         }
     }
 
-    fn node(&mut self, value: &Value, place: Place) {
+    fn node(&mut self, value: &Value, place: NodePosition) {
         match value {
             Value::Null => self.plain_word("null"),
             Value::Bool(true) => self.plain_word("true"),
@@ -134,7 +134,7 @@ impl Emitter {
             }
             Value::String(text) => {
                 let analysis = Analysis::of(text);
-                let look = analysis.value_look(text);
+                let look = analysis.value_style(text);
                 let is_whole = self.layout == Layout::Pretty;
                 self.scalar(text, look, if is_whole { Breaks::Forbidden } else { Breaks::Allowed });
             }
@@ -143,7 +143,7 @@ impl Emitter {
         }
     }
 
-    fn sequence(&mut self, items: &[Value], place: Place) {
+    fn sequence(&mut self, items: &[Value], place: NodePosition) {
         if items.is_empty() {
             self.indicator('[', Gap::Blank);
             self.whitespace = true;
@@ -181,12 +181,12 @@ impl Emitter {
             let analysis = Analysis::of(key);
             if analysis.multiline || key.len() > SIMPLE_KEY {
                 self.block_indicator('?');
-                let look = analysis.value_look(key);
+                let look = analysis.value_style(key);
                 self.scalar(key, look, Breaks::Allowed);
                 self.write_indent();
                 self.block_indicator(':');
             } else {
-                self.scalar(key, analysis.key_look(key), Breaks::Forbidden);
+                self.scalar(key, analysis.key_style(key), Breaks::Forbidden);
                 self.indicator(':', Gap::None);
             }
             self.node(value, Place::Value);
@@ -199,7 +199,7 @@ impl Emitter {
     }
 
     /// Writes a scalar, indenting its continuation lines by one more level.
-    fn scalar(&mut self, text: &str, look: Look, breaks: Breaks) {
+    fn scalar(&mut self, text: &str, look: OutputStyle, breaks: Breaks) {
         let before = self.indent;
         self.indent = Some(before.map_or(INDENT, |columns| columns + INDENT));
         match look {

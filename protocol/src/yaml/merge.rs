@@ -87,7 +87,10 @@ pub(super) fn deep_merge(existing: &mut Node, later: Node) {
             let mut index: Option<BTreeMap<u64, Vec<usize>>> = None;
             if more.len() > SCANNED {
                 let index = index.get_or_insert_default();
-                items.iter().enumerate().for_each(|(place, item)| index.entry(print(item)).or_default().push(place));
+                items
+                    .iter()
+                    .enumerate()
+                    .for_each(|(place, item)| index.entry(content_hash(item)).or_default().push(place));
             }
             for item in more {
                 let Some(index) = &mut index else {
@@ -96,7 +99,7 @@ pub(super) fn deep_merge(existing: &mut Node, later: Node) {
                     }
                     continue;
                 };
-                let alike = index.entry(print(&item)).or_default();
+                let alike = index.entry(content_hash(&item)).or_default();
                 if !alike.iter().filter_map(|place| items.get(*place)).any(|known| same(known, &item)) {
                     alike.push(items.len());
                     items.push(item);
@@ -111,16 +114,16 @@ pub(super) fn deep_merge(existing: &mut Node, later: Node) {
 const SCANNED: usize = 16;
 
 /// Returns a hash that is equal for nodes that are [`same`]. It is used to find duplicates in long lists.
-fn print(node: &Node) -> u64 {
+fn content_hash(node: &Node) -> u64 {
     let mut hasher = DefaultHasher::new();
     match node {
         Node::Scalar(scalar) => scalar.text.hash(&mut hasher),
-        Node::Sequence(items) => items.iter().for_each(|item| print(item).hash(&mut hasher)),
+        Node::Sequence(items) => items.iter().for_each(|item| content_hash(item).hash(&mut hasher)),
         Node::Mapping(entries) => {
             // Sum the entry hashes, so that key order does not matter.
             let sum = entries.iter().fold(0_u64, |sum, (key, value)| {
                 let mut entry = DefaultHasher::new();
-                (&key.text, print(value)).hash(&mut entry);
+                (&key.text, content_hash(value)).hash(&mut entry);
                 sum.wrapping_add(entry.finish())
             });
             sum.hash(&mut hasher);

@@ -12,7 +12,7 @@ pub struct Outline {
     /// The node's type and children.
     pub content: OutlineContent,
     /// The node's source range. A block scalar starts at its first content line, after the `|`.
-    pub place: Place,
+    pub place: SourceRange,
 }
 
 /// The type and children of an [`Outline`] node.
@@ -33,7 +33,7 @@ pub enum OutlineContent {
 
 /// A range of lines and columns in a YAML source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceRange {
     /// Line of the first character, from 1.
     pub line: u32,
     /// Column of the first character, in characters from 1.
@@ -93,7 +93,7 @@ pub fn outline(text: &str, limits: &Limits) -> Result<Vec<Outline>, Error> {
     for event in Parser::new_from_str_with_options(text, load::parser_options(text)) {
         let (event, span) = event.map_err(|error: ScanError| load::syntax(&error))?;
         let number = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
-        let place = Place {
+        let place = SourceRange {
             line: number(span.start.line()),
             column: number(span.start.col()).saturating_add(1),
             end_line: number(span.end.line()),
@@ -114,13 +114,13 @@ struct Builder<'l> {
 
 /// A sequence or mapping that is still being parsed.
 struct Open {
-    place: Place,
+    place: SourceRange,
     content: OutlineContent,
     key: Option<Outline>,
 }
 
 impl Builder<'_> {
-    fn handle(&mut self, event: Event<'_>, mut place: Place) -> Result<(), Error> {
+    fn handle(&mut self, event: Event<'_>, mut place: SourceRange) -> Result<(), Error> {
         let content = match event {
             Event::Scalar(text, style, ..) => {
                 let block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
@@ -150,7 +150,7 @@ impl Builder<'_> {
 
     /// Moves the end of a block scalar to its last non-blank line. The parser reports the position of the next token
     /// instead.
-    fn end_block(&self, place: &mut Place) {
+    fn end_block(&self, place: &mut SourceRange) {
         let line =
             |number: u32| self.lines.get(usize::try_from(number).ok()?.checked_sub(1)?).map(|line| line.trim_end());
         let lines = (place.line..=place.end_line).rev().skip(usize::from(place.end_column == 1));
@@ -161,13 +161,13 @@ impl Builder<'_> {
         }
     }
 
-    fn open(&mut self, place: Place, content: OutlineContent) -> Result<(), Error> {
+    fn open(&mut self, place: SourceRange, content: OutlineContent) -> Result<(), Error> {
         self.count(place)?;
         self.stack.push(Open { place, content, key: None });
         Ok(())
     }
 
-    fn count(&mut self, place: Place) -> Result<(), Error> {
+    fn count(&mut self, place: SourceRange) -> Result<(), Error> {
         self.nodes += 1;
         let Limits { nodes, depth, .. } = *self.limits;
         let exceeded = [("nodes", self.nodes, nodes), ("depth", self.stack.len(), depth)];
@@ -194,7 +194,7 @@ impl Builder<'_> {
 
 /// Returns the source range of a collection. A block collection ends at its last child, because its end event is
 /// positioned at the next token.
-fn covered(start: Place, content: &OutlineContent, end: Place) -> Place {
+fn covered(start: SourceRange, content: &OutlineContent, end: SourceRange) -> SourceRange {
     let last = match content {
         OutlineContent::Sequence(items) => items.last(),
         OutlineContent::Mapping(entries) => entries.last().map(|(_, value)| value),
@@ -205,7 +205,7 @@ fn covered(start: Place, content: &OutlineContent, end: Place) -> Place {
         Some(last) if !flow => last.place,
         _ => end,
     };
-    Place { end_line: end.end_line, end_column: end.end_column, ..start }
+    SourceRange { end_line: end.end_line, end_column: end.end_column, ..start }
 }
 
 #[cfg(test)]

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 /// A rate limiter for handshakes.
 #[derive(Debug)]
-pub(crate) struct Rate {
+pub(crate) struct HandshakeRateLimiter {
     interval: Duration,
     tolerance: Duration,
     /// The time at which the next handshake would be due if all were evenly spaced.
     due: Duration,
 }
 
-impl Rate {
+impl HandshakeRateLimiter {
     /// Creates a limiter that allows `per_second` handshakes, and up to `burst` at once after an idle period. Zero is
     /// treated as one.
     pub(crate) fn new(per_second: u32, burst: u32) -> Self {
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn a_burst_then_an_even_rate() {
-        let mut rate = Rate::new(10, 3);
+        let mut rate = HandshakeRateLimiter::new(10, 3);
         let now = Duration::from_secs(5);
         for _ in 0..3 {
             assert_eq!(rate.wait(now), Duration::ZERO);

@@ -14,7 +14,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use quinn::{IdleTimeout, TransportConfig, VarInt};
 use socket2::{Domain, Socket, Type};
 
-pub(crate) use connection::Stranger;
+pub(crate) use connection::UnauthenticatedAllowance;
 pub use connection::{Connection, Peer};
 pub use dialer::{DialError, Dialer};
 pub use listener::{Listener, ListenerControl, ListenerStats};
@@ -96,7 +96,7 @@ impl Default for Tuning {
     fn default() -> Self {
         Self {
             keep_alive: KEEP_ALIVE,
-            idle_timeout: KEEP_ALIVE.saturating_mul(UNANSWERED),
+            idle_timeout: KEEP_ALIVE.saturating_mul(UNACKNOWLEDGED_INTERVALS),
             initial_rtt: Duration::from_millis(333),
             bidirectional_streams: 16,
             unidirectional_streams: 16,
@@ -115,7 +115,7 @@ impl Tuning {
     /// times that.
     #[must_use]
     pub fn pinging_after(keep_alive: Duration) -> Self {
-        Self { keep_alive, idle_timeout: keep_alive.saturating_mul(UNANSWERED), ..Self::default() }
+        Self { keep_alive, idle_timeout: keep_alive.saturating_mul(UNACKNOWLEDGED_INTERVALS), ..Self::default() }
     }
 
     fn transport(&self) -> Result<TransportConfig, EndpointError> {
@@ -161,7 +161,7 @@ impl Tuning {
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The number of keep-alive intervals for which a ping may go unacknowledged. Meanwhile QUIC resends it at growing
 /// intervals.
-const UNANSWERED: u32 = 2;
+const UNACKNOWLEDGED_INTERVALS: u32 = 2;
 /// The idle timeout of a listener: twice the longest keep-alive interval that a dialer may use.
 const LISTENER_IDLE: Duration = Duration::from_secs(30);
 
@@ -196,7 +196,7 @@ pub struct UnauthenticatedLimits {
     /// The maximum total number of bytes that the peer may send.
     pub bytes: u32,
     /// The maximum payload size in bytes of a frame that is sent to the peer.
-    pub answer: usize,
+    pub response_bytes: usize,
     /// The time after the handshake at which the connection is closed.
     pub lifetime: Duration,
     /// The maximum number of concurrent unauthenticated connections. Further ones are closed immediately.
@@ -205,7 +205,7 @@ pub struct UnauthenticatedLimits {
 
 impl Default for UnauthenticatedLimits {
     fn default() -> Self {
-        Self { bytes: 16 * 1024, answer: 16 * 1024, lifetime: Duration::from_secs(5), connections: 256 }
+        Self { bytes: 16 * 1024, response_bytes: 16 * 1024, lifetime: Duration::from_secs(5), connections: 256 }
     }
 }
 

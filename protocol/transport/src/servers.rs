@@ -24,7 +24,7 @@ use crate::tls::provider;
 
 /// The CAs that a client trusts in addition to the configured certificates.
 #[derive(Clone, Copy, Debug)]
-pub enum Others {
+pub enum ExtraRoots {
     Nobody,
     /// The CAs in the operating system's trust store.
     System,
@@ -51,7 +51,7 @@ impl From<pem::Error> for ClientError {
 ///
 /// # Errors
 /// Fails if a certificate or the key is invalid.
-pub fn client(listed: &str, others: Others, own: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
+pub fn client(listed: &str, others: ExtraRoots, own: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(listed, others)?));
     let mut config = match own {
@@ -75,7 +75,7 @@ struct Verifier {
 }
 
 impl Verifier {
-    fn new(listed: &str, others: Others) -> Result<Self, ClientError> {
+    fn new(listed: &str, others: ExtraRoots) -> Result<Self, ClientError> {
         let listed = certificates(listed)?;
         let chains: Arc<dyn ServerCertVerifier> = match others {
             Others::System => {

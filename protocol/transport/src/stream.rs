@@ -19,7 +19,7 @@ use tokio::{
 };
 use windlass_protocol::codec::{self, CodecError, FrameDecoder};
 
-use crate::endpoint::{CloseCode, Closed, FrameLimits, Stranger};
+use crate::endpoint::{CloseCode, Closed, FrameLimits, UnauthenticatedAllowance};
 
 /// An error in sending or receiving a frame. The stream is unusable afterwards, unless the method documents otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -191,12 +191,16 @@ pub struct FrameReceiver {
     decoder: FrameDecoder,
     /// The deadline for receiving the rest of the current frame.
     deadline: Option<Instant>,
-    stranger: Option<Arc<Stranger>>,
+    allowance: Option<Arc<UnauthenticatedAllowance>>,
 }
 
 impl FrameReceiver {
-    pub(crate) fn new(stream: quinn::RecvStream, limits: FrameLimits, stranger: Option<Arc<Stranger>>) -> Self {
-        Self { stream, limits, decoder: FrameDecoder::new(limits.frame), deadline: None, stranger }
+    pub(crate) fn new(
+        stream: quinn::RecvStream,
+        limits: FrameLimits,
+        stranger: Option<Arc<UnauthenticatedAllowance>>,
+    ) -> Self {
+        Self { stream, limits, decoder: FrameDecoder::new(limits.frame), deadline: None, allowance: stranger }
     }
 
     /// Returns the next value, or `None` if the peer finished the stream between frames.
@@ -269,7 +273,7 @@ impl FrameReceiver {
                 self.decoder.finish()?;
                 return Ok(None);
             };
-            if let Some(stranger) = &self.stranger {
+            if let Some(stranger) = &self.allowance {
                 stranger.spend(chunk.bytes.len())?;
             }
             self.decoder.push(&chunk.bytes)?;

@@ -80,7 +80,7 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// Creates the TLS settings for the agent port; use [`speaking`](Self::speaking) for another protocol. Fails unless
+    /// Creates the TLS settings for the agent port; use [`with_protocol`](Self::with_protocol) for another protocol. Fails unless
     /// `identity` is a hub in the bundle's trust domain.
     pub fn new(identity: Identity, bundle: TrustBundle, admission: PeerAdmission) -> Result<Self, IdentityError> {
         let own = identity.describe();
@@ -105,7 +105,7 @@ impl ServerTls {
 
     /// Sets the protocol to negotiate by ALPN.
     #[must_use]
-    pub fn speaking(mut self, protocol: Protocol) -> Self {
+    pub fn with_protocol(mut self, protocol: Protocol) -> Self {
         self.protocol = protocol;
         self
     }
@@ -198,7 +198,7 @@ impl ClientTls {
 
     /// Sets the protocol to negotiate by ALPN.
     #[must_use]
-    pub fn speaking(mut self, protocol: Protocol) -> Self {
+    pub fn with_protocol(mut self, protocol: Protocol) -> Self {
         self.protocol = protocol;
         self
     }

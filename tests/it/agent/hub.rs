@@ -17,9 +17,9 @@ use windlass_protocol::{
     ids::{Digest, Epoch, Generation, NamespacedName, Ordinal},
     manifest::{self, ResourceKey},
     message::{
-        AgentControl, Assignment, AssignmentPolicy, AssignmentReceipt, BlobReply, BlobRequest, BundleIndex, BundleRef,
-        CHUNK_BYTES, Delta, Detail, EnrolReply, EnrolRequest, Enrolled, Receipt, ReceiptUpload, ResourceRef, Retry,
-        StreamOpen, Tombstone,
+        AgentControl, AgentEnrolment, Assignment, AssignmentPolicy, AssignmentReceipt, BlobReply, BlobRequest,
+        BundleIndex, BundleRef, CHUNK_BYTES, Delta, Detail, EnrolReply, EnrolRequest, Receipt, ReceiptUpload,
+        ResourceRef, Retry, StreamOpen, Tombstone,
     },
     rules::RulesDocument,
     session::{BLOB_BYTES_MAX, HubAction, HubSession},
@@ -302,7 +302,7 @@ async fn enrol(world: &World, connection: &Connection, address: SocketAddr) -> R
     let reply = if token == TOKEN {
         let key = SubjectKey::from_signing_request(&signing_request)?;
         world.state().enrolments += 1;
-        EnrolReply::Accepted(Enrolled {
+        EnrolReply::Accepted(AgentEnrolment {
             cluster: "east".to_owned(),
             cluster_uid: "uid-east".to_owned(),
             chain: world.issuer.issue_agent(&key, "east", "uid-east", 77, validity()?)?,

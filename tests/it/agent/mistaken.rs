@@ -28,8 +28,9 @@ fn a_hubs_kubeconfig_is_rejected_without_using_up_the_join_token() -> Result<()>
         let options = GroupOptions { programs, size: 1, seed: 1, network: Network::Direct, environment: Vec::new() };
         let group = Group::start(options).await?;
         let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}});
-        group.must(Method::POST, CLUSTERS, Some(&cluster)).await?;
-        let answer = group.must(Method::POST, &format!("{CLUSTERS}/east/token"), Some(&json!({}))).await?;
+        group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
+        let answer =
+            group.request_until_accepted(Method::POST, &format!("{CLUSTERS}/east/token"), Some(&json!({}))).await?;
         let text = |pointer: &str| answer.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
         let (token, pin) = (text("/status/token").context("no token")?, text("/status/rootPin"));
         let config = |folder: &str| {

@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use windlass_chaos::cluster::{
-    api::Answer,
+    api::ApiResponse,
     fleet::{Delivery, Site},
     group::{Group, GroupOptions, Network},
     programs::Programs,

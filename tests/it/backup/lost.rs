@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use reqwest::Method;
 use serde_json::{Value, json};
 use windlass_chaos::cluster::{
-    api::Answer,
+    api::ApiResponse,
     fleet::{Delivery, Site},
     group::Group,
 };
@@ -106,10 +106,10 @@ async fn deploy_later(group: &Group, site: &Site) -> Result<()> {
             "syncPolicy": {"automated": {"prune": true, "selfHeal": true}},
         },
     });
-    group.must(Method::POST, APPLICATIONS, Some(&application)).await?;
+    group.request_until_accepted(Method::POST, APPLICATIONS, Some(&application)).await?;
     wait_until(WAIT_DEADLINE, "the later Application", async || {
         ensure!(has_later(site), "its ConfigMap does not exist yet");
-        let application = group.must(Method::GET, &format!("{APPLICATIONS}/later"), None).await?;
+        let application = group.request_until_accepted(Method::GET, &format!("{APPLICATIONS}/later"), None).await?;
         let health = application.pointer("/status/health/status").and_then(Value::as_str);
         ensure!(health == Some("Healthy"), "{health:?}");
         Ok(Some(()))

@@ -78,7 +78,9 @@ impl Site {
             let metadata = json!({"name": format!("c{number:05}"), "labels": labels(number)});
             json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata})
         });
-        let create = async |cluster: Value| self.group.must(Method::POST, CLUSTERS, Some(&cluster)).await.map(drop);
+        let create = async |cluster: Value| {
+            self.group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await.map(drop)
+        };
         stream::iter(clusters).map(create).buffer_unordered(AT_A_TIME).try_collect().await
     }
 

@@ -71,7 +71,7 @@ fn all_revisions_are_deployed_and_rolled_back_together() -> Result<()> {
         site.runs("web", "1.1.0 one").await?;
         site.windlass("app sync web --timeout 120 --revision main")?.badly(&["(3)", "got 1", "--source-positions"])?;
         let question = json!({"revisions": ["1.0.0"], "sourcePositions": ["1"]});
-        site.group.must(Method::POST, "/api/v1/applications/web/sync", Some(&question)).await?;
+        site.group.request_until_accepted(Method::POST, "/api/v1/applications/web/sync", Some(&question)).await?;
         site.runs("web", "1.0.0 two").await?;
         site.windlass("app wait web --operation --timeout 120")?.well()?;
 

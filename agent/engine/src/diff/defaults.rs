@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use serde_json::{Map, Value};
 use windlass_protocol::manifest;
 
-use super::Step;
+use super::PathSegment;
 
 /// The API server's default values for one kind.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,7 @@ impl Defaults {
     }
 
     /// Returns whether the live field at `path` has its default value. `beside` is the map that contains the field.
-    pub(super) fn has(self, path: &[Step<'_>], value: &Value, beside: &Map<String, Value>) -> bool {
+    pub(super) fn has(self, path: &[PathSegment<'_>], value: &Value, beside: &Map<String, Value>) -> bool {
         let Some(mut place) = self.0 else { return false };
         let Some(Step::Key(field)) = path.last() else { return false };
         if depends(field, beside).is_some_and(|default| default == *value) {

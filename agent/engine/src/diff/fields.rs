@@ -10,9 +10,9 @@ use crate::takeover::KUBECTL_APPLY;
 
 /// A node in the `fieldsV1` tree of one field manager. It contains `None` if the manager owns nothing at this path.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Owned<'a>(Option<&'a Map<String, Value>>);
+pub(super) struct OwnedFields<'a>(Option<&'a Map<String, Value>>);
 
-impl<'a> Owned<'a> {
+impl<'a> OwnedFields<'a> {
     /// Returns the root node of a `fieldsV1` value.
     pub(super) fn of(fields: &'a Value) -> Self {
         Self(fields.as_object())
@@ -54,17 +54,17 @@ impl<'a> Owned<'a> {
 }
 
 /// Returns the fields that Windlass owns through server-side apply or, if it never applied the object, through updates.
-pub(super) fn owned_by_us(live: &Value) -> Owned<'_> {
+pub(super) fn owned_by_us(live: &Value) -> OwnedFields<'_> {
     let by = |operation: &str| entries(live).find(|entry| is_ours(entry, operation)).and_then(fields);
-    Owned(by("Apply").or_else(|| by("Update")))
+    OwnedFields(by("Apply").or_else(|| by("Update")))
 }
 
 /// Returns the fields that `kubectl apply` set on an object that Windlass had already applied. As in Argo CD, the next
 /// sync removes them unless they are in Git.
-pub(super) fn applied_over_us(live: &Value) -> Owned<'_> {
+pub(super) fn kubectl_applied_fields(live: &Value) -> OwnedFields<'_> {
     let is_kubectl = |entry: &&Value| entry.get("manager").and_then(Value::as_str) == Some(KUBECTL_APPLY);
     let is_ours_already = entries(live).any(|entry| is_ours(entry, "Apply"));
-    Owned(entries(live).find(is_kubectl).filter(|_| is_ours_already).and_then(fields))
+    OwnedFields(entries(live).find(is_kubectl).filter(|_| is_ours_already).and_then(fields))
 }
 
 /// Returns whether Windlass set the field at `pointer` with server-side apply.
@@ -73,9 +73,9 @@ pub(super) fn is_applied(live: &Value, pointer: &str) -> bool {
 }
 
 /// Returns the field sets of the named field manager, for `managedFieldsManagers`.
-pub(super) fn owned_by<'a>(live: &'a Value, manager: &str) -> Vec<Owned<'a>> {
+pub(super) fn owned_by<'a>(live: &'a Value, manager: &str) -> Vec<OwnedFields<'a>> {
     let named = entries(live).filter(|entry| entry.get("manager").and_then(Value::as_str) == Some(manager));
-    named.filter_map(fields).map(|map| Owned(Some(map))).collect()
+    named.filter_map(fields).map(|map| OwnedFields(Some(map))).collect()
 }
 
 /// Returns whether a `managedFields` entry other than Windlass's server-side apply owns the field at `pointer`.
@@ -84,7 +84,7 @@ pub(super) fn is_foreign(live: &Value, pointer: &str) -> bool {
 }
 
 fn has(map: &Map<String, Value>, pointer: &str) -> bool {
-    let mut place = Owned(Some(map));
+    let mut place = OwnedFields(Some(map));
     pointer.split('/').skip(1).all(|step| {
         place = place.child(&step.replace("~1", "/").replace("~0", "~"));
         place.is_known()

@@ -8,7 +8,7 @@ use windlass_protocol::{
     manifest::ResourceKey,
 };
 
-use super::fields::{self, Owned};
+use super::fields::{self, OwnedFields};
 use crate::extension::Extension;
 
 /// The prefix of the error message for a jq path expression that fails.
@@ -27,12 +27,12 @@ struct Rule {
     kind: String,
     name: String,
     namespace: String,
-    ignored: Ignored,
+    ignored: IgnoredFields,
 }
 
 /// The fields to ignore in one object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ignored {
+pub struct IgnoredFields {
     pub pointers: Vec<String>,
     /// The `jqPathExpressions` that select ignored fields.
     pub expressions: Vec<String>,
@@ -50,8 +50,8 @@ impl IgnoreRules {
 
     /// Returns the fields to ignore in the object with this key.
     #[must_use]
-    pub fn of(&self, key: &ResourceKey) -> Ignored {
-        let mut all = Ignored::default();
+    pub fn of(&self, key: &ResourceKey) -> IgnoredFields {
+        let mut all = IgnoredFields::default();
         let any = |pattern: &str, text: &str| pattern.is_empty() || pattern == text;
         for rule in &self.rules {
             let fits = |pattern: &str, text: &str| glob::matches(pattern, text, Dialect::Text);
@@ -72,7 +72,7 @@ fn rule(entry: &Value) -> Rule {
         let items = entry.get(key).and_then(Value::as_array);
         items.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
     };
-    let ignored = Ignored {
+    let ignored = IgnoredFields {
         pointers: list("jsonPointers"),
         expressions: list("jqPathExpressions"),
         managers: list("managedFieldsManagers"),
@@ -80,7 +80,7 @@ fn rule(entry: &Value) -> Rule {
     Rule { group: text("group"), kind: text("kind"), name: text("name"), namespace: text("namespace"), ignored }
 }
 
-impl Ignored {
+impl IgnoredFields {
     /// Returns whether no field is ignored.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
@@ -173,7 +173,7 @@ fn forget_owned(live: &mut Value, pointer: &str) {
 }
 
 /// Removes from `value` the leaf fields that `owned` lists.
-pub(super) fn remove_owned(value: &mut Value, owned: Owned<'_>, depth: usize) {
+pub(super) fn remove_owned(value: &mut Value, owned: OwnedFields<'_>, depth: usize) {
     if depth > crate::normalize::DEPTH_MAX {
         return;
     }

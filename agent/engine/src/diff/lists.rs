@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::{Step, Walk, fields::Owned, is_unset};
+use super::{DiffWalker, PathSegment, fields::OwnedFields, is_unset};
 
-impl<'a> Walk<'a> {
+impl<'a> DiffWalker<'a> {
     pub(super) fn list(
         &mut self,
         key: &'a str,
         desired: &'a [Value],
         live: &'a [Value],
-        owned: Owned<'a>,
+        owned: OwnedFields<'a>,
         depth: usize,
     ) {
         match self.keys_of(key, desired, live, owned) {
@@ -27,7 +27,7 @@ impl<'a> Walk<'a> {
 
     /// Returns the merge keys of a list. Returns `None` if the list is not keyed, or if an element has a duplicate or
     /// missing key.
-    fn keys_of(&self, key: &str, desired: &[Value], live: &[Value], owned: Owned<'_>) -> Option<Vec<String>> {
+    fn keys_of(&self, key: &str, desired: &[Value], live: &[Value], owned: OwnedFields<'_>) -> Option<Vec<String>> {
         let learnt = owned.elements().next().map(|(key, _)| key.keys().cloned().collect::<Vec<_>>());
         if owned.is_known() && learnt.is_none() {
             return None;
@@ -50,7 +50,14 @@ impl<'a> Walk<'a> {
         self.path.iter().any(|step| matches!(step, Step::Key(key) if *key == parent))
     }
 
-    fn keyed(&mut self, keys: &[String], desired: &'a [Value], live: &'a [Value], owned: Owned<'a>, depth: usize) {
+    fn keyed(
+        &mut self,
+        keys: &[String],
+        desired: &'a [Value],
+        live: &'a [Value],
+        owned: OwnedFields<'a>,
+        depth: usize,
+    ) {
         for (index, item) in desired.iter().enumerate() {
             let wanted = identity(item, keys);
             let found = live.iter().find(|live| identity(live, keys) == wanted);
@@ -76,7 +83,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn set(&mut self, desired: &'a [Value], live: &'a [Value], owned: Owned<'a>) {
+    fn set(&mut self, desired: &'a [Value], live: &'a [Value], owned: OwnedFields<'a>) {
         for (index, item) in desired.iter().enumerate() {
             if !live.contains(item) {
                 self.under(Step::Index(index), |walk| walk.note(None));
@@ -101,7 +108,7 @@ impl<'a> Walk<'a> {
         }
         for (index, (item, found)) in desired.iter().zip(live).enumerate() {
             self.under(Step::Index(index), |walk| {
-                walk.field(key, Some(item), Some(found), Owned::default(), depth + 1)
+                walk.field(key, Some(item), Some(found), OwnedFields::default(), depth + 1)
             });
         }
     }
@@ -109,28 +116,28 @@ impl<'a> Walk<'a> {
 
 /// A duplicate merge key in a keyed list. Server-side apply rejects such a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Doubled {
+pub(crate) struct DuplicateKey {
     /// The JSON pointer to the list.
     pub(crate) list: String,
     /// The duplicate key in the API server's notation, such as `[name="A"]`.
     pub(crate) key: String,
 }
 
-impl Doubled {
+impl DuplicateKey {
     /// Returns whether a JSON pointer refers to the list or to a value inside it.
-    pub(crate) fn holds(&self, pointer: &str) -> bool {
+    pub(crate) fn contains_pointer(&self, pointer: &str) -> bool {
         pointer.strip_prefix(&self.list).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 
 /// Returns one entry for each list in the object that has a duplicate merge key.
-pub(crate) fn doubled_keys(object: &Value) -> Vec<Doubled> {
+pub(crate) fn duplicate_keys(object: &Value) -> Vec<DuplicateKey> {
     let mut found = Vec::new();
-    find_doubled(object, &mut String::new(), &mut found);
+    find_duplicate_keys(object, &mut String::new(), &mut found);
     found
 }
 
-fn find_doubled(value: &Value, pointer: &mut String, found: &mut Vec<Doubled>) {
+fn find_duplicate_keys(value: &Value, pointer: &mut String, found: &mut Vec<DuplicateKey>) {
     if pointer.len() > super::POINTER_MAX {
         return;
     }
@@ -140,16 +147,16 @@ fn find_doubled(value: &Value, pointer: &mut String, found: &mut Vec<Doubled>) {
             for (name, value) in map {
                 pointer.push('/');
                 pointer.push_str(&name.replace('~', "~0").replace('/', "~1"));
-                let key = value.as_array().and_then(|items| doubled_key(name, items));
-                found.extend(key.map(|key| Doubled { list: pointer.clone(), key }));
-                find_doubled(value, pointer, found);
+                let key = value.as_array().and_then(|items| first_duplicate_key(name, items));
+                found.extend(key.map(|key| DuplicateKey { list: pointer.clone(), key }));
+                find_duplicate_keys(value, pointer, found);
                 pointer.truncate(length);
             }
         }
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
                 pointer.push_str(&format!("/{index}"));
-                find_doubled(item, pointer, found);
+                find_duplicate_keys(item, pointer, found);
                 pointer.truncate(length);
             }
         }
@@ -158,7 +165,7 @@ fn find_doubled(value: &Value, pointer: &mut String, found: &mut Vec<Doubled>) {
 }
 
 /// Returns the first duplicate merge key in a list.
-fn doubled_key(list: &str, items: &[Value]) -> Option<String> {
+fn first_duplicate_key(list: &str, items: &[Value]) -> Option<String> {
     let keys = known_keys(list, items)?;
     let mut seen = BTreeSet::new();
     let mut identities = items.iter().filter_map(|item| identity(item, &keys));
@@ -206,7 +213,7 @@ fn identity(item: &Value, keys: &[String]) -> Option<String> {
     identity.keys().any(|key| key != "protocol").then(|| Value::Object(identity).to_string())
 }
 
-fn is_set(key: &str, owned: Owned<'_>, desired: &[Value]) -> bool {
+fn is_set(key: &str, owned: OwnedFields<'_>, desired: &[Value]) -> bool {
     let scalars = desired.iter().all(|item| !item.is_object() && !item.is_array());
     scalars && (owned.members().next().is_some() || (!owned.is_known() && key == "finalizers"))
 }

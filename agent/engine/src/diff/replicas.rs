@@ -4,7 +4,7 @@
 use serde_json::Value;
 use windlass_protocol::json;
 
-use super::respect::{Writing, is_lost};
+use super::respect::{WriteMethod, is_reset_if_omitted};
 use crate::diff::fields;
 
 /// The JSON pointer to a workload's replica count.
@@ -20,7 +20,7 @@ pub fn keep_replicas(manifest: &mut Value, live: &Value) {
 
 /// Edits the manifest so that the write does not change the autoscaler's replica count. If possible the field is
 /// omitted, so that a concurrent scaling is not reverted. Otherwise the live count is copied.
-pub(crate) fn leave_replicas(manifest: &mut Value, live: &Value, writing: Writing) {
+pub(crate) fn leave_replicas(manifest: &mut Value, live: &Value, writing: WriteMethod) {
     if writing == Writing::Apply && fields::is_foreign(live, REPLICAS) {
         json::remove(manifest, &["spec", "replicas"]);
     } else {
@@ -29,11 +29,11 @@ pub(crate) fn leave_replicas(manifest: &mut Value, live: &Value, writing: Writin
 }
 
 /// Returns whether a write would change the replica count, either explicitly or by omitting the field.
-pub(crate) fn changes_replicas(manifest: &Value, live: &Value, writing: Writing) -> bool {
+pub(crate) fn changes_replicas(manifest: &Value, live: &Value, writing: WriteMethod) -> bool {
     let Some(replicas) = live.pointer(REPLICAS) else { return false };
     match manifest.pointer(REPLICAS) {
         Some(wanted) => wanted != replicas,
-        None => replicas.as_u64() != Some(DEFAULT) && is_lost(live, REPLICAS, writing),
+        None => replicas.as_u64() != Some(DEFAULT) && is_reset_if_omitted(live, REPLICAS, writing),
     }
 }
 

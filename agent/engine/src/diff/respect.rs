@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 use windlass_protocol::manifest;
 
 use super::{
-    fields::{self, Owned},
-    ignore::{Ignored, has_key, remove, remove_owned, selected},
+    fields::{self, OwnedFields},
+    ignore::{IgnoredFields, has_key, remove, remove_owned, selected},
 };
 use crate::{
     extension::Extension,
@@ -15,7 +15,7 @@ use crate::{
 
 /// The write method, which determines what happens to fields that the manifest omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writing {
+pub enum WriteMethod {
     /// Server-side apply. An omitted field is removed if Windlass applied it before and is its only owner.
     Apply,
     /// Client-side merge. An omitted field is removed if it was applied before, even if another client has changed it
@@ -25,11 +25,11 @@ pub enum Writing {
     Whole,
 }
 
-impl Ignored {
+impl IgnoredFields {
     /// Edits the manifest so that writing it does not change any ignored field (`RespectIgnoreDifferences=true`). A
     /// field that another manager owns is omitted. If omitting a field would reset it, the live value is sent, even if
     /// the field is no longer in Git.
-    pub fn respect(&self, manifest: &mut Value, live: &Value, writing: Writing, extension: &dyn Extension) {
+    pub fn respect(&self, manifest: &mut Value, live: &Value, writing: WriteMethod, extension: &dyn Extension) {
         // Errors are ignored here because the comparison has already reported them.
         let select = |object: &Value| -> Vec<String> {
             self.expressions.iter().flat_map(|it| selected(it, object, extension).unwrap_or_default()).collect()
@@ -46,7 +46,7 @@ impl Ignored {
                 _ => remove(manifest, pointer),
             }
         }
-        for pointer in left_out.iter().filter(|pointer| is_lost(live, pointer, writing)) {
+        for pointer in left_out.iter().filter(|pointer| is_reset_if_omitted(live, pointer, writing)) {
             put(manifest, live, pointer);
         }
         for manager in &self.managers {
@@ -61,7 +61,7 @@ impl Ignored {
 }
 
 /// Returns whether a write that omits the field at `pointer` would remove or reset it.
-pub(super) fn is_lost(live: &Value, pointer: &str, writing: Writing) -> bool {
+pub(super) fn is_reset_if_omitted(live: &Value, pointer: &str, writing: WriteMethod) -> bool {
     match writing {
         Writing::Apply => fields::is_applied(live, pointer) && !fields::is_foreign(live, pointer),
         Writing::Merge => {
@@ -104,7 +104,7 @@ fn put(manifest: &mut Value, live: &Value, pointer: &str) {
 }
 
 /// Copies the live value of every leaf field in `owned` into `value`.
-fn keep_owned(value: &mut Value, live: &Value, owned: Owned<'_>, depth: usize) {
+fn keep_owned(value: &mut Value, live: &Value, owned: OwnedFields<'_>, depth: usize) {
     if depth > DEPTH_MAX {
         return;
     }

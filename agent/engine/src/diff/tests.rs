@@ -232,7 +232,7 @@ fn respected_fields_are_never_reverted() {
         assert_eq!(manifest, expected, "{managers} {writing:?}");
     }
     // A replace must send the live values of an ignored manager's fields.
-    let by_manager = Ignored { managers: vec!["hpa".to_owned()], ..Ignored::default() };
+    let by_manager = IgnoredFields { managers: vec!["hpa".to_owned()], ..IgnoredFields::default() };
     for (writing, expected) in
         [(Writing::Apply, json!({"spec": {}})), (Writing::Whole, json!({"spec": {"replicas": 9}}))]
     {

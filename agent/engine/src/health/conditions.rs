@@ -13,7 +13,7 @@ use super::{condition, degraded, healthy, is_newest, progressing};
 pub(super) fn generic(object: &Value) -> Option<Health> {
     for kind in ["Stalled", "Failed"] {
         if let Some(bad) = condition(object, kind).filter(|it| text(it, &["status"]) == "True") {
-            return Some(degraded(words(bad)));
+            return Some(degraded(condition_message(bad)));
         }
     }
     let ready = condition(object, "Ready")?;
@@ -21,10 +21,14 @@ pub(super) fn generic(object: &Value) -> Option<Health> {
     if seen.into_iter().any(|seen| is_newest(object, seen) == Some(false)) {
         return Some(progressing("Waiting for the newest generation to be observed"));
     }
-    Some(if text(ready, &["status"]) == "True" { healthy(words(ready)) } else { progressing(words(ready)) })
+    Some(if text(ready, &["status"]) == "True" {
+        healthy(condition_message(ready))
+    } else {
+        progressing(condition_message(ready))
+    })
 }
 
-fn words(condition: &Value) -> String {
+fn condition_message(condition: &Value) -> String {
     let message = text(condition, &["message"]);
     if message.is_empty() { text(condition, &["reason"]).to_owned() } else { message.to_owned() }
 }

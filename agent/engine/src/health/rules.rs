@@ -52,7 +52,7 @@ use windlass_protocol::{
     status::{Health, HealthStatus},
 };
 
-use self::{line::Line, step::Step};
+use self::{line::Line, step::RuleStep};
 
 /// Returns the object's health according to the rule table, or `None` if the table has no rule for its kind.
 pub(super) fn assess(object: &Value) -> Option<Health> {
@@ -62,7 +62,7 @@ pub(super) fn assess(object: &Value) -> Option<Health> {
 
 /// The parsed rule table and its syntax errors. Invalid lines are skipped at run time, and a test fails if there are
 /// any.
-static TABLE: LazyLock<(Table, Vec<Mistake>)> = LazyLock::new(|| Table::read(&FILES));
+static TABLE: LazyLock<(Table, Vec<RuleSyntaxError>)> = LazyLock::new(|| Table::read(&FILES));
 
 const FILES: [&str; 4] = [
     include_str!("rules/delivery.txt"),
@@ -83,18 +83,18 @@ struct Table {
 /// One health rule: the steps of one block in a rule file.
 #[derive(Debug, Default)]
 struct Rule {
-    steps: Vec<Step>,
+    steps: Vec<RuleStep>,
 }
 
 /// A syntax error in a rule file.
 #[derive(Debug, PartialEq, Eq)]
-struct Mistake {
+struct RuleSyntaxError {
     line: &'static str,
     reason: &'static str,
 }
 
 impl Table {
-    fn read(files: &[&'static str]) -> (Self, Vec<Mistake>) {
+    fn read(files: &[&'static str]) -> (Self, Vec<RuleSyntaxError>) {
         let (mut table, mut mistakes) = (Self::default(), Vec::new());
         for file in files {
             let mut is_open = false;
@@ -105,7 +105,7 @@ impl Table {
                 }
                 is_open = is_name;
                 if let Err(reason) = table.take(line, is_name) {
-                    mistakes.push(Mistake { line, reason });
+                    mistakes.push(RuleSyntaxError { line, reason });
                 }
             }
         }
@@ -134,7 +134,7 @@ impl Table {
             };
             lines.push(Line::parse(line)?);
         } else {
-            rule.steps.push(Step::parse(line)?);
+            rule.steps.push(RuleStep::parse(line)?);
         }
         Ok(())
     }
@@ -155,7 +155,7 @@ impl Rule {
             let status = object.get("status");
             let phase =
                 status.and_then(|status| PHASES.iter().map(|field| text(status, &[field])).find(|it| !it.is_empty()));
-            let words = status.and_then(line::said).or_else(|| phase.map(str::to_owned));
+            let words = status.and_then(line::status_message).or_else(|| phase.map(str::to_owned));
             health.message = words.unwrap_or_else(|| "Waiting for its controller to report".to_owned());
         }
         health

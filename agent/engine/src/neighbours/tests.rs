@@ -3,11 +3,12 @@
 use super::*;
 
 const MINUTE: Millis = Millis::from_secs(60);
-const ASKED: Leaver = Leaver { unchanged_for: MINUTE, ending_for: None, is_asked_for: true, is_approved: false };
-const UNASKED: Leaver = Leaver { is_asked_for: false, ..ASKED };
+const ASKED: DeletingApplication =
+    DeletingApplication { unchanged_for: MINUTE, deleting_for: None, is_requested: true, is_approved: false };
+const UNASKED: DeletingApplication = DeletingApplication { is_requested: false, ..ASKED };
 
-fn ending(seconds: u64) -> Leaver {
-    Leaver { ending_for: Some(Millis::from_secs(seconds)), ..ASKED }
+fn ending(seconds: u64) -> DeletingApplication {
+    DeletingApplication { deleting_for: Some(Millis::from_secs(seconds)), ..ASKED }
 }
 
 fn object(group: &str, kind: &str) -> ResourceKey {
@@ -15,10 +16,15 @@ fn object(group: &str, kind: &str) -> ResourceKey {
     ResourceKey { group, kind, namespace, name }
 }
 
-fn judged(object: &ResourceKey, leaver: Leaver, wants: Option<bool>, ignorance: Option<Ignorance>) -> Wanted {
+fn judged(
+    object: &ResourceKey,
+    leaver: DeletingApplication,
+    wants: Option<bool>,
+    ignorance: Option<UnknownManifestsReason>,
+) -> MoveCheck {
     let name = NamespacedName::new("argocd", "other");
-    let others = [Neighbour { name: &name, is_near: true, is_sibling: false, wants, ignorance }];
-    wanted(object, leaver, others.into_iter(), std::iter::empty())
+    let others = [Neighbour { name: &name, is_near: true, is_sibling: false, wants, unknown_reason: ignorance }];
+    check_moved(object, leaver, others.into_iter(), std::iter::empty())
 }
 
 #[test]
@@ -34,7 +40,7 @@ fn a_resource_in_another_application_is_not_deleted() {
 
 #[test]
 fn unknown_manifests_block_deletion_depending_on_its_cause() {
-    let reason = |object: &ResourceKey, leaver: Leaver| {
+    let reason = |object: &ResourceKey, leaver: DeletingApplication| {
         judged(object, leaver, Some(false), Some(Ignorance::LeftAlone)).failure(leaver).map(|failure| failure.reason)
     };
     let (claim, oven) = (object("", "PersistentVolumeClaim"), object("kitchen.example", "Oven"));
@@ -56,9 +62,10 @@ fn unknown_manifests_block_deletion_depending_on_its_cause() {
 
 #[test]
 fn approve_prune_overrides_an_application_that_was_never_rendered() {
-    let approved = Leaver { is_approved: true, ..ASKED };
-    let judged =
-        |kind: &str, leaver: Leaver| judged(&object("", kind), leaver, Some(false), Some(Ignorance::NeverRead));
+    let approved = DeletingApplication { is_approved: true, ..ASKED };
+    let judged = |kind: &str, leaver: DeletingApplication| {
+        judged(&object("", kind), leaver, Some(false), Some(Ignorance::NeverRead))
+    };
     let Wanted::Perhaps(message) = judged("ConfigMap", ASKED) else { panic!("the deletion must be blocked") };
     assert!(message.contains("argocd/other") && message.contains("--approve-prune"), "{message}");
     assert_eq!(judged("ConfigMap", approved), Wanted::No);
@@ -74,8 +81,8 @@ fn a_broken_application_in_another_repository_and_namespace_blocks_nothing() {
     for (is_sibling, why) in
         [(false, Ignorance::NeverRead), (false, Ignorance::Unreadable), (true, Ignorance::Unreadable)]
     {
-        let far = Neighbour { name: &name, is_near: false, is_sibling, wants: Some(false), ignorance: Some(why) };
-        let claim = wanted(&object("", "PersistentVolumeClaim"), UNASKED, [far].into_iter(), std::iter::empty());
+        let far = Neighbour { name: &name, is_near: false, is_sibling, wants: Some(false), unknown_reason: Some(why) };
+        let claim = check_moved(&object("", "PersistentVolumeClaim"), UNASKED, [far].into_iter(), std::iter::empty());
         assert_eq!(claim != Wanted::No, is_sibling, "{why:?}");
     }
 }
@@ -83,11 +90,11 @@ fn a_broken_application_in_another_repository_and_namespace_blocks_nothing() {
 #[test]
 fn a_broken_application_in_the_same_repository_blocks_pruning() {
     let name = NamespacedName::new("argocd", "other");
-    let judge = |group: &str, kind: &str, leaver: Leaver, why: Ignorance| {
+    let judge = |group: &str, kind: &str, leaver: DeletingApplication, why: UnknownManifestsReason| {
         let sibling =
-            Neighbour { name: &name, is_near: false, is_sibling: true, wants: Some(false), ignorance: Some(why) };
+            Neighbour { name: &name, is_near: false, is_sibling: true, wants: Some(false), unknown_reason: Some(why) };
         let object = ResourceKey { namespace: String::new(), ..object(group, kind) };
-        wanted(&object, leaver, [sibling].into_iter(), std::iter::empty())
+        check_moved(&object, leaver, [sibling].into_iter(), std::iter::empty())
     };
     let (role, crd) =
         (("rbac.authorization.k8s.io", "ClusterRole"), ("apiextensions.k8s.io", "CustomResourceDefinition"));
@@ -111,8 +118,8 @@ fn a_broken_application_in_the_same_repository_blocks_pruning() {
 #[test]
 fn deletion_waits_for_new_applications() {
     let claim = object("", "PersistentVolumeClaim");
-    let judge = |leaver: Leaver, newcomers: &[(&str, &str)]| {
-        wanted(&claim, leaver, std::iter::empty(), newcomers.iter().copied())
+    let judge = |leaver: DeletingApplication, newcomers: &[(&str, &str)]| {
+        check_moved(&claim, leaver, std::iter::empty(), newcomers.iter().copied())
     };
     assert!(matches!(judge(ending(1), &[]), Wanted::Unknown(_)), "a new Application may still be created");
     assert_eq!(judge(ending(3), &[]), Wanted::No);
@@ -128,8 +135,10 @@ fn deletion_waits_for_new_applications() {
 
 #[test]
 fn pruning_data_waits_for_applications_from_the_same_commit() {
-    let early = |leaver: Leaver| Leaver { unchanged_for: Millis::from_secs(4), ..leaver };
-    let judge = |kind: &str, leaver: Leaver| wanted(&object("", kind), leaver, std::iter::empty(), std::iter::empty());
+    let early = |leaver: DeletingApplication| DeletingApplication { unchanged_for: Millis::from_secs(4), ..leaver };
+    let judge = |kind: &str, leaver: DeletingApplication| {
+        check_moved(&object("", kind), leaver, std::iter::empty(), std::iter::empty())
+    };
     for leaver in [ASKED, UNASKED] {
         assert!(matches!(judge("PersistentVolumeClaim", early(leaver)), Wanted::Unknown(_)));
         assert_eq!(judge("PersistentVolumeClaim", leaver), Wanted::No);

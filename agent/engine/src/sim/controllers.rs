@@ -22,7 +22,7 @@ use crate::{
 
 /// A record that the controllers are idle until the store or the delays change, or until the time `next`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Rest {
+pub(super) struct IdleState {
     version: u64,
     delays: Delays,
     next: Option<Millis>,
@@ -30,7 +30,7 @@ pub(super) struct Rest {
 
 /// Advances the virtual time to `now`, running the controllers at each scheduled event.
 pub(super) fn advance(cluster: &mut SimulatedCluster, now: Millis) {
-    let is_unchanged = |rest: &Rest| rest.version == cluster.store.version && rest.delays == cluster.delays;
+    let is_unchanged = |rest: &IdleState| rest.version == cluster.store.version && rest.delays == cluster.delays;
     if let Some(rest) = cluster.rest.filter(is_unchanged)
         && rest.next.is_none_or(|next| next > now)
     {
@@ -38,7 +38,8 @@ pub(super) fn advance(cluster: &mut SimulatedCluster, now: Millis) {
         return;
     }
     work(cluster, now);
-    cluster.rest = Some(Rest { version: cluster.store.version, delays: cluster.delays, next: next_event_at(cluster) });
+    cluster.rest =
+        Some(IdleState { version: cluster.store.version, delays: cluster.delays, next: next_event_at(cluster) });
 }
 
 fn work(cluster: &mut SimulatedCluster, now: Millis) {
@@ -64,7 +65,7 @@ const PASSES_MAX: usize = 32;
 /// Returns the time of the next scheduled event, such as a Pod becoming ready.
 pub(super) fn next_event_at(cluster: &SimulatedCluster) -> Option<Millis> {
     let now = cluster.store.now;
-    let is_unchanged = |rest: &Rest| rest.version == cluster.store.version && rest.delays == cluster.delays;
+    let is_unchanged = |rest: &IdleState| rest.version == cluster.store.version && rest.delays == cluster.delays;
     if let Some(rest) = cluster.rest.filter(is_unchanged)
         && rest.next.is_none_or(|next| next > now)
     {
@@ -114,7 +115,7 @@ pub(super) fn settle(cluster: &mut SimulatedCluster) {
 /// Runs the controllers after a write. `before` is the store version before it. A full pass is skipped if the written
 /// object cannot affect others.
 pub(super) fn notice(cluster: &mut SimulatedCluster, key: &ResourceKey, written: &Arc<Value>, before: u64) {
-    if moves_others(key, written) {
+    if affects_other_objects(key, written) {
         settle(cluster);
         return;
     }
@@ -124,7 +125,7 @@ pub(super) fn notice(cluster: &mut SimulatedCluster, key: &ResourceKey, written:
     }
 }
 
-fn moves_others(key: &ResourceKey, object: &Value) -> bool {
+fn affects_other_objects(key: &ResourceKey, object: &Value) -> bool {
     let is_data = match &*key.group {
         "" => matches!(&*key.kind, "ConfigMap" | "Namespace" | "Secret" | "ServiceAccount"),
         "rbac.authorization.k8s.io" => true,

@@ -26,7 +26,7 @@ impl Faults {
     }
 
     /// Makes every write to objects with this kind and name fail with a temporary error.
-    pub fn put_off(&mut self, kind: &str, name: &str) {
+    pub fn fail_temporarily(&mut self, kind: &str, name: &str) {
         self.waits.insert((kind.to_owned(), name.to_owned()));
     }
 

@@ -96,9 +96,9 @@ impl Store {
         let finished = crate::pair::is_terminating(&object) && manifest::finalizers(&object).is_empty();
         let object = Arc::new(object);
         self.objects.insert(key.clone(), Arc::clone(&object));
-        self.tell(key);
+        self.queue_change(key);
         if finished {
-            self.bury(key);
+            self.remove_object(key);
         }
         object
     }
@@ -131,7 +131,7 @@ impl Store {
             waiting.push(NAMESPACE);
         }
         if waiting.is_empty() {
-            self.bury(key);
+            self.remove_object(key);
             return;
         }
         let mut object = (*live).clone();
@@ -150,17 +150,17 @@ impl Store {
         self.put(key, object);
     }
 
-    fn bury(&mut self, key: &ResourceKey) {
+    fn remove_object(&mut self, key: &ResourceKey) {
         if let Some(object) = self.objects.remove(key) {
             self.version += 1;
             let uid = text(&object, &["metadata", "uid"]).to_owned();
             self.born.remove(&uid);
-            self.tell(key);
+            self.queue_change(key);
             self.buried.insert(key.clone(), uid);
         }
     }
 
-    fn tell(&mut self, key: &ResourceKey) {
+    fn queue_change(&mut self, key: &ResourceKey) {
         if self.queued.insert(key.clone()) {
             self.changed.push_back(key.clone());
         }

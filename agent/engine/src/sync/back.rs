@@ -11,7 +11,7 @@ use windlass_protocol::{
 use super::{
     Reconciler,
     plan::{Task, TaskWork},
-    world::Known,
+    world::CacheLookup,
 };
 use crate::{
     hook,
@@ -19,7 +19,7 @@ use crate::{
     packed::Packed,
     pair::Owner,
     prune, quantity,
-    resume::{Cause, Undo},
+    resume::{Cause, RollbackChanges},
 };
 
 /// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
@@ -31,14 +31,14 @@ const SIZE: &[&str] = &["spec", "resources", "requests", "storage"];
 impl Reconciler {
     /// Returns whether a resource with data is protected from automatic pruning, because the rollout can still be
     /// rolled back or the latest commit contains the resource.
-    pub(super) fn is_spared(&self, key: &ResourceKey) -> bool {
+    pub(super) fn is_protected_from_pruning(&self, key: &ResourceKey) -> bool {
         let target = digest(self.assignment.target.as_ref());
         let newest = target.and_then(|target| self.comparisons.get(&target));
         let is_of_newest = target != digest(self.assignment.released.as_ref())
             && may_hold_data(key)
             && newest.is_none_or(|newest| newest.desires(key));
         let has_grace = self.record.spared.contains(key) && !self.is_grace_over();
-        is_of_newest || has_grace || self.is_undecided() && self.holds_data(key)
+        is_of_newest || has_grace || self.is_rollback_possible() && self.may_contain_data(key)
     }
 
     pub(super) fn is_grace_over(&self) -> bool {
@@ -47,29 +47,31 @@ impl Reconciler {
 
     /// Returns whether the rollout can still be rolled back, or was rolled back from a revision that is still the
     /// latest in Git.
-    fn is_undecided(&self) -> bool {
+    fn is_rollback_possible(&self) -> bool {
         let newest = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
         self.rules.way_back.is_some() && newest.into_iter().any(|bundle| digest(bundle) != self.rules.way_back)
     }
 
-    fn holds_data(&self, key: &ResourceKey) -> bool {
+    fn may_contain_data(&self, key: &ResourceKey) -> bool {
         may_hold_data(key) || self.world.get(key).is_some_and(|live| live.facts.deletes_claims)
     }
 
     /// Records the resources that are kept for a possible rollback, so that they are pruned later even without
     /// `selfHeal`.
-    pub(super) fn note_way_back(&mut self, now: Millis) {
+    pub(super) fn record_rollback_state(&mut self, now: Millis) {
         let way_back = self.rules.way_back;
         self.record_changed |= self.record.undo.take_if(|undo| Some(undo.to) != way_back).is_some();
         self.note_adopted();
-        if self.is_undecided() {
+        if self.is_rollback_possible() {
             self.spared_until = None;
             let prunes = self.assignment.policy.automated.is_some_and(|automated| automated.prune);
             let released = digest(self.assignment.released.as_ref()).filter(|_| prunes && self.operation.is_none());
             let Some(comparison) = released.and_then(|released| self.comparisons.get(&released)) else { return };
             let orphans = self.world.orphans(comparison).map(|(key, _)| key);
-            let new: Vec<ResourceKey> =
-                orphans.filter(|key| self.holds_data(key) && !self.record.spared.contains(*key)).cloned().collect();
+            let new: Vec<ResourceKey> = orphans
+                .filter(|key| self.may_contain_data(key) && !self.record.spared.contains(*key))
+                .cloned()
+                .collect();
             self.record_changed |= !new.is_empty();
             self.record.spared.extend(new);
         } else if !self.record.spared.is_empty() {
@@ -107,7 +109,8 @@ impl Reconciler {
     /// this.
     pub(super) fn note_undo(&mut self, bundle: Digest, tasks: &[Task]) {
         let Some(to) = self.rules.way_back.filter(|to| *to != bundle) else { return };
-        let undo = self.record.undo.get_or_insert_with(|| Undo { to, created: BTreeSet::new(), has_hooks: false });
+        let undo =
+            self.record.undo.get_or_insert_with(|| RollbackChanges { to, created: BTreeSet::new(), has_hooks: false });
         for task in tasks {
             match &task.work {
                 TaskWork::Apply { .. } if matches!(self.world.find(&task.key), Known::Absent) => {
@@ -117,7 +120,7 @@ impl Reconciler {
                     self.record.adopted_after = Some(to);
                     self.record_changed |= self.record.adopted.insert(task.key.clone());
                 }
-                TaskWork::Hook { manifest, .. } if hook::is_passive(manifest) => {
+                TaskWork::Hook { manifest, .. } if hook::is_configuration_only(manifest) => {
                     self.record_changed |= !std::mem::replace(&mut undo.has_hooks, true);
                 }
                 TaskWork::Apply { .. } | TaskWork::Hook { .. } | TaskWork::Namespace(_) | TaskWork::Prune => {}
@@ -128,9 +131,9 @@ impl Reconciler {
     /// Returns whether a rollback to `bundle` deletes this resource even without `prune`, because the failed revision
     /// created it.
     pub(super) fn undoes(&self, bundle: Digest, key: &ResourceKey) -> bool {
-        let is_free = |live: &Packed| prune::verdict(live, &self.sync_options()) == prune::Verdict::Allowed;
+        let is_free = |live: &Packed| prune::prune_permission(live, &self.sync_options()) == prune::Verdict::Allowed;
         self.record.undo.as_ref().is_some_and(|undo| undo.to == bundle && undo.created.contains(key))
-            && !self.holds_data(key)
+            && !self.may_contain_data(key)
             && self.world.object(key).is_some_and(is_free)
     }
 
@@ -143,7 +146,7 @@ impl Reconciler {
     }
 
     /// Returns whether the running operation is the rollback of a rollout.
-    pub(super) fn is_on_way_back(&self) -> bool {
+    pub(super) fn is_rolling_back(&self) -> bool {
         self.record.running.as_ref().is_some_and(|running| Some(running.bundle.digest) == self.rules.way_back)
     }
 

@@ -14,10 +14,10 @@ use super::{
     Reconciler,
     back::is_of_release,
     compare::Comparison,
-    decide::is_whole,
-    plan::{self, Hooks, NewNamespace, Scheme, Task, TaskState, TaskWork},
-    run::{Operation, Step, is_dry_run},
-    trial::Trial,
+    decide::is_full_sync,
+    plan::{self, Hooks, NewNamespace, Task, TaskPlanner, TaskState, TaskWork},
+    run::{Operation, OperationStep, is_dry_run},
+    trial::DryRunProgress,
 };
 use crate::{
     discovery::Scope,
@@ -28,7 +28,7 @@ use crate::{
 impl Reconciler {
     /// Builds the tasks once the manifests and live objects are loaded. Resources to create are added to the inventory
     /// before any is written.
-    pub(super) fn build(&mut self, operation: &mut Operation, now: Millis) -> Step {
+    pub(super) fn build(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let Some(running) = self.record.running.clone() else { return Step::Wait };
         let digest = running.bundle.digest;
         if let Some(Err(error)) = self.bundles.get(&digest) {
@@ -49,11 +49,11 @@ impl Reconciler {
             return self.finish(operation, OperationPhase::Failed, problem, now);
         }
         let Some(mut tasks) = self.tasks(&running, operation) else { return Step::Wait };
-        if let Some(message) = chose_nothing(&running.cause, &tasks) {
+        if let Some(message) = empty_selection_error(&running.cause, &tasks) {
             self.results.clear();
             return self.finish(operation, OperationPhase::Failed, message, now);
         }
-        take_up_hooks(&mut tasks, &running);
+        restore_hook_results(&mut tasks, &running);
         if is_dry_run(&running.cause) {
             tasks.iter_mut().filter(|task| task.is_hook() && task.state == TaskState::Pending).for_each(|task| {
                 task.state = TaskState::Skipped;
@@ -61,7 +61,7 @@ impl Reconciler {
             });
         } else {
             self.note_undo(digest, &tasks);
-            self.keep(&mut tasks, operation);
+            self.record_planned_changes(&mut tasks, operation);
         }
         // Hooks and the namespace may not have been observed yet, unlike resources to apply or prune.
         if tasks.iter().any(|task| matches!(task.work, TaskWork::Hook { .. } | TaskWork::Namespace(_))) {
@@ -109,14 +109,14 @@ impl Reconciler {
             Cause::End(phase) => return Some(plan::hooks(comparison, &run, |of| of == *phase)),
         };
         let namespace = self.creates_namespace().then(|| self.new_namespace());
-        let scheme = Scheme {
+        let scheme = TaskPlanner {
             comparison,
             world: &self.world,
             options: &options,
             settings: &self.environment.settings,
             ignore: &self.ignore,
             prune,
-            spares: &|key| !asked.is_some_and(|asked| asked.prune) && self.is_spared(key),
+            spares: &|key| !asked.is_some_and(|asked| asked.prune) && self.is_protected_from_pruning(key),
             undoes: &|key| is_of_release(&running.cause) && self.undoes(running.bundle.digest, key),
             adopted: &self.record.adopted,
             only: Some(&only).filter(|only| !only.is_empty()),
@@ -148,31 +148,31 @@ impl Reconciler {
     }
 
     /// Records the resources that the attempt will change, and plans its dry run.
-    fn keep(&mut self, tasks: &mut [Task], operation: &mut Operation) {
+    fn record_planned_changes(&mut self, tasks: &mut [Task], operation: &mut Operation) {
         let writes = tasks.iter().filter(|task| !task.is_final() && !task.is_prune() && !task.is_settled);
         let writes = writes.filter(|task| !matches!(task.work, TaskWork::Namespace(_))).map(|task| task.key.clone());
         self.world.intend(writes.collect::<Vec<_>>());
         self.record_changed |= self.world.take_inventory_changed();
-        let is_tried = self.is_tried();
-        operation.trial = if is_tried { Trial::default() } else { self.plan_trial(tasks) };
+        let is_tried = self.has_passed_dry_run();
+        operation.trial = if is_tried { DryRunProgress::default() } else { self.plan_trial(tasks) };
         if !is_tried && operation.trial.is_over() {
             operation.trial = self.plan_probe(tasks);
         }
         let refused = tasks.iter().find(|task| task.is_refused).map(|task| task.message.clone());
         let bids_farewell = self.has_end_hooks();
         let Some(running) = &mut self.record.running else { return };
-        if is_whole(&running.cause) {
+        if is_full_sync(&running.cause) {
             self.record.farewell = bids_farewell.then(|| running.bundle.clone());
         }
         if let Some(refused) = refused {
             // As in Argo CD, one denied resource fails the whole sync before any change.
             running.failure = Some(refused);
             running.tried = false;
-            operation.trial = Trial::default();
+            operation.trial = DryRunProgress::default();
             self.record_changed = true;
             return;
         }
-        for task in tasks.iter().filter(|task| task.is_judged && !task.is_final()) {
+        for task in tasks.iter().filter(|task| task.affects_result && !task.is_final()) {
             self.record_changed |= running.changes.insert(task.key.clone());
         }
         running.tried |= operation.trial.is_over();
@@ -194,7 +194,7 @@ impl Reconciler {
     }
 
     /// Returns whether the dry run that precedes the first change has passed.
-    pub(super) fn is_tried(&self) -> bool {
+    pub(super) fn has_passed_dry_run(&self) -> bool {
         self.record.running.as_ref().is_none_or(|running| running.tried)
     }
 
@@ -206,7 +206,7 @@ impl Reconciler {
 
 /// Returns an error message if a partial sync selects no resource of the Application. Reporting success would hide the
 /// mistake.
-fn chose_nothing(cause: &Cause, tasks: &[Task]) -> Option<String> {
+fn empty_selection_error(cause: &Cause, tasks: &[Task]) -> Option<String> {
     let Cause::Asked(asked) = cause else { return None };
     let first = asked.resources.first()?;
     if tasks.iter().any(|task| !matches!(task.work, TaskWork::Namespace(_))) {
@@ -220,7 +220,7 @@ fn chose_nothing(cause: &Cause, tasks: &[Task]) -> Option<String> {
 }
 
 /// Restores the results of hooks that finished before the agent restarted.
-fn take_up_hooks(tasks: &mut [Task], running: &RunningPoint) {
+fn restore_hook_results(tasks: &mut [Task], running: &RunningPoint) {
     for task in tasks {
         let TaskWork::Hook { run, .. } = &task.work else { continue };
         if running.done.contains(run) {

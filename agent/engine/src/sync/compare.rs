@@ -11,31 +11,31 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-use super::world::{Known, World};
+use super::world::{CacheLookup, LiveCache};
 use crate::{
     customizations::Customizations,
-    diff::{self, Difference, IgnoreRules, Ignored},
+    diff::{self, Difference, IgnoreRules, IgnoredFields},
     discovery::GroupKind,
     extension::Extension,
     metadata::Metadata as _,
     options::SyncOptions,
     packed::{self, Packed},
     pair::{self, Owner},
-    scope::{Item, Placed},
+    scope::{ResolvedBundle, ResolvedManifest},
     takeover,
 };
 
 /// A bundle's resolved manifests, and the result of comparing each with the cluster.
 #[derive(Debug)]
 pub(super) struct Comparison {
-    pub(super) placed: Placed,
+    pub(super) placed: ResolvedBundle,
     customizations: Arc<Customizations>,
-    verdicts: BTreeMap<ResourceKey, Verdict>,
+    verdicts: BTreeMap<ResourceKey, ResourceComparison>,
 }
 
 /// The result of comparing one manifest with the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum ResourceComparison {
     /// The live object matches the manifest.
     Synced,
     /// The resource does not exist in the cluster.
@@ -48,17 +48,17 @@ pub(super) enum Verdict {
     Unknown(String),
 }
 
-impl Verdict {
+impl ResourceComparison {
     /// Returns whether the live object matches the manifest except for Windlass's tracking metadata, as it does after a
     /// migration from another tool.
-    pub(super) fn only_marks(&self) -> bool {
+    pub(super) fn differs_only_in_tracking(&self) -> bool {
         let Self::Different(difference) = self else { return false };
-        difference.fields.keys().all(|pointer| marks().contains(pointer))
+        difference.fields.keys().all(|pointer| tracking_pointers().contains(pointer))
     }
 }
 
 /// Returns the JSON pointers of the tracking annotation and the owner label.
-fn marks() -> [String; 2] {
+fn tracking_pointers() -> [String; 2] {
     let pointer = |field: &str, key: &str| format!("/metadata/{field}/{}", key.replace('/', "~1"));
     [pointer("annotations", manifest::TRACKING_ANNOTATION), pointer("labels", manifest::OWNER_LABEL)]
 }
@@ -73,9 +73,9 @@ pub(super) struct Criteria<'a> {
 
 impl Comparison {
     pub(super) fn new(
-        placed: Placed,
+        placed: ResolvedBundle,
         customizations: Arc<Customizations>,
-        world: &World,
+        world: &LiveCache,
         criteria: &Criteria<'_>,
     ) -> Self {
         let verdicts = placed
@@ -87,7 +87,7 @@ impl Comparison {
     }
 
     /// Compares the `changed` resources again.
-    pub(super) fn update(&mut self, changed: &BTreeSet<ResourceKey>, world: &World, criteria: &Criteria<'_>) {
+    pub(super) fn update(&mut self, changed: &BTreeSet<ResourceKey>, world: &LiveCache, criteria: &Criteria<'_>) {
         for key in changed {
             if let Some(item) = self.placed.items.get(key) {
                 let is_autoscaled = self.placed.autoscaled.contains(key);
@@ -96,17 +96,17 @@ impl Comparison {
         }
     }
 
-    pub(super) fn verdicts(&self) -> impl Iterator<Item = (&ResourceKey, &Verdict)> {
+    pub(super) fn verdicts(&self) -> impl Iterator<Item = (&ResourceKey, &ResourceComparison)> {
         self.verdicts.iter()
     }
 
     /// Returns each manifest with its comparison result.
-    pub(super) fn items(&self) -> impl Iterator<Item = (&Item, &Verdict)> {
+    pub(super) fn items(&self) -> impl Iterator<Item = (&ResolvedManifest, &ResourceComparison)> {
         // Both maps have the same keys.
         self.placed.items.values().zip(self.verdicts.values())
     }
 
-    pub(super) fn verdict(&self, key: &ResourceKey) -> Option<&Verdict> {
+    pub(super) fn verdict(&self, key: &ResourceKey) -> Option<&ResourceComparison> {
         self.verdicts.get(key)
     }
 
@@ -139,7 +139,12 @@ impl Comparison {
 
 /// Compares one manifest with its live object. Ignored fields, and changes that the API server made when it stored the
 /// manifest, are not differences.
-pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria: &Criteria<'_>) -> Verdict {
+pub(super) fn verdict(
+    item: &ResolvedManifest,
+    is_autoscaled: bool,
+    world: &LiveCache,
+    criteria: &Criteria<'_>,
+) -> ResourceComparison {
     if item.is_forbidden {
         return Verdict::Missing;
     }
@@ -175,7 +180,7 @@ pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria:
         // An autoscaler outside this Application controlled the replica count at the last apply, and keeps changing it.
         difference.fields.remove(diff::REPLICAS);
     }
-    let [tracking, owner] = marks();
+    let [tracking, owner] = tracking_pointers();
     if pair::tracked_by(&live.object).is_none() {
         difference.fields.insert(tracking, Digest::of(b""));
     }
@@ -191,7 +196,7 @@ pub(super) fn verdict(item: &Item, is_autoscaled: bool, world: &World, criteria:
 pub(super) fn parse_pair(
     desired: &Packed,
     live: &Packed,
-    ignored: &Ignored,
+    ignored: &IgnoredFields,
     extension: &dyn Extension,
 ) -> Result<(Value, Value), String> {
     if ignored.is_empty() {

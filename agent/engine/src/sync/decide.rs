@@ -14,27 +14,27 @@ use windlass_protocol::{
 use super::{
     Reconciler,
     back::is_of_release,
-    compare::{Comparison, Verdict},
+    compare::{Comparison, ResourceComparison},
     plan,
     run::Operation,
-    succession::{Patience, Successor},
+    succession::{Successor, SupersedePolicy},
 };
 use crate::{
     options::SyncOptions,
-    prune::{self, Verdict as PruneVerdict},
-    resume::{Attempt, Cause, RunningPoint, Stop},
+    prune::{self, DeletionPermission as PruneVerdict},
+    resume::{Attempt, Cause, RunningPoint, StopReason},
 };
 
 impl Reconciler {
     /// Starts a requested, automatic or self-heal operation if one is due, or supersedes the running one.
     pub(super) fn decide(&mut self, now: Millis) {
         self.guard = None;
-        self.withheld = None;
+        self.blocked_reason = None;
         if let Some(operation) = &mut self.operation {
             operation.successor = None;
         }
-        self.note_way_back(now);
-        self.decide_asked(now);
+        self.record_rollback_state(now);
+        self.decide_requested(now);
         self.drop_short_heal();
         if self.operation.is_some() {
             self.decide_superseded();
@@ -42,24 +42,24 @@ impl Reconciler {
         }
         if self.assignment.policy.automated.is_some() && !self.rules.held {
             if self.closed(now).is_some() {
-                self.withheld = self.window_message(now);
-            } else if !self.holds_unverified() {
+                self.blocked_reason = self.window_message(now);
+            } else if !self.is_blocked_by_signatures() {
                 self.decide_automatic(now);
             }
         }
         if self.operation.is_none() {
             self.adopt();
-            self.note_farewell();
+            self.record_delete_hook_bundle();
         }
     }
 
     /// Returns whether the released bundle is blocked because signature verification failed, and records the reason.
     /// Previously applied bundles can still be self-healed or rolled back to.
-    fn holds_unverified(&mut self) -> bool {
+    fn is_blocked_by_signatures(&mut self) -> bool {
         let mut before = self.record.applied.iter().chain(&self.assignment.last_good);
         let is_new = self.assignment.released.as_ref().is_some_and(|new| before.all(|old| old.digest != new.digest));
         if self.rules.unverified && is_new {
-            self.withheld = Some(
+            self.blocked_reason = Some(
                 "nothing new is applied until the revision passes the signature verification that the project \
                  requires"
                     .to_owned(),
@@ -70,7 +70,7 @@ impl Reconciler {
 
     /// Records the applied bundle for its `PreDelete` and `PostDelete` hooks, in case it was marked as applied without
     /// a sync.
-    fn note_farewell(&mut self) {
+    fn record_delete_hook_bundle(&mut self) {
         let Some(applied) = self.record.applied.as_ref().filter(|_| self.record.farewell.is_none()) else { return };
         if self.comparisons.get(&applied.digest).is_some_and(Comparison::has_end_hooks) {
             self.record.farewell = Some(applied.clone());
@@ -79,7 +79,7 @@ impl Reconciler {
     }
 
     /// Handles a requested operation that has not been started yet.
-    fn decide_asked(&mut self, now: Millis) {
+    fn decide_requested(&mut self, now: Millis) {
         let Some(asked) = self.assignment.operation.clone().filter(|asked| asked.id > self.record.last_asked) else {
             return;
         };
@@ -94,10 +94,10 @@ impl Reconciler {
         let is_by_step = asked.sync_options.iter().any(|option| option == BY_STEP_OPTION);
         let Some(running) = &self.record.running else {
             if is_by_step && self.closed(now).is_some() {
-                self.withheld = self.window_message(now);
+                self.blocked_reason = self.window_message(now);
                 return;
             }
-            if asked.bundle.is_none() && self.holds_unverified() {
+            if asked.bundle.is_none() && self.is_blocked_by_signatures() {
                 return;
             }
             let Some(bundle) = asked.bundle.clone().or_else(|| self.assignment.released.clone()) else { return };
@@ -105,7 +105,7 @@ impl Reconciler {
             return;
         };
         let patience = match &running.cause {
-            _ if asked.bundle.as_ref().is_some_and(|bundle| self.takes_back(bundle)) => Patience::None,
+            _ if asked.bundle.as_ref().is_some_and(|bundle| self.is_rollback_to(bundle)) => Patience::None,
             _ if asked.dry_run => Patience::All,
             // A rollout step must not wait forever for a rollback that is stuck.
             Cause::Asked(_) if is_by_step && is_of_release(&running.cause) => Patience::Hooks,
@@ -113,7 +113,7 @@ impl Reconciler {
             Cause::Asked(_) => Patience::All,
             Cause::Automatic | Cause::Heal(_) | Cause::End(_) => Patience::Hooks,
         };
-        self.succeed_by(Successor { stop: Stop::Asked, patience });
+        self.succeed_by(Successor { stop: Stop::Asked, policy: patience });
     }
 
     /// Supersedes the running operation if a newer bundle has been released, because it would only delay that bundle.
@@ -126,8 +126,8 @@ impl Reconciler {
         };
         let Some(released) = self.assignment.released.as_ref() else { return };
         if follows && released.digest != running.bundle.digest {
-            let patience = if self.takes_back(released) { Patience::None } else { Patience::Hooks };
-            self.succeed_by(Successor { stop: Stop::Released, patience });
+            let patience = if self.is_rollback_to(released) { Patience::None } else { Patience::Hooks };
+            self.succeed_by(Successor { stop: Stop::Released, policy: patience });
         }
     }
 
@@ -138,7 +138,7 @@ impl Reconciler {
             return;
         };
         let Some(comparison) = self.comparisons.get(&bundle.digest) else { return };
-        let is_lost = |(key, verdict): (&ResourceKey, &Verdict)| {
+        let is_lost = |(key, verdict): (&ResourceKey, &ResourceComparison)| {
             key.kind == "CustomResourceDefinition" && *verdict == Verdict::Missing && !keys.contains(key)
         };
         if comparison.verdicts().any(is_lost) && !self.operation.as_ref().is_some_and(Operation::is_in_flight) {
@@ -149,7 +149,7 @@ impl Reconciler {
     }
 
     /// Returns whether syncing this bundle is a rollback. A rollback does not wait for the operation that it undoes.
-    fn takes_back(&self, bundle: &BundleRef) -> bool {
+    fn is_rollback_to(&self, bundle: &BundleRef) -> bool {
         let before = [self.record.applied.as_ref(), self.assignment.last_good.as_ref()];
         let newest = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
         let is = |known: Option<&BundleRef>| known.is_some_and(|known| known.digest == bundle.digest);
@@ -159,7 +159,7 @@ impl Reconciler {
     /// Records that another operation is waiting to replace the running one. If several are waiting, the most urgent
     /// one applies.
     fn succeed_by(&mut self, successor: Successor) {
-        if successor.patience == Patience::None {
+        if successor.policy == Patience::None {
             if let Some(running) = self.record.running.as_mut().filter(|running| running.stop.is_none()) {
                 running.stop = Some(successor.stop);
                 self.record_changed = true;
@@ -167,7 +167,7 @@ impl Reconciler {
             return;
         }
         if let Some(operation) = &mut self.operation {
-            let known = operation.successor.filter(|known| known.patience <= successor.patience);
+            let known = operation.successor.filter(|known| known.policy <= successor.policy);
             operation.successor = Some(known.unwrap_or(successor));
         }
     }
@@ -191,7 +191,7 @@ impl Reconciler {
                     || !self.assignment.policy.namespace_annotations.is_empty()
                 {
                     // A manual sync reads the namespace again, so that it sees a change made a moment ago.
-                    self.world.doubt(&plan::namespace_key(&self.assignment.namespace));
+                    self.world.invalidate(&plan::namespace_key(&self.assignment.namespace));
                 }
             }
             Cause::Heal(keys) => self.heals.note(keys, &self.environment.settings, now),
@@ -229,7 +229,7 @@ impl Reconciler {
         let changes: BTreeSet<&ResourceKey> =
             comparison.verdicts().filter(|(_, it)| is_change(it)).map(|it| it.0).collect();
         let prunable = if automated.prune { self.prunable(comparison, &released) } else { BTreeSet::new() };
-        let withheld = self.withheld_prune(comparison, &released).filter(|_| automated.prune);
+        let withheld = self.unapproved_prune(comparison, &released).filter(|_| automated.prune);
         if comparison.placed.items.is_empty() && !prunable.is_empty() && !automated.allow_empty {
             let text = format!("Skipping sync attempt to {}: auto-sync will wipe out all resources", released.revision);
             self.guard = Some(Condition::new(conditions::SYNC_ERROR, text));
@@ -249,7 +249,7 @@ impl Reconciler {
             let spares = automated.prune
                 && self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest)
                 && self.world.orphans(comparison).any(|(key, _)| self.record.spared.contains(key));
-            if !changes.is_empty() || !prunable.is_empty() || spares || self.is_owed(&released) {
+            if !changes.is_empty() || !prunable.is_empty() || spares || self.needs_sync_without_diff(&released) {
                 self.begin(Cause::Automatic, released, now);
             }
             return;
@@ -310,21 +310,21 @@ impl Reconciler {
             return BTreeSet::new();
         }
         let options = SyncOptions::new(&self.assignment.policy.sync_options);
-        if self.withheld_prune(comparison, bundle).is_some() {
+        if self.unapproved_prune(comparison, bundle).is_some() {
             return BTreeSet::new();
         }
         let allowed = self.world.orphans(comparison).filter(|(key, live)| {
             // Resources with `Prune=confirm` are included, because the operation waits for the confirmation.
-            prune::verdict(&live.object, &options) != PruneVerdict::Kept
+            prune::prune_permission(&live.object, &options) != PruneVerdict::Kept
                 && !crate::pair::is_terminating(&live.object)
-                && !self.is_spared(key)
+                && !self.is_protected_from_pruning(key)
         });
         allowed.map(|(key, _)| key.clone()).collect()
     }
 
     /// Returns the number of resources to prune and the number of managed resources, if the prune requires an approval
     /// that is missing.
-    fn withheld_prune(&self, comparison: &Comparison, bundle: &BundleRef) -> Option<(usize, usize)> {
+    fn unapproved_prune(&self, comparison: &Comparison, bundle: &BundleRef) -> Option<(usize, usize)> {
         let orphans = self.world.orphans(comparison).count();
         let managed = self.world.ours().count();
         let over = prune::is_over_budget(&self.environment.settings, orphans, managed);
@@ -344,7 +344,7 @@ impl Reconciler {
 
     /// Returns whether the released bundle needs a sync even if no resource differs. After a failed or superseded sync,
     /// the new bundle may only fix a hook. A rollback may also have changes to undo.
-    fn is_owed(&self, released: &BundleRef) -> bool {
+    fn needs_sync_without_diff(&self, released: &BundleRef) -> bool {
         if self.has_to_undo(released.digest) {
             return true;
         }
@@ -395,7 +395,7 @@ impl Reconciler {
             Some(_) if prune => !self.prunable(comparison, &released).is_empty(),
             Some(_) => false,
         };
-        let is_owed = self.assignment.policy.automated.is_some() && self.is_owed(&released);
+        let is_owed = self.assignment.policy.automated.is_some() && self.needs_sync_without_diff(&released);
         if failed || !synced || leftover || is_owed || !comparison.placed.complete || self.guard.is_some() {
             return;
         }
@@ -414,12 +414,12 @@ pub(super) fn run_at(started_at: Millis, bundle: &BundleRef) -> String {
 }
 
 /// Returns whether a comparison result makes the resource OutOfSync.
-const fn is_change(verdict: &Verdict) -> bool {
+const fn is_change(verdict: &ResourceComparison) -> bool {
     matches!(verdict, Verdict::Missing | Verdict::Different(_) | Verdict::Shared(_))
 }
 
 /// Returns whether an operation syncs the whole bundle and is not a dry run.
-pub(super) fn is_whole(cause: &Cause) -> bool {
+pub(super) fn is_full_sync(cause: &Cause) -> bool {
     match cause {
         Cause::Asked(asked) => {
             let RequestedOperation { resources, dry_run, .. } = &**asked;

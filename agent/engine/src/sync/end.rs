@@ -17,24 +17,24 @@ use crate::{
     order::{self, Phase},
     packed::Packed,
     pair,
-    prune::{self, Verdict},
-    resume::{Cause, EndStage},
-    status::End,
+    prune::{self, DeletionPermission},
+    resume::{Cause, DeletionStage},
+    status::DeletionProgress,
 };
 
 /// The in-memory state of an Application's deletion.
 #[derive(Debug)]
-pub(super) struct Ending {
+pub(super) struct DeletionState {
     cascade: Cascade,
     /// The UID of each resource whose deletion the API server has accepted.
     requested: BTreeMap<ResourceKey, String>,
     /// The resources that must not be deleted, for example because of `Delete=false`.
     kept: BTreeSet<ResourceKey>,
     failures: BTreeMap<ResourceKey, (u32, Millis, String)>,
-    pub(super) state: End,
+    pub(super) state: DeletionProgress,
 }
 
-impl Ending {
+impl DeletionState {
     pub(super) fn new(cascade: Cascade) -> Self {
         Self {
             cascade,
@@ -47,7 +47,7 @@ impl Ending {
 }
 
 /// The next step in deleting an Application.
-pub(super) enum EndStep {
+pub(super) enum DeletionStep {
     Act(Action),
     /// Advance the operation that runs the delete hooks.
     Operate,
@@ -57,7 +57,7 @@ pub(super) enum EndStep {
 
 impl Reconciler {
     /// Returns the next step of the deletion: `PreDelete` hooks, then resources, then `PostDelete` hooks.
-    pub(super) fn poll_end(&mut self, now: Millis) -> EndStep {
+    pub(super) fn poll_end(&mut self, now: Millis) -> DeletionStep {
         let running = self.record.running.as_ref().map(|running| &running.cause);
         let stage = self.record.end_stage;
         let hooks = match stage {
@@ -129,7 +129,7 @@ impl Reconciler {
         self.record_changed = true;
     }
 
-    fn next_end(&mut self, ending: &mut Ending, now: Millis) -> Option<(Work, ResourceKey)> {
+    fn next_end(&mut self, ending: &mut DeletionState, now: Millis) -> Option<(Work, ResourceKey)> {
         if !self.knows_all() {
             return None;
         }
@@ -184,7 +184,7 @@ impl Reconciler {
     }
 
     /// Determines which resources must be kept, and removes inventory entries whose resource does not exist.
-    fn sort_out(&mut self, ending: &mut Ending) {
+    fn sort_out(&mut self, ending: &mut DeletionState) {
         let missing: Vec<ResourceKey> = self
             .world
             .inventory()
@@ -201,7 +201,7 @@ impl Reconciler {
         let options = SyncOptions::new(&self.assignment.policy.sync_options);
         let customizations = &self.environment.customizations;
         let kept = self.world.ours().filter(|(key, live)| {
-            prune::delete_verdict(&live.object, &options) == Verdict::Kept
+            prune::delete_permission(&live.object, &options) == Verdict::Kept
                 || customizations.excludes(&key.group, &key.kind)
                 || !self.is_permitted(key)
         });
@@ -215,7 +215,7 @@ impl Reconciler {
         permitted.check(&key.group, &key.kind, scope, &key.namespace).is_ok()
     }
 
-    fn end_object(&self, ending: &Ending, key: &ResourceKey) -> Option<Work> {
+    fn end_object(&self, ending: &DeletionState, key: &ResourceKey) -> Option<Work> {
         let live = &self.world.get(key)?.object;
         let uid = pair::uid(live).to_owned();
         let propagation = match ending.cascade {
@@ -236,12 +236,12 @@ impl Reconciler {
 
     /// Returns a blocked state if a resource has `Delete=confirm` and neither it nor the Application has a
     /// confirmation. As in Argo CD, nothing is deleted until then.
-    fn unconfirmed(&self, cascade: Cascade) -> Option<End> {
+    fn unconfirmed(&self, cascade: Cascade) -> Option<DeletionProgress> {
         if cascade == Cascade::Orphan || self.rules.deletion_approved.is_some() {
             return None;
         }
         let options = SyncOptions::new(&self.assignment.policy.sync_options);
-        let asks = |live: &Packed| prune::delete_verdict(live, &options) == Verdict::NeedsConfirmation;
+        let asks = |live: &Packed| prune::delete_permission(live, &options) == Verdict::NeedsConfirmation;
         let mut unconfirmed = self.world.ours().filter(|(_, live)| asks(&live.object));
         let (first, _) = unconfirmed.next()?;
         let more = match unconfirmed.count() {
@@ -254,7 +254,7 @@ impl Reconciler {
         )))
     }
 
-    fn end_state(&self, ending: &Ending, stage: &[ResourceKey]) -> End {
+    fn end_state(&self, ending: &DeletionState, stage: &[ResourceKey]) -> DeletionProgress {
         // A failure without a message is only a short delay.
         if let Some((key, (_, _, message))) = ending.failures.iter().find(|(_, (_, _, message))| !message.is_empty()) {
             return End::Failing(format!("{key}: {message}"));

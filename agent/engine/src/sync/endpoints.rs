@@ -20,7 +20,7 @@ use crate::{
 
 /// The state of the readiness check for one Service's Pods.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Behind {
+pub(super) struct ServicePodCheck {
     /// The Service's `resourceVersion`. The check restarts when it changes.
     version: String,
     looks: u32,
@@ -36,12 +36,12 @@ impl Reconciler {
         let services = self.world.ours().filter(|(_, live)| live.facts.needs_ready_pods);
         let services: Vec<(ResourceKey, String)> =
             services.map(|(key, live)| (key.clone(), live.object.resource_version().to_owned())).collect();
-        self.behind.retain(|key, _| services.iter().any(|(known, _)| known == key));
+        self.service_pods.retain(|key, _| services.iter().any(|(known, _)| known == key));
         let (mut due, mut wake) = (None, None);
         for (key, version) in services {
-            let behind = self.behind.entry(key.clone()).or_default();
+            let behind = self.service_pods.entry(key.clone()).or_default();
             if behind.version != version {
-                *behind = Behind { version, next: Some(now.plus(FIRST_LOOK)), ..Behind::default() };
+                *behind = ServicePodCheck { version, next: Some(now.plus(FIRST_LOOK)), ..ServicePodCheck::default() };
             }
             match behind.next {
                 Some(next) if next <= now && due.is_none() => {
@@ -64,7 +64,7 @@ impl Reconciler {
 
     /// Records whether any of a Service's Pods is ready.
     pub(super) fn settle_endpoints(&mut self, key: &ResourceKey, pods: &[Arc<Value>]) {
-        let Some(behind) = self.behind.get_mut(key) else { return };
+        let Some(behind) = self.service_pods.get_mut(key) else { return };
         let finished = |pod: &Value| matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed");
         let mut running = pods.iter().filter(|pod| !finished(pod)).peekable();
         behind.is_unready = running.peek().is_some() && !running.any(|pod| is_ready(pod));
@@ -75,7 +75,7 @@ impl Reconciler {
 
     /// Changes a Healthy Service to Progressing if none of its Pods is ready.
     pub(super) fn with_endpoints(&self, key: &ResourceKey, health: Health) -> Health {
-        let is_unready = self.behind.get(key).is_some_and(|behind| behind.is_unready);
+        let is_unready = self.service_pods.get(key).is_some_and(|behind| behind.is_unready);
         if is_unready && health.status == HealthStatus::Healthy {
             return Health::new(HealthStatus::Progressing, "none of the Pods that the Service selects is ready");
         }

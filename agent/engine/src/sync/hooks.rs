@@ -8,12 +8,12 @@ use super::{
     Reconciler,
     outcome::Purpose,
     plan::{Stage, Task, TaskState, TaskWork, is_application},
-    run::{LOOKS_MAX, Operation, Step},
+    run::{Operation, OperationStep, RESOURCE_RETRIES_MAX},
     world::Live,
 };
 use crate::{
     action::{Action, Propagation, Work},
-    health::{self, Basis},
+    health::{self, HealthSource},
     hook,
     metadata::Metadata as _,
     order::Phase,
@@ -24,7 +24,7 @@ use crate::{
 
 impl Reconciler {
     /// Updates applied tasks from the live state: finished hooks, completed prunes and vanished resources.
-    /// [`Self::judge_stage`] evaluates health.
+    /// [`Self::evaluate_stage`] evaluates health.
     pub(super) fn refresh_tasks(&mut self, operation: &mut Operation) {
         for task in operation.tasks.iter_mut().flatten().filter(|task| task.state == TaskState::Applied) {
             let live = self.world.get(&task.key);
@@ -34,7 +34,7 @@ impl Reconciler {
                 TaskWork::Prune => {}
                 TaskWork::Hook { run, .. } => {
                     let run = run.clone();
-                    judge_hook(task, live, &*self.environment.extension);
+                    evaluate_hook(task, live, &*self.environment.extension);
                     if let Some(exit) = self.job_exit(&task.key).filter(|_| task.state == TaskState::Failed) {
                         task.message = health::cause::append(&task.message, exit);
                     }
@@ -51,7 +51,7 @@ impl Reconciler {
                     task.state = TaskState::Done
                 }
                 TaskWork::Apply { .. } if live.is_some() => {}
-                TaskWork::Apply { .. } if task.attempts < LOOKS_MAX => {
+                TaskWork::Apply { .. } if task.attempts < RESOURCE_RETRIES_MAX => {
                     task.attempts += 1;
                     task.state = TaskState::Pending;
                 }
@@ -64,15 +64,15 @@ impl Reconciler {
     }
 
     /// Marks the applied resources of a sync wave as done or failed according to their health.
-    pub(super) fn judge_stage(&self, operation: &mut Operation, stage: Stage) {
+    pub(super) fn evaluate_stage(&self, operation: &mut Operation, stage: Stage) {
         let ends = ends_but_for_applications(operation, stage);
         let tasks = operation.tasks.iter_mut().flatten();
         for task in tasks.filter(|task| task.state == TaskState::Applied && task.stage() == stage) {
             let (TaskWork::Apply { .. }, Some(live)) = (&task.work, self.world.get(&task.key)) else { continue };
-            if self.is_no_news(task) {
+            if self.is_exempt_from_wave(task) {
                 task.state = TaskState::Done;
             } else if !ends {
-                judge(task, live);
+                evaluate_resource(task, live);
             } else if !is_application(&task.key) || is_settled(live) {
                 task.state = TaskState::Done;
             }
@@ -82,7 +82,7 @@ impl Reconciler {
     /// Deletes the hooks of a finished attempt according to their delete policies, and any that are still running.
     /// Returns `None` when that is complete. The operation must not finish earlier, because it has the only record of
     /// its hooks.
-    pub(super) fn tidy(&mut self, operation: &mut Operation, now: Millis) -> Option<Step> {
+    pub(super) fn clean_up_hooks(&mut self, operation: &mut Operation, now: Millis) -> Option<OperationStep> {
         let sequence = self.record.sequence;
         let mut waits = false;
         for (index, task) in operation.tasks.iter_mut().flatten().enumerate() {
@@ -92,7 +92,7 @@ impl Reconciler {
                 waits = true;
                 continue;
             }
-            let Some(live) = self.world.object(&task.key).filter(|live| is_of(live, run)) else { continue };
+            let Some(live) = self.world.object(&task.key).filter(|live| is_from_run(live, run)) else { continue };
             let policy = hook::delete_policy(manifest);
             let goes = match task.state {
                 TaskState::Done => policy.succeeded,
@@ -100,7 +100,7 @@ impl Reconciler {
                 TaskState::Pending | TaskState::InFlight(_) | TaskState::Applied => true,
                 TaskState::Skipped => false,
             };
-            if !goes || task.is_tidy || pair::is_terminating(live) {
+            if !goes || task.is_cleaned_up || pair::is_terminating(live) {
                 continue;
             }
             if now < task.not_before {
@@ -124,18 +124,20 @@ impl Reconciler {
     pub(super) fn may_retry_at_once(&self, operation: &Operation) -> bool {
         let ends = matches!(self.record.running.as_ref().map(|running| &running.cause), Some(Cause::End(_)));
         let mut failed = operation.tasks().iter().filter(|task| task.state == TaskState::Failed && task.was_written);
-        ends && failed.any(|task| !task.is_tidy && self.world.get(&task.key).is_none())
+        ends && failed.any(|task| !task.is_cleaned_up && self.world.get(&task.key).is_none())
     }
 
     /// Returns an action that removes the finalizer from a hook whose result is saved, or that belongs to no current
     /// operation.
-    pub(super) fn poll_letting_go(&mut self, now: Millis) -> Option<Action> {
+    pub(super) fn poll_finalizer_removal(&mut self, now: Millis) -> Option<Action> {
         let is_free = |key: &ResourceKey| match &self.operation {
             None => true,
             Some(operation) if operation.tasks.is_none() => false,
             Some(operation) if operation.is_decided() || self.is_stopping() => true,
             // A task that waits for an older hook with the same name must not keep that hook's finalizer in place.
-            Some(operation) => !operation.tasks().iter().any(|task| !task.is_final() && self.holds(task, key)),
+            Some(operation) => {
+                !operation.tasks().iter().any(|task| !task.is_final() && self.owns_live_object(task, key))
+            }
         };
         let free: Vec<ResourceKey> = self.world.held().iter().filter(|key| is_free(key)).cloned().collect();
         for key in free {
@@ -143,7 +145,7 @@ impl Reconciler {
             if self.in_flight.values().any(|known| *known == purpose) {
                 continue;
             }
-            if let Some(at) = self.letting_go.get(&key).map(|(_, at)| *at).filter(|at| now < *at) {
+            if let Some(at) = self.finalizer_retries.get(&key).map(|(_, at)| *at).filter(|at| now < *at) {
                 self.wake(at);
                 continue;
             }
@@ -154,8 +156,8 @@ impl Reconciler {
     }
 
     /// Returns whether the live object with this key belongs to the task, and not to an earlier run of the same hook.
-    fn holds(&self, task: &Task, key: &ResourceKey) -> bool {
-        let is_own = |live: &Packed| !matches!(&task.work, TaskWork::Hook { run, .. } if !is_of(live, run));
+    fn owns_live_object(&self, task: &Task, key: &ResourceKey) -> bool {
+        let is_own = |live: &Packed| !matches!(&task.work, TaskWork::Hook { run, .. } if !is_from_run(live, run));
         task.key == *key && self.world.object(key).is_some_and(is_own)
     }
 
@@ -165,12 +167,12 @@ impl Reconciler {
 }
 
 /// Returns whether a live hook was created by this run.
-pub(super) fn is_of(live: &Packed, run: &str) -> bool {
+pub(super) fn is_from_run(live: &Packed, run: &str) -> bool {
     live.control_annotation(hook::RUN_ANNOTATION) == Some(run)
 }
 
 /// Updates a hook's task from the health of its live object.
-fn judge_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Extension) {
+fn evaluate_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Extension) {
     let Some(live) = live else {
         task.state = TaskState::Failed;
         task.message = format!("hook {} was deleted before it finished", task.key);
@@ -229,7 +231,7 @@ fn is_settled(live: &Live) -> bool {
 
 /// Marks an applied resource as done or failed according to its health. A resource without a health check is done
 /// immediately. A Degraded resource fails only if this operation changed it.
-fn judge(task: &mut Task, live: &Live) {
+fn evaluate_resource(task: &mut Task, live: &Live) {
     let Some((health, basis)) = &live.health else {
         task.state = TaskState::Done;
         return;
@@ -241,7 +243,7 @@ fn judge(task: &mut Task, live: &Live) {
     }
     match health.status {
         HealthStatus::Healthy => task.state = TaskState::Done,
-        HealthStatus::Degraded if task.is_judged => {
+        HealthStatus::Degraded if task.affects_result => {
             task.state = TaskState::Failed;
             task.was_written = true;
             task.message = if health.message.is_empty() { "Degraded".to_owned() } else { health.message.clone() };

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, fmt};
 use serde_json::Value;
 use windlass_protocol::manifest::ResourceKey;
 
-use super::{Reconciler, compare::Verdict, plan};
+use super::{Reconciler, compare::ResourceComparison, plan};
 use crate::{
-    diff::{self, Ignored},
+    diff::{self, IgnoredFields},
     extension::Extension,
     metadata::Metadata as _,
     normalize,
@@ -37,7 +37,7 @@ impl DesiredManifest {
 
 /// The desired and live state of one resource of an Application.
 #[derive(Clone)]
-pub struct Managed {
+pub struct ManagedObject {
     pub key: ResourceKey,
     /// The API version of the manifest or the live object, without the group.
     pub version: String,
@@ -52,17 +52,17 @@ pub struct Managed {
     pub modified: bool,
     /// The reason why the live object is not shown; empty if it is shown.
     pub withheld: String,
-    ignored: Ignored,
+    ignored: IgnoredFields,
 }
 
-impl fmt::Debug for Managed {
+impl fmt::Debug for ManagedObject {
     /// Omits the objects, which may be Secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Managed").field("key", &self.key).field("modified", &self.modified).finish_non_exhaustive()
     }
 }
 
-impl Managed {
+impl ManagedObject {
     /// Removes all information about the live object. Returns whether anything is left to show.
     pub fn withhold(&mut self, reason: String) -> bool {
         (self.live, self.ours, self.modified, self.withheld) = (None, false, !self.hook, reason);
@@ -85,7 +85,7 @@ impl Reconciler {
     /// Returns every resource that is in the target bundle or managed by the Application. Objects are shared, not
     /// copied. Live objects that the project does not permit are omitted.
     #[must_use]
-    pub fn managed(&self) -> BTreeMap<ResourceKey, Managed> {
+    pub fn managed(&self) -> BTreeMap<ResourceKey, ManagedObject> {
         let mut all = BTreeMap::new();
         let target = self.assignment.target.as_ref();
         let comparison = target.and_then(|target| self.comparisons.get(&target.digest));
@@ -129,14 +129,14 @@ impl Reconciler {
         target: Option<DesiredManifest>,
         modified: bool,
         hook: bool,
-    ) -> Managed {
+    ) -> ManagedObject {
         let live = self.world.get(key);
         let mut ignored = self.ignore.of(key);
         let comparison = self.assignment.target.as_ref().and_then(|target| self.comparisons.get(&target.digest));
         if comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(key)) {
             ignored.pointers.push(diff::REPLICAS.to_owned());
         }
-        Managed {
+        ManagedObject {
             key: key.clone(),
             version,
             target,

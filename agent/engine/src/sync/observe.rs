@@ -9,10 +9,10 @@ use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::BundleRef, 
 
 use super::{
     Reconciler,
-    compare::{Comparison, Criteria, Verdict},
+    compare::{Comparison, Criteria, ResourceComparison},
     outcome::Purpose,
     plan,
-    world::{Known, Lens, World},
+    world::{AssessmentContext, CacheLookup, LiveCache},
 };
 use crate::{
     action::{Action, Work},
@@ -20,7 +20,7 @@ use crate::{
     metadata::Metadata as _,
     options::SyncOptions,
     order::Phase,
-    scope::{self, Item},
+    scope::{self, ResolvedManifest},
 };
 
 impl Reconciler {
@@ -59,14 +59,14 @@ impl Reconciler {
                 continue;
             }
             let Some(Ok(manifests)) = self.bundles.get(&digest) else { continue };
-            let place = scope::Place {
+            let place = scope::ResolveContext {
                 namespace: &self.assignment.namespace,
                 tracking_name: &self.assignment.tracking_name,
                 permitted: &self.assignment.policy.permitted,
                 kinds: &kinds,
                 customizations: &self.environment.customizations,
             };
-            let placed = scope::place_packed(manifests, &place);
+            let placed = scope::resolve_packed_bundle(manifests, &place);
             let criteria = Criteria {
                 ignore: &self.ignore,
                 extension: &*self.environment.extension,
@@ -126,7 +126,7 @@ impl Reconciler {
 
     /// Returns whether a hook's live object must be observed now. Hooks with `generateName` are excluded, because each
     /// run uses a new name.
-    fn is_due(&self, item: &Item, phases: &[Phase]) -> bool {
+    fn is_due(&self, item: &ResolvedManifest, phases: &[Phase]) -> bool {
         !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync() != self.ending.is_some())
     }
 
@@ -237,10 +237,10 @@ impl Reconciler {
     }
 
     /// Calls `work` with the live object cache and the context needed to assess ownership and health.
-    pub(super) fn with_world<T>(&mut self, work: impl FnOnce(&mut World, &Lens<'_>) -> T) -> T {
+    pub(super) fn with_world<T>(&mut self, work: impl FnOnce(&mut LiveCache, &AssessmentContext<'_>) -> T) -> T {
         let operation = &self.operation;
         let is_intended = |key: &ResourceKey| operation.as_ref().is_some_and(|operation| operation.intends(key));
-        let lens = Lens {
+        let lens = AssessmentContext {
             tracking_name: &self.assignment.tracking_name,
             extension: &*self.environment.extension,
             is_intended: &is_intended,

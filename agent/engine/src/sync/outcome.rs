@@ -8,12 +8,12 @@ use windlass_protocol::{json, manifest::ResourceKey, time::Millis};
 use super::{
     Reconciler, compare,
     plan::{Task, TaskState, TaskWork, namespace_key},
-    run::{LOOKS_MAX, Operation},
-    world::Known,
+    run::{Operation, RESOURCE_RETRIES_MAX},
+    world::CacheLookup,
 };
 use crate::{
     action::{ActionId, Apply, ApplyMode, DryRun, Failure, FailureReason, Outcome, Propagation, Validation, Work},
-    diff::{self, Writing},
+    diff::{self, WriteMethod},
     discovery::GroupKind,
     hook,
     metadata::Metadata as _,
@@ -184,7 +184,7 @@ impl Reconciler {
         let validation =
             if options.is(manifest, "Validate", "false") { Validation::Ignore } else { Validation::Strict };
         let parsed = manifest.parse();
-        let is_doubled = !diff::doubled_keys(&parsed).is_empty();
+        let is_doubled = !diff::duplicate_keys(&parsed).is_empty();
         let writing = match mode {
             // The caller falls back to a client-side merge if server-side apply fails.
             ApplyMode::ServerSide if is_doubled || validation == Validation::Ignore => Writing::Merge,
@@ -210,8 +210,8 @@ impl Reconciler {
             diff::leave_replicas(&mut object, live, writing);
         }
         match (mode, live) {
-            (ApplyMode::ClientSide, _) => prepare::give_up_defaults(&mut object),
-            (ApplyMode::Replace, Some(live)) => prepare::keep_given(&mut object, live),
+            (ApplyMode::ClientSide, _) => prepare::clear_rolling_update(&mut object),
+            (ApplyMode::Replace, Some(live)) => prepare::keep_cluster_assigned_fields(&mut object, live),
             _ => {}
         }
         let takes_over = mode == ApplyMode::ServerSide
@@ -270,7 +270,7 @@ impl Reconciler {
         if pair::is_terminating(live) || task.replacing.as_ref() == Some(&uid) {
             if live.owner_label().is_none() {
                 // Created by another tool: the wait for its deletion has a deadline.
-                self.world.doubt(&task.key);
+                self.world.invalidate(&task.key);
                 self.wait(task, "the previous hook with this name is still being deleted", now);
             }
             return None;
@@ -294,7 +294,7 @@ impl Reconciler {
         let Some(live) = live.filter(|_| self.world.inventory().contains_key(&task.key)) else {
             let is_others = self.world.get(&task.key).is_some_and(|live| matches!(live.owner, pair::Owner::Other(_)));
             task.state = TaskState::Done;
-            if is_others { HANDED_OVER } else { "pruned" }.clone_into(&mut task.message);
+            if is_others { MOVED_MESSAGE } else { "pruned" }.clone_into(&mut task.message);
             return None;
         };
         let uid = Some(pair::uid(&live.object).to_owned());
@@ -318,7 +318,7 @@ impl Reconciler {
     fn may_prune(&self, live: &Packed) -> bool {
         let before = self.record.running.as_ref().and_then(|running| running.consent_before);
         let agreed = self.rules.deletion_approved.is_some_and(|approved| Some(approved) != before);
-        agreed || prune::verdict(live, &self.sync_options()) != prune::Verdict::NeedsConfirmation
+        agreed || prune::prune_permission(live, &self.sync_options()) != prune::Verdict::NeedsConfirmation
     }
 
     /// Passes an action's outcome to the handler for its purpose.
@@ -359,7 +359,7 @@ impl Reconciler {
             },
             Purpose::Tidy { sequence, index } if self.is_current(sequence) => self.settle_tidy(index, outcome, now),
             Purpose::Trial { .. } | Purpose::Pods { .. } | Purpose::Tidy { .. } => {}
-            Purpose::LetGo(key) => self.settle_letting_go(key, outcome, now),
+            Purpose::LetGo(key) => self.settle_finalizer_removal(key, outcome, now),
             Purpose::End(key) => self.settle_end(&key, outcome, now),
             Purpose::Look(key) => {
                 if let Outcome::Observed(pods) = outcome {
@@ -403,11 +403,11 @@ impl Reconciler {
         match outcome {
             Outcome::Applied(_) if dry_run => {
                 task.state = TaskState::Done;
-                task.message = format!("{} {} (dry run)", resource_name(&task.key), dry_word(&task));
+                task.message = format!("{} {} (dry run)", resource_name(&task.key), dry_run_verb(&task));
             }
             Outcome::Applied(object) if task.is_prune() => {
                 task.state = TaskState::Done;
-                if self.record.adopted.contains(&task.key) { GIVEN_BACK } else { HANDED_OVER }
+                if self.record.adopted.contains(&task.key) { UNTRACKED_MESSAGE } else { MOVED_MESSAGE }
                     .clone_into(&mut task.message);
                 self.world.drop_from_inventory(&task.key);
                 self.with_world(|world, lens| world.insert(object, lens));
@@ -464,8 +464,8 @@ impl Reconciler {
         };
         let mut difference = diff::compare(&desired, &live, None, self.environment.settings.differences_max);
         // The API server cannot merge lists with duplicate keys correctly, so differences in them remain drift.
-        let doubled = diff::doubled_keys(&desired);
-        difference.fields.retain(|pointer, _| !doubled.iter().any(|list| list.holds(pointer)));
+        let doubled = diff::duplicate_keys(&desired);
+        difference.fields.retain(|pointer, _| !doubled.iter().any(|list| list.contains_pointer(pointer)));
         if object.kind() == "Secret" && object.api_version() == "v1" {
             // Digests of Secret values are not stored, because the values could be guessed from them.
             difference.fields.retain(|pointer, _| !pointer.starts_with("/data"));
@@ -480,14 +480,14 @@ impl Reconciler {
 
     fn settle_failed(&mut self, task: &mut Task, failure: Failure, dry_run: bool, now: Millis) {
         let kind = GroupKind::of(&task.key);
-        let again = task.attempts < LOOKS_MAX;
+        let again = task.attempts < RESOURCE_RETRIES_MAX;
         if task.replacing.as_deref() != Some(RECREATE) {
             // The previous object was not deleted, so the deletion must be requested again.
             task.replacing = None;
         }
         if matches!(task.work, TaskWork::Namespace(_)) {
             // Another client may have created the namespace. Without the owner label, no watch would report that.
-            self.world.doubt(&task.key);
+            self.world.invalidate(&task.key);
         }
         match failure.reason {
             FailureReason::Unavailable => {
@@ -527,7 +527,7 @@ impl Reconciler {
             FailureReason::NotFound if self.makes_namespace_of(task) => self.wait(task, &failure.message, now),
             FailureReason::NotFound if !dry_run && self.has_lost_namespace(task) => {
                 task.state = TaskState::Pending;
-                self.world.doubt(&namespace_key(&task.key.namespace));
+                self.world.invalidate(&namespace_key(&task.key.namespace));
             }
             FailureReason::NotFound if !task.phase.is_of_sync() => {
                 // The hook's namespace was deleted with the Application.
@@ -589,7 +589,7 @@ impl Reconciler {
         let Some(operation) = self.operation.as_mut().filter(|_| is_ours) else { return false };
         operation.is_outdated = true;
         operation.rebuilds += 1;
-        operation.rebuilds <= LOOKS_MAX
+        operation.rebuilds <= RESOURCE_RETRIES_MAX
     }
 
     /// Returns whether the failure is about an immutable field, and `Force=true` or `--force` allows recreating the
@@ -598,7 +598,7 @@ impl Reconciler {
         let TaskWork::Apply { manifest, .. } = &task.work else { return false };
         let holds_others = matches!(&*task.key.kind, "Namespace" | "CustomResourceDefinition");
         let forced = self.is_forced() || self.sync_options().is(manifest, "Force", "true");
-        let is_fixed = FIXED.iter().any(|words| failure.message.contains(words));
+        let is_fixed = IMMUTABLE_FIELD_PHRASES.iter().any(|words| failure.message.contains(words));
         forced && !holds_others && task.replacing.as_deref() != Some(RECREATE) && is_fixed
     }
 
@@ -607,35 +607,35 @@ impl Reconciler {
         let Some(task) = self.operation.as_mut().and_then(|operation| operation.task_mut(index)) else { return };
         match outcome {
             Outcome::Failed(failure) if failure.reason == FailureReason::Unavailable => {}
-            Outcome::Failed(failure) if task.attempts < LOOKS_MAX => {
+            Outcome::Failed(failure) if task.attempts < RESOURCE_RETRIES_MAX => {
                 task.attempts += 1;
                 task.not_before = now.plus(Millis(250 << task.attempts.min(10)));
                 task.message = format!("cannot delete the hook: {}", failure.message);
             }
             Outcome::Failed(failure) => {
-                task.is_tidy = true;
+                task.is_cleaned_up = true;
                 task.message = format!("cannot delete the hook: {}", failure.message);
             }
             Outcome::Done | Outcome::Applied(_) | Outcome::Deleting | Outcome::Gone | Outcome::Observed(_) => {
-                task.is_tidy = true;
+                task.is_cleaned_up = true;
             }
         }
     }
 
     /// Processes the outcome of removing a hook's finalizer.
-    fn settle_letting_go(&mut self, key: ResourceKey, outcome: Outcome<Packed>, now: Millis) {
+    fn settle_finalizer_removal(&mut self, key: ResourceKey, outcome: Outcome<Packed>, now: Millis) {
         match outcome {
             Outcome::Applied(object) => {
-                self.letting_go.remove(&key);
+                self.finalizer_retries.remove(&key);
                 self.with_world(|world, lens| world.insert(object, lens));
             }
             Outcome::Failed(_) => {
-                let attempts = self.letting_go.get(&key).map_or(0, |(attempts, _)| *attempts);
+                let attempts = self.finalizer_retries.get(&key).map_or(0, |(attempts, _)| *attempts);
                 let wait = Millis((500_u64 << attempts.min(7)).min(60_000));
-                self.letting_go.insert(key, (attempts.saturating_add(1), now.plus(wait)));
+                self.finalizer_retries.insert(key, (attempts.saturating_add(1), now.plus(wait)));
             }
             Outcome::Gone | Outcome::Done | Outcome::Deleting | Outcome::Observed(_) => {
-                self.letting_go.remove(&key);
+                self.finalizer_retries.remove(&key);
                 self.with_world(|world, lens| world.gone(&key, None, lens));
             }
         }
@@ -665,7 +665,7 @@ fn applied_message(task: &Task, object: &Packed) -> String {
 }
 
 /// Returns the kubectl-style verb for a dry run, which never changes the `resourceVersion`.
-const fn dry_word(task: &Task) -> &'static str {
+const fn dry_run_verb(task: &Task) -> &'static str {
     match &task.before {
         None => "created",
         Some(_) if task.changes || matches!(task.work, TaskWork::Namespace(_)) => "configured",
@@ -698,9 +698,10 @@ fn is_unknown_field(message: &str) -> bool {
 }
 
 /// The prune result for a pre-existing resource that an unverified revision had taken over.
-const GIVEN_BACK: &str = "untracked instead of pruned: the resource existed before this Application took it over";
+const UNTRACKED_MESSAGE: &str =
+    "untracked instead of pruned: the resource existed before this Application took it over";
 /// The prune result for a resource that has moved to another Application.
-const HANDED_OVER: &str = "not pruned: the resource now belongs to another Application";
+const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to another Application";
 /// The message of a prune task that waits for a user's confirmation (`Prune=confirm`).
 pub(super) const NEEDS_CONFIRMATION: &str = "needs confirmation";
 /// The value of [`Task::replacing`] for a resource that must be deleted and recreated. It cannot be mistaken for a UID.
@@ -710,7 +711,7 @@ const LOOK_UP_TIMEOUT: Millis = Millis(1_500);
 /// The retry interval after a temporary failure.
 const NOT_YET_RETRY: Millis = Millis(500);
 /// Phrases in API server errors about immutable fields.
-const FIXED: &[&str] =
+const IMMUTABLE_FIELD_PHRASES: &[&str] =
     &["immutable", "updates to ", "may not change", "may not be changed", "cannot change", "cannot be changed"];
 /// The retry interval after the resume point could not be saved.
 const PERSIST_RETRY: Millis = Millis(1_000);

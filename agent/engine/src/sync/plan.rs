@@ -11,9 +11,9 @@ use windlass_protocol::{
 };
 
 use super::{
-    compare::{Comparison, Verdict},
-    succession::Looked,
-    world::{Known, World},
+    compare::{Comparison, ResourceComparison},
+    succession::HookStartCheck,
+    world::{CacheLookup, LiveCache},
 };
 use crate::{
     action::ActionId,
@@ -25,7 +25,7 @@ use crate::{
     order::{self, Phase},
     packed::Packed,
     pair::{self, Owner},
-    prune::{self, Verdict as PruneVerdict},
+    prune::{self, DeletionPermission as PruneVerdict},
     settings::Settings,
     takeover,
 };
@@ -58,18 +58,18 @@ pub(super) struct Task {
     pub(super) changes: bool,
     /// Whether the resource's health can fail the operation. This is true if the operation changes more than its
     /// tracking metadata.
-    pub(super) is_judged: bool,
+    pub(super) affects_result: bool,
     /// Whether the cleanup of this hook is finished, either by deleting it or by giving up.
-    pub(super) is_tidy: bool,
+    pub(super) is_cleaned_up: bool,
     /// Whether Windlass itself denies the task, for example because of the project. As in Argo CD, the whole sync then
     /// fails before any change.
     pub(super) is_refused: bool,
     /// Whether the cluster rejected the dry run for a reason that may or may not persist, such as a quota.
-    pub(super) is_doubtful: bool,
+    pub(super) was_rejected_in_dry_run: bool,
     /// The live object's UID and `resourceVersion` when the request was sent, or `None` if it did not exist.
     pub(super) before: Option<(String, String)>,
     /// The last check of whether this hook's containers have started.
-    pub(super) looked: Option<Looked>,
+    pub(super) start_check: Option<HookStartCheck>,
 }
 
 /// A sync wave within a phase. Its tasks are ordered only by kind, and do not wait for each other's health.
@@ -136,12 +136,12 @@ impl Task {
             replacing: None,
             is_settled: false,
             changes: false,
-            is_judged: false,
-            is_tidy: false,
+            affects_result: false,
+            is_cleaned_up: false,
             is_refused: false,
-            is_doubtful: false,
+            was_rejected_in_dry_run: false,
             before: None,
-            looked: None,
+            start_check: None,
         }
     }
 
@@ -229,15 +229,15 @@ pub(super) enum Hooks {
 }
 
 /// The inputs from which the tasks of a sync attempt are planned.
-pub(super) struct Scheme<'a> {
+pub(super) struct TaskPlanner<'a> {
     pub(super) comparison: &'a Comparison,
-    pub(super) world: &'a World,
+    pub(super) world: &'a LiveCache,
     pub(super) options: &'a SyncOptions,
     pub(super) settings: &'a Settings,
     pub(super) ignore: &'a IgnoreRules,
     /// Whether resources that are no longer in Git are pruned.
     pub(super) prune: bool,
-    /// Returns whether a resource is kept despite `prune`; see [`super::Reconciler::is_spared`].
+    /// Returns whether a resource is kept despite `prune`; see [`super::Reconciler::is_protected_from_pruning`].
     pub(super) spares: &'a dyn Fn(&ResourceKey) -> bool,
     /// Returns whether a rollback deletes a resource even without `prune` or approval; see
     /// [`super::Reconciler::undoes`].
@@ -283,7 +283,7 @@ impl NewNamespace<'_> {
     }
 }
 
-impl Scheme<'_> {
+impl TaskPlanner<'_> {
     /// Returns the attempt's tasks in execution order.
     pub(super) fn tasks(&self) -> Vec<Task> {
         let mut tasks = self.applies();
@@ -308,7 +308,9 @@ impl Scheme<'_> {
         let mut seen = BTreeSet::new();
         let all = hooks(self.comparison, self.run, |phase| phase.is_of_sync() && phase != Phase::SyncFail);
         all.into_iter()
-            .filter(|task| matches!(&task.work, TaskWork::Hook { manifest, .. } if hook::is_passive(manifest)))
+            .filter(
+                |task| matches!(&task.work, TaskWork::Hook { manifest, .. } if hook::is_configuration_only(manifest)),
+            )
             .filter(|task| self.comparison.has(&task.key) && seen.insert(task.key.clone()))
             .map(|task| Task { phase: Phase::PreSync, ..task })
             .collect()
@@ -335,15 +337,15 @@ impl Scheme<'_> {
                 task.is_settled = in_sync && matches!(known, Known::Live(live) if live.owner == Owner::Ours);
                 let was_changed = self.changes.contains(key);
                 task.changes = !synced || was_changed;
-                task.is_judged = was_changed || !synced && !verdict.only_marks();
-                object_to(&mut task, item.denied.as_deref());
+                task.affects_result = was_changed || !synced && !verdict.differs_only_in_tracking();
+                deny_task(&mut task, item.denied.as_deref());
                 if let Verdict::Unknown(reason) = verdict
                     && reason.starts_with(IGNORE_FAILED)
                 {
                     // Without the jq result, the apply could overwrite fields that must be ignored.
-                    object_to(&mut task, Some(reason));
+                    deny_task(&mut task, Some(reason));
                 }
-                self.object_to_sharing(&mut task, &item.manifest, verdict);
+                self.deny_if_shared(&mut task, &item.manifest, verdict);
                 task
             })
             .collect()
@@ -360,18 +362,18 @@ impl Scheme<'_> {
     }
 
     /// Returns whether a resource that is in sync must be written anyway, to take over another tool's fields.
-    fn takes_over(&self, known: &Known<'_>, manifest: &Packed) -> bool {
+    fn takes_over(&self, known: &CacheLookup<'_>, manifest: &Packed) -> bool {
         let Known::Live(live) = known else { return false };
         let is = |option: &str, value: &str| self.options.is(manifest, option, value);
         let applies = !is("Replace", "true") && !is("ServerSideApply", "false") && !is("ApplyOutOfSyncOnly", "true");
         applies
             && live.facts.can_be_taken_over
             && takeover::migrates(manifest, self.options)
-            && diff::doubled_keys(&manifest.parse()).is_empty()
+            && diff::duplicate_keys(&manifest.parse()).is_empty()
     }
 
     /// Fails the task if another Application tracks the resource and `FailOnSharedResource=true` is set.
-    fn object_to_sharing(&self, task: &mut Task, manifest: &Packed, verdict: &Verdict) {
+    fn deny_if_shared(&self, task: &mut Task, manifest: &Packed, verdict: &ResourceComparison) {
         if self.options.is(manifest, "FailOnSharedResource", "true")
             && let Verdict::Shared(other) = verdict
         {
@@ -400,7 +402,7 @@ impl Scheme<'_> {
             };
             let (_, version) = live.object.group_version();
             let mut task = Task::new(key.clone(), version, Phase::Sync, wave, TaskWork::Prune);
-            let verdict = prune::verdict(&live.object, self.options);
+            let verdict = prune::prune_permission(&live.object, self.options);
             let reason = match verdict {
                 _ if self.adopted.contains(key) && self.comparison.placed.complete => None,
                 PruneVerdict::Kept => Some("ignored (no prune)".to_owned()),
@@ -446,7 +448,7 @@ impl Scheme<'_> {
         }
         let work = TaskWork::Namespace(Packed::of(&wanted.object()));
         let mut task = Task::new(key, "v1", Stage::FIRST.phase, Stage::FIRST.wave, work);
-        object_to(&mut task, wanted.denied.as_deref());
+        deny_task(&mut task, wanted.denied.as_deref());
         Some(task)
     }
 }
@@ -489,7 +491,7 @@ pub(super) fn hooks(comparison: &Comparison, run: &str, is_due: impl Fn(Phase) -
             let key = ResourceKey { name: manifest.name().to_owned(), ..item.key.clone() };
             let wave = order::wave(&manifest);
             let mut task = Task::new(key, &item.version, *phase, wave, TaskWork::Hook { manifest, run });
-            object_to(&mut task, item.denied.as_deref());
+            deny_task(&mut task, item.denied.as_deref());
             tasks.push(task);
         }
     }
@@ -503,7 +505,7 @@ pub(super) fn is_application(key: &ResourceKey) -> bool {
 }
 
 /// Fails the task with the message `denied`, if there is one.
-fn object_to(task: &mut Task, denied: Option<&str>) {
+fn deny_task(task: &mut Task, denied: Option<&str>) {
     if let Some(denied) = denied {
         task.state = TaskState::Failed;
         task.is_refused = true;

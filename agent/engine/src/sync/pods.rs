@@ -22,7 +22,7 @@ use crate::{
 
 /// The result of inspecting one workload's Pods.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct PodInspection {
     looks: u32,
     /// The time of the next inspection, or `None` if the Pods can no longer change.
     next: Option<Millis>,
@@ -33,18 +33,18 @@ pub(super) struct Seen {
     /// The last container failure of a Job. It is kept because Kubernetes may delete the Pods of a failed Job.
     job_exit: Option<String>,
     /// The time since which a container has been failing, and its error.
-    failing: Option<(Millis, Failing)>,
+    failing: Option<(Millis, ContainerFailure)>,
     /// The manual step that is needed before Kubernetes continues the update.
     advice: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Failing {
+struct ContainerFailure {
     message: String,
     restarts: i64,
 }
 
-impl Seen {
+impl PodInspection {
     fn new(now: Millis) -> Self {
         Self { next: Some(now.plus(FIRST_LOOK)), ..Self::default() }
     }
@@ -80,7 +80,7 @@ impl Reconciler {
         self.pods.retain(|key, _| unhealthy.contains_key(key));
         let (mut due, mut wake) = (None, None);
         for (key, is_degraded) in unhealthy {
-            let seen = self.pods.entry(key.clone()).or_insert_with(|| Seen::new(now));
+            let seen = self.pods.entry(key.clone()).or_insert_with(|| PodInspection::new(now));
             seen.set_degraded(is_degraded, now);
             let Some(next) = seen.next else { continue };
             if next > now {
@@ -128,7 +128,7 @@ impl Reconciler {
         seen.advice = set.and_then(|set| advice(&set.parse(), pods));
         seen.failing = found.map(|found| (seen.failing.as_ref().map_or(now, |(since, _)| *since), found));
         if let Some((since, _)) = seen.failing {
-            let judged = since.plus(PATIENCE);
+            let judged = since.plus(DEGRADED_AFTER);
             self.wake(judged.max(now));
         }
     }
@@ -139,7 +139,7 @@ impl Reconciler {
         let advice = self.pods.get(key).and_then(|seen| seen.advice.as_deref());
         let advice = advice.filter(|_| health.status == HealthStatus::Progressing);
         let health = match failing.filter(|_| health.status == HealthStatus::Progressing) {
-            Some((since, failing)) if failing.restarts >= RESTARTS || self.seen_at.since(*since) >= PATIENCE => {
+            Some((since, failing)) if failing.restarts >= RESTARTS || self.seen_at.since(*since) >= DEGRADED_AFTER => {
                 Health::new(HealthStatus::Degraded, &*failing.message)
             }
             Some((_, failing)) => Health::new(HealthStatus::Progressing, &*failing.message),
@@ -224,7 +224,7 @@ fn newest(pods: &[Arc<Value>]) -> Vec<&Value> {
 }
 
 /// Returns the error of the first container in the Pod that is crash-looping or cannot start.
-fn failing(pod: &Value) -> Option<Failing> {
+fn failing(pod: &Value) -> Option<ContainerFailure> {
     let containers = ["initContainerStatuses", "containerStatuses"].into_iter().filter_map(|field| {
         let list = json::at(pod, &["status", field])?.as_array()?;
         Some(list.iter())
@@ -244,7 +244,7 @@ fn failing(pod: &Value) -> Option<Failing> {
             message => format!("{reason}: {message}"),
         };
         let (pod, name) = (text(pod, &["metadata", "name"]), text(container, &["name"]));
-        Some(Failing { message: format!("container {name} of {pod}: {detail}"), restarts })
+        Some(ContainerFailure { message: format!("container {name} of {pod}: {detail}"), restarts })
     })
 }
 
@@ -255,7 +255,7 @@ const INVALID: &str = "InvalidImageName";
 /// The number of restarts at which a crash-looping container makes its workload Degraded.
 const RESTARTS: i64 = 3;
 /// How long a container may fail before its workload is Degraded. This tolerates a short registry outage.
-const PATIENCE: Millis = Millis(60_000);
+const DEGRADED_AFTER: Millis = Millis(60_000);
 /// The delay before a workload's Pods are first inspected. Later inspections back off exponentially.
 const FIRST_LOOK: Millis = Millis(2_000);
 /// The longest interval between two inspections of a Progressing workload's Pods.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_protocol::{
     message::{BundleRef, OperationReport},
-    rules::LastWord,
+    rules::LastReportedStatus,
     status::OperationPhase,
 };
 
@@ -15,10 +15,10 @@ use crate::resume::{Cause, RunningPoint};
 impl Reconciler {
     /// Restores the state from the last report that the hub received. The inventory and baselines are rebuilt from the
     /// cluster.
-    pub(super) fn recall(&mut self, last: LastWord) {
+    pub(super) fn recall(&mut self, last: LastReportedStatus) {
         self.record_changed = true;
         self.record.applied = last.applied.and_then(|applied| self.known(|bundle| bundle.digest == applied));
-        self.blameless = last.applied.filter(|_| last.was_sick_before);
+        self.bundle_without_new_failures = last.applied.filter(|_| last.was_sick_before);
         let released = self.assignment.released.clone();
         if let Some(released) = released.as_ref().filter(|released| last.applied == Some(released.digest)) {
             self.record.attempt = Some(self.attempt(released, true));

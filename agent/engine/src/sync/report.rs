@@ -12,19 +12,19 @@ use windlass_protocol::{
 
 use super::{
     Reconciler,
-    compare::{Comparison, Verdict},
+    compare::{Comparison, ResourceComparison},
     facts,
     plan::{self, Task, TaskState},
-    world::{Known, Live},
+    world::{CacheLookup, Live},
 };
 use crate::{
     health,
     hook::{self, Role},
     metadata::Metadata as _,
     order, pair, prune,
-    resume::{Cause, RunningPoint, Stop},
-    scope::Item,
-    status::{End, StatusView},
+    resume::{Cause, RunningPoint, StopReason},
+    scope::ResolvedManifest,
+    status::{DeletionProgress, StatusView},
 };
 
 const UNMANAGED_SECRET: &str = "differs: the Secret exists, but this Application does not manage it yet";
@@ -41,7 +41,7 @@ impl Reconciler {
         let current = self.health();
         let health = current.unwrap_or(HealthStatus::Unknown);
         let mut conditions = self.conditions(comparison);
-        if let Some(withheld) = self.withheld.as_ref().filter(|_| sync == SyncStatus::OutOfSync) {
+        if let Some(withheld) = self.blocked_reason.as_ref().filter(|_| sync == SyncStatus::OutOfSync) {
             conditions.push(Condition::new(conditions::SYNC_PENDING, withheld.clone()));
         }
         conditions.sort();
@@ -115,7 +115,7 @@ impl Reconciler {
                 known => Some(self.health_of(item, known).map_or(HealthStatus::Healthy, |health| health.status)),
             };
             // Most resources are healthy, so the annotation is read only for the others.
-            if health.is_none_or(|health| health > worst) && health::counts(&item.manifest) {
+            if health.is_none_or(|health| health > worst) && health::affects_application_health(&item.manifest) {
                 worst = health?;
             }
         }
@@ -123,7 +123,7 @@ impl Reconciler {
     }
 
     /// Returns the health of one desired resource, or `None` if it has no health check or has not been read yet.
-    pub(super) fn health_of(&self, item: &Item, known: Known<'_>) -> Option<Health> {
+    pub(super) fn health_of(&self, item: &ResolvedManifest, known: CacheLookup<'_>) -> Option<Health> {
         match known {
             _ if item.is_forbidden => Some(Health::new(HealthStatus::Missing, "")),
             Known::Live(live) => live.health.as_ref().map(|(health, _)| self.with_pods(&item.key, health.clone())),
@@ -159,7 +159,7 @@ impl Reconciler {
             lines.push(line);
         }
         // There are usually no extra resources, so avoid indexing thousands of results.
-        let mut beside = self.world.ours_beside(comparison).peekable();
+        let mut beside = self.world.owned_outside_bundle(comparison).peekable();
         let messages = if beside.peek().is_some() { by_key(results.iter()) } else { BTreeMap::new() };
         for (key, live) in beside {
             if comparison.placed.skipped.contains(key) || comparison.excludes(key) {
@@ -174,7 +174,7 @@ impl Reconciler {
             let message = messages.get(&key_parts(key)).map(|result| result.message.clone()).unwrap_or_default();
             let status = if is_hook { SyncStatus::Synced } else { SyncStatus::OutOfSync };
             let mut line = line(key, version, status, message);
-            let health = live.health.as_ref().filter(|_| !self.makes_anew(key));
+            let health = live.health.as_ref().filter(|_| !self.is_recreating_hook(key));
             line.health = health.map(|(health, _)| self.with_cause(key, health.clone()));
             line.sync_wave = order::wave(&live.object);
             line.hook = is_hook;
@@ -195,7 +195,7 @@ impl Reconciler {
     }
 
     /// Returns whether a hook is being recreated, so that the live object still belongs to the previous run.
-    fn makes_anew(&self, key: &ResourceKey) -> bool {
+    fn is_recreating_hook(&self, key: &ResourceKey) -> bool {
         let is_it = |task: &Task| task.is_hook() && task.key == *key && matches!(task.state, TaskState::InFlight(_));
         self.operation.as_ref().is_some_and(|operation| operation.tasks().iter().any(is_it))
     }
@@ -213,19 +213,19 @@ impl Reconciler {
     }
 
     fn current_results(&self) -> Vec<SyncResultResource> {
-        match self.operation.as_ref().filter(|_| self.told().is_some()) {
+        match self.operation.as_ref().filter(|_| self.reported_operation().is_some()) {
             Some(operation) if !operation.tasks().is_empty() => operation.tasks().iter().map(Task::result).collect(),
             _ => self.results.clone(),
         }
     }
 
     /// Returns the running operation, unless it is hidden from status reports.
-    fn told(&self) -> Option<&RunningPoint> {
+    fn reported_operation(&self) -> Option<&RunningPoint> {
         self.record.running.as_ref().filter(|running| !self.is_quiet(&running.cause))
     }
 
     fn operation_report(&self) -> Option<OperationReport> {
-        let Some(running) = self.told() else { return self.record.report.clone() };
+        let Some(running) = self.reported_operation() else { return self.record.report.clone() };
         let operation = self.operation.as_ref();
         // Only a user's request is reported as Terminating. Hubs treat that phase as a request, and would terminate the
         // next operation too.
@@ -255,7 +255,7 @@ impl Reconciler {
                 conditions.push(Condition::new(conditions::COMPARISON_ERROR, error.clone()));
             }
         }
-        let report = self.record.report.as_ref().filter(|_| self.told().is_none());
+        let report = self.record.report.as_ref().filter(|_| self.reported_operation().is_none());
         let released = self.assignment.released.as_ref();
         if let (Some(report), Some(released)) =
             (report, released.filter(|_| self.assignment.policy.automated.is_some()))
@@ -311,7 +311,7 @@ impl Reconciler {
         }
         let counts = |line: &ResourceStatus| {
             let item = comparison.and_then(|comparison| comparison.placed.items.get(&line.key()));
-            item.is_some_and(|item| health::counts(&item.manifest))
+            item.is_some_and(|item| health::affects_application_health(&item.manifest))
         };
         let known = |line: &&ResourceStatus| line.health.as_ref().is_some_and(|it| it.status == health) && counts(line);
         let unknown = |line: &&ResourceStatus| line.status == SyncStatus::Unknown && !line.message.is_empty();
@@ -325,7 +325,7 @@ impl Reconciler {
             HealthStatus::Missing => {
                 let refused = resources.iter().filter(|line| !line.message.is_empty()).find(known);
                 let refused = refused.map(|line| format!("{}: {}", line.key(), line.message));
-                if let Some(why) = refused.or_else(|| self.withheld.clone()) {
+                if let Some(why) = refused.or_else(|| self.blocked_reason.clone()) {
                     return why;
                 }
             }
@@ -338,7 +338,7 @@ impl Reconciler {
         }
         let worst = resources.iter().find(known).and_then(|line| Some((line.key(), &line.health.as_ref()?.message)));
         match worst {
-            Some((key, words)) => complaint(&key, health, words),
+            Some((key, words)) => unhealthy_message(&key, health, words),
             None => conditions.first().map(|condition| condition.message.clone()).unwrap_or_default(),
         }
     }
@@ -346,7 +346,7 @@ impl Reconciler {
 
 /// Returns the Application-level message for an unhealthy resource. If it would be truncated in a status report, only
 /// the cause is kept, without Argo CD's summary.
-pub(super) fn complaint(key: &ResourceKey, health: HealthStatus, words: &str) -> String {
+pub(super) fn unhealthy_message(key: &ResourceKey, health: HealthStatus, words: &str) -> String {
     if words.is_empty() {
         return format!("{key} is {health}");
     }

@@ -22,16 +22,16 @@ use windlass_protocol::{
 
 use super::{
     Reconciler,
-    decide::is_whole,
+    decide::is_full_sync,
     outcome::{NEEDS_CONFIRMATION, Purpose},
     plan::{Stage, Task, TaskState, TaskWork},
     succession::Successor,
-    trial::Trial,
+    trial::DryRunProgress,
 };
 use crate::{
     action::Work,
     order::Phase,
-    resume::{Cause, Stop},
+    resume::{Cause, StopReason},
 };
 
 /// The start of the retry notice that follows the failure message while an operation waits for its next attempt.
@@ -48,7 +48,7 @@ pub(super) struct Operation {
     /// The last completed wave.
     passed: Option<Stage>,
     /// The state of the dry run that precedes the first change.
-    pub(super) trial: Trial,
+    pub(super) trial: DryRunProgress,
     /// The final phase and message, set while hooks are cleaned up.
     verdict: Option<(OperationPhase, String)>,
     /// The operation that is waiting to replace this one.
@@ -64,7 +64,7 @@ pub(super) struct Operation {
 
 /// The result of advancing an operation by one step.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum OperationStep {
     Act(Box<Work>, Purpose),
     /// Nothing can be done until the next event.
     Wait,
@@ -79,7 +79,7 @@ impl Operation {
             retry_at: None,
             settling: None,
             passed: None,
-            trial: Trial::default(),
+            trial: DryRunProgress::default(),
             verdict: None,
             successor: None,
             message: String::new(),
@@ -131,7 +131,7 @@ impl Operation {
 
 impl Reconciler {
     /// Advances the running operation by one step.
-    pub(super) fn step(&mut self, now: Millis) -> Step {
+    pub(super) fn step(&mut self, now: Millis) -> OperationStep {
         let Some(mut operation) = self.operation.take() else { return Step::Wait };
         let mut step = self.step_operation(&mut operation, now);
         if matches!(step, Step::Wait) {
@@ -144,7 +144,7 @@ impl Reconciler {
         step
     }
 
-    fn step_operation(&mut self, operation: &mut Operation, now: Millis) -> Step {
+    fn step_operation(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let Some(running) = &self.record.running else { return Step::Wait };
         if let Some(stop) = running.stop {
             return self.step_stop(operation, stop, now);
@@ -175,14 +175,14 @@ impl Reconciler {
             return Step::Again;
         }
         if let Some((phase, message)) = operation.verdict.clone() {
-            return self.tidy(operation, now).unwrap_or_else(|| self.finish(operation, phase, message, now));
+            return self.clean_up_hooks(operation, now).unwrap_or_else(|| self.finish(operation, phase, message, now));
         }
         let has_failed = self.record.running.as_ref().is_some_and(|running| running.failure.is_some());
         if has_failed { self.step_failure(operation, now) } else { self.step_stage(operation, now) }
     }
 
     /// Stops the operation early: starts no further tasks, and deletes running hooks.
-    fn step_stop(&mut self, operation: &mut Operation, stop: Stop, now: Millis) -> Step {
+    fn step_stop(&mut self, operation: &mut Operation, stop: StopReason, now: Millis) -> OperationStep {
         if operation.is_in_flight() {
             return Step::Wait;
         }
@@ -196,7 +196,7 @@ impl Reconciler {
         if self.record_changed {
             return Step::Again;
         }
-        if let Some(step) = self.tidy(operation, now) {
+        if let Some(step) = self.clean_up_hooks(operation, now) {
             return step;
         }
         for task in operation.tasks.iter_mut().flatten().filter(|task| task.is_hook() && !task.is_final()) {
@@ -208,7 +208,7 @@ impl Reconciler {
         self.finish(operation, OperationPhase::Failed, stop.as_str(), now)
     }
 
-    fn retry(&mut self, operation: &mut Operation) -> Step {
+    fn retry(&mut self, operation: &mut Operation) -> OperationStep {
         let released = self.assignment.released.clone();
         if let Some(running) = &mut self.record.running {
             running.retries = running.retries.saturating_add(1);
@@ -226,7 +226,7 @@ impl Reconciler {
     }
 
     /// Advances the first wave that is not complete.
-    fn step_stage(&mut self, operation: &mut Operation, now: Millis) -> Step {
+    fn step_stage(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let stages: BTreeSet<Stage> =
             operation.tasks().iter().filter(|task| task.phase != Phase::SyncFail).map(Task::stage).collect();
         let last = stages.iter().next_back().copied();
@@ -237,7 +237,7 @@ impl Reconciler {
             if operation.passed >= Some(stage) || (is_over && (stage == Stage::FIRST || Some(stage) == last)) {
                 continue;
             }
-            if stage != Stage::FIRST && !self.is_tried() {
+            if stage != Stage::FIRST && !self.has_passed_dry_run() {
                 return self.step_trial(operation, now);
             }
             if tasks().any(|task| !task.is_issued()) {
@@ -253,7 +253,7 @@ impl Reconciler {
             }
             let judged_from = self.settle_stage(operation, stage, now);
             if !runs && now >= judged_from {
-                self.judge_stage(operation, stage);
+                self.evaluate_stage(operation, stage);
             }
             let tasks = || operation.tasks().iter().filter(|task| task.stage() == stage);
             if !runs && tasks().any(|task| task.state == TaskState::Failed) {
@@ -318,7 +318,7 @@ impl Reconciler {
     }
 
     /// Issues the next task of a wave: prunes first, then applies in the order of kinds.
-    fn step_groups(&mut self, operation: &mut Operation, stage: Stage, now: Millis) -> Step {
+    fn step_groups(&mut self, operation: &mut Operation, stage: Stage, now: Millis) -> OperationStep {
         let open =
             || operation.tasks().iter().enumerate().filter(|(_, task)| task.stage() == stage && !task.is_issued());
         let Some(first) = open().map(|(_, task)| task.group()).min() else { return Step::Again };
@@ -370,9 +370,9 @@ impl Reconciler {
     }
 
     /// Records that the attempt failed. The `SyncFail` hooks run next, and then the operation is retried or fails.
-    pub(super) fn fail(&mut self, operation: &Operation) -> Step {
+    pub(super) fn fail(&mut self, operation: &Operation) -> OperationStep {
         let failed: Vec<&Task> = operation.tasks().iter().filter(|task| task.state == TaskState::Failed).collect();
-        let head = if !self.is_tried() {
+        let head = if !self.has_passed_dry_run() {
             "one or more objects failed to apply (dry run)"
         } else if failed.iter().all(|task| task.was_written) {
             "one or more synchronization tasks completed unsuccessfully"
@@ -394,10 +394,10 @@ impl Reconciler {
         Step::Again
     }
 
-    fn step_failure(&mut self, operation: &mut Operation, now: Millis) -> Step {
+    fn step_failure(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         // As in Argo CD, a failed dry run does not run `SyncFail` hooks, because nothing was changed.
         let open = operation.tasks().iter().find(|task| task.phase == Phase::SyncFail && !task.is_final());
-        if let Some(stage) = open.filter(|_| self.is_tried()).map(Task::stage) {
+        if let Some(stage) = open.filter(|_| self.has_passed_dry_run()).map(Task::stage) {
             let tasks = || operation.tasks().iter().filter(|task| task.stage() == stage);
             if !tasks().all(Task::is_issued) {
                 return self.step_groups(operation, stage, now);
@@ -408,7 +408,7 @@ impl Reconciler {
         if operation.is_in_flight() {
             return Step::Wait;
         }
-        if let Some(step) = self.tidy(operation, now) {
+        if let Some(step) = self.clean_up_hooks(operation, now) {
             return step;
         }
         let Some(running) = self.record.running.as_ref() else { return Step::Wait };
@@ -432,7 +432,7 @@ impl Reconciler {
         phase: OperationPhase,
         message: impl Into<String>,
         now: Millis,
-    ) -> Step {
+    ) -> OperationStep {
         let Some(running) = self.record.running.take() else { return Step::Wait };
         self.record_changed = true;
         self.world.take_inventory_changed();
@@ -445,18 +445,18 @@ impl Reconciler {
         // automatically.
         let counts = running.cause != Cause::Automatic || matches!(running.stop, None | Some(Stop::Terminated));
         let follows = self.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
-        if is_whole(&running.cause) && follows && counts {
+        if is_full_sync(&running.cause) && follows && counts {
             self.record.attempt = Some(self.attempt(&running.bundle, succeeded));
         }
         if !counts {
             // The superseded sync may have changed resources, so the previous bundle would need a new sync too.
             self.record.attempt = None;
         }
-        if is_whole(&running.cause) && succeeded {
+        if is_full_sync(&running.cause) && succeeded {
             self.record.applied = Some(running.bundle.clone());
             self.record.undo.take_if(|undo| undo.to == running.bundle.digest);
         }
-        if is_whole(&running.cause) && succeeded && !follows && matches!(running.cause, Cause::Asked(_)) {
+        if is_full_sync(&running.cause) && succeeded && !follows && matches!(running.cause, Cause::Asked(_)) {
             // A different revision was synced, so automated sync must apply the released bundle again.
             self.record.attempt = None;
         }
@@ -506,7 +506,7 @@ impl Reconciler {
 }
 
 /// Marks the operation as successful. It finishes once its hooks are cleaned up.
-fn conclude(operation: &mut Operation, message: &str) -> Step {
+fn conclude(operation: &mut Operation, message: &str) -> OperationStep {
     operation.verdict = Some((OperationPhase::Succeeded, message.to_owned()));
     Step::Again
 }
@@ -561,6 +561,6 @@ const DONE: &str = "successfully synced (no more tasks)";
 const END_RETRY: RetryPolicy =
     RetryPolicy { limit: -1, initial: Millis(10_000), factor_percent: 200, max: Millis(300_000) };
 /// The maximum number of retries for one resource within a sync attempt.
-pub(super) const LOOKS_MAX: u32 = 5;
+pub(super) const RESOURCE_RETRIES_MAX: u32 = 5;
 /// The maximum number of resource errors in an operation's failure message.
 const REASONS_MAX: usize = 10;

@@ -3,10 +3,10 @@
 use serde_json::Value;
 use windlass_protocol::{ask::LiveObject, secrets};
 
-use super::managed::{DesiredManifest, Managed};
+use super::managed::{DesiredManifest, ManagedObject};
 use crate::{extension::Extension, packed::Packed};
 
-impl Managed {
+impl ManagedObject {
     /// Returns the resource's diff view, with Secret values masked. `predicted` is the result of a dry-run apply;
     /// without it, the live object is used as the prediction.
     #[must_use]

@@ -11,45 +11,45 @@ use windlass_protocol::{
 
 use super::{
     Reconciler,
-    compare::{Comparison, Verdict},
+    compare::{Comparison, ResourceComparison},
     plan::Task,
-    report::complaint,
-    world::Known,
+    report::unhealthy_message,
+    world::CacheLookup,
 };
 use crate::{
     health,
     packed::Packed,
-    resume::{Excuse, Sickness},
-    scope::Item,
+    resume::{BaselineHealth, HealthExemption},
+    scope::ResolvedManifest,
 };
 
-const EXPIRED: Excuse = Excuse::While(HealthStatus::Missing);
+const EXPIRED: HealthExemption = Excuse::While(HealthStatus::Missing);
 
 impl Reconciler {
     /// Records the unhealthy resources once a newly released bundle is ready to sync. The record is saved with the
     /// first change, not in a separate write.
-    pub(super) fn note_sickness(&mut self) {
+    pub(super) fn record_baseline_health(&mut self) {
         let Some(release) = self.assignment.released.as_ref().map(|bundle| bundle.digest) else { return };
         if self.record.sickness.as_ref().is_some_and(|known| known.release == release) {
             return self.note_recovery(release);
         }
         let Some(comparison) = self.comparisons.get(&release).filter(|_| self.is_ready(&release)) else { return };
         let good = self.assignment.last_good.as_ref().map(|bundle| bundle.digest);
-        let mut objects = self.sick_objects(comparison);
+        let mut objects = self.initial_exemptions(comparison);
         let jobs: Vec<ResourceKey> = comparison.placed.items.keys().filter(|key| self.expires(key)).cloned().collect();
         let is_late = self.record.sickness.is_none() && self.has_begun(release);
-        if is_late && self.blameless != Some(release) {
+        if is_late && self.bundle_without_new_failures != Some(release) {
             // After an agent upgrade or a lost disk, the sync has already started and the earlier health is unknown.
             objects.clear();
         }
         if let Some(known) = self.record.sickness.take().filter(|known| !known.is_settled && known.good == good) {
-            let judged = |(key, before): (ResourceKey, Excuse)| {
-                let now = excuse_of(&objects, &key).filter(|_| before != Excuse::Void);
+            let judged = |(key, before): (ResourceKey, HealthExemption)| {
+                let now = find_exemption(&objects, &key).filter(|_| before != Excuse::Void);
                 (key, now.unwrap_or(Excuse::Void))
             };
             objects = known.objects.into_iter().filter(|(_, excuse)| *excuse != EXPIRED).map(judged).collect();
         }
-        self.record.sickness = Some(Sickness { release, good, is_settled: is_late, objects });
+        self.record.sickness = Some(BaselineHealth { release, good, is_settled: is_late, objects });
         self.worst_of_release = None;
         jobs.iter().for_each(|key| self.note_job(key));
     }
@@ -62,7 +62,7 @@ impl Reconciler {
         let comparison = self.comparisons.get(&released).filter(|comparison| comparison.is_known())?;
         let (mut new, mut touched) = (None, None);
         for (item, _, health) in self.unhealthy(comparison) {
-            let worst: &mut Option<(&ResourceKey, Health)> = match excuse_of(&sickness.objects, &item.key) {
+            let worst: &mut Option<(&ResourceKey, Health)> = match find_exemption(&sickness.objects, &item.key) {
                 Some(Excuse::Lasting | Excuse::UntilHealthy) => continue,
                 Some(Excuse::While(was)) if was == health.status => continue,
                 Some(Excuse::Void) => &mut touched,
@@ -74,21 +74,22 @@ impl Reconciler {
         }
         let status = |worst: &Option<(_, Health)>| worst.as_ref().map_or(HealthStatus::Healthy, |(_, it)| it.status);
         let (new_health, health) = (status(&new), status(&new).max(status(&touched)));
-        let message = new.or(touched).map(|(key, it)| complaint(key, it.status, &it.message)).unwrap_or_default();
+        let message =
+            new.or(touched).map(|(key, it)| unhealthy_message(key, it.status, &it.message)).unwrap_or_default();
         let worst_health = self.worst_of_release.map_or(health, |worst| worst.max(health));
         Some(ReleaseHealth { health, worst_health, new_health, message })
     }
 
     /// Returns whether a wave ignores this resource's health during a rollout, because it was already unhealthy or the
     /// rollback does not change it.
-    pub(super) fn is_no_news(&self, task: &Task) -> bool {
+    pub(super) fn is_exempt_from_wave(&self, task: &Task) -> bool {
         let Some(running) = self.record.running.as_ref().filter(|_| self.rules.way_back.is_some()) else {
             return false;
         };
         let sickness = self.record.sickness.as_ref().filter(|known| known.release == running.bundle.digest);
-        let excuse = sickness.and_then(|known| excuse_of(&known.objects, &task.key));
-        if self.is_on_way_back() {
-            return !task.is_judged || excuse.is_some();
+        let excuse = sickness.and_then(|known| find_exemption(&known.objects, &task.key));
+        if self.is_rolling_back() {
+            return !task.affects_result || excuse.is_some();
         }
         match excuse {
             Some(Excuse::Lasting | Excuse::UntilHealthy) => true,
@@ -106,7 +107,7 @@ impl Reconciler {
         let Some(known) = &mut self.record.sickness else { return };
         match known.objects.binary_search_by(|(known, _)| known.cmp(key)) {
             Err(index) if is_complete => known.objects.insert(index, (key.clone(), EXPIRED)),
-            Ok(index) if !is_complete && excuse_of(&known.objects, key) == Some(EXPIRED) => {
+            Ok(index) if !is_complete && find_exemption(&known.objects, key) == Some(EXPIRED) => {
                 drop(known.objects.remove(index))
             }
             Ok(_) | Err(_) => return,
@@ -132,14 +133,15 @@ impl Reconciler {
             let health = comparison.placed.items.get(key).and_then(|item| self.health_of(item, self.world.find(key)));
             health.is_some_and(|health| health.status == HealthStatus::Healthy)
         };
-        let has_arrived = |(key, excuse): &&(ResourceKey, Excuse)| *excuse == Excuse::UntilHealthy && is_healthy(key);
+        let has_arrived =
+            |(key, excuse): &&(ResourceKey, HealthExemption)| *excuse == Excuse::UntilHealthy && is_healthy(key);
         let arrived: Vec<ResourceKey> = known.objects.iter().filter(has_arrived).map(|(key, _)| key.clone()).collect();
         let is_back = !known.is_settled
             && known.good == Some(release)
             && self.operation.is_none()
             && self.record.applied.as_ref().is_some_and(|applied| applied.digest == release)
             && comparison.is_known()
-            && self.unhealthy(comparison).all(|(item, ..)| excuse_of(&known.objects, &item.key).is_some());
+            && self.unhealthy(comparison).all(|(item, ..)| find_exemption(&known.objects, &item.key).is_some());
         if let Some(known) = self.record.sickness.as_mut().filter(|_| is_back || !arrived.is_empty()) {
             known.objects.retain(|(key, _)| !arrived.contains(key));
             known.is_settled |= is_back;
@@ -155,23 +157,28 @@ impl Reconciler {
     }
 
     /// Returns the existing resources that are unhealthy before the bundle is applied, each with its exemption.
-    fn sick_objects(&self, comparison: &Comparison) -> Vec<(ResourceKey, Excuse)> {
+    fn initial_exemptions(&self, comparison: &Comparison) -> Vec<(ResourceKey, HealthExemption)> {
         let there =
             self.unhealthy(comparison).filter(|(item, ..)| matches!(self.world.find(&item.key), Known::Live(_)));
-        there.map(|(item, verdict, health)| (item.key.clone(), excuse(&item.key, verdict, health.status))).collect()
+        there
+            .map(|(item, verdict, health)| (item.key.clone(), exemption_for(&item.key, verdict, health.status)))
+            .collect()
     }
 
     /// Returns the bundle's unhealthy resources, sorted by key. Resources with `ignore-healthcheck` are excluded.
-    fn unhealthy<'a>(&'a self, comparison: &'a Comparison) -> impl Iterator<Item = (&'a Item, &'a Verdict, Health)> {
+    fn unhealthy<'a>(
+        &'a self,
+        comparison: &'a Comparison,
+    ) -> impl Iterator<Item = (&'a ResolvedManifest, &'a ResourceComparison, Health)> {
         let known = comparison.items().zip(self.world.find_all(comparison.placed.items.keys()));
         known.filter_map(|((item, verdict), known)| {
             let health = self.health_of(item, known).filter(|health| health.status != HealthStatus::Healthy)?;
-            health::counts(&item.manifest).then_some((item, verdict, health))
+            health::affects_application_health(&item.manifest).then_some((item, verdict, health))
         })
     }
 }
 
-fn excuse(key: &ResourceKey, verdict: &Verdict, health: HealthStatus) -> Excuse {
+fn exemption_for(key: &ResourceKey, verdict: &ResourceComparison, health: HealthStatus) -> HealthExemption {
     // Without a load balancer these stay Progressing forever. They remain exempt when changed, because each chart
     // version changes the labels of all resources.
     let is_addressed =
@@ -179,7 +186,7 @@ fn excuse(key: &ResourceKey, verdict: &Verdict, health: HealthStatus) -> Excuse 
     match health {
         HealthStatus::Suspended => Excuse::While(health),
         HealthStatus::Progressing if is_addressed => Excuse::While(health),
-        _ if *verdict != Verdict::Synced && !verdict.only_marks() => Excuse::Void,
+        _ if *verdict != Verdict::Synced && !verdict.differs_only_in_tracking() => Excuse::Void,
         HealthStatus::Progressing => Excuse::UntilHealthy,
         HealthStatus::Healthy | HealthStatus::Missing | HealthStatus::Degraded | HealthStatus::Unknown => {
             Excuse::Lasting
@@ -187,7 +194,7 @@ fn excuse(key: &ResourceKey, verdict: &Verdict, health: HealthStatus) -> Excuse 
     }
 }
 
-fn excuse_of(objects: &[(ResourceKey, Excuse)], key: &ResourceKey) -> Option<Excuse> {
+fn find_exemption(objects: &[(ResourceKey, HealthExemption)], key: &ResourceKey) -> Option<HealthExemption> {
     let index = objects.binary_search_by(|(known, _)| known.cmp(key)).ok()?;
     objects.get(index).map(|(_, excuse)| *excuse)
 }

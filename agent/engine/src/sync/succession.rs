@@ -8,29 +8,29 @@ use windlass_protocol::{status::HOOK_STUCK, time::Millis};
 
 use super::{
     Reconciler,
-    hooks::is_of,
+    hooks::is_from_run,
     outcome::Purpose,
     plan::{Task, TaskState, TaskWork},
-    run::{Operation, Step},
+    run::{Operation, OperationStep},
 };
 use crate::{
     action::Work,
-    hook::{self, Start},
+    hook::{self, HookStart},
     metadata::Metadata as _,
     pair,
-    resume::Stop,
+    resume::StopReason,
 };
 
 /// An operation that is waiting to replace the running one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Successor {
-    pub(super) stop: Stop,
-    pub(super) patience: Patience,
+    pub(super) stop: StopReason,
+    pub(super) policy: SupersedePolicy,
 }
 
 /// How much of the running operation may finish before another one replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Patience {
+pub(super) enum SupersedePolicy {
     /// The running operation is stopped immediately, as for a rollback.
     None,
     /// Tasks that can run now, and hooks that have started, may finish.
@@ -41,7 +41,7 @@ pub(super) enum Patience {
 
 impl Reconciler {
     /// Stops the running operation, which is currently idle, if a waiting operation may replace it.
-    pub(super) fn step_succession(&mut self, operation: &mut Operation, now: Millis) -> Step {
+    pub(super) fn step_succession(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let Some(successor) = operation.successor else { return self.step_stuck(operation, now) };
         if self.is_stopping() || operation.is_in_flight() || operation.is_decided() {
             return Step::Wait;
@@ -52,7 +52,7 @@ impl Reconciler {
         }
         let runs = |task: &Task| is_running(task) || self.runs_since_before(task);
         let mut hooks = operation.tasks().iter().enumerate().filter(|(_, task)| runs(task)).peekable();
-        let begins = match successor.patience {
+        let begins = match successor.policy {
             Patience::None => true,
             Patience::Hooks if hooks.peek().is_none() => true,
             Patience::All if hooks.peek().is_none() => false,
@@ -78,26 +78,26 @@ impl Reconciler {
     /// Returns whether a pending hook task was already started before the agent restarted.
     fn runs_since_before(&self, task: &Task) -> bool {
         let TaskWork::Hook { run, .. } = &task.work else { return false };
-        task.state == TaskState::Pending && self.world.object(&task.key).is_some_and(|live| is_of(live, run))
+        task.state == TaskState::Pending && self.world.object(&task.key).is_some_and(|live| is_from_run(live, run))
     }
 
     /// Adds a note to the operation's message if its hooks cannot start, so that a user can fix them.
-    fn step_stuck(&mut self, operation: &mut Operation, now: Millis) -> Step {
+    fn step_stuck(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let Some(issued) = operation.issued_at().filter(|_| !self.is_stopping() && !operation.is_in_flight()) else {
             return Step::Wait;
         };
         let running = || operation.tasks().iter().enumerate().filter(|(_, task)| is_running(task));
-        let has_begun = |task: &Task| task.looked.is_some_and(|looked| looked.start == Start::Begun);
+        let has_begun = |task: &Task| task.start_check.is_some_and(|looked| looked.start == Start::Begun);
         let hooks: Vec<usize> = running().map(|(index, _)| index).collect();
         if hooks.is_empty() || operation.is_decided() || running().any(|(_, task)| has_begun(task)) {
             return Step::Wait;
         }
-        if now < issued.plus(START_PATIENCE) {
-            self.wake(issued.plus(START_PATIENCE));
+        if now < issued.plus(HOOK_START_TIMEOUT) {
+            self.wake(issued.plus(HOOK_START_TIMEOUT));
             return Step::Wait;
         }
         // Keep the last result while a new check is in flight, so that the message does not flap.
-        let was_stuck = running().all(|(_, task)| task.looked.is_some_and(|looked| looked.is_stuck(now)));
+        let was_stuck = running().all(|(_, task)| task.start_check.is_some_and(|looked| looked.is_stuck(now)));
         let look = self.look_at_hooks(operation, &hooks, now);
         let is_stuck = matches!(look, Look::CannotRun) || (was_stuck && matches!(look, Look::Act(_)));
         if is_stuck && !operation.message.ends_with(HOOK_STUCK) {
@@ -111,16 +111,17 @@ impl Reconciler {
     }
 
     /// Checks whether any of these hooks has started, listing their Pods if the hook's own status does not show it.
-    fn look_at_hooks(&mut self, operation: &mut Operation, hooks: &[usize], now: Millis) -> Look {
+    fn look_at_hooks(&mut self, operation: &mut Operation, hooks: &[usize], now: Millis) -> HookCheckResult {
         let mut waits = false;
         for index in hooks.iter().copied() {
             let Some(task) = operation.task_mut(index) else { continue };
             let Some(live) = self.world.object(&task.key) else { continue };
-            let looked = task.looked.unwrap_or(Looked { since: now, at: Millis(0), start: Start::Waiting });
+            let looked =
+                task.start_check.unwrap_or(HookStartCheck { since: now, at: Millis(0), start: Start::Waiting });
             let start = match hook::start(&live.parse(), &[]) {
                 Start::Waiting if live.kind() != "Pod" => {
                     if now >= looked.at.plus(LOOK_EVERY) {
-                        task.looked = Some(looked);
+                        task.start_check = Some(looked);
                         let (owner, uid) = (task.key.clone(), pair::uid(live).to_owned());
                         let purpose = Purpose::Pods { sequence: self.record.sequence, index };
                         return Look::Act(Step::Act(
@@ -132,13 +133,13 @@ impl Reconciler {
                 }
                 start => start,
             };
-            task.looked = Some(looked);
+            task.start_check = Some(looked);
             match start {
                 Start::Begun => {
                     self.wake(looked.at.plus(LOOK_EVERY).max(now.plus(Millis(1))));
                     return Look::Runs;
                 }
-                Start::Waiting if now < looked.since.plus(START_PATIENCE) => {
+                Start::Waiting if now < looked.since.plus(HOOK_START_TIMEOUT) => {
                     self.wake(now.plus(LOOK_EVERY));
                     waits = true;
                 }
@@ -154,36 +155,36 @@ impl Reconciler {
         let start = pods
             .zip(self.world.object(&task.key))
             .map_or(Start::Begun, |(pods, live)| hook::start(&live.parse(), pods));
-        let since = task.looked.map_or(now, |looked| looked.since);
-        task.looked = Some(Looked { since, at: now, start });
+        let since = task.start_check.map_or(now, |looked| looked.since);
+        task.start_check = Some(HookStartCheck { since, at: now, start });
     }
 }
 
 /// The last check of whether a hook has started.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Looked {
+pub(super) struct HookStartCheck {
     /// The time of the first check.
     since: Millis,
     /// The time at which the hook's Pods were last listed.
     at: Millis,
-    start: Start,
+    start: HookStart,
 }
 
-impl Looked {
+impl HookStartCheck {
     /// Returns whether the hook's Pods report that they cannot start, or have not started within the timeout.
     fn is_stuck(&self, now: Millis) -> bool {
         match self.start {
             Start::Begun => false,
-            Start::Waiting => now >= self.since.plus(START_PATIENCE),
+            Start::Waiting => now >= self.since.plus(HOOK_START_TIMEOUT),
             Start::Stuck => true,
         }
     }
 }
 
 /// The result of checking whether hooks have started.
-enum Look {
+enum HookCheckResult {
     /// This request for a hook's Pods must complete first.
-    Act(Step),
+    Act(OperationStep),
     /// At least one hook has started or may start soon.
     Runs,
     /// No hook has started, and none is expected to.
@@ -198,4 +199,4 @@ fn is_running(task: &Task) -> bool {
 const LOOK_EVERY: Millis = Millis(2_000);
 /// How long a hook's Pod may wait without an error before it is considered unable to start. This allows time to pull
 /// the image.
-const START_PATIENCE: Millis = Millis(10_000);
+const HOOK_START_TIMEOUT: Millis = Millis(10_000);

@@ -3,7 +3,7 @@
 //! Invariant: timers use only the monotonic `now`. A correction of the time of day therefore never shortens or extends a backoff, a
 //! deadline or a delay, and it takes effect on the windows with the next poll.
 
-use windlass_protocol::{clock::ClockOffset, rules::Closed, time::Millis};
+use windlass_protocol::{clock::ClockOffset, rules::BlockedPeriod, time::Millis};
 
 use super::Reconciler;
 
@@ -29,7 +29,7 @@ impl Reconciler {
     }
 
     /// Returns the current period in which sync windows block syncs, if any, and requests a poll at its end.
-    pub(super) fn closed(&mut self, now: Millis) -> Option<Closed> {
+    pub(super) fn closed(&mut self, now: Millis) -> Option<BlockedPeriod> {
         let closed = self.rules.windows.as_ref()?.at(self.time.offset.apply(now))?;
         self.wake(self.time.offset.revert(closed.until));
         Some(closed)
@@ -37,7 +37,7 @@ impl Reconciler {
 
     /// Returns the message for a sync that a window blocks.
     pub(super) fn window_message(&self, now: Millis) -> Option<String> {
-        self.rules.windows.as_ref().map(|windows| windows.sentence(self.time.offset.apply(now)))
+        self.rules.windows.as_ref().map(|windows| windows.blocked_message(self.time.offset.apply(now)))
     }
 
     /// Returns the monotonic time at which the running operation began. After a restart, only its time of day is known.

@@ -16,10 +16,10 @@ use windlass_protocol::{manifest::ResourceKey, time::Millis};
 
 use super::{
     Reconciler,
-    compare::Verdict,
+    compare::ResourceComparison,
     outcome::Purpose,
     plan::{self, Stage, Task, TaskState, TaskWork},
-    run::{LOOKS_MAX, Operation, Step},
+    run::{Operation, OperationStep, RESOURCE_RETRIES_MAX},
 };
 use crate::{
     action::{ApplyMode, DryRun, Failure, FailureReason, Outcome, Work},
@@ -30,14 +30,14 @@ use crate::{
 
 /// The progress of the dry run that precedes an operation's first change.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Trial {
+pub(super) struct DryRunProgress {
     /// The indexes of the tasks that still need a dry run.
     open: BTreeSet<usize>,
     /// The indexes of the tasks whose dry run is in flight.
     asked: BTreeSet<usize>,
 }
 
-impl Trial {
+impl DryRunProgress {
     pub(super) fn is_over(&self) -> bool {
         self.open.is_empty() && self.asked.is_empty()
     }
@@ -46,15 +46,15 @@ impl Trial {
 impl Reconciler {
     /// Selects the tasks that need a dry run, and moves the creation of their namespaces to the front, because a dry
     /// run needs the namespace.
-    pub(super) fn plan_trial(&self, tasks: &mut [Task]) -> Trial {
+    pub(super) fn plan_trial(&self, tasks: &mut [Task]) -> DryRunProgress {
         let acts = |task: &&Task| task.acts() && !matches!(task.work, TaskWork::Namespace(_));
-        let Some(first) = tasks.iter().filter(acts).map(Task::stage).min() else { return Trial::default() };
+        let Some(first) = tasks.iter().filter(acts).map(Task::stage).min() else { return DryRunProgress::default() };
         let all = self.changes_together(tasks);
         let waits = |task: &Task| acts(&task) && !task.is_prune() && (all || task.stage() > first);
         let inside: BTreeSet<String> =
             tasks.iter().filter(|task| waits(task)).map(|task| task.key.namespace.clone()).collect();
         if inside.is_empty() {
-            return Trial::default();
+            return DryRunProgress::default();
         }
         for task in tasks.iter_mut().filter(|task| is_namespace(&task.key) && inside.contains(&task.key.name)) {
             if task.acts() && !task.is_prune() && self.world.get(&task.key).is_none() {
@@ -63,7 +63,7 @@ impl Reconciler {
         }
         tasks.sort_by_key(Task::stage);
         let open = tasks.iter().enumerate().filter(|(_, task)| waits(task)).map(|(index, _)| index).collect();
-        Trial { open, asked: BTreeSet::new() }
+        DryRunProgress { open, asked: BTreeSet::new() }
     }
 
     /// Returns whether the sync changes or prunes an existing resource together with other writes. A self-heal counts
@@ -79,17 +79,17 @@ impl Reconciler {
 
     /// Selects one resource for a dry run if a requested sync has nothing to change. This prevents reporting success
     /// from the cache while the API server is unreachable.
-    pub(super) fn plan_probe(&self, tasks: &[Task]) -> Trial {
+    pub(super) fn plan_probe(&self, tasks: &[Task]) -> DryRunProgress {
         let is_asked = self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Asked(_)));
         if !is_asked || tasks.iter().any(Task::acts) {
-            return Trial::default();
+            return DryRunProgress::default();
         }
         let probe = tasks.iter().position(|task| matches!(task.work, TaskWork::Apply { .. }) && !task.is_final());
-        Trial { open: probe.into_iter().collect(), asked: BTreeSet::new() }
+        DryRunProgress { open: probe.into_iter().collect(), asked: BTreeSet::new() }
     }
 
     /// Issues the next dry run. When all have finished, lets the operation proceed or fails it.
-    pub(super) fn step_trial(&mut self, operation: &mut Operation, now: Millis) -> Step {
+    pub(super) fn step_trial(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         "validating resources before applying them (dry run)".clone_into(&mut operation.message);
         for index in operation.trial.open.clone() {
             let Some(mut task) = operation.task_mut(index).cloned() else { continue };
@@ -117,7 +117,7 @@ impl Reconciler {
         if operation.tasks().iter().any(|task| task.state == TaskState::Failed) {
             return self.fail(operation);
         }
-        let is_doubtful = operation.tasks().iter().any(|task| task.is_doubtful);
+        let is_doubtful = operation.tasks().iter().any(|task| task.was_rejected_in_dry_run);
         if let Some(running) = &mut self.record.running {
             (running.tried, running.prunes_last) = (true, is_doubtful);
             self.record_ahead = true;
@@ -185,7 +185,7 @@ impl Reconciler {
             // This dry run only checked that the API server is reachable.
             reason if !task.acts() && reason != FailureReason::Unavailable => {}
             // A rollback applies the valid resources even if another one is invalid.
-            FailureReason::Invalid if self.is_on_way_back() => task.is_doubtful = true,
+            FailureReason::Invalid if self.is_rolling_back() => task.was_rejected_in_dry_run = true,
             FailureReason::Invalid if !self.may_recreate(task, &failure) => {
                 task.state = TaskState::Failed;
                 task.message = failure.message;
@@ -193,7 +193,7 @@ impl Reconciler {
             FailureReason::Unavailable => {
                 operation.trial.open.insert(index);
             }
-            FailureReason::Internal if task.attempts < LOOKS_MAX => {
+            FailureReason::Internal if task.attempts < RESOURCE_RETRIES_MAX => {
                 task.attempts += 1;
                 task.not_before = now.plus(Millis(200 << task.attempts.min(10)));
                 operation.trial.open.insert(index);
@@ -205,14 +205,14 @@ impl Reconciler {
             | FailureReason::NoMatch
             | FailureReason::NotFound
             | FailureReason::Forbidden
-            | FailureReason::Internal => task.is_doubtful = !wants_room(&failure.message),
+            | FailureReason::Internal => task.was_rejected_in_dry_run = !is_allocation_conflict(&failure.message),
         }
     }
 }
 
 /// Returns whether an error says that another object already uses a value, such as a port or an Ingress host. Pruning
 /// that object first may resolve it, which is not certain for a quota.
-fn wants_room(message: &str) -> bool {
+fn is_allocation_conflict(message: &str) -> bool {
     message.contains("already")
 }
 

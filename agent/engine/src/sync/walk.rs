@@ -6,7 +6,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 use windlass_protocol::manifest::ResourceKey;
 
 /// Returns the map's value for each key. The keys must be sorted.
-pub(super) fn beside<'a, 'k, V>(
+pub(super) fn lookup_sorted<'a, 'k, V>(
     map: &'a BTreeMap<ResourceKey, V>,
     keys: impl Iterator<Item = &'k ResourceKey>,
 ) -> impl Iterator<Item = Option<&'a V>> {
@@ -32,9 +32,9 @@ mod tests {
         let map: BTreeMap<ResourceKey, u32> = (0..30).step_by(3).map(|number| (key(number), number)).collect();
         for step in [1, 2, 3, 5, 40] {
             let keys: Vec<ResourceKey> = (0..40).step_by(step).map(key).collect();
-            let found: Vec<Option<&u32>> = beside(&map, keys.iter()).collect();
+            let found: Vec<Option<&u32>> = lookup_sorted(&map, keys.iter()).collect();
             assert_eq!(found, keys.iter().map(|key| map.get(key)).collect::<Vec<_>>());
         }
-        assert_eq!(beside(&map, std::iter::empty()).count(), 0);
+        assert_eq!(lookup_sorted(&map, std::iter::empty()).count(), 0);
     }
 }

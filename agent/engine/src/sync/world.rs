@@ -9,12 +9,12 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{compare::Comparison, facts::LiveFacts, walk::beside};
+use super::{compare::Comparison, facts::LiveFacts, walk::lookup_sorted};
 use crate::{
     action::ActionId,
     discovery::GroupKind,
     extension::Extension,
-    health::{self, Basis},
+    health::{self, HealthSource},
     hook::{self, Role},
     metadata::Metadata as _,
     packed::Packed,
@@ -24,7 +24,7 @@ use crate::{
 
 /// The cached live objects, inventory and watch state of one Application.
 #[derive(Debug, Default)]
-pub(super) struct World {
+pub(super) struct LiveCache {
     live: BTreeMap<ResourceKey, Live>,
     kinds: BTreeMap<GroupKind, Watch>,
     /// The UID of each resource that the Application manages. The UID is empty if the resource has not been created
@@ -51,7 +51,7 @@ const GONE_MAX: usize = 1_000;
 pub(super) struct Live {
     pub(super) object: Packed,
     pub(super) facts: LiveFacts,
-    pub(super) health: Option<(Health, Basis)>,
+    pub(super) health: Option<(Health, HealthSource)>,
     pub(super) owner: Owner,
     /// Whether the object has been healthy before. If so, a sync wave waits for its generic `Ready` condition.
     pub(super) was_ready: bool,
@@ -59,7 +59,7 @@ pub(super) struct Live {
 
 /// The result of looking up an object in the cache.
 #[derive(Debug)]
-pub(super) enum Known<'a> {
+pub(super) enum CacheLookup<'a> {
     Live(&'a Live),
     /// The object is known not to exist.
     Absent,
@@ -89,7 +89,7 @@ struct Request {
     touched: BTreeSet<ResourceKey>,
 }
 
-impl World {
+impl LiveCache {
     pub(super) fn new(inventory: impl IntoIterator<Item = (ResourceKey, String)>, baselines: Vec<Baseline>) -> Self {
         let baselines = baselines.into_iter().map(|it| (it.key, (it.sent, it.fields))).collect();
         Self { inventory: inventory.into_iter().collect(), baselines, ..Self::default() }
@@ -149,11 +149,11 @@ impl World {
 
     /// Returns the owned objects that are not ordinary resources of the bundle: hooks and resources to prune. Objects
     /// that the project does not permit are excluded, so they are neither reported nor pruned.
-    pub(super) fn ours_beside<'a>(
+    pub(super) fn owned_outside_bundle<'a>(
         &'a self,
         comparison: &'a Comparison,
     ) -> impl Iterator<Item = (&'a ResourceKey, &'a Live)> {
-        let items = beside(&comparison.placed.items, self.ours().map(|(key, _)| key));
+        let items = lookup_sorted(&comparison.placed.items, self.ours().map(|(key, _)| key));
         let undesired = self.ours().zip(items).filter(|(_, item)| item.is_none()).map(|(ours, _)| ours);
         undesired.filter(|(key, _)| comparison.placed.permitted.check_key(key).is_ok())
     }
@@ -164,11 +164,11 @@ impl World {
         comparison: &'a Comparison,
     ) -> impl Iterator<Item = (&'a ResourceKey, &'a Live)> {
         let is_resource = |live: &Live| hook::role(&live.object) == Role::Resource;
-        self.ours_beside(comparison).filter(move |(key, live)| is_resource(live) && !comparison.desires(key))
+        self.owned_outside_bundle(comparison).filter(move |(key, live)| is_resource(live) && !comparison.desires(key))
     }
 
     /// Returns whether an object exists, is absent, or has not been read yet.
-    pub(super) fn find(&self, key: &ResourceKey) -> Known<'_> {
+    pub(super) fn find(&self, key: &ResourceKey) -> CacheLookup<'_> {
         self.known(key, self.live.get(key))
     }
 
@@ -176,11 +176,11 @@ impl World {
     pub(super) fn find_all<'a>(
         &'a self,
         keys: impl Iterator<Item = &'a ResourceKey> + Clone,
-    ) -> impl Iterator<Item = Known<'a>> {
-        keys.clone().zip(beside(&self.live, keys)).map(|(key, live)| self.known(key, live))
+    ) -> impl Iterator<Item = CacheLookup<'a>> {
+        keys.clone().zip(lookup_sorted(&self.live, keys)).map(|(key, live)| self.known(key, live))
     }
 
-    fn known<'a>(&self, key: &ResourceKey, live: Option<&'a Live>) -> Known<'a> {
+    fn known<'a>(&self, key: &ResourceKey, live: Option<&'a Live>) -> CacheLookup<'a> {
         if let Some(live) = live {
             return Known::Live(live);
         }
@@ -210,7 +210,7 @@ impl World {
     }
 
     /// Returns whether this object was included in a completed or pending list request.
-    pub(super) fn asked(&self, key: &ResourceKey) -> bool {
+    pub(super) fn was_requested(&self, key: &ResourceKey) -> bool {
         self.watches(key).any(|watch| {
             watch.asked.contains(key) || watch.pending.as_ref().is_some_and(|request| request.keys.contains(key))
         })
@@ -274,7 +274,7 @@ impl World {
     }
 
     /// Removes an object from the cache, so that it is read again before it is used.
-    pub(super) fn doubt(&mut self, key: &ResourceKey) {
+    pub(super) fn invalidate(&mut self, key: &ResourceKey) {
         self.version += 1;
         self.live.remove(key);
         if let Some(watch) = self.kinds.get_mut(&GroupKind::of(key)) {
@@ -283,7 +283,13 @@ impl World {
     }
 
     /// Replaces the cached objects of a kind with the response to a list request.
-    pub(super) fn observed(&mut self, kind: &GroupKind, action: ActionId, objects: Vec<Packed>, lens: &Lens<'_>) {
+    pub(super) fn observed(
+        &mut self,
+        kind: &GroupKind,
+        action: ActionId,
+        objects: Vec<Packed>,
+        lens: &AssessmentContext<'_>,
+    ) {
         let Some(watch) = self.kinds.get_mut(kind) else { return };
         if watch.pending.as_ref().is_none_or(|request| request.action != action) {
             return;
@@ -328,7 +334,7 @@ impl World {
     }
 
     /// Records that the API server does not serve a kind, so that its objects are absent.
-    pub(super) fn absent(&mut self, kind: &GroupKind, keys: &BTreeSet<ResourceKey>, lens: &Lens<'_>) {
+    pub(super) fn absent(&mut self, kind: &GroupKind, keys: &BTreeSet<ResourceKey>, lens: &AssessmentContext<'_>) {
         let watch = self.kinds.entry(kind.clone()).or_default();
         if watch.nonexistent && keys.is_subset(&watch.asked) {
             return;
@@ -341,7 +347,7 @@ impl World {
     }
 
     /// Adds or updates a live object, unless a newer version is cached.
-    pub(super) fn insert(&mut self, object: Packed, lens: &Lens<'_>) {
+    pub(super) fn insert(&mut self, object: Packed, lens: &AssessmentContext<'_>) {
         let key = object.key();
         if let Some(watch) = self.kinds.get_mut(&GroupKind::of(&key))
             && let Some(request) = &mut watch.pending
@@ -372,7 +378,7 @@ impl World {
             Owner::Nobody => {}
         }
         self.changed.insert(key.clone());
-        if owner == Owner::Ours && hook::is_held(&object) {
+        if owner == Owner::Ours && hook::has_hook_finalizer(&object) {
             self.held.insert(key.clone());
         } else {
             self.held.remove(&key);
@@ -381,14 +387,14 @@ impl World {
     }
 
     /// Assesses the health of all cached objects again, after the health checks have changed.
-    pub(super) fn assess_again(&mut self, lens: &Lens<'_>) {
+    pub(super) fn assess_again(&mut self, lens: &AssessmentContext<'_>) {
         for live in self.live.values_mut() {
             live.health = health::assess(&live.object.parse(), lens.extension);
         }
     }
 
     /// Removes a deleted object from the cache, unless `uid` shows that the cached object is a different one.
-    pub(super) fn gone(&mut self, key: &ResourceKey, uid: Option<&str>, lens: &Lens<'_>) {
+    pub(super) fn gone(&mut self, key: &ResourceKey, uid: Option<&str>, lens: &AssessmentContext<'_>) {
         let same = self.live.get(key).is_none_or(|live| uid.is_none_or(|uid| pair::uid(&live.object) == uid));
         if let Some(watch) = self.kinds.get_mut(&GroupKind::of(key))
             && let Some(request) = &mut watch.pending
@@ -404,7 +410,7 @@ impl World {
         }
     }
 
-    fn remove(&mut self, key: &ResourceKey, lens: &Lens<'_>) {
+    fn remove(&mut self, key: &ResourceKey, lens: &AssessmentContext<'_>) {
         self.live.remove(key);
         self.held.remove(key);
         self.changed.insert(key.clone());
@@ -437,7 +443,7 @@ impl World {
 }
 
 /// The context needed to determine a live object's owner and health.
-pub(super) struct Lens<'a> {
+pub(super) struct AssessmentContext<'a> {
     pub(super) tracking_name: &'a str,
     pub(super) extension: &'a dyn Extension,
     /// Returns whether the running operation is about to create this object.

@@ -51,7 +51,7 @@ pub(super) enum LeaseState {
 
 /// A renewal by another process, and the time at which it expires on this process's clock.
 #[derive(Clone, Debug)]
-pub(super) struct Sighting {
+pub(super) struct ObservedRenewal {
     holder: String,
     renewed: String,
     expires: Millis,
@@ -184,7 +184,7 @@ impl Writer {
         };
         if self.sighting.as_ref().is_none_or(|seen| seen.holder != *holder || seen.renewed != found.renewed) {
             let expires = now.plus(found.duration.max(LEASE_DURATION));
-            self.sighting = Some(Sighting { holder: holder.clone(), renewed: found.renewed.clone(), expires });
+            self.sighting = Some(ObservedRenewal { holder: holder.clone(), renewed: found.renewed.clone(), expires });
         }
         if self.sees_live_holder(now) {
             self.denied_since = None;

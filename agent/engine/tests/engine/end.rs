@@ -1,7 +1,7 @@
 //! Tests of `PreDelete` and `PostDelete` hooks.
 
 use serde_json::{Value, json};
-use windlass_engine::End;
+use windlass_engine::DeletionProgress;
 use windlass_protocol::{manifest::ResourceKey, message::Cascade, time::Millis};
 
 use crate::driver::*;
@@ -54,7 +54,7 @@ fn a_postponed_deletion_is_retried_soon() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[config("a", "1")]);
     driver.run(SECOND);
-    driver.cluster.faults.put_off("ConfigMap", "a");
+    driver.cluster.faults.fail_temporarily("ConfigMap", "a");
     driver.reconciler.end(Cascade::Background);
     driver.run(MINUTE);
     assert!(driver.live("ConfigMap", "a").is_some());

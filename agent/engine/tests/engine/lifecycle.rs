@@ -1,7 +1,7 @@
 //! Tests of an Application's lifecycle: install, upgrade, prune, drift and deletion.
 
 use serde_json::json;
-use windlass_engine::{End, LiveChange, Propagation};
+use windlass_engine::{DeletionProgress, LiveChange, Propagation};
 use windlass_protocol::{
     manifest::{ResourceKey, TRACKING_ANNOTATION},
     message::{Automated, Cascade},

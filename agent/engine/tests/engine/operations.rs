@@ -206,7 +206,7 @@ fn a_postponed_prune_blocks_no_other_task() {
     driver.release(&[config("old", "1"), config("a", "1")]);
     driver.run(SECOND);
     driver.writes();
-    driver.cluster.faults.put_off("ConfigMap", "old");
+    driver.cluster.faults.fail_temporarily("ConfigMap", "old");
     driver.release(&[config("a", "2"), wave(config("b", "1"), 3)]);
     driver.run(Millis(10_000));
     let written: Vec<String> = driver.writes().into_iter().filter(|line| !line.ends_with("failed")).collect();

@@ -6,7 +6,7 @@ use windlass_engine::{options::OPTIONS_ANNOTATION, pair};
 use windlass_protocol::{
     manifest::ResourceKey,
     message::{Automated, Cascade},
-    rules::{ApplicationRules, LastWord},
+    rules::{ApplicationRules, LastReportedStatus},
     status::{HealthStatus, OperationPhase, SyncStatus},
     time::Millis,
 };
@@ -163,7 +163,7 @@ fn forget(driver: &mut Driver) {
 
 fn forget_under(driver: &mut Driver, rules: ApplicationRules) {
     let status = driver.status();
-    let last = LastWord { was_sick_before: false, applied: status.applied, operation: status.operation };
+    let last = LastReportedStatus { was_sick_before: false, applied: status.applied, operation: status.operation };
     driver.disk = None;
     driver.restart();
     driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..rules });

@@ -1,12 +1,12 @@
 //! Tests of the hub's per-Application rules: `skip-reconcile`, deletion confirmations and sync windows.
 
 use serde_json::{Value, json};
-use windlass_engine::{End, options::OPTIONS_ANNOTATION};
+use windlass_engine::{DeletionProgress, options::OPTIONS_ANNOTATION};
 use windlass_protocol::{
     manifest::ResourceKey,
     message::Cascade,
     resource::{BY_STEP_OPTION, DELETION_APPROVED_ANNOTATION},
-    rules::{ApplicationRules, Closed, Timetable},
+    rules::{ApplicationRules, BlockedPeriod, SyncWindowSchedule},
     status::{HealthStatus::Healthy, OperationPhase, SyncStatus::Synced},
     time::Millis,
 };
@@ -156,8 +156,12 @@ const HOUR: Millis = Millis::from_secs(3600);
 
 /// A sync window timetable that is closed for the next hour and then open for a day.
 fn closed_for_an_hour(now: Millis, by_hand: bool, may_end: bool) -> ApplicationRules {
-    let closed = vec![Closed { from: now, until: now.plus(HOUR), by_hand, may_end }];
-    let windows = Some(Timetable { closed, until: now.plus(Millis::from_secs(86_400)), ..Timetable::default() });
+    let closed = vec![BlockedPeriod { from: now, until: now.plus(HOUR), by_hand, may_end }];
+    let windows = Some(SyncWindowSchedule {
+        closed,
+        until: now.plus(Millis::from_secs(86_400)),
+        ..SyncWindowSchedule::default()
+    });
     ApplicationRules { windows, ..ApplicationRules::default() }
 }
 
@@ -199,7 +203,7 @@ fn a_closed_window_blocks_rollout_steps_but_not_manual_syncs() {
 #[test]
 fn without_a_hub_a_timetable_ends_closed() {
     let mut driver = Driver::new(Some(ALL));
-    let windows = Some(Timetable { until: driver.now.plus(HOUR), ..Timetable::default() });
+    let windows = Some(SyncWindowSchedule { until: driver.now.plus(HOUR), ..SyncWindowSchedule::default() });
     driver.say(ApplicationRules { windows, ..ApplicationRules::default() });
     driver.release(&[config("a", "1")]);
     driver.run(HOUR);

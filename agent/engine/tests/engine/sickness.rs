@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use windlass_engine::Propagation;
 use windlass_protocol::{
     manifest::ResourceKey,
-    rules::{ApplicationRules, LastWord},
+    rules::{ApplicationRules, LastReportedStatus},
     status::HealthStatus::{self, Degraded, Healthy, Suspended},
     time::Millis,
 };
@@ -116,7 +116,7 @@ fn after_a_lost_disk_exemptions_need_the_hubs_confirmation() {
         let status = driver.status();
         driver.disk = None;
         driver.restart();
-        let last = LastWord { applied: status.applied, operation: status.operation, was_sick_before };
+        let last = LastReportedStatus { applied: status.applied, operation: status.operation, was_sick_before };
         driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
         driver.run(MINUTE);
         assert_eq!(driver.charged().0, health);

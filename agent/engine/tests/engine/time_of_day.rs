@@ -5,7 +5,7 @@ use std::sync::Arc;
 use windlass_engine::{Environment, settings::Settings, sync::TimeOfDay};
 use windlass_protocol::{
     clock::ClockOffset,
-    rules::{ApplicationRules, Closed, Timetable},
+    rules::{ApplicationRules, BlockedPeriod, SyncWindowSchedule},
     time::Millis,
 };
 
@@ -25,8 +25,8 @@ fn set_time(driver: &mut Driver, time: Millis) {
 
 /// Denies syncs from minute 600 to minute 660.
 fn deny_window() -> ApplicationRules {
-    let closed = vec![Closed { from: minutes(600), until: minutes(660), ..Closed::default() }];
-    let windows = Some(Timetable { closed, until: minutes(7 * DAY), ..Timetable::default() });
+    let closed = vec![BlockedPeriod { from: minutes(600), until: minutes(660), ..BlockedPeriod::default() }];
+    let windows = Some(SyncWindowSchedule { closed, until: minutes(7 * DAY), ..SyncWindowSchedule::default() });
     ApplicationRules { windows, ..ApplicationRules::default() }
 }
 

@@ -18,7 +18,7 @@ use windlass_protocol::{
     yaml,
 };
 
-use super::{Order, Said, TEXT_MAX, failure, words};
+use super::{ChildMessage, EvaluationRequest, TEXT_MAX, failure, words};
 use crate::frame;
 
 /// The maximum stack depth. go-jsonnet allows 500 nested calls, but this library also counts fields and variables as
@@ -35,7 +35,7 @@ const PRELUDE: &str = "local __std = std; local std = __std + { \
     parseYaml(str):: __std.parseJson(__std.native('__yaml')(str)) }; ";
 
 pub(super) fn serve() -> io::Result<()> {
-    let order: Order = frame::read(&mut stdin())?;
+    let order: EvaluationRequest = frame::read(&mut stdin())?;
     let (memory, seconds) = (order.bounds.memory_bytes, order.bounds.processor_seconds);
     for (resource, most) in [(Resource::As, memory), (Resource::Cpu, seconds), (Resource::Core, 0)] {
         // Set only the soft limit, because its signal shows the parent which limit was exceeded.
@@ -60,7 +60,7 @@ pub(super) fn serve() -> io::Result<()> {
 }
 
 #[derive(Clone)]
-struct Text {
+struct SourceFile {
     path: String,
     content: Rc<[u8]>,
 }
@@ -68,10 +68,10 @@ struct Text {
 /// The files loaded during one evaluation.
 #[derive(Default)]
 struct Files<'p> {
-    loaded: Vec<(SpanContextId, Text)>,
+    loaded: Vec<(SpanContextId, SourceFile)>,
     /// Resolved imports, keyed by importing file and import path. They are cached because an import inside a function
     /// is resolved on every call.
-    found: BTreeMap<(String, String), Text>,
+    found: BTreeMap<(String, String), SourceFile>,
     /// The value of each file, keyed by path, so that a file is evaluated only once.
     values: BTreeMap<String, Thunk<'p>>,
     /// The reason for the last failed import or native call. The library's error types cannot carry it.
@@ -79,12 +79,17 @@ struct Files<'p> {
 }
 
 impl<'p> Files<'p> {
-    fn evaluate(&mut self, program: &mut Program<'p>, order: &Order, content: Rc<[u8]>) -> Result<String, Failure> {
+    fn evaluate(
+        &mut self,
+        program: &mut Program<'p>,
+        order: &EvaluationRequest,
+        content: Rc<[u8]>,
+    ) -> Result<String, Failure> {
         for (name, input) in &order.inputs.variables {
             let value = self.input(program, format!("<extvar:{name}>"), input)?;
             program.add_ext_var(program.intern_str(name), &value);
         }
-        let main = self.load(program, &Text { path: order.path.clone(), content })?;
+        let main = self.load(program, &SourceFile { path: order.path.clone(), content })?;
         let mut value = program.eval_value(&main, self).map_err(|error| self.explain(program, &error))?;
         if value.is_function() {
             let mut arguments = Vec::new();
@@ -106,15 +111,16 @@ impl<'p> Files<'p> {
     fn input(&mut self, program: &mut Program<'p>, path: String, input: &Input) -> Result<Thunk<'p>, Failure> {
         match input {
             Input::Text(text) => Ok(program.value_to_thunk(&Value::string(text))),
-            Input::Code(code) => self.load(program, &Text { path, content: code.as_bytes().into() }),
+            Input::Code(code) => self.load(program, &SourceFile { path, content: code.as_bytes().into() }),
         }
     }
 
-    fn load(&mut self, program: &mut Program<'p>, text: &Text) -> Result<Thunk<'p>, Failure> {
+    fn load(&mut self, program: &mut Program<'p>, text: &SourceFile) -> Result<Thunk<'p>, Failure> {
         if let Some(known) = self.values.get(&text.path) {
             return Ok(known.clone());
         }
-        let text = &Text { path: text.path.clone(), content: [PRELUDE.as_bytes(), &text.content].concat().into() };
+        let text =
+            &SourceFile { path: text.path.clone(), content: [PRELUDE.as_bytes(), &text.content].concat().into() };
         let (context, _) = program.span_manager_mut().insert_source_context(text.content.len());
         self.loaded.push((context, text.clone()));
         let value = program.load_source(context, &text.content, true, &text.path).map_err(|error| {
@@ -125,13 +131,13 @@ impl<'p> Files<'p> {
         Ok(value)
     }
 
-    fn find(&mut self, program: &Program<'p>, from: SpanId, path: &str) -> Result<Text, ImportError> {
+    fn find(&mut self, program: &Program<'p>, from: SpanId, path: &str) -> Result<SourceFile, ImportError> {
         let importer = self.text(program, from).map(|(text, _)| text.path.clone()).unwrap_or_default();
         let key = (importer, path.to_owned());
         if let Some(known) = self.found.get(&key) {
             return Ok(known.clone());
         }
-        let answer = ask(&key.0, path).unwrap_or_else(|error| Err(error.to_string()));
+        let answer = request_import(&key.0, path).unwrap_or_else(|error| Err(error.to_string()));
         let text = answer.map_err(|message| self.refuse(Failure { place: self.place(program, from), message }))?;
         self.found.insert(key, text.clone());
         Ok(text)
@@ -143,7 +149,7 @@ impl<'p> Files<'p> {
     }
 
     /// Returns the file that contains a span and the span's start offset, or `None` for a span in the standard library.
-    fn text(&self, program: &Program<'p>, span: SpanId) -> Option<(&Text, usize)> {
+    fn text(&self, program: &Program<'p>, span: SpanId) -> Option<(&SourceFile, usize)> {
         let (context, start, _) = program.span_manager().get_span(span);
         self.loaded.iter().find(|(known, _)| *known == context).map(|(_, text)| (text, start))
     }
@@ -201,10 +207,10 @@ impl<'p> Callbacks<'p> for Files<'p> {
     }
 }
 
-fn ask(from: &str, path: &str) -> io::Result<Result<Text, String>> {
+fn request_import(from: &str, path: &str) -> io::Result<Result<SourceFile, String>> {
     frame::write(&mut stdout(), &Said::Import { from: from.to_owned(), path: path.to_owned() })?;
     Ok(match frame::read(&mut stdin())? {
-        Ok(path) => Ok(Text { path, content: frame::read_bytes(&mut stdin(), TEXT_MAX)?.into() }),
+        Ok(path) => Ok(SourceFile { path, content: frame::read_bytes(&mut stdin(), TEXT_MAX)?.into() }),
         Err(reason) => Err(reason),
     })
 }

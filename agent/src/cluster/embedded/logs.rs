@@ -20,13 +20,13 @@ use super::EmbeddedCluster;
 use crate::cluster::{ClusterError, LogLines, LogRequest};
 
 /// The number of log lines kept per Pod, which simulates log rotation.
-const KEPT: u64 = 1_000;
+const RETAINED_LINES: u64 = 1_000;
 /// The number of log lines of a completed Pod.
 const FINITE: u64 = 3;
 /// The number of filler words added to each line when the interval between lines is zero.
-const CHATTER: usize = 1_000;
+const FILLER_WORDS: usize = 1_000;
 /// Sample messages for the simulated logs.
-const SAYINGS: [&str; 6] = [
+const SAMPLE_MESSAGES: [&str; 6] = [
     "request served method=GET path=/ status=200 duration=3ms",
     "request served method=GET path=/healthz status=200 duration=0ms",
     "request served method=POST path=/orders status=201 duration=12ms",
@@ -52,7 +52,7 @@ impl EmbeddedCluster {
         let since = request.since_seconds.map(Millis::from_secs);
         let now = self.with(|cluster| cluster.now());
         let since = since.map(|ago| now.since(ago)).or_else(|| Millis::parse_rfc3339(request.since_time.as_deref()?));
-        let mut first = log.lines.saturating_sub(request.tail_lines.unwrap_or(KEPT).min(KEPT));
+        let mut first = log.lines.saturating_sub(request.tail_lines.unwrap_or(RETAINED_LINES).min(RETAINED_LINES));
         if let Some(since) = since {
             let before = since.since(log.ready).0 / log.every.0.max(1);
             first = first.max(before.min(log.lines));
@@ -120,11 +120,11 @@ impl Log {
             (true, number) if number + 1 == FINITE => "done",
             _ => {
                 let choice = usize::try_from((number ^ self.salt) % 6).unwrap_or_default();
-                SAYINGS.get(choice).copied().unwrap_or("working")
+                SAMPLE_MESSAGES.get(choice).copied().unwrap_or("working")
             }
         };
         // A zero interval simulates a high-volume log, so make the lines long too.
-        let more = if self.every.0 == 0 { "more ".repeat(CHATTER) } else { String::new() };
+        let more = if self.every.0 == 0 { "more ".repeat(FILLER_WORDS) } else { String::new() };
         format!("{seconds}.{fraction:03}000000Z level=info pod={} line={number} msg=\"{what}\" {more}", self.pod)
             .trim_end()
             .to_owned()

@@ -36,7 +36,7 @@ pub(super) struct Watch {
 }
 
 /// The reason why a watch request ended.
-enum End {
+enum WatchEnd {
     /// The server closed the watch. It can be resumed from this `resourceVersion`.
     Closed(String),
     /// The `resourceVersion` has expired, so a new list is needed.
@@ -80,7 +80,7 @@ impl Watch {
 
     /// Lists and reports all objects, and then rechecks known objects that are no longer listed. Returns the list's
     /// `resourceVersion`.
-    async fn list(&mut self) -> Result<String, End> {
+    async fn list(&mut self) -> Result<String, WatchEnd> {
         let mut before = self.known.clone();
         let mut params = self.cluster.list_params(OWNER_LABEL);
         let version = loop {
@@ -104,12 +104,12 @@ impl Watch {
         Ok(version)
     }
 
-    async fn send(&self, change: Change) -> Result<(), End> {
+    async fn send(&self, change: Change) -> Result<(), WatchEnd> {
         self.changes.send(change).await.map_err(|_| End::Unwanted)
     }
 
     /// Watches from `version`, and resumes whenever the server closes the watch. Returns when it cannot be resumed.
-    async fn follow(&mut self, mut version: String) -> End {
+    async fn follow(&mut self, mut version: String) -> WatchEnd {
         loop {
             let opened = Instant::now();
             match self.follow_once(version).await {
@@ -123,7 +123,7 @@ impl Watch {
         }
     }
 
-    async fn follow_once(&mut self, version: String) -> End {
+    async fn follow_once(&mut self, version: String) -> WatchEnd {
         let lifetime = self.cluster.shared.watch_deadline;
         let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
         let params = WatchParams::default().labels(OWNER_LABEL).timeout(seconds);
@@ -139,7 +139,7 @@ impl Watch {
         }
     }
 
-    async fn drain<S>(&mut self, events: S, mut version: String, deadline: Instant) -> End
+    async fn drain<S>(&mut self, events: S, mut version: String, deadline: Instant) -> WatchEnd
     where
         S: Stream<Item = Result<WatchEvent<CanonicalJson>, kube::Error>>,
     {

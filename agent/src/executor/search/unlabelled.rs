@@ -13,7 +13,7 @@ use windlass_protocol::{
     session::BLOB_BYTES_MAX,
 };
 
-use super::{Forgotten, Found};
+use super::{FoundObjects, UntrackedDeletion};
 use crate::{
     checkpoint::Checkpoint,
     cluster::{ClusterError, ClusterPort, Discovery, Target},
@@ -24,9 +24,9 @@ pub(super) async fn complete(
     port: &dyn ClusterPort,
     discovery: &Discovery,
     checkpoint: &Checkpoint,
-    forgotten: &[Forgotten],
-    mut found: Found,
-) -> Result<Found, ClusterError> {
+    forgotten: &[UntrackedDeletion],
+    mut found: FoundObjects,
+) -> Result<FoundObjects, ClusterError> {
     for forgotten in forgotten {
         let Some(assignment) = &forgotten.assignment else { continue };
         let items = found.entry(assignment.tracking_name.clone()).or_default();

@@ -124,7 +124,7 @@ fn simulated(seed: u64, count: usize) -> Vec<Operation> {
         let at = moment * 100;
         let mut one = operation(client, action, Done, at - random.below(400).min(at), at + random.below(400));
         let mut effect = true;
-        one.outcome = match step(&one, content) {
+        one.outcome = match apply_operation(&one, content) {
             _ if action == Action::Read => Outcome::Saw(content),
             Some(_) if random.chance(50) => {
                 effect = random.chance(500);
@@ -133,7 +133,7 @@ fn simulated(seed: u64, count: usize) -> Vec<Operation> {
             Some(_) => Done,
             None => Refused,
         };
-        if effect && let Some(after) = step(&one, content) {
+        if effect && let Some(after) = apply_operation(&one, content) {
             content = after;
         }
         known[client] = content;

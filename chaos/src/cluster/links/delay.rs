@@ -15,11 +15,11 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The maximum number of queued datagrams: 0.5 s of traffic at 10,000 per second, or about 6 MiB.
-const UNDER_WAY_MAX: usize = 5_000;
+const QUEUED_MAX: usize = 5_000;
 
 /// A datagram to send at a later time.
 #[derive(Debug)]
-pub(super) struct Delayed {
+pub(super) struct DelayedDatagram {
     pub(super) due: Instant,
     pub(super) socket: Arc<UdpSocket>,
     /// The destination, or `None` if the socket is connected.
@@ -30,36 +30,36 @@ pub(super) struct Delayed {
 /// A handle for adding datagrams to the delay queue.
 #[derive(Debug)]
 pub(super) struct DelayLine {
-    queue: mpsc::Sender<Delayed>,
+    queue: mpsc::Sender<DelayedDatagram>,
 }
 
 impl DelayLine {
     pub(super) fn start(tasks: &TaskTracker, stop: CancellationToken) -> Self {
-        let (queue, incoming) = mpsc::channel(UNDER_WAY_MAX);
+        let (queue, incoming) = mpsc::channel(QUEUED_MAX);
         tasks.spawn(run(incoming, stop));
         Self { queue }
     }
 
     /// Queues a datagram. Returns `false` and drops it if the queue is full, as a congested router would.
-    pub(super) fn push(&self, delayed: Delayed) -> bool {
+    pub(super) fn push(&self, delayed: DelayedDatagram) -> bool {
         self.queue.try_send(delayed).is_ok()
     }
 }
 
-async fn run(mut incoming: mpsc::Receiver<Delayed>, stop: CancellationToken) {
-    let mut waiting: BinaryHeap<Reverse<Queued>> = BinaryHeap::new();
+async fn run(mut incoming: mpsc::Receiver<DelayedDatagram>, stop: CancellationToken) {
+    let mut waiting: BinaryHeap<Reverse<QueueEntry>> = BinaryHeap::new();
     let mut number = 0_u64;
     loop {
         let due = waiting.peek().map(|Reverse(queued)| queued.delayed.due);
         tokio::select! {
             () = stop.cancelled() => return,
-            delayed = incoming.recv(), if waiting.len() < UNDER_WAY_MAX => {
+            delayed = incoming.recv(), if waiting.len() < QUEUED_MAX => {
                 let Some(delayed) = delayed else { return };
                 number += 1;
-                waiting.push(Reverse(Queued { delayed, number }));
+                waiting.push(Reverse(QueueEntry { delayed, number }));
             }
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                if let Some(Reverse(Queued { delayed, .. })) = waiting.pop() {
+                if let Some(Reverse(QueueEntry { delayed, .. })) = waiting.pop() {
                     // Dropping a datagram when the socket buffer is full is normal for UDP.
                     let _ = match delayed.to {
                         Some(to) => delayed.socket.try_send_to(&delayed.bytes, to),
@@ -73,27 +73,27 @@ async fn run(mut incoming: mpsc::Receiver<Delayed>, stop: CancellationToken) {
 
 /// A queue entry, ordered by due time and then by arrival.
 #[derive(Debug)]
-struct Queued {
-    delayed: Delayed,
+struct QueueEntry {
+    delayed: DelayedDatagram,
     number: u64,
 }
 
-impl Ord for Queued {
+impl Ord for QueueEntry {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.delayed.due, self.number).cmp(&(other.delayed.due, other.number))
     }
 }
 
-impl PartialOrd for Queued {
+impl PartialOrd for QueueEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Queued {
+impl PartialEq for QueueEntry {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Queued {}
+impl Eq for QueueEntry {}

@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, fs};
 
 /// The peer ports and process IDs of the hubs, which are identified by zero-based index.
 #[derive(Debug)]
-pub(super) struct Owners {
+pub(super) struct PortOwners {
     /// The hub index for each peer port. A hub may also send from that port.
     peer_ports: BTreeMap<u16, usize>,
     /// Each hub's current process ID and start count.
     processes: BTreeMap<usize, (u32, u64)>,
 }
 
-impl Owners {
+impl PortOwners {
     pub(super) fn new(peer_ports: &[u16]) -> Self {
         let peer_ports = peer_ports.iter().enumerate().map(|(hub, port)| (*port, hub)).collect();
         Self { peer_ports, processes: BTreeMap::new() }
@@ -33,7 +33,7 @@ impl Owners {
             return Some((*hub, self.generation(*hub)));
         }
         let inodes = inodes(port);
-        let holder = self.processes.iter().find(|(_, (process, _))| holds(*process, &inodes));
+        let holder = self.processes.iter().find(|(_, (process, _))| has_socket(*process, &inodes));
         holder.map(|(hub, (_, generation))| (*hub, *generation))
     }
 }
@@ -59,7 +59,7 @@ fn inodes(port: u16) -> Vec<String> {
 }
 
 /// Returns whether `process` has one of these sockets open.
-fn holds(process: u32, inodes: &[String]) -> bool {
+fn has_socket(process: u32, inodes: &[String]) -> bool {
     let Ok(files) = fs::read_dir(format!("/proc/{process}/fd")) else { return false };
     files.flatten().any(|file| {
         let target = fs::read_link(file.path()).unwrap_or_default();

@@ -56,7 +56,7 @@ async fn forwards_both_ways_and_knows_the_sender() {
         pair.send(1).await;
         pair.receive(1).await
     };
-    pair.links.set(0, 1, Weather::BLOCKED);
+    pair.links.set(0, 1, LinkFaults::BLOCKED);
     let dropped = pair.links.traffic().dropped;
     pair.send(3).await;
     assert_eq!(pair.links.traffic().dropped, dropped + 3);
@@ -74,7 +74,7 @@ async fn unknown_senders_are_dropped() {
     let stranger = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     stranger.send_to(&1_u64.to_be_bytes(), pair.links.front(1).unwrap()).await.unwrap();
     pair.send(1).await;
-    assert_eq!(pair.links.traffic().strangers, 1);
+    assert_eq!(pair.links.traffic().unknown_senders, 1);
     // Once the process is registered as a hub, its other sockets are recognized too.
     pair.links.started(0, std::process::id());
     stranger.send_to(&5_u64.to_be_bytes(), pair.links.front(1).unwrap()).await.unwrap();
@@ -84,13 +84,13 @@ async fn unknown_senders_are_dropped() {
 
 #[tokio::test]
 async fn the_seed_determines_the_faults() {
-    let rough = Weather {
+    let rough = LinkFaults {
         lost: 300,
         doubled: 100,
         reordered: 100,
         delay_min: Duration::from_millis(1),
         delay_max: Duration::from_millis(5),
-        ..Weather::default()
+        ..LinkFaults::default()
     };
     let mut all = Vec::new();
     for seed in [1, 1, 2] {

@@ -11,14 +11,14 @@ use super::{
     super::{
         fleet::Site,
         group::{Group, GroupOptions},
-        stage::Stage,
+        stage::ScenarioFixture,
     },
     FAULT,
 };
 use crate::shim::{Clock, Disk, Faults, Full};
 
 /// Starts a hub cluster under load in which each hub has its own fault-injecting disk.
-async fn stage_with_disks(options: &GroupOptions) -> Result<(Stage, Vec<Disk>)> {
+async fn stage_with_disks(options: &GroupOptions) -> Result<(ScenarioFixture, Vec<Disk>)> {
     let mut group = Group::start(options.clone()).await?;
     let mut disks = Vec::new();
     for hub in 0..group.size() {
@@ -28,7 +28,7 @@ async fn stage_with_disks(options: &GroupOptions) -> Result<(Stage, Vec<Disk>)> 
         disks.push(disk);
     }
     group.all_ready().await?;
-    Ok((Stage::over(group, options.seed).await?, disks))
+    Ok((ScenarioFixture::over(group, options.seed).await?, disks))
 }
 
 fn owned(environment: Vec<(&'static str, OsString)>) -> Vec<(String, OsString)> {
@@ -51,7 +51,7 @@ pub(super) async fn slow_leader(options: &GroupOptions) -> Result<String> {
     let gap = stage.workload.recorder().longest_gap(start, Instant::now());
     let after = stage.group.leader_and_term().await.unwrap_or_default();
     disk.set(&Faults::default())?;
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     let leads = if after.0 == before.0 { "is still the leader" } else { "is no longer the leader" };
     Ok(format!(
         "hub {} {leads}; longest gap between writes {} ms, {} elections in {} s\n{end}",
@@ -77,7 +77,7 @@ pub(super) async fn slow_follower(options: &GroupOptions) -> Result<String> {
         "writes waited for the slow follower: none was acknowledged for {} ms",
         gap.as_millis()
     );
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     Ok(format!(
         "longest gap between writes {} ms with an fsync delay of {} s on a follower\n{end}",
         gap.as_millis(),
@@ -103,7 +103,7 @@ pub(super) async fn full(options: &GroupOptions) -> Result<String> {
     let alive = if stage.group.is_running(victim)? { "kept running" } else { "exited" };
     disk.set(&Faults::default())?;
     stage.group.restart(victim)?;
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     Ok(format!(
         "hub {} {alive}; next acknowledged write after {} ms, longest gap between writes {} ms\n{end}",
         victim + 1,
@@ -126,7 +126,7 @@ pub(super) async fn clock_jump(options: &GroupOptions) -> Result<String> {
     }
     group.all_ready().await?;
     let site = Site::join(&group, "east").await?;
-    let mut stage = Stage::over(group, options.seed).await?;
+    let mut stage = ScenarioFixture::over(group, options.seed).await?;
     let before = stage.group.leader_and_term().await.context("no hub is the leader")?;
     let clock = clocks.get(before.0).context("the leader has no adjustable clock")?;
     let start = Instant::now();
@@ -146,7 +146,7 @@ pub(super) async fn clock_jump(options: &GroupOptions) -> Result<String> {
         old + 1,
         new + 1
     );
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     site.stop().await?;
     Ok(format!(
         "longest gap between writes {} ms; the leader did not change and the agent stayed connected\n{end}",

@@ -9,7 +9,7 @@ use super::{
     super::{
         fleet::{Delivery, Site},
         group::{Group, GroupOptions},
-        stage::Stage,
+        stage::ScenarioFixture,
     },
     FAULT,
 };
@@ -30,7 +30,7 @@ pub(super) async fn agent_moves(options: &GroupOptions) -> Result<String> {
     let site = Site::join(&group, "east").await?;
     let delivery = Delivery::new(&group, "blue")?;
     delivery.deliver(&group, &site, "blue").await?;
-    let mut stage = Stage::over(group, options.seed).await?;
+    let mut stage = ScenarioFixture::over(group, options.seed).await?;
     let old = site.is_connected(&stage.group).await?;
     let cut = Instant::now();
     stage.group.links()?.isolate(old);
@@ -45,7 +45,7 @@ pub(super) async fn agent_moves(options: &GroupOptions) -> Result<String> {
     delivery.commit("green")?;
     delivery.settled(&stage.group, &site, "green").await?;
     stage.group.links()?.heal();
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     site.stop().await?;
     Ok(format!("the agent moved from hub {} to hub {} within {} ms\n{end}", old + 1, new + 1, moved.as_millis()))
 }
@@ -53,7 +53,7 @@ pub(super) async fn agent_moves(options: &GroupOptions) -> Result<String> {
 pub(super) async fn hub_killed(options: &GroupOptions) -> Result<String> {
     let group = Group::start(options.clone()).await?;
     let site = Site::join(&group, "east").await?;
-    let mut stage = Stage::over(group, options.seed).await?;
+    let mut stage = ScenarioFixture::over(group, options.seed).await?;
     let old = site.is_connected(&stage.group).await?;
     stage.group.kill(old)?;
     let killed = Instant::now();
@@ -61,7 +61,7 @@ pub(super) async fn hub_killed(options: &GroupOptions) -> Result<String> {
     let served = killed.elapsed();
     ensure!(served <= SERVED_TIME_MAX, "another hub served the agent only after {} ms", served.as_millis());
     stage.group.restart(old)?;
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     site.stop().await?;
     Ok(format!("hub {} served the agent {} ms after hub {} was killed\n{end}", new + 1, served.as_millis(), old + 1))
 }
@@ -69,7 +69,7 @@ pub(super) async fn hub_killed(options: &GroupOptions) -> Result<String> {
 pub(super) async fn revocation(options: &GroupOptions) -> Result<String> {
     let group = Group::start(options.clone()).await?;
     let site = Site::join(&group, "east").await?;
-    let mut stage = Stage::over(group, options.seed).await?;
+    let mut stage = ScenarioFixture::over(group, options.seed).await?;
     let old = site.is_connected(&stage.group).await?;
     stage.group.links()?.isolate(old);
     let other = stage.group.leader_other_than(Some(old), WAIT_DEADLINE).await?;
@@ -88,7 +88,7 @@ pub(super) async fn revocation(options: &GroupOptions) -> Result<String> {
     let took = removed.elapsed();
     ensure!(took < REVOKE_TIME_MAX, "the revoked agent kept its session for {} ms", took.as_millis());
     stage.group.links()?.heal();
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     Ok(format!("the session ended {} ms after the removal was acknowledged\n{end}", took.as_millis()))
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn quorum_lost(options: &GroupOptions) -> Result<String> {
     let site = Site::join(&group, "east").await?;
     let delivery = Delivery::new(&group, "blue")?;
     delivery.deliver(&group, &site, "blue").await?;
-    let mut stage = Stage::over(group, options.seed).await?;
+    let mut stage = ScenarioFixture::over(group, options.seed).await?;
     let mut prober = stage.prober()?;
     prober.prepare().await?;
     // Keep only the agent's hub running.
@@ -108,13 +108,13 @@ pub(super) async fn quorum_lost(options: &GroupOptions) -> Result<String> {
     }
     // A read that started while the other hubs were dying may still have had a quorum.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let labelled = prober.must_be_silent(left, FAULT).await?;
+    let labelled = prober.check_no_quorum(left, FAULT).await?;
     ensure!(labelled > 0, "the remaining hub served no reads, not even stale ones");
     let healed = site.heals().await?;
     for hub in &dead {
         stage.group.restart(*hub)?;
     }
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     site.connected(&stage.group, None).await?;
     delivery.commit("green")?;
     delivery.settled(&stage.group, &site, "green").await?;
@@ -130,7 +130,7 @@ pub(super) async fn all_killed(options: &GroupOptions) -> Result<String> {
     let site = Site::join(&group, "east").await?;
     let delivery = Delivery::new(&group, "blue")?;
     delivery.deliver(&group, &site, "blue").await?;
-    let mut stage = Stage::over(group, options.seed).await?;
+    let mut stage = ScenarioFixture::over(group, options.seed).await?;
     for hub in 0..stage.group.size() {
         stage.group.kill(hub)?;
     }
@@ -146,7 +146,7 @@ pub(super) async fn all_killed(options: &GroupOptions) -> Result<String> {
     site.connected(&stage.group, None).await?;
     let connected = restarted.elapsed();
     delivery.settled(&stage.group, &site, "blue").await?;
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     ensure!(site.settings() == before, "the agent changed the ConfigMap after the hubs restarted");
     site.stop().await?;
     Ok(format!(

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::super::{
     fleet::{Delivery, Site},
     group::{Group, GroupOptions},
-    stage::Stage,
+    stage::ScenarioFixture,
 };
 use crate::host::{WAIT_DEADLINE, wait_until};
 
@@ -17,7 +17,7 @@ pub(super) async fn replaced(options: &GroupOptions) -> Result<String> {
     let delivery = Delivery::new(&group, "blue")?;
     delivery.deliver(&group, &site, "blue").await?;
     let wanted = delivery.manifests(&group, &site, 0).await.context("failed to read the manifests from hub 1")?;
-    let mut stage = Stage::over(group, options.seed).await?;
+    let mut stage = ScenarioFixture::over(group, options.seed).await?;
     let last = stage.group.size() - 1;
     let started = Instant::now();
     stage.group.replace(last, 0).await?;
@@ -34,13 +34,13 @@ pub(super) async fn replaced(options: &GroupOptions) -> Result<String> {
         .await?;
     }
     stage.group.restart(0)?;
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     site.stop().await?;
     Ok(format!("hub replaced in {} ms; every remaining hub has the manifests\n{end}", joined.as_millis()))
 }
 
 pub(super) async fn rolling_restart(options: &GroupOptions) -> Result<String> {
-    let mut stage = Stage::start(options).await?;
+    let mut stage = ScenarioFixture::start(options).await?;
     let start = Instant::now();
     for hub in 0..stage.group.size() {
         stage.group.terminate(hub).await?;
@@ -50,7 +50,7 @@ pub(super) async fn rolling_restart(options: &GroupOptions) -> Result<String> {
         stage.workload.acknowledged_after(Instant::now()).await?;
     }
     let (took, gap) = (start.elapsed(), stage.workload.recorder().longest_gap(start, Instant::now()));
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     let counts = stage.workload.recorder().counts();
     ensure!(counts.abandoned == 0, "{} client operations failed despite retries", counts.abandoned);
     Ok(format!(

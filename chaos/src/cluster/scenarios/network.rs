@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::{
-    super::{group::GroupOptions, links::Weather, stage::Stage},
+    super::{group::GroupOptions, links::LinkFaults, stage::ScenarioFixture},
     FAULT,
 };
 use crate::host::WAIT_DEADLINE;
 
 pub(super) async fn leader_partitioned(options: &GroupOptions) -> Result<String> {
-    let mut stage = Stage::start(options).await?;
+    let mut stage = ScenarioFixture::start(options).await?;
     let old = stage.leader().await?;
     let mut prober = stage.prober()?;
     prober.prepare().await?;
@@ -19,9 +19,9 @@ pub(super) async fn leader_partitioned(options: &GroupOptions) -> Result<String>
     stage.group.links()?.isolate(old);
     let failover = stage.workload.acknowledged_after(cut).await?;
     let new = stage.group.leader_other_than(Some(old), WAIT_DEADLINE).await?;
-    let labelled = prober.must_be_silent(old, FAULT).await?;
+    let labelled = prober.check_no_quorum(old, FAULT).await?;
     stage.group.links()?.heal();
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     Ok(format!(
         "hub {} replaced hub {} as leader; next acknowledged write after {} ms; the old leader marked {labelled} \
          reads as possibly stale\n{end}",
@@ -32,7 +32,7 @@ pub(super) async fn leader_partitioned(options: &GroupOptions) -> Result<String>
 }
 
 pub(super) async fn one_way(options: &GroupOptions) -> Result<String> {
-    let mut stage = Stage::start(options).await?;
+    let mut stage = ScenarioFixture::start(options).await?;
     let mut times = Vec::new();
     for direction in [Direction::From, Direction::To] {
         let leader = stage.leader().await?;
@@ -43,7 +43,7 @@ pub(super) async fn one_way(options: &GroupOptions) -> Result<String> {
                 Direction::From => (leader, other),
                 Direction::To => (other, leader),
             };
-            links.set(from, to, Weather::BLOCKED);
+            links.set(from, to, LinkFaults::BLOCKED);
         }
         times.push(stage.workload.acknowledged_after(cut).await?);
         stage.work_for(FAULT).await?;
@@ -52,7 +52,7 @@ pub(super) async fn one_way(options: &GroupOptions) -> Result<String> {
         stage.group.links()?.heal();
         stage.group.all_ready().await?;
     }
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     let millis: Vec<String> = times.iter().map(|time| time.as_millis().to_string()).collect();
     Ok(format!(
         "next acknowledged write and longest gap between writes: {} ms with traffic from the leader blocked, {} \
@@ -70,7 +70,7 @@ enum Direction {
 }
 
 /// The worst network conditions that hubs must tolerate. The delays are short enough for an election to succeed.
-const ROUGH: Weather = Weather {
+const ROUGH: LinkFaults = LinkFaults {
     blocked: false,
     lost: 300,
     doubled: 50,
@@ -81,7 +81,7 @@ const ROUGH: Weather = Weather {
 const ROUGH_TIME: Duration = Duration::from_secs(10);
 
 pub(super) async fn rough(options: &GroupOptions) -> Result<String> {
-    let mut stage = Stage::start(options).await?;
+    let mut stage = ScenarioFixture::start(options).await?;
     let before = stage.group.leader_and_term().await.unwrap_or_default();
     let (start, counts) = (Instant::now(), stage.workload.recorder().counts());
     stage.group.links()?.set_all(ROUGH);
@@ -93,7 +93,7 @@ pub(super) async fn rough(options: &GroupOptions) -> Result<String> {
     let after = stage.group.leader_and_term().await.unwrap_or_default();
     let traffic = stage.group.links()?.traffic();
     stage.group.links()?.heal();
-    let end = stage.examine().await?;
+    let end = stage.run_final_checks().await?;
     Ok(format!(
         "{written} writes in {} s, longest gap between writes {} ms, {} elections; {} of {} datagrams dropped, \
          {} forwarded, {} from unknown senders\n{end}",
@@ -103,6 +103,6 @@ pub(super) async fn rough(options: &GroupOptions) -> Result<String> {
         traffic.dropped,
         traffic.received,
         traffic.forwarded,
-        traffic.strangers
+        traffic.unknown_senders
     ))
 }

@@ -13,7 +13,7 @@ use windlass_protocol::{
 use super::Agent;
 use crate::{
     Plant,
-    invariants::{Deletions, Finding, Manual},
+    invariants::{Deletions, InvariantViolation, ManualSync},
     sim::{
         World,
         event::{Event, Key},
@@ -76,7 +76,7 @@ impl World {
         let cluster = agent.cluster_uid().unwrap_or_default().to_owned();
         let finding = self.invariants.operations.persisted(&cluster, key, &point);
         agent.disk.resume.insert(key.clone(), point);
-        self.judge(finding);
+        self.record_check(finding);
     }
 
     fn request(&mut self, name: &str, key: &Key, is_alive: bool, work: Work) -> Outcome {
@@ -100,7 +100,7 @@ impl World {
                 let live = agent.cluster.apply(&apply.manifest);
                 self.coverage.applied += 1;
                 self.time.note(format_args!("agent {name} applies {} for {}", apply.key, key.0));
-                self.judge(finding);
+                self.record_check(finding);
                 Outcome::Applied(Arc::new(live))
             }
             Work::Delete { key: object, uid, .. } => self.delete(name, key, &object, uid.as_deref()),
@@ -128,7 +128,7 @@ impl World {
             self.resources(bundle).iter().any(|it| it.key.kind == object.kind && it.key.name == object.name)
         };
         let finding = Deletions::deleted(&self.history, key, object, live, names);
-        self.judge(finding);
+        self.record_check(finding);
         let Some(agent) = self.agents.get_mut(name) else { return Outcome::Gone };
         let Some(uid) = agent.cluster.delete(object, uid) else { return Outcome::Gone };
         self.coverage.deleted += 1;
@@ -146,8 +146,8 @@ impl World {
     }
 }
 
-fn written(history: &crate::sim::History, agent: &Agent, key: &Key) -> Result<(), Finding> {
-    Manual::written(history, key, agent.disk.resume.get(key))
+fn written(history: &crate::sim::History, agent: &Agent, key: &Key) -> Result<(), InvariantViolation> {
+    ManualSync::written(history, key, agent.disk.resume.get(key))
 }
 
 fn tracking_name(agent: &Agent, key: &Key) -> String {

@@ -6,7 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use windlass_engine::{Action, ActionId, End, Environment, LiveChange, Outcome, Reconciler, ResumePoint, Work};
+use windlass_engine::{
+    Action, ActionId, DeletionProgress, Environment, LiveChange, Outcome, Reconciler, ResumePoint, Work,
+};
 use windlass_protocol::{
     ids::{Digest, Incarnation, NamespacedName},
     manifest::{self, ResourceKey, TRACKING_ANNOTATION},
@@ -20,7 +22,7 @@ use crate::{
     Plant,
     sim::{
         World,
-        checks::Asker,
+        checks::CheckRunner,
         event::{Event, Key},
         kubernetes,
     },
@@ -39,7 +41,7 @@ pub(in crate::sim) struct Process {
     waiting: BTreeMap<NamespacedName, Assignment>,
     dirty: BTreeSet<Key>,
     pub(in crate::sim) reports: Reports,
-    pub(in crate::sim) asker: Asker,
+    pub(in crate::sim) check_runner: CheckRunner,
     pub(super) uplink: Option<Uplink>,
     /// Whether a hub has permanently refused the agent's current identity.
     pub(super) refused: bool,
@@ -66,7 +68,7 @@ impl Process {
             waiting: BTreeMap::new(),
             dirty: BTreeSet::new(),
             reports: Reports::default(),
-            asker: Asker::default(),
+            check_runner: CheckRunner::default(),
             uplink: None,
             refused: false,
             wake_at: None,
@@ -90,14 +92,14 @@ impl Process {
             }
         }
         for tombstone in disk.tombstones.values() {
-            self.bury(tombstone);
+            self.handle_tombstone(tombstone);
         }
     }
 
     /// Applies a desired-state change that has been written to disk.
     pub(super) fn handle_desired(&mut self, change: DesiredChange, orphaned: &BTreeSet<NamespacedName>) {
         for tombstone in &change.tombstones {
-            self.bury(tombstone);
+            self.handle_tombstone(tombstone);
         }
         for (_, assignment) in change.assignments {
             self.assign(assignment);
@@ -144,7 +146,7 @@ impl Process {
     }
 
     /// Starts the deletion that a tombstone requests. If the assignment is unknown, reports it as deleted immediately.
-    pub(super) fn bury(&mut self, tombstone: &Tombstone) {
+    pub(super) fn handle_tombstone(&mut self, tombstone: &Tombstone) {
         let key = (tombstone.application.clone(), tombstone.uid.clone());
         if self.waiting.get(&key.0).is_some_and(|assignment| assignment.uid == key.1) {
             self.waiting.remove(&key.0);
@@ -161,10 +163,10 @@ impl Process {
     }
 
     /// Deletes all assignments that are not in `known`. This is the planted bug `AbsenceDeletes`.
-    pub(super) fn bury_absent(&mut self, known: &BTreeSet<NamespacedName>) {
+    pub(super) fn delete_unlisted(&mut self, known: &BTreeSet<NamespacedName>) {
         let absent: Vec<Key> = self.slots.keys().filter(|key| !known.contains(&key.0)).cloned().collect();
         for (application, uid) in absent {
-            self.bury(&Tombstone { application, uid, cascade: Cascade::Background });
+            self.handle_tombstone(&Tombstone { application, uid, cascade: Cascade::Background });
         }
     }
 

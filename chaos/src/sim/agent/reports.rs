@@ -28,7 +28,7 @@ impl Reports {
             if waiting.is_some() {
                 receipt.inherit_worst(told);
             }
-            if !receipt.is_news_after(told) {
+            if !receipt.needs_sending_after(told) {
                 return false;
             }
             replaced = *waiting;

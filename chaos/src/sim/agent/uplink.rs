@@ -56,7 +56,7 @@ impl World {
         result: Option<Result<Reply, Rejection>>,
     ) {
         let again = Millis(self.time.random.between(500, 3_000));
-        self.judge_enrolment(name, hub, result.as_ref());
+        self.check_enrolment(name, hub, result.as_ref());
         let certificate = self.certificate(hub);
         let Some(agent) = self.agents.get_mut(name) else { return };
         let uid = match result {
@@ -95,9 +95,9 @@ impl World {
         let Some(agent) = self.agents.get_mut(name) else { return };
         let (identity, position) = (agent.identity.clone(), agent.disk.position);
         let ready = agent.process(incarnation).filter(|it| it.uplink.is_none() && !it.refused);
-        let Some(rules) = ready.map(|process| rules_capability(&process.asker.rules)) else { return };
+        let Some(rules) = ready.map(|process| rules_capability(&process.check_runner.rules)) else { return };
         let Some((serial, uid)) = identity else { return };
-        let hub = hub.filter(|hub| self.believes(*hub, name));
+        let hub = hub.filter(|hub| self.accepts_certificate(*hub, name));
         let link = hub.and_then(|hub| self.connect(name, hub, (uid, serial), incarnation));
         let Some(link) = link else {
             self.time.after(again, Event::Dial { agent: name.to_owned(), incarnation });
@@ -239,7 +239,7 @@ impl World {
         let (assigned, ends) = (assigned.join(" "), ends.join(" "));
         process.handle_desired(change, &orphaned);
         if let Some(known) = known {
-            process.bury_absent(&known);
+            process.delete_unlisted(&known);
         }
         if let Some(uplink) = &mut process.uplink {
             uplink.session.handle_checkpointed();
@@ -253,7 +253,7 @@ impl World {
             orphaned.len()
         ));
         for finding in findings {
-            self.judge(finding);
+            self.record_check(finding);
         }
     }
 

@@ -4,13 +4,13 @@ use axum::body::Body;
 use http::{HeaderValue, Method, Response, header};
 
 use crate::server::{
-    entry::{ApiServer, Asked, require_method},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
 };
 
 impl ApiServer {
     /// Streams a backup. Handles `GET /apis/windlass.io/v1alpha1/hubbackup`.
-    pub(crate) async fn hub_backup(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn hub_backup(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::GET)?;
         // The backup contains every write acknowledged before this request. If that cannot be confirmed, a response
         // header says so.
@@ -18,7 +18,7 @@ impl ApiServer {
         self.read_key_file();
         let backup = self.context.backend.backup().await?;
         tracing::info!(account = request.account, source = request.source, name = backup.name, "backup taken");
-        let mut response = Response::new(Body::from_stream(backup.pieces));
+        let mut response = Response::new(Body::from_stream(backup.chunks));
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         if let Ok(name) = HeaderValue::from_str(&format!("attachment; filename=\"{}\"", backup.name)) {

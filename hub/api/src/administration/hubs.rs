@@ -18,7 +18,7 @@ use windlass_raft::{Role, Status, peers::PeerStatus};
 use crate::{
     server::{
         body,
-        entry::{ApiServer, Asked, require_method},
+        entry::{ApiRequest, ApiServer, require_method},
         error::ApiError,
         response,
         route::HubAction,
@@ -28,7 +28,7 @@ use crate::{
 
 impl ApiServer {
     /// Returns the status of the hub cluster and its members. Handles `GET .../hubstatus`.
-    pub(crate) async fn hub_status(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn hub_status(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::GET)?;
         self.read_key_file();
         let status = self.context.replica.raft().status().borrow().clone();
@@ -90,7 +90,7 @@ impl ApiServer {
     }
 
     /// Creates a token with which a new hub can join. Handles `POST .../hubtokens`.
-    pub(crate) async fn hub_token(&self, request: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn hub_token(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
         let seconds = token_seconds(&body::optional_object(&request.headers, &bytes)?)?;
@@ -111,7 +111,7 @@ impl ApiServer {
     /// Removes a hub or makes it the leader. Handles `POST .../hubs/NODE/remove` and `POST .../hubs/NODE/lead`.
     pub(crate) async fn hub_action(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         node: &str,
         action: HubAction,
     ) -> Result<Response<Body>, ApiError> {

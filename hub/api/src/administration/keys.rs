@@ -9,34 +9,34 @@ use tokio::time::Instant;
 use windlass_hub_core::{Command, State, state::KeyId};
 use windlass_hub_state::{
     membership,
-    sealing::{Names, outdated},
+    sealing::{DerivedKeyPolicy, outdated},
     trust,
 };
 use windlass_protocol::json;
 
 use crate::server::{
     body,
-    entry::{ApiServer, Asked, require_method},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
     response,
 };
 
 /// How long to wait for all hubs to report a new key. Each hub reads its key file every five seconds and reports the
 /// result through Raft.
-const TOLD_WITHIN: Duration = Duration::from_secs(8);
-const LOOK: Duration = Duration::from_millis(200);
+const KEY_REPORT_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl ApiServer {
     /// Returns the current operator key's ID and the keys that each hub has. Handles `GET .../hubkeys`.
-    pub(crate) async fn hub_keys(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn hub_keys(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::GET)?;
         self.read_key_file();
-        self.keys_as_of_now().await
+        self.key_status().await
     }
 
     /// Makes the newest key in this hub's key file the current operator key. Handles `POST .../hubkeys/rotate`. If that
     /// key is already current, the request succeeds unless `afterTheft` is set.
-    pub(crate) async fn rotate_hub_key(&self, request: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn rotate_hub_key(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
         let input = body::optional_object(&request.headers, &bytes)?;
@@ -44,14 +44,14 @@ impl ApiServer {
         let names = if is_set("afterTheft") { Names::Renewed } else { Names::Stay };
         let (replica, sealer) = (&self.context.replica, &self.context.sealer);
         self.read_key_file();
-        if sealer.held().is_empty() {
+        if sealer.keys_in_file().is_empty() {
             sealer.require_in_file()?;
         }
         replica.read_barrier().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
         let present = sealer.key_id()?;
-        let newest = sealer.held().last().copied().unwrap_or(present);
-        let state = self.once_held(newest).await;
-        let away = if is_set("force") { self.away(&state, newest).await } else { Vec::new() };
+        let newest = sealer.keys_in_file().last().copied().unwrap_or(present);
+        let state = self.wait_for_key(newest).await;
+        let away = if is_set("force") { self.unreachable_hubs_without_key(&state, newest).await } else { Vec::new() };
         let change = trust::change_key(state.trust(), sealer, (newest, names), away);
         if let Some(change) = change.map_err(|error| ApiError::internal(error.to_string()))? {
             let command = Command::ChangeKey { change: Box::new(change) };
@@ -64,7 +64,7 @@ impl ApiServer {
                  use. If that key was stolen, first add a new key to the key file of every hub"
             )));
         }
-        self.keys_as_of_now().await
+        self.key_status().await
     }
 
     /// Reads the key file now, so that a response reflects a change that was just made to it.
@@ -72,22 +72,22 @@ impl ApiServer {
         self.context.sealer.refresh(&self.context.operator_key_file);
     }
 
-    /// Waits until every hub reports that it has `key`, or until `TOLD_WITHIN` has passed, and returns the state at
+    /// Waits until every hub reports that it has `key`, or until `KEY_REPORT_TIMEOUT` has passed, and returns the state at
     /// that time.
-    async fn once_held(&self, key: KeyId) -> Arc<State> {
+    async fn wait_for_key(&self, key: KeyId) -> Arc<State> {
         let replica = &self.context.replica;
-        let end = Instant::now() + TOLD_WITHIN;
+        let end = Instant::now() + KEY_REPORT_TIMEOUT;
         loop {
             let state = replica.state();
             if Instant::now() >= end || state.without_key(key).next().is_none() {
                 return state;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Returns the hubs that have not reported `key` and are currently unreachable.
-    async fn away(&self, state: &State, key: KeyId) -> Vec<u64> {
+    async fn unreachable_hubs_without_key(&self, state: &State, key: KeyId) -> Vec<u64> {
         let replica = &self.context.replica;
         let this = replica.raft().identity().node;
         let mut away = Vec::new();
@@ -99,7 +99,7 @@ impl ApiServer {
         away
     }
 
-    async fn keys_as_of_now(&self) -> Result<Response<Body>, ApiError> {
+    async fn key_status(&self) -> Result<Response<Body>, ApiError> {
         let replica = &self.context.replica;
         replica.read_barrier().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
         let (state, key) = (replica.state(), self.context.sealer.key_id()?);
@@ -116,7 +116,7 @@ impl ApiServer {
         let answer = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "HubKeys", "metadata": {},
             "status": {
-                "keyId": key.to_string(), "held": texts(&self.context.sealer.held()), "secretsLeft": secrets,
+                "keyId": key.to_string(), "held": texts(&self.context.sealer.keys_in_file()), "secretsLeft": secrets,
                 "done": done, "problems": self.context.key_file_problems(), "hubs": hubs.collect::<Vec<_>>(),
             },
         });

@@ -11,10 +11,10 @@ use windlass_transport::identity::{RootPin, TrustBundle};
 
 use crate::server::{
     body,
-    entry::{ApiServer, Asked, require_method},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
     response,
-    route::Rotation,
+    route::RotationStep,
 };
 
 impl ApiServer {
@@ -22,8 +22,8 @@ impl ApiServer {
     /// .../hubtrust/finish`.
     pub(crate) async fn hub_trust(
         &self,
-        request: &Asked,
-        step: Rotation,
+        request: &ApiRequest,
+        step: RotationStep,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::POST)?;
@@ -41,7 +41,7 @@ impl ApiServer {
             }
             Rotation::Finish => {
                 let forced = json::at(&input, &["spec", "force"]).and_then(Value::as_bool).unwrap_or_default();
-                let (names, count) = trust::unready(&state).map_err(refused)?;
+                let (names, count) = trust::unready_clusters(&state).map_err(refused)?;
                 if count > 0 && !forced && trust::is_rotating(state.trust()) {
                     return Err(conflict(format!(
                         "cannot finish the rotation: {count} connected agents do not yet have the new root \

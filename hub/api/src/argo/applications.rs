@@ -6,7 +6,7 @@ use axum::body::Body;
 use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,
-    planner::{self, Prepared},
+    planner::{self, PreparedApplication},
 };
 use windlass_hub_state::repositories::Repositories;
 use windlass_protocol::{
@@ -15,10 +15,10 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answered,
+    ArgoResult,
     error::{ArgoError, Code},
     fields::Fields,
-    gate::{self, Gate, collection, object},
+    gate::{self, ArgoRequest, collection, object},
     listing, live, operations,
 };
 
@@ -28,7 +28,7 @@ const FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreg
 const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
 
 /// Dispatches requests under `/api/v1/applications`.
-pub(super) async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: Body) -> Answered {
+pub(super) async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Body) -> ArgoResult {
     // On every route of one Application, the `project` parameter must match the Application's project.
     if let Some(name) = path.first()
         && named_project(gate)?.is_some()
@@ -46,7 +46,7 @@ pub(super) async fn answer(gate: &Gate<'_>, account: &str, path: &[&str], body: 
         ("POST", [name, "sync"]) => operations::sync(gate, account, name, &gate.body(body).await?).await,
         ("POST", [name, "rollback"]) => operations::rollback(gate, account, name, &gate.body(body).await?).await,
         ("DELETE", [name, "operation"]) => operations::terminate(gate, name).await,
-        (_, [name, rest @ ..]) => live::answer(gate, name, rest, body).await,
+        (_, [name, rest @ ..]) => live::dispatch(gate, name, rest, body).await,
         _ => Err(ArgoError::no_such_path()),
     }
 }
@@ -60,16 +60,16 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn of(gate: &Gate<'_>) -> Self {
+    pub(super) fn of(gate: &ArgoRequest<'_>) -> Self {
         let projects = gate.all("projects").into_iter().chain(gate.all("project"));
         Self {
             name: gate.query("name").to_owned(),
             projects: projects.map(str::to_owned).collect(),
-            repository: same_url(gate.query("repo")),
+            repository: normalize_repo_url(gate.query("repo")),
         }
     }
 
-    pub(super) fn takes(&self, application: &Value) -> bool {
+    pub(super) fn matches(&self, application: &Value) -> bool {
         let project = windlass_protocol::application::project(application);
         (self.name.is_empty() || self.name == gate::name(application))
             && (self.projects.is_empty() || self.projects.iter().any(|known| known == project))
@@ -79,19 +79,19 @@ impl Filter {
     fn is_from(&self, application: &Value) -> bool {
         let one = json::at(application, &["spec", "source"]).into_iter();
         let several = json::at(application, &["spec", "sources"]).and_then(Value::as_array).into_iter().flatten();
-        one.chain(several).any(|source| same_url(json::text(source, &["repoURL"])) == self.repository)
+        one.chain(several).any(|source| normalize_repo_url(json::text(source, &["repoURL"])) == self.repository)
     }
 }
 
 /// Normalizes a repository URL for comparison: lowercase, without a trailing slash or `.git`.
-pub(super) fn same_url(url: &str) -> String {
+pub(super) fn normalize_repo_url(url: &str) -> String {
     let url = url.trim().trim_end_matches('/');
     url.strip_suffix(".git").unwrap_or(url).to_lowercase()
 }
 
 /// Returns Argo CD's `selector` parameter as a `labelSelector` query parameter that starts with `mark`, or an empty
 /// string if there is no selector.
-pub(super) fn labels(gate: &Gate<'_>, mark: char) -> String {
+pub(super) fn labels(gate: &ArgoRequest<'_>, mark: char) -> String {
     match gate.query("selector") {
         "" => String::new(),
         selector => format!("{mark}labelSelector={}", percent::encode(selector)),
@@ -99,14 +99,14 @@ pub(super) fn labels(gate: &Gate<'_>, mark: char) -> String {
 }
 
 /// Reads an Application. Fails if the request specifies a project and the Application is in another one.
-pub(super) async fn fetch(gate: &Gate<'_>, name: &str) -> Result<Value, ArgoError> {
+pub(super) async fn fetch(gate: &ArgoRequest<'_>, name: &str) -> Result<Value, ArgoError> {
     let application = gate.get(&object(Kind::Application, gate.namespace(), name)).await?;
     require_project(gate, &application)?;
     Ok(application)
 }
 
 /// Returns the project that a request for one Application specifies, if any.
-fn named_project<'a>(gate: &'a Gate<'_>) -> Result<Option<&'a str>, ArgoError> {
+fn named_project<'a>(gate: &'a ArgoRequest<'_>) -> Result<Option<&'a str>, ArgoError> {
     match [gate.all("project"), gate.all("projects")].concat().as_slice() {
         [] => Ok(None),
         [project] => Ok(Some(*project)),
@@ -117,40 +117,40 @@ fn named_project<'a>(gate: &'a Gate<'_>) -> Result<Option<&'a str>, ArgoError> {
 }
 
 /// Fails if the request specifies a project and the Application is in another one.
-fn require_project(gate: &Gate<'_>, application: &Value) -> Result<(), ArgoError> {
+fn require_project(gate: &ArgoRequest<'_>, application: &Value) -> Result<(), ArgoError> {
     if named_project(gate)?.is_some_and(|named| named != windlass_protocol::application::project(application)) {
         return Err(ArgoError::new(Code::PermissionDenied, "permission denied"));
     }
     Ok(())
 }
 
-async fn get(gate: &Gate<'_>, name: &str) -> Answered {
+async fn get(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let mut application = fetch(gate, name).await?;
     let refresh = gate.query("refresh");
     if !refresh.is_empty() && refresh != "false" {
         let kind = if refresh == "hard" { "hard" } else { "normal" };
         let path = object(Kind::Application, gate.namespace(), name);
         gate.merge(&path, &json!({"metadata": {"annotations": {REFRESH_ANNOTATION: kind}}})).await?;
-        refreshed(gate, name).await;
+        wait_for_refresh(gate, name).await;
         application = fetch(gate, name).await?;
     }
     Ok(gate::json(&Fields::parse(gate.query("fields"), &[]).apply(application)))
 }
 
 /// Waits until the hub has removed an Application's refresh annotation, or until `REFRESH_TIME_MAX` has passed.
-async fn refreshed(gate: &Gate<'_>, name: &str) {
+async fn wait_for_refresh(gate: &ArgoRequest<'_>, name: &str) {
     let replica = &gate.api.context.replica;
     let key = ObjectKey::new(Kind::Application, gate.namespace(), name);
     let mut revisions = replica.live().revision();
     let done = revisions.wait_for(|_| {
         let state = replica.state();
-        !state.object(&key).is_some_and(|record| planner::asks_refresh(record))
+        !state.object(&key).is_some_and(|record| planner::has_refresh_request(record))
     });
     // A timeout is not an error: the caller returns the Application as it is.
     let _ = tokio::time::timeout(REFRESH_TIME_MAX, done).await;
 }
 
-async fn create(gate: &Gate<'_>, application: &Value) -> Answered {
+async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
     let mut application = application.clone();
     require_project(gate, &application)?;
     let namespace = gate.namespace().to_owned();
@@ -171,7 +171,7 @@ async fn create(gate: &Gate<'_>, application: &Value) -> Answered {
                 return Err(ArgoError::invalid(message));
             }
             let updated = gate.change(&path, |existing| {
-                take_over(existing, &application, true);
+                copy_spec_and_metadata(existing, &application, true);
                 Ok(())
             });
             Ok(gate::json(&updated.await?))
@@ -196,7 +196,7 @@ pub(super) fn metadata_is_in(wanted: &Value, existing: &Value) -> bool {
 
 /// Copies the spec, labels, annotations and finalizers of `wanted` into `existing`, as an Argo CD update does. With
 /// `merge` (an upsert), other existing labels and annotations are kept.
-pub(super) fn take_over(existing: &mut Value, wanted: &Value, merge: bool) {
+pub(super) fn copy_spec_and_metadata(existing: &mut Value, wanted: &Value, merge: bool) {
     if let Some(spec) = wanted.get("spec") {
         json::set(existing, &["spec"], spec.clone());
     }
@@ -225,7 +225,7 @@ pub(super) fn take_over(existing: &mut Value, wanted: &Value, merge: bool) {
 const READ_TIME_MAX: Duration = Duration::from_secs(45);
 
 /// Rejects an Application that could not be deployed, with Argo CD's messages. `validate=false` skips the check.
-async fn validate(gate: &Gate<'_>, namespace: &str, application: &Value) -> Result<(), ArgoError> {
+async fn validate(gate: &ArgoRequest<'_>, namespace: &str, application: &Value) -> Result<(), ArgoError> {
     if gate.flag("validate") == Some(false) {
         return Ok(());
     }
@@ -267,7 +267,7 @@ async fn validate(gate: &Gate<'_>, namespace: &str, application: &Value) -> Resu
     Err(invalid(texts.join(";")))
 }
 
-async fn update(gate: &Gate<'_>, name: &str, application: &Value) -> Answered {
+async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> ArgoResult {
     let mut named = application.clone();
     let own = gate.namespace().to_owned();
     json::set(&mut named, &["metadata", "namespace"], json!(own));
@@ -276,13 +276,13 @@ async fn update(gate: &Gate<'_>, name: &str, application: &Value) -> Answered {
     gate.get(&path).await?;
     validate(gate, &own, &named).await?;
     let updated = gate.change(&path, |existing| {
-        take_over(existing, &named, false);
+        copy_spec_and_metadata(existing, &named, false);
         Ok(())
     });
     Ok(gate::json(&updated.await?))
 }
 
-async fn update_spec(gate: &Gate<'_>, name: &str, spec: &Value) -> Answered {
+async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoResult {
     let mut application = fetch(gate, name).await?;
     json::set(&mut application, &["spec"], spec.clone());
     validate(gate, gate.namespace(), &application).await?;
@@ -295,7 +295,7 @@ async fn update_spec(gate: &Gate<'_>, name: &str, spec: &Value) -> Answered {
 }
 
 /// Patches an Application. The body is `{"patch": "<text>", "patchType": "json" | "merge"}`.
-async fn patch(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
+async fn patch(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
     let text = json::text(input, &["patch"]);
     let patched = match json::text(input, &["patchType"]) {
@@ -313,7 +313,7 @@ async fn patch(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
     Ok(gate::json(&patched))
 }
 
-async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
+async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
     let application = fetch(gate, name).await?;
     // The UID precondition ensures that the deleted Application is the one that passed the checks.

@@ -13,7 +13,7 @@ use windlass_protocol::{
 
 use super::{
     error::ArgoError,
-    gate::{Gate, object},
+    gate::{ArgoRequest, object},
 };
 
 /// The values that Argo CD accepts in `updatedFields`.
@@ -23,7 +23,7 @@ const FIELDS: [&str; 8] =
 const MAPS: [(&str, &str); 2] = [("labels", SECRET_TYPE_LABEL), ("annotations", CLUSTER_ALIAS_ANNOTATION)];
 
 /// Applies an update in Argo CD's cluster format and returns the updated Cluster object.
-pub(super) async fn update(gate: &Gate<'_>, current: &Value, body: &Value) -> Result<Value, ArgoError> {
+pub(super) async fn update(gate: &ArgoRequest<'_>, current: &Value, body: &Value) -> Result<Value, ArgoError> {
     let changes = select_changes(&gate.all("updatedFields"), body)?;
     refuse_unsupported(current, &changes)?;
     for field in ["clusterResources", "config", "shard"] {
@@ -94,7 +94,7 @@ fn refuse_unsupported(current: &Value, changes: &Map<String, Value>) -> Result<(
 
 /// Applies the changes to the cluster's Secret, if it has one. The Cluster is derived from that Secret, which would
 /// otherwise revert the changes.
-async fn update_secret(gate: &Gate<'_>, current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
+async fn update_secret(gate: &ArgoRequest<'_>, current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
     let state = gate.api.context.replica.state();
     let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", json::text(current, &["name"])));
     let Some(secret) = cluster.and_then(|cluster| cluster_secrets::secret_of(&state, cluster)) else { return Ok(()) };

@@ -8,17 +8,17 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answered, cluster_update,
+    ArgoResult, cluster_update,
     error::{ArgoError, Code},
-    gate::{self, Gate, collection, object},
+    gate::{self, ArgoRequest, collection, object},
 };
 
 /// The error message for requests that create a cluster or rotate its credentials.
-const DIALS_IN: &str = "Windlass stores no cluster credentials, because each cluster's agent connects to the hub. To add a cluster, \
+const ADD_CLUSTER_HINT: &str = "Windlass stores no cluster credentials, because each cluster's agent connects to the hub. To add a cluster, \
      run `windlass cluster add`";
 
 /// Dispatches requests under `/api/v1/clusters`.
-pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     match (gate.method.as_str(), path) {
         ("GET", []) => {
             let (server, name) = (gate.query("server"), gate.query("name"));
@@ -37,11 +37,11 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
                 .collect();
             Ok(gate::json(&json!({"metadata": {}, "items": items})))
         }
-        ("POST", [] | [_, "rotate-auth"]) => Err(ArgoError::precondition(DIALS_IN)),
+        ("POST", [] | [_, "rotate-auth"]) => Err(ArgoError::precondition(ADD_CLUSTER_HINT)),
         ("GET", [id]) => find(gate, id).await.map(|cluster| gate::json(&cluster)),
         ("PUT", [id]) => {
             let (body, current) = (gate.body(body).await?, find(gate, id).await?);
-            Ok(gate::json(&shown(&cluster_update::update(gate, &current, &body).await?)))
+            Ok(gate::json(&to_argo_cluster(&cluster_update::update(gate, &current, &body).await?)))
         }
         ("DELETE", [id]) => {
             let cluster = find(gate, id).await?;
@@ -55,12 +55,12 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
 }
 
 /// Returns all clusters that the caller may read, in Argo CD's format.
-pub(super) async fn all(gate: &Gate<'_>) -> Result<Vec<Value>, ArgoError> {
+pub(super) async fn all(gate: &ArgoRequest<'_>) -> Result<Vec<Value>, ArgoError> {
     let mut list = gate.get(&collection(Kind::Cluster, "")).await?;
-    Ok(gate::items(&mut list).iter().map(shown).collect())
+    Ok(gate::items(&mut list).iter().map(to_argo_cluster).collect())
 }
 
-async fn find(gate: &Gate<'_>, id: &str) -> Result<Value, ArgoError> {
+async fn find(gate: &ArgoRequest<'_>, id: &str) -> Result<Value, ArgoError> {
     let by_name = matches!(gate.query("id.type"), "name" | "name_escaped");
     let found = all(gate)
         .await?
@@ -78,7 +78,7 @@ fn is_at(cluster: &Value, server: &str) -> bool {
     json::text(cluster, &["server"]).trim_end_matches('/') == server.trim_end_matches('/')
 }
 
-fn shown(cluster: &Value) -> Value {
+fn to_argo_cluster(cluster: &Value) -> Value {
     let name = gate::name(cluster);
     let server = json::at(cluster, &["spec", "servers", "0"]).or_else(|| cluster.pointer("/spec/servers/0"));
     let server = server.and_then(Value::as_str).map_or_else(|| own_server(name), str::to_owned);
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn the_server_version_comes_from_the_agent() {
         let cluster = json!({"metadata": {"name": "east"}, "status": {"facts": {"kubernetesVersion": "v1.34.1"}}});
-        let shown = shown(&cluster);
+        let shown = to_argo_cluster(&cluster);
         assert_eq!((&shown["serverVersion"], &shown["info"]["serverVersion"]), (&json!("v1.34.1"), &json!("v1.34.1")));
     }
 }

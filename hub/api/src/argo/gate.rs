@@ -35,7 +35,7 @@ const RECORDED_WARNINGS_MAX: usize = 1_000;
 const JSON: &str = "application/json";
 
 /// A request to the Argo CD gateway, without its body. Its methods call the hub's Kubernetes API as the same user.
-pub(super) struct Gate<'a> {
+pub(super) struct ArgoRequest<'a> {
     pub(super) api: &'a ApiServer,
     pub(super) method: Method,
     pub(super) headers: HeaderMap,
@@ -48,7 +48,7 @@ pub(super) struct Gate<'a> {
     warnings: Mutex<Vec<String>>,
 }
 
-impl<'a> Gate<'a> {
+impl<'a> ArgoRequest<'a> {
     pub(super) fn new(api: &'a ApiServer, parts: Parts) -> Result<Self, ArgoError> {
         let query = Pairs::<Vec<(String, String)>>::try_from_uri(&parts.uri)
             .map_err(|error| ArgoError::invalid(format!("failed to parse the query string: {error}")))?;
@@ -149,7 +149,7 @@ impl<'a> Gate<'a> {
             parts.extensions = self.extensions.clone();
             parts.extensions.insert(self.identity().await?.clone());
             parts.extensions.insert(ForArgo);
-            let (answer, _) = self.api.answer(parts, body).await;
+            let (answer, _) = self.api.handle(parts, body).await;
             let answer = answer.unwrap_or_else(|error: ApiError| error.response());
             let warnings = answer.extensions().get::<response::Warnings>().map(|warnings| warnings.0.clone());
             warnings.into_iter().flatten().for_each(|warning| self.warn(warning));

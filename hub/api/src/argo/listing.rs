@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use windlass_protocol::{json, resource::Kind};
 
 use super::{
-    Answered, Code,
+    ArgoResult, Code,
     applications::{Filter, labels},
     error::ArgoError,
     fields::Fields,
-    gate::{self, Gate, collection},
+    gate::{self, ArgoRequest, collection},
 };
 
 /// The JSON text that precedes the items of a Kubernetes list.
@@ -21,7 +21,7 @@ const ITEMS: &[u8] = b"\"items\":[";
 /// The maximum number of bytes buffered while parsing one list item. It is well above the size of the largest object.
 const ITEM_BYTES_MAX: usize = 8 << 20;
 /// The approximate size of one chunk of the response.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The progress of reading and filtering a streamed Application list.
 struct Listing {
@@ -33,7 +33,7 @@ struct Listing {
 }
 
 /// Lists Applications. Handles `GET /api/v1/applications`.
-pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
+pub(super) async fn applications(gate: &ArgoRequest<'_>) -> ArgoResult {
     let path = format!("{}{}", collection(Kind::Application, gate.query("appNamespace")), labels(gate, '?'));
     let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
     let (body, fields) = (response.into_body().into_data_stream(), Fields::parse(gate.query("fields"), &[]));
@@ -49,7 +49,7 @@ pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
     let first = Bytes::from(format!("{{{metadata}\"items\":["));
     let rest = unfold(Some(listing), async |listing| {
         let mut listing = listing?;
-        match listing.piece().await {
+        match listing.next_chunk().await {
             Ok((piece, true)) => Some((Ok(piece), None)),
             Ok((piece, false)) => Some((Ok(piece), Some(listing))),
             // The status code has already been sent, so aborting the transfer is the only way to report the error.
@@ -77,14 +77,14 @@ impl Listing {
     }
 
     /// Returns the next chunk of the response, and whether it is the last one.
-    async fn piece(&mut self) -> Result<(Bytes, bool), String> {
+    async fn next_chunk(&mut self) -> Result<(Bytes, bool), String> {
         let mut text = String::new();
-        while text.len() < PIECE_BYTES {
+        while text.len() < CHUNK_BYTES {
             let Some(object) = self.next().await? else {
                 text.push_str("]}");
                 return Ok((text.into(), true));
             };
-            if !self.filter.takes(&object) {
+            if !self.filter.matches(&object) {
                 continue;
             }
             let mut one = self.fields.apply(json!({"items": [object]}));

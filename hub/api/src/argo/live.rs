@@ -15,9 +15,9 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answered, applications,
+    ArgoResult, applications,
     error::ArgoError,
-    gate::{self, Gate, object},
+    gate::{self, ArgoRequest, object},
     revisions, stream, unimplemented,
 };
 
@@ -39,7 +39,7 @@ const LOGS: &[&str] = &[
 ];
 
 /// Dispatches the requests under `/api/v1/applications/NAME/` that do not modify the Application itself.
-pub(super) async fn answer(gate: &Gate<'_>, name: &str, path: &[&str], body: Body) -> Answered {
+pub(super) async fn dispatch(gate: &ArgoRequest<'_>, name: &str, path: &[&str], body: Body) -> ArgoResult {
     match (gate.method.as_str(), path) {
         ("GET", ["resource-tree"]) => resource_tree(gate, name).await.map(|tree| gate::json(&tree)),
         ("GET", ["managed-resources"]) => managed_resources(gate, name).await,
@@ -80,13 +80,13 @@ pub(super) async fn answer(gate: &Gate<'_>, name: &str, path: &[&str], body: Bod
 }
 
 /// Sends a GET request to a subresource of an Application.
-async fn part(gate: &Gate<'_>, name: &str, part: &str, query: &str) -> Result<Value, ArgoError> {
+async fn part(gate: &ArgoRequest<'_>, name: &str, part: &str, query: &str) -> Result<Value, ArgoError> {
     gate.get(&format!("{}/{part}{query}", object(Kind::Application, gate.namespace(), name))).await
 }
 
 /// Returns a query string with the request's parameters that are listed in `names`, followed by `more`. Empty values
 /// are omitted.
-fn forward(gate: &Gate<'_>, names: &[&str], more: &[(&str, &str)]) -> String {
+fn forward(gate: &ArgoRequest<'_>, names: &[&str], more: &[(&str, &str)]) -> String {
     let given = names.iter().map(|name| (*name, gate.query(name))).chain(more.iter().copied());
     let pairs: Vec<String> = given
         .filter(|(_, value)| !value.is_empty())
@@ -97,7 +97,7 @@ fn forward(gate: &Gate<'_>, names: &[&str], more: &[(&str, &str)]) -> String {
 
 /// Returns an Application's resource tree, filtered by the parameters `group`, `kind`, `namespace`, `name` and
 /// `version`.
-pub(super) async fn resource_tree(gate: &Gate<'_>, name: &str) -> Result<Value, ArgoError> {
+pub(super) async fn resource_tree(gate: &ArgoRequest<'_>, name: &str) -> Result<Value, ArgoError> {
     let mut tree = part(gate, name, "resourcetree", "").await?;
     let wanted: Vec<(&str, &str)> = ["group", "kind", "namespace", "name", "version"]
         .into_iter()
@@ -110,17 +110,19 @@ pub(super) async fn resource_tree(gate: &Gate<'_>, name: &str) -> Result<Value, 
     Ok(tree)
 }
 
-async fn managed_resources(gate: &Gate<'_>, name: &str) -> Answered {
+async fn managed_resources(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let query = forward(gate, &["group", "kind", "namespace", "name"], &[]);
     part(gate, name, "managedresources", &query).await.map(|resources| gate::json(&resources))
 }
 
-async fn manifests(gate: &Gate<'_>, name: &str) -> Answered {
+async fn manifests(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let application = applications::fetch(gate, name).await?;
     let known = ApplicationStatus::of(&application).sync().revision();
     let requested = json!({"revisions": gate.all("revisions"), "sourcePositions": gate.all("sourcePositions")});
-    let revisions =
-        sources::join_asked(&super::operations::by_position(&requested, sources::of_application(&application).len())?);
+    let revisions = sources::join_requested(&super::operations::by_position(
+        &requested,
+        sources::of_application(&application).len(),
+    )?);
     let mut list = part(gate, name, "manifests", &forward(gate, &["revision"], &[("revision", &revisions)])).await?;
     let texts: Vec<String> = gate::items(&mut list).iter().map(Value::to_string).collect();
     let destination = |field: &str| json::text(&application, &["spec", "destination", field]);
@@ -130,7 +132,7 @@ async fn manifests(gate: &Gate<'_>, name: &str) -> Answered {
     })))
 }
 
-async fn logs(gate: &Gate<'_>, name: &str, pod: &str) -> Answered {
+async fn logs(gate: &ArgoRequest<'_>, name: &str, pod: &str) -> ArgoResult {
     let since = match gate.query("sinceTime.seconds").parse::<u64>() {
         Ok(seconds) => windlass_protocol::time::Millis::from_secs(seconds).rfc3339(),
         Err(_) => gate.query("sinceTime").to_owned(),
@@ -157,7 +159,7 @@ async fn logs(gate: &Gate<'_>, name: &str, pod: &str) -> Answered {
 }
 
 /// Returns the live state of one resource as `{"manifest": "<json>"}`.
-async fn resource(gate: &Gate<'_>, name: &str) -> Answered {
+async fn resource(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let resource = gate.query("resourceName");
     let query = forward(gate, &["group", "kind", "namespace"], &[("name", resource)]);
     let mut list = part(gate, name, "managedresources", &query).await?;
@@ -172,7 +174,7 @@ async fn resource(gate: &Gate<'_>, name: &str) -> Answered {
 }
 
 /// Patches a live resource. The request body is the patch, usually encoded as a JSON string.
-async fn patch_resource(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
+async fn patch_resource(gate: &ArgoRequest<'_>, name: &str, body: Body) -> ArgoResult {
     let bytes: Bytes = gate.api.read_body(body).await?;
     let patch = match serde_json::from_slice::<Value>(&bytes) {
         Ok(Value::String(patch)) => patch,
@@ -190,13 +192,13 @@ async fn patch_resource(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
 }
 
 /// Returns the path of an Application's `managedresources` subresource.
-fn managed(gate: &Gate<'_>, name: &str) -> String {
+fn managed(gate: &ArgoRequest<'_>, name: &str) -> String {
     format!("{}/managedresources", object(Kind::Application, gate.namespace(), name))
 }
 
 /// Runs a resource action through Argo CD's older endpoint, where the query identifies the resource and the body is the
 /// action name as a JSON string.
-async fn run_old_action(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
+async fn run_old_action(gate: &ArgoRequest<'_>, name: &str, body: Body) -> ArgoResult {
     let bytes: Bytes = gate.api.read_body(body).await?;
     let body: Value = serde_json::from_slice(&bytes)
         .map_err(|error| ArgoError::invalid(format!("the body of the request is not JSON: {error}")))?;
@@ -208,7 +210,7 @@ async fn run_old_action(gate: &Gate<'_>, name: &str, body: Body) -> Answered {
     run_action(gate, name, &input).await
 }
 
-async fn run_action(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
+async fn run_action(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
     let namespace = match json::text(input, &["appNamespace"]) {
         "" => gate.namespace(),
         namespace => namespace,
@@ -226,7 +228,7 @@ async fn run_action(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
 
 /// Returns the project's sync windows that apply to an Application, those that are active, and whether a manual sync is
 /// allowed now.
-async fn sync_windows(gate: &Gate<'_>, name: &str) -> Answered {
+async fn sync_windows(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let application = applications::fetch(gate, name).await?;
     let project = windlass_protocol::application::project(&application);
     // A caller who may read an Application may see its sync windows, even without read access to the project.

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use windlass_protocol::{
-    application::{gives_way, is_operating},
+    application::{can_replace_operation, is_operating},
     application_status::{ApplicationStatus, ApplicationStatusMut},
     json,
     resource::{HISTORY_ID_INFO, Kind},
@@ -12,9 +12,9 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answered, applications,
+    ArgoResult, applications,
     error::ArgoError,
-    gate::{self, Gate, object},
+    gate::{self, ArgoRequest, object},
 };
 
 /// The minimum length of an abbreviated commit SHA, as in Git.
@@ -24,7 +24,7 @@ const REVISION_MIN: usize = 7;
 const ATTEMPTS_MAX: usize = 100;
 
 /// Starts a sync of an Application. Handles `POST {name}/sync`.
-pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, input: &Value) -> Answered {
+pub(super) async fn sync(gate: &ArgoRequest<'_>, account: &str, name: &str, input: &Value) -> ArgoResult {
     let has = |field: &str| input.get(field).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
     if has("manifests") {
         return Err(ArgoError::precondition(
@@ -34,7 +34,7 @@ pub(super) async fn sync(gate: &Gate<'_>, account: &str, name: &str, input: &Val
     operate(gate, account, name, input, |application| {
         let (revision, own) = (json::text(input, &["revision"]), sources::of_application(application));
         let revisions = by_position(input, own.len())?;
-        let requested = sources::asked(own.len().max(1), revision, &revisions)
+        let requested = sources::requested_revisions(own.len().max(1), revision, &revisions)
             .map_err(|error| ArgoError::invalid(error.to_string()))?;
         let dry = input.get("dryRun") == Some(&json!(true));
         for (revision, source) in requested.into_iter().zip(own) {
@@ -94,7 +94,7 @@ pub(super) fn by_position(input: &Value, sources: usize) -> Result<Vec<String>, 
 }
 
 /// Starts a rollback to an entry of an Application's history. Handles `POST {name}/rollback`.
-pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, input: &Value) -> Answered {
+pub(super) async fn rollback(gate: &ArgoRequest<'_>, account: &str, name: &str, input: &Value) -> ArgoResult {
     // grpc-gateway writes 64-bit integers as strings, and accepts both strings and numbers.
     let id = match input.get("id") {
         Some(Value::String(text)) => text.parse().ok(),
@@ -144,12 +144,12 @@ pub(super) async fn rollback(gate: &Gate<'_>, account: &str, name: &str, input: 
 /// Sets an Application's `operation`, and retries on conflicts. Fails if an operation that cannot be replaced is in
 /// progress.
 async fn operate(
-    gate: &Gate<'_>,
+    gate: &ArgoRequest<'_>,
     account: &str,
     name: &str,
     input: &Value,
     sync: impl Fn(&Value) -> Result<Value, ArgoError>,
-) -> Answered {
+) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
     let mut attempt = 1;
     loop {
@@ -158,7 +158,8 @@ async fn operate(
             return Err(ArgoError::precondition("application is deleting"));
         }
         let sync = sync(&application)?;
-        if is_operating(&application) && !gives_way(&application, sync.get("dryRun") == Some(&json!(true))) {
+        if is_operating(&application) && !can_replace_operation(&application, sync.get("dryRun") == Some(&json!(true)))
+        {
             return Err(ArgoError::precondition("another operation is already in progress"));
         }
         let mut operation = json!({"sync": sync, "initiatedBy": {"username": account}});
@@ -179,7 +180,7 @@ async fn operate(
 }
 
 /// Terminates an Application's operation. Handles `DELETE {name}/operation`.
-pub(super) async fn terminate(gate: &Gate<'_>, name: &str) -> Answered {
+pub(super) async fn terminate(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
     let mut attempt = 1;
     loop {

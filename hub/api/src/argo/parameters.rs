@@ -12,20 +12,20 @@ use windlass_protocol::json;
 
 use super::{
     error::ArgoError,
-    gate::Gate,
+    gate::ArgoRequest,
     routes::{self, LIMITING, Parameter, Route, Shape},
 };
 
 /// The result of [`check`] for an accepted request.
 #[derive(Debug, Default, PartialEq)]
-struct Checked {
+struct CheckedParameters {
     /// The normalized query: booleans are `true` or `false`, and the namespace and project from the body are included.
     query: Vec<(String, String)>,
     warnings: Vec<String>,
 }
 
 /// Checks a request, records its warnings and its normalized query in `gate`, and returns the body for the handler.
-pub(super) async fn admit(gate: &mut Gate<'_>, path: &[&str], body: Body) -> Result<Body, ArgoError> {
+pub(super) async fn admit(gate: &mut ArgoRequest<'_>, path: &[&str], body: Body) -> Result<Body, ArgoError> {
     let route = routes::find(gate.method.as_str(), path);
     let is_write = route.is_some() && gate.method != Method::GET;
     let (mut body, mut value) = (body, Value::Null);
@@ -47,7 +47,7 @@ fn check(
     is_write: bool,
     query: Vec<(String, String)>,
     body: &mut Value,
-) -> Result<Checked, ArgoError> {
+) -> Result<CheckedParameters, ArgoError> {
     let in_query = route.map(|route| route.query.concat()).unwrap_or_default();
     let in_body = route.and_then(|route| route.body).map(|groups| groups.concat());
     let limiting = in_query.iter().chain(in_body.iter().flatten()).chain(LIMITING);
@@ -74,7 +74,7 @@ fn check(
             merge_scope(&mut normalized, name, json::text(body, &[name]))?;
         }
     }
-    Ok(Checked { query: normalized, warnings: checker.warnings })
+    Ok(CheckedParameters { query: normalized, warnings: checker.warnings })
 }
 
 /// Copies a value from the body into the query, so that handlers find an Application's namespace and project in one
@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    fn checked(pattern: &str, query: &[(&str, &str)], body: &mut Value) -> Result<Checked, ArgoError> {
+    fn checked(pattern: &str, query: &[(&str, &str)], body: &mut Value) -> Result<CheckedParameters, ArgoError> {
         let (method, path) = pattern.split_once(' ').unwrap();
         let route = routes::find(method, &path.split('/').collect::<Vec<_>>());
         let query = query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -235,7 +235,10 @@ mod tests {
         let mut body = json!({"DryRun": true, "appnamespace": "team", "resources": [{"Kind": "Service"}], "extra": ""});
         let sync = checked("POST applications/*/sync", &[], &mut body).unwrap();
         assert_eq!(body, json!({"dryRun": true, "appNamespace": "team", "resources": [{"kind": "Service"}]}));
-        assert_eq!(sync, Checked { query: vec![("appNamespace".to_owned(), "team".to_owned())], warnings: Vec::new() });
+        assert_eq!(
+            sync,
+            CheckedParameters { query: vec![("appNamespace".to_owned(), "team".to_owned())], warnings: Vec::new() }
+        );
         let delete = checked("DELETE applications/*/resource", &[("orphan", "T")], &mut Value::Null).unwrap();
         assert_eq!(delete.query, [("orphan".to_owned(), "true".to_owned())]);
     }

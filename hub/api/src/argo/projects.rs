@@ -10,14 +10,14 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answered, clusters,
+    ArgoResult, clusters,
     error::ArgoError,
-    gate::{self, Gate, collection, object},
+    gate::{self, ArgoRequest, collection, object},
     repositories,
 };
 
 /// Dispatches requests under `/api/v1/projects`.
-pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     let address = |name: &str| object(Kind::AppProject, CONTROL_NAMESPACE, name);
     match (gate.method.as_str(), path) {
         ("GET", []) => list(gate).await,
@@ -47,7 +47,7 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
     }
 }
 
-async fn list(gate: &Gate<'_>) -> Answered {
+async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut list = gate.get(&collection(Kind::AppProject, CONTROL_NAMESPACE)).await?;
     let name = gate.query("name");
     let items: Vec<Value> =
@@ -57,7 +57,7 @@ async fn list(gate: &Gate<'_>) -> Answered {
 }
 
 /// Creates a project, or updates it if `upsert` is set. The body is `{"project": {...}, "upsert": true}`.
-async fn create(gate: &Gate<'_>, input: &Value) -> Answered {
+async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     let project = payload(input)?;
     match gate.post(&collection(Kind::AppProject, CONTROL_NAMESPACE), project).await {
         Err(error) if error.reason == "AlreadyExists" => {
@@ -77,7 +77,7 @@ async fn create(gate: &Gate<'_>, input: &Value) -> Answered {
     }
 }
 
-async fn update(gate: &Gate<'_>, name: &str, input: &Value) -> Answered {
+async fn update(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
     let project = payload(input)?;
     let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
     let named = json::text(project, &["metadata", "resourceVersion"]);
@@ -98,15 +98,15 @@ fn payload(input: &Value) -> Result<&Value, ArgoError> {
     project.ok_or_else(|| ArgoError::invalid("missing payload 'project' in request"))
 }
 
-async fn replace_spec(gate: &Gate<'_>, path: &str, project: &Value) -> Answered {
+async fn replace_spec(gate: &ArgoRequest<'_>, path: &str, project: &Value) -> ArgoResult {
     let updated = gate.change(path, |existing| {
-        super::applications::take_over(existing, project, true);
+        super::applications::copy_spec_and_metadata(existing, project, true);
         Ok(())
     });
     Ok(gate::json(&updated.await?))
 }
 
-async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
+async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     if name == "default" {
         return Err(ArgoError::invalid("name 'default' is reserved and cannot be deleted"));
     }
@@ -123,7 +123,7 @@ async fn delete(gate: &Gate<'_>, name: &str) -> Answered {
 }
 
 /// Returns a project together with its project-scoped clusters and repositories.
-async fn detailed(gate: &Gate<'_>, name: &str) -> Answered {
+async fn detailed(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
     let own = |one: &Value| json::text(one, &["project"]) == name;
     let clusters: Vec<Value> = clusters::all(gate).await?.into_iter().filter(own).collect();
@@ -133,7 +133,7 @@ async fn detailed(gate: &Gate<'_>, name: &str) -> Answered {
     })))
 }
 
-async fn events(gate: &Gate<'_>, name: &str) -> Answered {
+async fn events(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
     let uid = json::text(&project, &["metadata", "uid"]);
     let mut list = gate.get(&collection(Kind::Event, CONTROL_NAMESPACE)).await?;

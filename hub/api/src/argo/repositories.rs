@@ -7,21 +7,21 @@ use serde_json::{Value, json};
 use windlass_protocol::{json, percent};
 
 use super::{
-    Answered,
-    applications::same_url,
+    ArgoResult,
+    applications::normalize_repo_url,
     error::{ArgoError, Code},
-    gate::{self, Gate},
-    secrets::{self, Stored},
+    gate::{self, ArgoRequest},
+    secrets::{self, StoredRepository},
     unimplemented,
 };
 
 /// Dispatches requests under `/api/v1/repositories`.
-pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     match (gate.method.as_str(), path) {
         ("GET", []) => {
-            let (url, project) = (same_url(gate.query("repo")), gate.query("appProject"));
+            let (url, project) = (normalize_repo_url(gate.query("repo")), gate.query("appProject"));
             let fits = |one: &Value| {
-                (url.is_empty() || same_url(json::text(one, &["repo"])) == url)
+                (url.is_empty() || normalize_repo_url(json::text(one, &["repo"])) == url)
                     && (project.is_empty() || json::text(one, &["project"]) == project)
             };
             let items: Vec<Value> = all(gate, "repository").await?.into_iter().filter(fits).collect();
@@ -41,7 +41,7 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
 }
 
 /// Dispatches requests under `/api/v1/repocreds`.
-pub(super) async fn credentials(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+pub(super) async fn credentials(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     match (gate.method.as_str(), path) {
         ("GET", []) => {
             let url = gate.query("url");
@@ -57,12 +57,17 @@ pub(super) async fn credentials(gate: &Gate<'_>, path: &[&str], body: Body) -> A
 }
 
 /// Returns all repositories or all credential templates, depending on `kind`, without their secret fields.
-pub(super) async fn all(gate: &Gate<'_>, kind: &'static str) -> Result<Vec<Value>, ArgoError> {
+pub(super) async fn all(gate: &ArgoRequest<'_>, kind: &'static str) -> Result<Vec<Value>, ArgoError> {
     Ok(secrets::list(gate, kind).await?.into_iter().map(|stored| stored.shown).collect())
 }
 
 /// Returns the entry for a URL and a project. The query parameter `appProject` takes precedence over the project of the body.
-async fn find(gate: &Gate<'_>, kind: &'static str, url: &str, project: Option<&str>) -> Result<Stored, ArgoError> {
+async fn find(
+    gate: &ArgoRequest<'_>,
+    kind: &'static str,
+    url: &str,
+    project: Option<&str>,
+) -> Result<StoredRepository, ArgoError> {
     let project = Some(gate.query("appProject")).filter(|project| !project.is_empty()).or(project);
     select(gate, kind, url, project).await?.ok_or_else(|| {
         let what = if kind == "repository" { "repo" } else { "repository credentials" };
@@ -73,15 +78,16 @@ async fn find(gate: &Gate<'_>, kind: &'static str, url: &str, project: Option<&s
 /// Returns the entry that matches a URL and a project. If no project is given, an entry without a project is preferred.
 /// For a write, several matches are an error.
 async fn select(
-    gate: &Gate<'_>,
+    gate: &ArgoRequest<'_>,
     kind: &'static str,
     url: &str,
     project: Option<&str>,
-) -> Result<Option<Stored>, ArgoError> {
-    let is_of = |stored: &Stored, project: &str| json::text(&stored.shown, &["project"]) == project;
+) -> Result<Option<StoredRepository>, ArgoError> {
+    let is_of = |stored: &StoredRepository, project: &str| json::text(&stored.shown, &["project"]) == project;
     let mut found = secrets::list(gate, kind).await?;
     found.retain(|stored| {
-        same_url(&stored.url) == same_url(url) && project.is_none_or(|project| is_of(stored, project))
+        normalize_repo_url(&stored.url) == normalize_repo_url(url)
+            && project.is_none_or(|project| is_of(stored, project))
     });
     if found.iter().any(|stored| is_of(stored, "")) {
         found.retain(|stored| is_of(stored, ""));
@@ -101,7 +107,7 @@ async fn select(
     Ok(found.into_iter().next())
 }
 
-async fn create(gate: &Gate<'_>, kind: &'static str, field: &str, wanted: &Value) -> Answered {
+async fn create(gate: &ArgoRequest<'_>, kind: &'static str, field: &str, wanted: &Value) -> ArgoResult {
     let url = json::text(wanted, &[field]);
     if url.is_empty() {
         return Err(ArgoError::invalid(format!("{field}: required")));
@@ -123,19 +129,19 @@ async fn create(gate: &Gate<'_>, kind: &'static str, field: &str, wanted: &Value
     secrets::create(gate, kind, url, wanted).await.map(|shown| gate::json(&shown))
 }
 
-async fn update(gate: &Gate<'_>, kind: &'static str, url: &str, wanted: &Value) -> Answered {
+async fn update(gate: &ArgoRequest<'_>, kind: &'static str, url: &str, wanted: &Value) -> ArgoResult {
     let known = find(gate, kind, url, wanted.get("project").and_then(Value::as_str)).await?;
     secrets::update(gate, kind, &known, wanted).await.map(|shown| gate::json(&shown))
 }
 
-async fn delete(gate: &Gate<'_>, kind: &'static str, url: &str) -> Answered {
+async fn delete(gate: &ArgoRequest<'_>, kind: &'static str, url: &str) -> ArgoResult {
     let known = find(gate, kind, url, None).await?;
     secrets::delete(gate, &known).await?;
     Ok(gate::json(&json!({})))
 }
 
 /// Tests the connection to a repository, with the credentials in the query or else with the stored ones.
-async fn validate(gate: &Gate<'_>, url: &str, body: Body) -> Answered {
+async fn validate(gate: &ArgoRequest<'_>, url: &str, body: Body) -> ArgoResult {
     // Argo CD's clients also send the URL as a JSON string in the body. It is read and ignored.
     gate.api.read_body(body).await?;
     let mut spec = json!({"url": url, "project": gate.query("project")});

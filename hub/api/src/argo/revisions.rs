@@ -13,9 +13,9 @@ use windlass_protocol::{
 use windlass_source::Authorship;
 
 use super::{
-    Answered, applications,
+    ArgoResult, applications,
     error::{ArgoError, Code},
-    gate::{self, Gate},
+    gate::{self, ArgoRequest},
 };
 use crate::server::response;
 
@@ -24,12 +24,12 @@ const READ_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Handles `GET /api/v1/applications/NAME/revisions/REVISION/metadata`. For a Helm chart, only the deployment time is
 /// returned. The same applies to a commit that cannot be read, with a warning.
-pub(super) async fn metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Answered {
+pub(super) async fn metadata(gate: &ArgoRequest<'_>, name: &str, revision: &str) -> ArgoResult {
     let found = applications::fetch(gate, name).await?;
     let status = ApplicationStatus::of(&found);
     let entries = status.history().iter().rev().chain(status.sync().as_json());
     let (entry, place) =
-        entries.filter_map(|entry| Some((entry, place_of(revision, entry)?))).next().ok_or_else(|| {
+        entries.filter_map(|entry| Some((entry, source_index(revision, entry)?))).next().ok_or_else(|| {
             ArgoError::new(
                 Code::NotFound,
                 format!("revision {revision} is not in the history or the sync status of Application {name}"),
@@ -48,7 +48,7 @@ pub(super) async fn metadata(gate: &Gate<'_>, name: &str, revision: &str) -> Ans
 }
 
 /// Returns the index of the source that is at `revision` in a history entry or a sync status.
-fn place_of(revision: &str, entry: &Value) -> Option<usize> {
+fn source_index(revision: &str, entry: &Value) -> Option<usize> {
     let joined = json::text(entry, &["revision"]);
     let mut listed = entry.get("revisions").and_then(Value::as_array).into_iter().flatten();
     let among_joined = || sources::split(joined).iter().position(|one| *one == revision);
@@ -56,7 +56,7 @@ fn place_of(revision: &str, entry: &Value) -> Option<usize> {
 }
 
 async fn authorship(
-    gate: &Gate<'_>,
+    gate: &ArgoRequest<'_>,
     project: &str,
     source: &Value,
     revision: &str,

@@ -10,7 +10,7 @@ use windlass_protocol::{
 
 use super::{
     error::ArgoError,
-    gate::{self, Gate, collection, object},
+    gate::{self, ArgoRequest, collection, object},
 };
 
 /// The non-secret string fields, which are stored under the same name in the Secret.
@@ -40,21 +40,26 @@ const NUMBERS: &[(&str, &str)] =
     &[("githubAppID", "githubAppID"), ("githubAppInstallationID", "githubAppInstallationID")];
 
 /// A stored repository or credential template.
-pub(super) struct Stored {
+pub(super) struct StoredRepository {
     pub(super) name: String,
     pub(super) url: String,
     /// The entry in Argo CD's format, without its secret fields.
     pub(super) shown: Value,
 }
 
-pub(super) async fn list(gate: &Gate<'_>, kind: &'static str) -> Result<Vec<Stored>, ArgoError> {
+pub(super) async fn list(gate: &ArgoRequest<'_>, kind: &'static str) -> Result<Vec<StoredRepository>, ArgoError> {
     let selector = percent::encode(&format!("{SECRET_TYPE_LABEL}={kind}"));
     let path = format!("{}?labelSelector={selector}", collection(Kind::Secret, CONTROL_NAMESPACE));
     let mut list = gate.get(&path).await?;
     Ok(gate::items(&mut list).iter().map(|secret| stored(kind, secret)).collect())
 }
 
-pub(super) async fn create(gate: &Gate<'_>, kind: &'static str, url: &str, wanted: &Value) -> Result<Value, ArgoError> {
+pub(super) async fn create(
+    gate: &ArgoRequest<'_>,
+    kind: &'static str,
+    url: &str,
+    wanted: &Value,
+) -> Result<Value, ArgoError> {
     let mut data = content(wanted);
     data.insert("url".to_owned(), json!(url));
     let secret = json!({
@@ -70,9 +75,9 @@ pub(super) async fn create(gate: &Gate<'_>, kind: &'static str, url: &str, wante
 
 /// Updates the Secret of a repository or credential template. Fields that are missing from `wanted` keep their values.
 pub(super) async fn update(
-    gate: &Gate<'_>,
+    gate: &ArgoRequest<'_>,
     kind: &'static str,
-    known: &Stored,
+    known: &StoredRepository,
     wanted: &Value,
 ) -> Result<Value, ArgoError> {
     let content = content(wanted);
@@ -82,12 +87,12 @@ pub(super) async fn update(
     Ok(stored(kind, &updated).shown)
 }
 
-pub(super) async fn delete(gate: &Gate<'_>, known: &Stored) -> Result<(), ArgoError> {
+pub(super) async fn delete(gate: &ArgoRequest<'_>, known: &StoredRepository) -> Result<(), ArgoError> {
     gate.delete(&object(Kind::Secret, CONTROL_NAMESPACE, &known.name), &json!({})).await.map(drop)
 }
 
 /// Returns whether `wanted` has the same non-secret strings and booleans as the stored entry, and sets no secret field.
-pub(super) fn is_same(known: &Stored, wanted: &Value) -> bool {
+pub(super) fn is_same(known: &StoredRepository, wanted: &Value) -> bool {
     let fields = PLAIN.iter().copied().chain(FLAGS.iter().map(|(field, _)| *field));
     let empty = |value: &Value| matches!(value, Value::Null | Value::Bool(false)) || value == "" || value == "git";
     let mut same = fields.map(|field| {
@@ -130,7 +135,7 @@ fn content(wanted: &Value) -> Map<String, Value> {
     data
 }
 
-fn stored(kind: &str, secret: &Value) -> Stored {
+fn stored(kind: &str, secret: &Value) -> StoredRepository {
     let text = |key: &str| {
         let decoded = STANDARD.decode(json::text(secret, &["data", key])).unwrap_or_default();
         String::from_utf8(decoded).unwrap_or_default().trim().to_owned()
@@ -161,5 +166,5 @@ fn stored(kind: &str, secret: &Value) -> Stored {
         let unknown = json!({"status": "Unknown", "message": "", "attemptedAt": null});
         json::set(&mut shown, &["connectionState"], unknown);
     }
-    Stored { name: gate::name(secret).to_owned(), url, shown }
+    StoredRepository { name: gate::name(secret).to_owned(), url, shown }
 }

@@ -11,20 +11,20 @@ use windlass_protocol::{
 };
 
 use super::{
-    Answered,
+    ArgoResult,
     error::{ArgoError, Code},
-    gate::{self, Gate, object},
+    gate::{self, ArgoRequest, object},
 };
 use crate::authentication::{NOT_REVOCABLE, require_same_site};
 
 const ACCOUNTS: &str = "/apis/windlass.io/v1alpha1/accounts";
 /// Argo CD's error message for a failed sign-in.
-const WRONG: &str = "Invalid username or password";
+const INVALID_CREDENTIALS: &str = "Invalid username or password";
 /// The attributes of the session cookie, as Argo CD sets them.
 const COOKIE_ATTRIBUTES: &str = "path=/; SameSite=lax; httpOnly; Secure";
 
 /// Signs in with a user name and password and returns a token. Handles `POST /api/v1/session`.
-pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
+pub(super) async fn create(gate: &ArgoRequest<'_>, body: Body) -> ArgoResult {
     require_same_site(&gate.headers)?;
     let input = gate.body(body).await?;
     let (user, password) = (json::text(&input, &["username"]), json::text(&input, &["password"]));
@@ -33,7 +33,7 @@ pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
     }
     let token = Box::pin(gate.api.lasting_token(user, password, gate.address())).await;
     let token = token.map_err(ArgoError::from).map_err(|error| match error.code {
-        Code::Unauthenticated => ArgoError::new(Code::Unauthenticated, WRONG),
+        Code::Unauthenticated => ArgoError::new(Code::Unauthenticated, INVALID_CREDENTIALS),
         _ => error,
     })?;
     let mut response = gate::json(&json!({"token": token}));
@@ -44,7 +44,7 @@ pub(super) async fn create(gate: &Gate<'_>, body: Body) -> Answered {
 }
 
 /// Signs out and clears the cookie. Handles `DELETE /api/v1/session`.
-pub(super) async fn delete(gate: &Gate<'_>) -> Answered {
+pub(super) async fn delete(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut response = match gate.api.sign_out(&gate.credentials(), gate.address()).await {
         Ok(_) => gate::json(&json!({"token": ""})),
         // The token stays valid, but the browser should still forget it.
@@ -59,7 +59,7 @@ pub(super) async fn delete(gate: &Gate<'_>) -> Answered {
 }
 
 /// Returns whether the caller is signed in, and as which user. Handles `GET /api/v1/session/userinfo`.
-pub(super) async fn user_info(gate: &Gate<'_>) -> Response<Body> {
+pub(super) async fn user_info(gate: &ArgoRequest<'_>) -> Response<Body> {
     let account = if gate.has_token() { gate.identity().await } else { Err(ArgoError::no_such_path()) };
     match account {
         Ok(who) => {
@@ -87,7 +87,7 @@ pub(super) fn version() -> Response<Body> {
 
 /// Handles `GET /api/v1/settings`. As in Argo CD, an unauthenticated caller gets only the settings that a login page
 /// needs.
-pub(super) async fn settings(gate: &Gate<'_>) -> Answered {
+pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut settings = json!({
         "url": "", "userLoginsDisabled": false, "execEnabled": false, "passwordPattern": "",
         "googleAnalytics": {"anonymizeUsers": true}, "help": {}, "plugins": null, "uiCssURL": "",
@@ -139,7 +139,7 @@ pub(super) async fn settings(gate: &Gate<'_>) -> Answered {
 }
 
 /// Dispatches requests under `/api/v1/account`.
-pub(super) async fn accounts(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+pub(super) async fn accounts(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     let who = gate.identity().await?;
     let own = Some(who.subject.as_str()).filter(|_| who.origin == Origin::Account);
     let at = |name: &str, rest: &str| format!("{ACCOUNTS}/{}{rest}", percent::encode(name));
@@ -172,7 +172,13 @@ pub(super) async fn accounts(gate: &Gate<'_>, path: &[&str], body: Body) -> Answ
 }
 
 /// Creates or revokes a token of a project role. Handles `/api/v1/projects/PROJECT/roles/ROLE/token`.
-pub(super) async fn role_tokens(gate: &Gate<'_>, project: &str, role: &str, path: &[&str], body: Body) -> Answered {
+pub(super) async fn role_tokens(
+    gate: &ArgoRequest<'_>,
+    project: &str,
+    role: &str,
+    path: &[&str],
+    body: Body,
+) -> ArgoResult {
     let project = object(Kind::AppProject, CONTROL_NAMESPACE, project);
     let tokens = format!("{project}/roles/{}/tokens", percent::encode(role));
     let answer = match (gate.method.as_str(), path) {

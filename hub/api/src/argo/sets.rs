@@ -11,14 +11,14 @@ use serde_json::{Value, json, value::RawValue};
 use windlass_protocol::{application_status::ApplicationStatus, json, resource::Kind};
 
 use super::{
-    Answered,
-    applications::{labels, take_over},
+    ArgoResult,
+    applications::{copy_spec_and_metadata, labels},
     error::{ArgoError, Code},
-    gate::{self, Gate, collection, object, or_control},
+    gate::{self, ArgoRequest, collection, object, or_control},
 };
 
 /// Dispatches requests under `/api/v1/applicationsets`.
-pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answered {
+pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     let namespace = or_control(gate.query("appsetNamespace"));
     match (gate.method.as_str(), path) {
         ("GET", []) => list(gate).await,
@@ -34,7 +34,7 @@ pub(super) async fn answer(gate: &Gate<'_>, path: &[&str], body: Body) -> Answer
     }
 }
 
-async fn list(gate: &Gate<'_>) -> Answered {
+async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let path = format!("{}{}", collection(Kind::ApplicationSet, gate.query("appsetNamespace")), labels(gate, '?'));
     let mut list = gate.get(&path).await?;
     let projects = gate.all("projects");
@@ -47,7 +47,7 @@ async fn list(gate: &Gate<'_>) -> Answered {
     Ok(gate::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
 }
 
-async fn create(gate: &Gate<'_>, set: &Value) -> Answered {
+async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
     let mut set = set.clone();
     let namespace = or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
     json::set(&mut set, &["metadata", "namespace"], json!(namespace));
@@ -64,11 +64,11 @@ async fn create(gate: &Gate<'_>, set: &Value) -> Answered {
                 return Err(ArgoError::invalid(message));
             }
             if !dry.is_empty() {
-                take_over(&mut existing, &set, true);
+                copy_spec_and_metadata(&mut existing, &set, true);
                 return gate.put(&format!("{path}{dry}"), &existing).await.map(|set| gate::json(&set));
             }
             let updated = gate.change(&path, |existing| {
-                take_over(existing, &set, true);
+                copy_spec_and_metadata(existing, &set, true);
                 Ok(())
             });
             Ok(gate::json(&updated.await?))
@@ -78,7 +78,7 @@ async fn create(gate: &Gate<'_>, set: &Value) -> Answered {
 }
 
 /// Returns the Applications that an ApplicationSet would generate. The body is `{"applicationSet": {...}}`.
-async fn generate(gate: &Gate<'_>, input: &Value) -> Answered {
+async fn generate(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     let mut set = input.get("applicationSet").cloned().unwrap_or_default();
     if !set.is_object() {
         return Err(ArgoError::invalid("applicationSet: required"));
@@ -107,7 +107,7 @@ struct RawList<'a> {
 }
 
 /// Returns an ApplicationSet's resource tree, which lists the Applications that it owns.
-async fn resource_tree(gate: &Gate<'_>, namespace: &str, name: &str) -> Answered {
+async fn resource_tree(gate: &ArgoRequest<'_>, namespace: &str, name: &str) -> ArgoResult {
     let set = gate.get(&object(Kind::ApplicationSet, namespace, name)).await?;
     let uid = json::text(&set, &["metadata", "uid"]);
     let mut list = gate.get(&collection(Kind::Application, namespace)).await?;

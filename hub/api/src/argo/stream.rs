@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use windlass_protocol::{json, percent, resource::Kind};
 
 use super::{
-    Answered,
+    ArgoResult,
     applications::{Filter, labels},
     error::ArgoError,
     fields::Fields,
-    gate::{Gate, collection},
+    gate::{ArgoRequest, collection},
 };
 use crate::subresources::tree::tree;
 
@@ -23,7 +23,7 @@ use crate::subresources::tree::tree;
 const LINE_BYTES_MAX: usize = 8 << 20;
 
 /// Streams changes to Applications. Handles `GET /api/v1/stream/applications`.
-pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
+pub(super) async fn applications(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut path =
         format!("{}?watch=1{}", collection(Kind::Application, gate.query("appNamespace")), labels(gate, '&'));
     if !gate.query("name").is_empty() {
@@ -41,7 +41,7 @@ pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
         match kind.as_str() {
             "ERROR" => Some(failed(&object)),
             "BOOKMARK" => None,
-            _ if !filter.takes(&object) => None,
+            _ if !filter.matches(&object) => None,
             _ => Some(json!({"result": {"type": kind, "application": fields.apply(object)}})),
         }
     }))
@@ -49,7 +49,7 @@ pub(super) async fn applications(gate: &Gate<'_>) -> Answered {
 
 /// Streams an Application's resource tree whenever the Application changes. Handles `GET
 /// /api/v1/stream/applications/NAME/resource-tree`.
-pub(super) async fn resource_tree(gate: &Gate<'_>, name: &str) -> Answered {
+pub(super) async fn resource_tree(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     // Read the tree once first, so that a failure is reported as an error instead of an empty stream.
     super::live::resource_tree(gate, name).await?;
     let path = collection(Kind::Application, gate.namespace());
@@ -79,7 +79,7 @@ fn failed(status: &Value) -> Value {
 /// Returns a streaming response that transforms each JSON line of `body` with `turn`. A line for which `turn` returns
 /// `None` is dropped.
 pub(super) fn respond(
-    gate: &Gate<'_>,
+    gate: &ArgoRequest<'_>,
     body: Body,
     turn: impl Fn(Value) -> Option<Value> + Send + 'static,
 ) -> Response<Body> {

@@ -9,8 +9,8 @@ use windlass_hub_core::{planner::cluster_secrets, settings};
 use windlass_protocol::resource::Kind;
 
 use super::{
-    Answered,
-    gate::{self, Gate},
+    ArgoResult,
+    gate::{self, ArgoRequest},
 };
 use crate::kubernetes::{object::View, read::off_thread};
 
@@ -21,7 +21,7 @@ const WARNINGS_MAX: usize = 200;
 const OBJECTS_MAX: usize = 5;
 
 /// Returns the warnings about stored settings as `{"items": [{"message", "objects", "count"}], "truncated"}`.
-pub(super) async fn list(gate: &Gate<'_>) -> Answered {
+pub(super) async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let (state, _) = gate.api.read_state(None).await?;
     let rights = gate.api.policies.rights(&state, gate.identity().await?);
     let view = gate.api.view(state, rights);
@@ -32,7 +32,7 @@ fn collect(view: &View) -> Value {
     let mut by_message: BTreeMap<String, (Vec<String>, usize)> = BTreeMap::new();
     let mut is_truncated = false;
     let objects = KINDS.into_iter().flat_map(|kind| view.state.objects(kind, None));
-    for (key, record) in objects.filter(|(key, record)| view.shows(key, record)) {
+    for (key, record) in objects.filter(|(key, record)| view.may_read(key, record)) {
         // A Secret that cannot be decrypted is reported wherever it is used.
         let Ok(object) = view.stored(key, record) else { continue };
         let link = cluster_secrets::secret_warning(&view.state, key, &object);

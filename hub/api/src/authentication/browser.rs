@@ -53,12 +53,12 @@ pub(super) fn set_ticket(response: &mut Response<Body>, vault: &Vault, ticket: &
 /// Returns the CSRF token of a session. It stays the same for the whole session, so that browser tabs do not invalidate
 /// each other's token.
 pub(super) fn csrf_token(vault: &Vault, ticket: &Ticket) -> Result<String, ApiError> {
-    Ok(vault.proof(CSRF, &ticket.session)?.to_string())
+    Ok(vault.mac(CSRF, &ticket.session)?.to_string())
 }
 
 pub(super) fn require_csrf_token(vault: &Vault, headers: &HeaderMap, ticket: &Ticket) -> Result<(), ApiError> {
     let given = headers.get(CSRF).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    if vault.is_proven(CSRF, &ticket.session, given) {
+    if vault.verify_mac(CSRF, &ticket.session, given) {
         return Ok(());
     }
     let message = "missing or invalid X-CSRF-Token header: a write that uses the session cookie must send the csrfToken \

@@ -17,9 +17,9 @@ use super::accounts::{
     vault::Author,
 };
 use crate::{
-    kubernetes::{query::Mode, read::off_thread},
+    kubernetes::{query::WriteMode, read::off_thread},
     server::{
-        entry::{ApiServer, Asked},
+        entry::{ApiRequest, ApiServer},
         error::ApiError,
         response,
     },
@@ -42,12 +42,12 @@ pub(crate) enum CredentialRoute {
     Password(String),
     /// The tokens at `…/accounts/NAME/tokens` or `…/appprojects/PROJECT/roles/ROLE/tokens`. The optional ID selects one
     /// token.
-    Tokens(Whose, Option<String>),
+    Tokens(TokenHolderPath, Option<String>),
 }
 
 /// The account or project role whose tokens a request path refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Whose {
+pub(crate) enum TokenHolderPath {
     Account(String),
     Role { project: String, role: String },
 }
@@ -95,7 +95,7 @@ impl CredentialRoute {
 impl ApiServer {
     pub(crate) async fn credentials(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         route: &CredentialRoute,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
@@ -155,7 +155,13 @@ impl ApiServer {
     }
 
     /// Sets an account's password. The body is `{"currentPassword", "newPassword"}`.
-    async fn set_password(&self, request: &Asked, state: &State, name: &str, input: &Value) -> Result<Value, ApiError> {
+    async fn set_password(
+        &self,
+        request: &ApiRequest,
+        state: &State,
+        name: &str,
+        input: &Value,
+    ) -> Result<Value, ApiError> {
         let settings = self.sign_in_settings(state)?;
         if !account(&settings, name)?.has_login {
             return Err(ApiError::bad_request(format!(
@@ -166,7 +172,7 @@ impl ApiServer {
         // The primary token may replace the current password. Other tokens may not, because they expire and a password
         // does not.
         if is_own(&request.identity, name) && settings.account_of(&blake3::hash(current.as_bytes())) != Some(name) {
-            self.prove_password(name, current, request.source.parse().ok()).await.map_err(|error| {
+            self.verify_password(name, current, request.source.parse().ok()).await.map_err(|error| {
                 match error.code {
                     StatusCode::UNAUTHORIZED => ApiError::bad_request("current password does not match"),
                     _ => error,
@@ -174,7 +180,7 @@ impl ApiServer {
             })?;
         }
         let (new, salt) = (json::text(input, &["newPassword"]).to_owned(), self.context.replica.random_bytes()?);
-        let turn = self.authenticator.guesses.turn().await?;
+        let turn = self.authenticator.guesses.acquire_hashing_permit().await?;
         let hash = off_thread(move || {
             let hash = PasswordHash::new(&new, settings.password_pattern.as_deref(), salt);
             drop(turn);
@@ -192,9 +198,9 @@ impl ApiServer {
     /// optional.
     async fn issue_token(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         state: &State,
-        whose: &Whose,
+        whose: &TokenHolderPath,
         input: &Value,
     ) -> Result<Value, ApiError> {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(state)?);
@@ -225,15 +231,21 @@ impl ApiServer {
                 "'{name}' already has the maximum of {TOKENS_MAX} tokens: delete one first"
             )));
         }
-        let expires_at = life(input)?.map(|seconds| now + seconds);
+        let expires_at = token_lifetime(input)?.map(|seconds| now + seconds);
         let token = all.issue(id.clone(), now, expires_at, vault.sealer.random()?);
-        all.keep(vault, author(request), state).await?;
+        all.save(vault, author(request), state).await?;
         Ok(json!({"token": token, "id": id, "issuedAt": now, "expiresAt": expires_at}))
     }
 
     /// Revokes a token. `id` is its ID or its issue time in Unix seconds, by which Argo CD identifies project role
     /// tokens.
-    async fn revoke_token(&self, request: &Asked, state: &State, whose: &Whose, id: &str) -> Result<Value, ApiError> {
+    async fn revoke_token(
+        &self,
+        request: &ApiRequest,
+        state: &State,
+        whose: &TokenHolderPath,
+        id: &str,
+    ) -> Result<Value, ApiError> {
         let (vault, settings) = (self.vault()?, self.sign_in_settings(state)?);
         let mut all = Tokens::of(vault, state, holder(state, &settings, whose)?);
         let mut named: Vec<_> = all.tokens.extract_if(.., |token| token.id == id).collect();
@@ -248,7 +260,7 @@ impl ApiServer {
                 return Err(ApiError::bad_request(message));
             }
             (0, Some(name)) => vault.edit(author(request), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,
-            (1, _) => all.keep(vault, author(request), state).await?,
+            (1, _) => all.save(vault, author(request), state).await?,
             _ => {
                 return Err(ApiError::bad_request(format!(
                     "several tokens were issued at the time {id}: specify the token by its id instead"
@@ -263,7 +275,7 @@ fn is_own(who: &Identity, account: &str) -> bool {
     who.origin == Origin::Account && who.subject == account
 }
 
-fn author(request: &Asked) -> Author<'_> {
+fn author(request: &ApiRequest) -> Author<'_> {
     Author { subject: &request.subject, source: &request.source }
 }
 
@@ -275,7 +287,7 @@ fn account<'a>(settings: &'a Settings, name: &str) -> Result<&'a Account, ApiErr
     settings.accounts.get(name).ok_or_else(|| absent(format!("account '{name}' does not exist")))
 }
 
-fn holder(state: &State, settings: &Settings, whose: &Whose) -> Result<Holder, ApiError> {
+fn holder(state: &State, settings: &Settings, whose: &TokenHolderPath) -> Result<Holder, ApiError> {
     match whose {
         Whose::Account(name) => account(settings, name).map(|_| Holder::Account(name.clone())),
         Whose::Role { project, role } => Holder::role(state, project, role)
@@ -298,7 +310,7 @@ fn show_tokens(settings: &Settings, all: &Tokens) -> Vec<Value> {
 
 /// Returns a token's lifetime in seconds from `expiresIn`, or `None` if it never expires. gRPC clients send the number
 /// as a string.
-fn life(input: &Value) -> Result<Option<u64>, ApiError> {
+fn token_lifetime(input: &Value) -> Result<Option<u64>, ApiError> {
     let Some(given) = input.get("expiresIn").filter(|given| !given.is_null()) else { return Ok(None) };
     match given.as_u64().or_else(|| given.as_str()?.parse().ok()) {
         Some(0) => Ok(None),

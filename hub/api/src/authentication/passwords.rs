@@ -13,7 +13,7 @@ use windlass_hub_core::access::Identity;
 use super::{
     accounts::{
         password,
-        sessions::{Basis, Proven},
+        sessions::{SessionCredential, VerifiedCredential},
     },
     refusal,
     throttle::{Throttle, network},
@@ -37,7 +37,7 @@ const QUEUE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The rate limits for password attempts. User names are stored as hashes, because they may be long or may be passwords
 /// typed into the wrong field.
-pub(super) struct Guesses {
+pub(super) struct PasswordLimits {
     accounts: Throttle<[u8; 32]>,
     /// The failures for names that have no account. They are counted separately, so that made-up names cannot evict the
     /// counts of real accounts.
@@ -46,7 +46,7 @@ pub(super) struct Guesses {
     hashing: Arc<Semaphore>,
 }
 
-impl Default for Guesses {
+impl Default for PasswordLimits {
     fn default() -> Self {
         Self {
             accounts: Throttle::new(GUESSES_PER_ACCOUNT, WINDOW),
@@ -57,10 +57,10 @@ impl Default for Guesses {
     }
 }
 
-impl Guesses {
+impl PasswordLimits {
     /// Waits for a permit to hash a password. Move the permit to the hashing thread, because hashing continues even if
     /// the client disconnects.
-    pub(super) async fn turn(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+    pub(super) async fn acquire_hashing_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         let turn = tokio::time::timeout(QUEUE_TIME_MAX, Arc::clone(&self.hashing).acquire_owned()).await;
         turn.ok()
             .and_then(Result::ok)
@@ -70,24 +70,24 @@ impl Guesses {
 
 impl ApiServer {
     /// Verifies that `secret` is either the password or a token of the user `name`.
-    pub(super) async fn prove_name(
+    pub(super) async fn verify_password_or_token(
         &self,
         name: &str,
         secret: &str,
         address: Option<IpAddr>,
-    ) -> Result<Proven, ApiError> {
-        match self.prove_token(secret.trim(), address).await? {
+    ) -> Result<VerifiedCredential, ApiError> {
+        match self.verify_token(secret.trim(), address).await? {
             Some(proven) if proven.identity.name == name => Ok(proven),
-            _ => self.prove_password(name, secret, address).await,
+            _ => self.verify_password(name, secret, address).await,
         }
     }
 
-    pub(super) async fn prove_password(
+    pub(super) async fn verify_password(
         &self,
         name: &str,
         given: &str,
         address: Option<IpAddr>,
-    ) -> Result<Proven, ApiError> {
+    ) -> Result<VerifiedCredential, ApiError> {
         let guesses = &self.authenticator.guesses;
         let (from, who) = (address.map(network), *blake3::hash(name.as_bytes()).as_bytes());
         guesses.addresses.admit(&from, Instant::now())?;
@@ -95,7 +95,7 @@ impl ApiServer {
         let settings = self.sign_in_settings(&self.read_state(None).await?.0)?;
         let is_account = settings.accounts.contains_key(name);
         let names = if is_account { &guesses.accounts } else { &guesses.other_names };
-        let turn = guesses.turn().await?;
+        let turn = guesses.acquire_hashing_permit().await?;
         // Count the attempt before verifying it. Otherwise many concurrent guesses would all pass the limit.
         guesses.addresses.count(from, Instant::now())?;
         names.count(who, Instant::now())?;
@@ -109,12 +109,12 @@ impl ApiServer {
         // the limit.
         let (right, _turn) = checked.await?;
         let Some(hash) = right else {
-            self.note_sign_in(if is_account { name } else { "" }, address, SignInOutcome::Refused);
+            self.audit_sign_in(if is_account { name } else { "" }, address, SignInOutcome::Refused);
             return Err(refusal("Invalid username or password"));
         };
-        guesses.addresses.take_back(&from);
-        names.take_back(&who);
+        guesses.addresses.uncount(&from);
+        names.uncount(&who);
         let basis = Basis::Password { account: name.to_owned(), fingerprint: hash.fingerprint() };
-        Ok(Proven { identity: Identity::account(name), basis, expires_at: None })
+        Ok(VerifiedCredential { identity: Identity::account(name), basis, expires_at: None })
     }
 }

@@ -11,11 +11,11 @@ use windlass_protocol::{json, time::Millis};
 use super::{
     accounts::{
         oidc::{Frontend, OidcError},
-        sessions::{Basis, Proven, Purpose, SESSIONS_MAX, Session, Ticket},
+        sessions::{Purpose, SESSIONS_MAX, Session, SessionCredential, Ticket, VerifiedCredential},
         tokens::TokenHash,
     },
     bearer, browser, refusal,
-    single_sign_on::{back_to_page, home, left_refusal},
+    single_sign_on::{base_url, redirect_to_login, stored_sign_in_error},
 };
 use crate::{
     server::{body, entry::ApiServer, error::ApiError, response, serve::Remote},
@@ -73,18 +73,18 @@ impl ApiServer {
                 None => self.show_session(&parts, None),
             },
             (SignInRoute::Session, &Method::POST) => {
-                let proven = self.prove(&input, address).await?;
+                let proven = self.verify_credentials(&input, address).await?;
                 let (session, identity) = self.begin_session(proven, address).await?;
                 self.show_session(&parts, Some((session.short_ticket(Purpose::Cookie, vault.now()), identity)))
             }
-            (SignInRoute::Session, &Method::DELETE) => self.leave(&parts, address).await,
-            (SignInRoute::Token, &Method::POST) => self.give_token(&input, address).await,
+            (SignInRoute::Session, &Method::DELETE) => self.handle_sign_out(&parts, address).await,
+            (SignInRoute::Token, &Method::POST) => self.handle_token_request(&input, address).await,
             (SignInRoute::Login, &Method::GET) => {
-                self.send_browser(&parts).await.or_else(|error| back_to_page(&parts, error))
+                self.start_browser_sso(&parts).await.or_else(|error| redirect_to_login(&parts, error))
             }
-            (SignInRoute::Login, &Method::POST) => self.send_command_line(&input).await,
+            (SignInRoute::Login, &Method::POST) => self.start_cli_sso(&input).await,
             (SignInRoute::Callback, &Method::GET) => {
-                self.receive_browser(&parts, address).await.or_else(|error| back_to_page(&parts, error))
+                self.finish_browser_sso(&parts, address).await.or_else(|error| redirect_to_login(&parts, error))
             }
             _ => Err(ApiError::method_not_allowed()),
         }?;
@@ -108,9 +108,9 @@ impl ApiServer {
         address: Option<IpAddr>,
     ) -> Result<String, ApiError> {
         let vault = self.vault()?;
-        let proven = self.prove_name(name, secret, address).await?;
+        let proven = self.verify_password_or_token(name, secret, address).await?;
         if !matches!(proven.basis, Basis::Password { .. }) {
-            self.note_sign_in(name, address, SignInOutcome::SignedIn);
+            self.audit_sign_in(name, address, SignInOutcome::SignedIn);
             return Ok(secret.to_owned());
         }
         let (session, _) = self.begin_session(proven, address).await?;
@@ -138,7 +138,7 @@ impl ApiServer {
         Session::end(vault, &session.id).await?;
         let settings = self.sign_in_settings(&state)?;
         let Some(identity) = session.identity(vault, &state, &settings) else { return Ok(None) };
-        self.note_sign_in(&identity.label(), address, SignInOutcome::SignedOut);
+        self.audit_sign_in(&identity.label(), address, SignInOutcome::SignedOut);
         Ok(Some(session))
     }
 
@@ -158,11 +158,13 @@ impl ApiServer {
         }
     }
 
-    async fn leave(&self, parts: &Parts, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
+    async fn handle_sign_out(&self, parts: &Parts, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
         let basis = self.sign_out(&parts.headers, address).await?.map(|session| session.basis);
         let settings = self.sign_in_settings(&self.context.replica.state())?;
         let url = match (basis, &settings.provider) {
-            (Some(Basis::Provider(grant)), Ok(provider)) => provider.logout_url(&grant, &home(&settings, parts)).await,
+            (Some(Basis::Provider(grant)), Ok(provider)) => {
+                provider.logout_url(&grant, &base_url(&settings, parts)).await
+            }
             _ => None,
         };
         let mut response = response::json(StatusCode::OK, &json!({"logoutURL": url}));
@@ -172,31 +174,31 @@ impl ApiServer {
 
     /// Verifies the `username` and `password`, or the `token`, in a sign-in request. Session tickets are not accepted,
     /// because the new session would outlive the ticket's session.
-    async fn prove(&self, input: &Value, address: Option<IpAddr>) -> Result<Proven, ApiError> {
+    async fn verify_credentials(&self, input: &Value, address: Option<IpAddr>) -> Result<VerifiedCredential, ApiError> {
         match ["username", "password", "token"].map(|field| json::text(input, &[field])) {
             ["", _, ""] | [_, "", ""] => Err(ApiError::bad_request("specify either username and password, or token")),
-            [name, password, ""] => self.prove_name(name, password, address).await,
+            [name, password, ""] => self.verify_password_or_token(name, password, address).await,
             [_, _, token] => {
-                let proven = self.prove_token(token.trim(), address).await?;
-                proven.ok_or_else(|| self.turn_away(address, refusal("the token is not valid")))
+                let proven = self.verify_token(token.trim(), address).await?;
+                proven.ok_or_else(|| self.reject_sign_in(address, refusal("the token is not valid")))
             }
         }
     }
 
     /// Counts and audits a failed sign-in, and returns `why`. Once the address has exceeded its rate limit, it returns
     /// a 429 error and audits nothing.
-    pub(super) fn turn_away(&self, address: Option<IpAddr>, why: ApiError) -> ApiError {
-        let counted = self.authenticator.failed(address);
+    pub(super) fn reject_sign_in(&self, address: Option<IpAddr>, why: ApiError) -> ApiError {
+        let counted = self.authenticator.count_failure(address);
         if counted.code == StatusCode::TOO_MANY_REQUESTS {
             return counted;
         }
-        self.note_sign_in("", address, SignInOutcome::Refused);
+        self.audit_sign_in("", address, SignInOutcome::Refused);
         why
     }
 
     pub(super) async fn begin_session(
         &self,
-        proven: Proven,
+        proven: VerifiedCredential,
         address: Option<IpAddr>,
     ) -> Result<(Session, Identity), ApiError> {
         let (settings, identity) = (self.sign_in_settings(&self.context.replica.state())?, proven.identity.clone());
@@ -206,7 +208,7 @@ impl ApiServer {
             ))
         };
         let session = Session::begin(self.vault()?, &settings, proven).await?.ok_or_else(full)?;
-        self.note_sign_in(&identity.label(), address, SignInOutcome::SignedIn);
+        self.audit_sign_in(&identity.label(), address, SignInOutcome::SignedIn);
         Ok((session, identity))
     }
 
@@ -226,7 +228,7 @@ impl ApiServer {
             // Refresh in a separate task. If the client disconnected halfway, the provider's new refresh token would
             // otherwise be lost.
             if let Ok(Err(error)) = tokio::spawn(async move { Session::refresh(&vault, &provider, &id).await }).await
-                && !error.is_lost()
+                && !error.is_conflict()
             {
                 tracing::warn!(%error, "failed to store a refreshed session");
             }
@@ -247,7 +249,9 @@ impl ApiServer {
         let sso = settings.provider.as_ref().ok().map(|provider| json!({"name": provider.config.name}));
         let Some((ticket, identity)) = found else {
             let mut anonymous = json!({"loggedIn": false, "username": "", "groups": [], "expiresAt": null, "csrfToken": "", "sso": sso});
-            let Some(refusal) = left_refusal(parts) else { return Ok(response::json(StatusCode::OK, &anonymous)) };
+            let Some(refusal) = stored_sign_in_error(parts) else {
+                return Ok(response::json(StatusCode::OK, &anonymous));
+            };
             response::put(&mut anonymous, "refusal", refusal.into());
             let mut response = response::json(StatusCode::OK, &anonymous);
             browser::set_cookie(&mut response, browser::REFUSAL, "", 0);
@@ -264,18 +268,18 @@ impl ApiServer {
 
     /// Returns a short-lived bearer token and a `refreshToken`. The request must contain a refresh token, a password or
     /// API token, or the result of a single sign-on flow.
-    async fn give_token(&self, input: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
+    async fn handle_token_request(&self, input: &Value, address: Option<IpAddr>) -> Result<Response<Body>, ApiError> {
         let vault = self.vault()?;
         let [renewal, flow, state, code] = ["refreshToken", "flow", "state", "code"].map(|it| json::text(input, &[it]));
         let (renewal, (ticket, identity)) = if renewal.is_empty() {
             let proven = match flow {
-                "" => self.prove(input, address).await?,
-                flow => self.come_back(Frontend::CommandLine, flow, state, code, address).await?.0,
+                "" => self.verify_credentials(input, address).await?,
+                flow => self.finish_sso(Frontend::CommandLine, flow, state, code, address).await?.0,
             };
             let (session, identity) = self.begin_session(proven, address).await?;
             (session.long_ticket(Purpose::Renewal), (session.short_ticket(Purpose::Bearer, vault.now()), identity))
         } else {
-            let failed = || self.authenticator.failed(address);
+            let failed = || self.authenticator.count_failure(address);
             let renewal = Ticket::read(vault, Purpose::Renewal, renewal).ok_or_else(failed)?;
             let renewed = self.renew(&renewal, Purpose::Bearer, address).await?.ok_or_else(failed)?;
             (renewal, renewed)

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{
     accounts::{
         oidc::{Flow, Frontend},
-        sessions::{Proven, Purpose},
+        sessions::{Purpose, VerifiedCredential},
         settings::Settings,
     },
     browser, refusal,
@@ -32,7 +32,7 @@ const REFUSAL_SECONDS: u64 = 30;
 const SEALED_AS: &[u8] = b"single sign-on";
 
 #[derive(Serialize, Deserialize)]
-struct Pending {
+struct PendingSignIn {
     flow: Flow,
     until: u64,
     return_url: String,
@@ -40,14 +40,14 @@ struct Pending {
 
 impl ApiServer {
     /// Starts single sign-on for a browser by redirecting it to the identity provider. Handles `GET /auth/login`.
-    pub(super) async fn send_browser(&self, parts: &Parts) -> Result<Response<Body>, ApiError> {
+    pub(super) async fn start_browser_sso(&self, parts: &Parts) -> Result<Response<Body>, ApiError> {
         let query = Query::of(&parts.uri)?;
         let return_url = query.get("return_url").unwrap_or("/");
         if !is_local(return_url) {
             return Err(ApiError::bad_request("return_url must be a path of this hub, such as /applications"));
         }
         let settings = self.sign_in_settings(&self.context.replica.state())?;
-        let callback = format!("{}/auth/callback", home(&settings, parts));
+        let callback = format!("{}/auth/callback", base_url(&settings, parts));
         let (url, flow) = settings.provider.clone()?.begin(Frontend::Web, callback).await?;
         let mut response = redirect(&url)?;
         browser::set_cookie(&mut response, browser::FLOW, &self.seal_flow(flow, return_url)?, FLOW_SECONDS);
@@ -56,7 +56,7 @@ impl ApiServer {
 
     /// Starts single sign-on for the CLI. Handles `POST /auth/login`, whose body contains the local `port` on which the
     /// CLI awaits the callback.
-    pub(super) async fn send_command_line(&self, input: &Value) -> Result<Response<Body>, ApiError> {
+    pub(super) async fn start_cli_sso(&self, input: &Value) -> Result<Response<Body>, ApiError> {
         let port = input.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
         let port = port.ok_or_else(|| {
             ApiError::bad_request("port is required: specify the local port that receives the single sign-on callback")
@@ -69,7 +69,7 @@ impl ApiServer {
     }
 
     /// Finishes single sign-on for a browser and sets its session cookie. Handles `GET /auth/callback`.
-    pub(super) async fn receive_browser(
+    pub(super) async fn finish_browser_sso(
         &self,
         parts: &Parts,
         address: Option<IpAddr>,
@@ -78,12 +78,14 @@ impl ApiServer {
         if let Some(error) = query.get("error") {
             // An attacker can craft this URL, so accept only a short error code and no free text for the login page.
             let code: String = error.chars().take_while(|it| it.is_ascii_lowercase() || *it == '_').take(40).collect();
-            return Err(self
-                .turn_away(address, refusal(format!("single sign-on failed: the identity provider returned {code}"))));
+            return Err(self.reject_sign_in(
+                address,
+                refusal(format!("single sign-on failed: the identity provider returned {code}")),
+            ));
         }
         let sealed = browser::cookie(&parts.headers, browser::FLOW).unwrap_or_default();
         let [state, code] = ["state", "code"].map(|name| query.get(name).unwrap_or_default());
-        let (proven, return_url) = self.come_back(Frontend::Web, sealed, state, code, address).await?;
+        let (proven, return_url) = self.finish_sso(Frontend::Web, sealed, state, code, address).await?;
         let (session, _) = self.begin_session(proven, address).await?;
         let mut response = redirect(&return_url)?;
         browser::set_ticket(&mut response, vault, &session.short_ticket(Purpose::Cookie, vault.now()))?;
@@ -93,32 +95,35 @@ impl ApiServer {
 
     /// Finishes a single sign-on flow with its authorization code. Returns the verified user and the URL that they
     /// originally requested.
-    pub(super) async fn come_back(
+    pub(super) async fn finish_sso(
         &self,
         frontend: Frontend,
         sealed: &str,
         state: &str,
         code: &str,
         address: Option<IpAddr>,
-    ) -> Result<(Proven, String), ApiError> {
+    ) -> Result<(VerifiedCredential, String), ApiError> {
         self.authenticator.admit(address)?;
         let now = self.vault()?.now();
-        let is_ours = |Pending { flow, until, .. }: &Pending| {
+        let is_ours = |PendingSignIn { flow, until, .. }: &PendingSignIn| {
             now < *until
                 && flow.frontend == frontend
                 && blake3::hash(flow.state.as_bytes()) == blake3::hash(state.as_bytes())
         };
-        let Some(Pending { flow, return_url, .. }) = self.open_flow(sealed).filter(is_ours) else {
+        let Some(PendingSignIn { flow, return_url, .. }) = self.open_flow(sealed).filter(is_ours) else {
             let message = "this sign-in attempt has expired, or was started in another browser or at another hub URL: sign \
                  in again";
-            return Err(self.turn_away(address, refusal(message)));
+            return Err(self.reject_sign_in(address, refusal(message)));
         };
         let provider = self.sign_in_settings(&self.context.replica.state())?.provider.clone()?;
         let grant = Box::pin(provider.finish(flow, code, now)).await;
-        let proven = Proven::by_provider(&provider, grant.map_err(|error| self.turn_away(address, error.into()))?);
+        let proven = VerifiedCredential::by_provider(
+            &provider,
+            grant.map_err(|error| self.reject_sign_in(address, error.into()))?,
+        );
         Ok((
             proven.ok_or_else(|| {
-                self.turn_away(
+                self.reject_sign_in(
                     address,
                     refusal("the ID token has no subject, or its issuer differs from the one in oidc.config"),
                 )
@@ -128,18 +133,19 @@ impl ApiServer {
     }
 
     fn seal_flow(&self, flow: Flow, return_url: &str) -> Result<String, ApiError> {
-        let pending = Pending { flow, until: self.vault()?.now() + FLOW_SECONDS, return_url: return_url.to_owned() };
+        let pending =
+            PendingSignIn { flow, until: self.vault()?.now() + FLOW_SECONDS, return_url: return_url.to_owned() };
         let content = serde_json::to_vec(&pending).map_err(|error| ApiError::internal(error.to_string()))?;
         Ok(URL_SAFE_NO_PAD.encode(self.context.sealer.seal(SEALED_AS, &content)?))
     }
 
-    fn open_flow(&self, sealed: &str) -> Option<Pending> {
+    fn open_flow(&self, sealed: &str) -> Option<PendingSignIn> {
         serde_json::from_slice(&self.context.sealer.open(SEALED_AS, &URL_SAFE_NO_PAD.decode(sealed).ok()?).ok()?).ok()
     }
 }
 
 /// Redirects a browser to the login page, which shows `error`. For other clients, it returns the error unchanged.
-pub(super) fn back_to_page(parts: &Parts, error: ApiError) -> Result<Response<Body>, ApiError> {
+pub(super) fn redirect_to_login(parts: &Parts, error: ApiError) -> Result<Response<Body>, ApiError> {
     let accepted = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if !accepted.is_some_and(|accepted| accepted.contains("text/html")) {
         return Err(error);
@@ -150,15 +156,15 @@ pub(super) fn back_to_page(parts: &Parts, error: ApiError) -> Result<Response<Bo
     Ok(response)
 }
 
-/// Returns the error message that [`back_to_page`] stored in the browser's cookie.
-pub(super) fn left_refusal(parts: &Parts) -> Option<String> {
+/// Returns the error message that [`redirect_to_login`] stored in the browser's cookie.
+pub(super) fn stored_sign_in_error(parts: &Parts) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(browser::cookie(&parts.headers, browser::REFUSAL)?).ok()?).ok()
 }
 
 /// Returns the hub's base URL for a browser: the requested host if it is a configured URL or if none is configured, and
 /// the first configured URL otherwise. The host is safe to use because the provider accepts only registered redirect
 /// URLs.
-pub(super) fn home(settings: &Settings, parts: &Parts) -> String {
+pub(super) fn base_url(settings: &Settings, parts: &Parts) -> String {
     let host = parts.uri.authority().map(Authority::as_str).or_else(|| parts.headers.get(header::HOST)?.to_str().ok());
     let requested = format!("https://{}", host.unwrap_or_default());
     settings.urls.first().filter(|_| !settings.urls.contains(&requested)).cloned().unwrap_or(requested)

@@ -31,7 +31,7 @@ impl<K: Ord + Copy> Throttle<K> {
     /// Fails with HTTP 429 if `key` has reached its failure limit. Does not count a failure.
     pub(super) fn admit(&self, key: &K, now: Instant) -> Result<(), ApiError> {
         let all = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(key).map_or(Ok(()), |failures| self.judge(failures, now))
+        all.get(key).map_or(Ok(()), |failures| self.check_limit(failures, now))
     }
 
     /// Counts a failure for `key`, or fails with HTTP 429 if its limit is already reached.
@@ -48,19 +48,19 @@ impl<K: Ord + Copy> Throttle<K> {
         if failures.until <= now {
             *failures = Failures { until: now + self.window, count: 0 };
         }
-        self.judge(failures, now)?;
+        self.check_limit(failures, now)?;
         failures.count += 1;
         Ok(())
     }
 
     /// Uncounts an attempt that was counted in advance and then succeeded.
-    pub(super) fn take_back(&self, key: &K) {
+    pub(super) fn uncount(&self, key: &K) {
         if let Some(failures) = self.failures.lock().unwrap_or_else(PoisonError::into_inner).get_mut(key) {
             failures.count = failures.count.saturating_sub(1);
         }
     }
 
-    fn judge(&self, failures: &Failures, now: Instant) -> Result<(), ApiError> {
+    fn check_limit(&self, failures: &Failures, now: Instant) -> Result<(), ApiError> {
         if failures.count < self.failures_max || failures.until <= now {
             return Ok(());
         }

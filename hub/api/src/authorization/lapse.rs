@@ -11,9 +11,9 @@ use crate::server::{entry::ApiServer, serve::Remote};
 
 /// The interval at which a stream's credential is checked again. A revoked credential can receive events for up to this
 /// long.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(crate) fn while_admitted(
+pub(crate) fn end_when_unauthorized(
     api: Arc<ApiServer>,
     credentials: HeaderMap,
     remote: Option<Remote>,
@@ -32,13 +32,13 @@ pub(crate) fn while_admitted(
                     let rights = api.policies.rights(&api.context.replica.state(), &who);
                     if first.replace(Arc::clone(&rights)).is_some_and(|before| !rights.are_same(&before)) {
                         // Give a watch time to end itself with the error that tells its client to list again.
-                        return tokio::time::sleep(LOOK_EVERY).await;
+                        return tokio::time::sleep(RECHECK_INTERVAL).await;
                     }
                 }
                 Err(error) if error.code.is_client_error() => return,
                 Err(_) => {}
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     };
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(lapsed)))

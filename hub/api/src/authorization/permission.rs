@@ -4,30 +4,30 @@ use http::Method;
 use serde_json::Value;
 use windlass_hub_core::{
     ObjectKey,
-    access::{Guarded, Identity, Permission, Resource, Verb, sets},
+    access::{Authorizer, Identity, Permission, Resource, Verb, sets},
 };
 use windlass_protocol::{ids::NamespacedName, json, manifest, resource::Kind};
 
 use crate::{
     kubernetes::query::Query,
-    server::route::{AskPart, Review, Route, Target, TargetPart},
+    server::route::{LiveSubresource, ResourceTarget, Review, Route, TargetPart},
     subresources::live,
 };
 
 /// The parts of a request that determine which permission it requires.
 #[derive(Debug)]
-pub(crate) struct Question<'a> {
+pub(crate) struct PermissionInput<'a> {
     pub(crate) method: &'a Method,
     pub(crate) query: &'a Query,
     /// The parsed request body. It is null unless [the route's permission depends on it](Route::is_judged_by_body).
     pub(crate) body: &'a Value,
-    pub(crate) who: &'a Identity,
+    pub(crate) identity: &'a Identity,
 }
 
 impl Route {
     /// Returns the permission that a request to this route requires. The match is exhaustive, so a new route does not
     /// compile until it has a permission.
-    pub(crate) fn permission(&self, input: &Question<'_>, objects: &Guarded<'_>) -> Permission {
+    pub(crate) fn permission(&self, input: &PermissionInput<'_>, objects: &Authorizer<'_>) -> Permission {
         let is_read = input.method == Method::GET;
         let named =
             |verb, kind, namespace: &str, name: &str| objects.on_name(verb, &ObjectKey::new(kind, namespace, name));
@@ -52,7 +52,9 @@ impl Route {
             // Clients read the hub status to find another hub when theirs is down, so read access to any Application is
             // enough.
             Self::HubStatus => Permission::to(Resource::Hubs, "get", "*").or(some_application()),
-            Self::Credential(route) => route.need(input.method, input.who).map_or(Permission::NONE, Permission::Need),
+            Self::Credential(route) => {
+                route.need(input.method, input.identity).map_or(Permission::NONE, Permission::Need)
+            }
             Self::AuditRecords => whole_audit(),
             Self::RolloutDecisions => whole_audit().or(some_application()),
             Self::Resource(target) => resource(target, input.method, objects),
@@ -61,7 +63,9 @@ impl Route {
             Self::Manifests { namespace, name } => {
                 objects.on_preview(&ObjectKey::new(Kind::Application, namespace, name), input.body)
             }
-            Self::Ask { namespace, name, part } => asked(&NamespacedName::new(namespace, name), *part, input, objects),
+            Self::Live { namespace, name, part } => {
+                live_permission(&NamespacedName::new(namespace, name), *part, input, objects)
+            }
             Self::Generate { namespace } => {
                 // Check the ApplicationSet with the project restrictions that the handler will apply, as for a write.
                 let mut set = input.body.clone();
@@ -77,24 +81,24 @@ impl Route {
         }
     }
 
-    pub(super) const fn is_judged_by_body(&self) -> bool {
+    pub(super) const fn permission_depends_on_body(&self) -> bool {
         matches!(
             self,
             Self::Manifests { .. }
                 | Self::Generate { .. }
                 | Self::RepositoryCheck
-                | Self::Ask { part: AskPart::Actions, .. }
+                | Self::Live { part: AskPart::Actions, .. }
         )
     }
 
     /// Returns the key of the single object that this route refers to, if there is one.
     pub(crate) fn object(&self) -> Option<ObjectKey> {
         Some(match self {
-            Self::Resource(Target { kind, namespace, name, .. }) => {
+            Self::Resource(ResourceTarget { kind, namespace, name, .. }) => {
                 ObjectKey::new(*kind, namespace.as_deref().unwrap_or_default(), name.as_ref()?)
             }
             Self::JoinToken { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
-            Self::Manifests { namespace, name } | Self::Ask { namespace, name, .. } => {
+            Self::Manifests { namespace, name } | Self::Live { namespace, name, .. } => {
                 ObjectKey::new(Kind::Application, namespace, name)
             }
             Self::Explanation { namespace, name } => ObjectKey::new(Kind::Rollout, namespace, name),
@@ -108,7 +112,7 @@ pub(crate) fn whole_audit() -> Permission {
     Permission::to(Resource::Audit, "get", "*")
 }
 
-fn resource(target: &Target, method: &Method, objects: &Guarded<'_>) -> Permission {
+fn resource(target: &ResourceTarget, method: &Method, objects: &Authorizer<'_>) -> Permission {
     let verb = match *method {
         Method::GET => Verb::Get,
         _ if target.part == TargetPart::Status => return Permission::administrators(),
@@ -126,7 +130,12 @@ fn resource(target: &Target, method: &Method, objects: &Guarded<'_>) -> Permissi
     objects.on_name(verb, &key)
 }
 
-fn asked(application: &NamespacedName, part: AskPart, input: &Question<'_>, objects: &Guarded<'_>) -> Permission {
+fn live_permission(
+    application: &NamespacedName,
+    part: LiveSubresource,
+    input: &PermissionInput<'_>,
+    objects: &Authorizer<'_>,
+) -> Permission {
     let to = |resource, action: &str| objects.on_application(resource, action, application);
     let more = match part {
         AskPart::Logs => to(Resource::Logs, "get"),
@@ -141,5 +150,5 @@ fn asked(application: &NamespacedName, part: AskPart, input: &Question<'_>, obje
             objects.on_deployed(verb, application, &live::object_of(input.query, "namespace"))
         }
     };
-    to(Resource::Applications, "get").and(more).and(objects.on_its_cluster(application))
+    to(Resource::Applications, "get").and(more).and(objects.on_agent_request(application))
 }

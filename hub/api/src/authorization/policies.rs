@@ -15,10 +15,10 @@ use windlass_protocol::ids::StateRevision;
 const IDENTITIES_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
-pub(crate) struct Policies(Mutex<Known>);
+pub(crate) struct PolicyCache(Mutex<CachedPolicy>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedPolicy {
     /// The newest state revision against which the cache has been validated.
     revision: StateRevision,
     version: (usize, StateRevision),
@@ -26,7 +26,7 @@ struct Known {
     rights: BTreeMap<Identity, Arc<Rights>>,
 }
 
-impl Policies {
+impl PolicyCache {
     /// Returns a caller's permissions under the policy of `state`, or of a newer state if one is already cached.
     pub(crate) fn rights(&self, state: &State, who: &Identity) -> Arc<Rights> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,7 +34,7 @@ impl Policies {
         if revision > known.revision {
             let version = Policy::version(state);
             if version != known.version {
-                *known = Known { version, policy: Arc::new(Policy::of(state)), ..Known::default() };
+                *known = CachedPolicy { version, policy: Arc::new(Policy::of(state)), ..CachedPolicy::default() };
             }
             known.revision = revision;
         }

@@ -23,10 +23,10 @@ use windlass_protocol::{
 };
 
 use super::query::{FieldValidation, parse_revision};
-use crate::server::{entry::Asked, error::ApiError, route::TargetPart};
+use crate::server::{entry::ApiRequest, error::ApiError, route::TargetPart};
 
 /// Checks that an object's kind, API version and namespace match the request path, and fills in those that are missing.
-pub(crate) fn place(kind: Kind, namespace: &str, value: &mut Value) -> Result<(), ApiError> {
+pub(crate) fn check_type_and_namespace(kind: Kind, namespace: &str, value: &mut Value) -> Result<(), ApiError> {
     let info = kind.info();
     for (field, ours) in [("apiVersion", info.api_version()), ("kind", info.name.to_owned())] {
         match json::text(value, &[field]) {
@@ -59,7 +59,7 @@ pub(crate) fn place(kind: Kind, namespace: &str, value: &mut Value) -> Result<()
 }
 
 /// Sets the defaults of Secrets and Namespaces, and records the caller as the initiator of an operation that has none.
-pub(crate) fn complete(request: &Asked, key: &ObjectKey, value: &mut Value) {
+pub(crate) fn set_defaults(request: &ApiRequest, key: &ObjectKey, value: &mut Value) {
     match key.kind {
         Kind::Secret if json::text(value, &["type"]).is_empty() => json::set(value, &["type"], json!("Opaque")),
         Kind::Namespace => {
@@ -77,7 +77,7 @@ pub(crate) fn complete(request: &Asked, key: &ObjectKey, value: &mut Value) {
 
 /// Sets the fields that depend on the caller: the initiator of an Application's operation, and the project restrictions
 /// of an ApplicationSet.
-fn sign(request: &Asked, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
+fn set_caller_fields(request: &ApiRequest, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
     let is_new =
         |field| value.get(field).is_some_and(|new| new.is_object() && old.and_then(|old| old.get(field)) != Some(new));
     if key.kind == Kind::Application && is_new("operation") && !request.rights.are_unlimited() {
@@ -85,24 +85,24 @@ fn sign(request: &Asked, key: &ObjectKey, value: &mut Value, old: Option<&Value>
     } else if key.kind == Kind::ApplicationSet
         && (is_new("spec") || old.is_some_and(|old| sets::marks(old) != sets::marks(value)))
     {
-        confine(request, value);
+        restrict_to_project(request, value);
     }
 }
 
 /// Annotates an ApplicationSet so that its generators use only its project's repositories and clusters, unless the
 /// caller has wider access.
-pub(crate) fn confine(request: &Asked, set: &mut Value) {
-    if !request.has(&Permission::administrators()) && sets::has_generator(set, "git") {
+pub(crate) fn restrict_to_project(request: &ApiRequest, set: &mut Value) {
+    if !request.has_permission(&Permission::administrators()) && sets::has_generator(set, "git") {
         json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
     }
-    if request.sees_part(Kind::Cluster) && sets::has_generator(set, "clusters") {
+    if request.has_partial_access(Kind::Cluster) && sets::has_generator(set, "clusters") {
         json::set(set, &sets::OWN_CLUSTERS, json!("true"));
     }
 }
 
 /// Validates an object and removes its unknown fields. Returns the warnings, or an error if the object is invalid.
 pub(crate) fn check(
-    (request, state): (&Asked, &State),
+    (request, state): (&ApiRequest, &State),
     key: &ObjectKey,
     part: TargetPart,
     value: &mut Value,
@@ -118,7 +118,7 @@ pub(crate) fn check(
         wording::restore_status(key.kind, old, value);
     }
     let unknown = prune(key.kind, scope, value);
-    sign(request, key, value, old);
+    set_caller_fields(request, key, value, old);
     let mut errors = validate(key, scope, value).err().unwrap_or_default();
     if let Some(old) = old.filter(|_| !errors.is_empty()) {
         // Ignore errors that the stored object already has. Otherwise an invalid object could not even have its
@@ -128,7 +128,7 @@ pub(crate) fn check(
     }
     errors.extend(immutable_changes(key, value, old));
     if !errors.is_empty() {
-        errors.extend(held(key, value, &errors));
+        errors.extend(other_policy_problems(key, value, &errors));
         errors.iter_mut().for_each(|error| error.message = wording::translate(&error.message).into_owned());
         return Err(ApiError::invalid(key, &errors));
     }
@@ -163,7 +163,7 @@ pub(crate) fn check(
 /// Returns the warnings about settings that have no effect. A ConfigMap or a Secret gets all of them on every write,
 /// because it has no status that could show them. Other kinds get only the new warnings.
 fn ineffective_settings(
-    request: &Asked,
+    request: &ApiRequest,
     state: &State,
     key: &ObjectKey,
     new: &Value,
@@ -185,7 +185,7 @@ fn ineffective_settings(
 
 /// Returns the other problems of an invalid RolloutPolicy, which would normally be warnings, so that the user can fix
 /// everything at once.
-fn held(key: &ObjectKey, value: &Value, errors: &[FieldError]) -> Vec<FieldError> {
+fn other_policy_problems(key: &ObjectKey, value: &Value, errors: &[FieldError]) -> Vec<FieldError> {
     let Some(spec) = value.get("spec").filter(|_| key.kind == Kind::RolloutPolicy) else { return Vec::new() };
     let is_told = |problem: &FieldError| errors.iter().any(|error| error.path == problem.path);
     Policy::problems(spec).into_iter().filter(|problem| !is_told(problem)).collect()

@@ -15,7 +15,7 @@ use windlass_protocol::{ids::NamespacedName, json as fields, manifest::FIELD_MAN
 
 use super::query::Query;
 use crate::server::{
-    entry::{ApiServer, Asked},
+    entry::{ApiRequest, ApiServer},
     error::ApiError,
     route::TargetPart,
 };
@@ -40,13 +40,13 @@ impl ApiServer {
         let bytes = Bytes::from(apply.manifest.to_string());
         let written = match apply.mode {
             ApplyMode::ServerSide | ApplyMode::ClientSide => {
-                let request = asked(application, Method::PATCH, &format!("{query}&force=true"), "")?;
+                let request = internal_request(application, Method::PATCH, &format!("{query}&force=true"), "")?;
                 self.server_side_apply(&request, key, TargetPart::Whole, &bytes).await
             }
             ApplyMode::Create => self.create_for(application, key, &query, &bytes).await,
             ApplyMode::Replace | ApplyMode::Recreate => match self.create_for(application, key, &query, &bytes).await {
                 Err(error) if error.reason == "AlreadyExists" => {
-                    let request = asked(application, Method::PUT, &query, "")?;
+                    let request = internal_request(application, Method::PUT, &query, "")?;
                     self.replace(&request, key, TargetPart::Whole, &bytes).await
                 }
                 created => created,
@@ -62,7 +62,7 @@ impl ApiServer {
         query: &str,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let request = asked(application, Method::POST, query, "")?;
+        let request = internal_request(application, Method::POST, query, "")?;
         self.create(&request, key.kind, &key.name.namespace, bytes).await
     }
 
@@ -74,7 +74,7 @@ impl ApiServer {
         patch: &Value,
     ) -> Result<Value, Failure> {
         let query = format!("fieldManager={FIELD_MANAGER}");
-        let request = asked(application, Method::PATCH, &query, "application/merge-patch+json")?;
+        let request = internal_request(application, Method::PATCH, &query, "application/merge-patch+json")?;
         let patched = self.patch(&request, key, TargetPart::Whole, &Bytes::from(patch.to_string())).await;
         self.object_of(patched).await
     }
@@ -96,7 +96,7 @@ impl ApiServer {
         if let Some(uid) = uid {
             fields::set(&mut options, &["preconditions", "uid"], json!(uid));
         }
-        let request = asked(application, Method::DELETE, "", "")?;
+        let request = internal_request(application, Method::DELETE, "", "")?;
         self.delete(&request, key, &Bytes::from(options.to_string())).await.map(drop).map_err(failure)
     }
 
@@ -107,7 +107,12 @@ impl ApiServer {
 }
 
 /// Builds an internal request with unrestricted permissions that is attributed to an Application.
-fn asked(application: &NamespacedName, method: Method, query: &str, content: &'static str) -> Result<Asked, ApiError> {
+fn internal_request(
+    application: &NamespacedName,
+    method: Method,
+    query: &str,
+    content: &'static str,
+) -> Result<ApiRequest, ApiError> {
     let uri: Uri = format!("/?{query}")
         .parse()
         .map_err(|_| ApiError::internal("failed to build the query of an internal request"))?;
@@ -115,7 +120,7 @@ fn asked(application: &NamespacedName, method: Method, query: &str, content: &'s
     if !content.is_empty() {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content));
     }
-    Ok(Asked {
+    Ok(ApiRequest {
         method,
         headers,
         query: Query::of(&uri)?,

@@ -7,7 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode, header};
 use serde_json::Value;
-use windlass_fields::{Author, Conflict, Half};
+use windlass_fields::{Conflict, FieldWriter, WriteScope};
 use windlass_hub_core::{ObjectKey, Rejection, State, apply::MODIFIED};
 use windlass_hub_state::replica::{CommandError, wall_clock};
 use windlass_protocol::{
@@ -17,13 +17,13 @@ use windlass_protocol::{
 };
 
 use super::{
-    admission::{check, complete, given_revision, place, unchanged_identity},
+    admission::{check, check_type_and_namespace, given_revision, set_defaults, unchanged_identity},
     query::Query,
-    write::Attempt,
+    write::AttemptError,
 };
 use crate::server::{
     body,
-    entry::{ApiServer, Asked},
+    entry::{ApiRequest, ApiServer},
     error::ApiError,
     route::TargetPart,
 };
@@ -32,7 +32,7 @@ use crate::server::{
 const MANAGER_MAX: usize = 128;
 
 /// A parsed server-side apply request.
-struct Configuration {
+struct ApplyRequest {
     value: Value,
     duplicates: Vec<String>,
     manager: String,
@@ -44,7 +44,7 @@ impl ApiServer {
     /// exist.
     pub(crate) async fn server_side_apply(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         part: TargetPart,
         bytes: &Bytes,
@@ -55,12 +55,12 @@ impl ApiServer {
 
     async fn try_apply(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         part: TargetPart,
-        configuration: &Configuration,
+        configuration: &ApplyRequest,
         state: Arc<State>,
-    ) -> Result<Response<Body>, Attempt> {
+    ) -> Result<Response<Body>, AttemptError> {
         let record = state.object(key);
         let old = record.map(|record| self.view_of(request, Arc::clone(&state)).stored(key, record)).transpose()?;
         let config = &configuration.value;
@@ -75,39 +75,45 @@ impl ApiServer {
         }
         let (api_version, time) = (key.kind.info().api_version(), wall_clock().rfc3339());
         let half = half(key.kind, part);
-        let author = Author { manager: &configuration.manager, api_version: &api_version, half, time: &time };
-        let applied =
-            windlass_fields::applied(schema::of(key.kind), old.as_ref(), config, &author, configuration.force);
-        let mut new = applied.map_err(|conflicts| contested(key, &conflicts))?;
-        complete(request, key, &mut new);
+        let author =
+            FieldWriter { manager: &configuration.manager, api_version: &api_version, scope: half, time: &time };
+        let applied = windlass_fields::server_side_apply(
+            schema::of(key.kind),
+            old.as_ref(),
+            config,
+            &author,
+            configuration.force,
+        );
+        let mut new = applied.map_err(|conflicts| conflict_error(key, &conflicts))?;
+        set_defaults(request, key, &mut new);
         let warnings = check((request, &state), key, part, &mut new, old.as_ref(), &configuration.duplicates)?;
         let (Some(record), Some(old)) = (record, old) else {
             return match self.create_at(request, key, new, &warnings).await? {
                 Err(error @ CommandError::Rejected(Rejection::AlreadyExists { .. })) => {
-                    Err(Attempt::Lost(ApiError::of_command(error, key)))
+                    Err(Attempt::Conflict(ApiError::of_command(error, key)))
                 }
                 done => done.map_err(|error| ApiError::of_command(error, key).into()),
             };
         };
         unchanged_identity(key, &old, &new)?;
-        if windlass_fields::equal_but_times(&old, &new) {
-            return Ok(self.shown(request, StatusCode::OK, key, record, &warnings).await?);
+        if windlass_fields::equal_ignoring_timestamps(&old, &new) {
+            return Ok(self.object_response(request, StatusCode::OK, key, record, &warnings).await?);
         }
         self.replace_at(request, key, part, record, (&old, new), &warnings).await
     }
 }
 
-fn read(request: &Asked, key: &ObjectKey, bytes: &Bytes) -> Result<Configuration, ApiError> {
+fn read(request: &ApiRequest, key: &ObjectKey, bytes: &Bytes) -> Result<ApplyRequest, ApiError> {
     let document = body::object(&request.headers, bytes)?;
     let mut value = document.value;
-    place(key.kind, &key.name.namespace, &mut value)?;
+    check_type_and_namespace(key.kind, &key.name.namespace, &mut value)?;
     let Some(manager) = request.query.get("fieldManager") else {
         return Err(ApiError::invalid(
             key,
             &[FieldError::new("fieldManager", "Required value: is required for apply patch")],
         ));
     };
-    let manager = checked(key, manager)?;
+    let manager = validate_manager(key, manager)?;
     match json::text(&value, &["metadata", "name"]) {
         "" => json::set(&mut value, &["metadata", "name"], Value::String(key.name.name.clone())),
         name if name == key.name.name => {}
@@ -122,13 +128,13 @@ fn read(request: &Asked, key: &ObjectKey, bytes: &Bytes) -> Result<Configuration
     }
     if key.kind == Kind::Secret {
         // Kubernetes stores `stringData` as `data`, so field ownership is tracked on `data`.
-        merge_clear(&mut value);
+        merge_string_data(&mut value);
     }
-    Ok(Configuration { value, duplicates: document.duplicates, manager, force: request.query.flag("force") })
+    Ok(ApplyRequest { value, duplicates: document.duplicates, manager, force: request.query.flag("force") })
 }
 
 /// Moves a Secret's `stringData` into `data`, encoded as base64.
-fn merge_clear(secret: &mut Value) {
+fn merge_string_data(secret: &mut Value) {
     use base64::{Engine as _, engine::general_purpose::STANDARD};
     let Some(Value::Object(clear)) = json::remove(secret, &["stringData"]) else { return };
     for (name, text) in clear {
@@ -140,8 +146,8 @@ fn merge_clear(secret: &mut Value) {
 
 /// Records the request's field manager as the owner of the changed fields, in `metadata.managedFields` of the new
 /// object.
-pub(crate) fn manage(
-    request: &Asked,
+pub(crate) fn record_field_manager(
+    request: &ApiRequest,
     key: &ObjectKey,
     part: TargetPart,
     old: Option<&Value>,
@@ -153,16 +159,16 @@ pub(crate) fn manage(
         return Ok(());
     }
     if key.kind == Kind::Secret {
-        merge_clear(new);
+        merge_string_data(new);
     }
-    let manager = checked(key, &manager(&request.query, &request.headers))?;
+    let manager = validate_manager(key, &manager(&request.query, &request.headers))?;
     let (api_version, time) = (key.kind.info().api_version(), wall_clock().rfc3339());
-    let author = Author { manager: &manager, api_version: &api_version, half: half(key.kind, part), time: &time };
-    windlass_fields::updated(schema::of(key.kind), old, new, &author);
+    let author = FieldWriter { manager: &manager, api_version: &api_version, scope: half(key.kind, part), time: &time };
+    windlass_fields::record_update(schema::of(key.kind), old, new, &author);
     Ok(())
 }
 
-fn half(kind: Kind, part: TargetPart) -> Half {
+fn half(kind: Kind, part: TargetPart) -> WriteScope {
     match part {
         TargetPart::Status => Half::Status,
         TargetPart::Whole if kind.info().status => Half::Main,
@@ -181,7 +187,7 @@ fn manager(query: &Query, headers: &HeaderMap) -> String {
     query.get("fieldManager").map_or_else(agent, str::to_owned)
 }
 
-fn checked(key: &ObjectKey, manager: &str) -> Result<String, ApiError> {
+fn validate_manager(key: &ObjectKey, manager: &str) -> Result<String, ApiError> {
     let problem = if manager.chars().count() > MANAGER_MAX {
         format!("Too long: may not be more than {MANAGER_MAX} bytes")
     } else if manager.chars().any(char::is_control) {
@@ -193,8 +199,8 @@ fn checked(key: &ObjectKey, manager: &str) -> Result<String, ApiError> {
 }
 
 /// Returns the 409 error for server-side apply conflicts, with one cause per field.
-fn contested(key: &ObjectKey, conflicts: &[Conflict]) -> ApiError {
+fn conflict_error(key: &ObjectKey, conflicts: &[Conflict]) -> ApiError {
     let causes =
         conflicts.iter().map(|conflict| FieldError::new(&conflict.path, format!("conflict with {}", conflict.manager)));
-    ApiError::contested(key, windlass_fields::conflict_message(conflicts), causes)
+    ApiError::apply_conflict(key, windlass_fields::conflict_message(conflicts), causes)
 }

@@ -210,7 +210,7 @@ impl Cell {
 }
 
 fn age(since: &str, now: Millis) -> String {
-    Millis::parse_rfc3339(since).map_or_else(|| "<unknown>".to_owned(), |time| now.since(time).for_people())
+    Millis::parse_rfc3339(since).map_or_else(|| "<unknown>".to_owned(), |time| now.since(time).human_duration())
 }
 
 #[cfg(test)]

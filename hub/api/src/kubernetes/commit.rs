@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, ObjectRecord, Precondition, Reply,
     command::{Part, Write},
-    state::Known,
+    state::ParsedFields,
 };
 use windlass_hub_state::replica::{CommandError, wall_clock};
 use windlass_protocol::{
@@ -18,14 +18,14 @@ use windlass_protocol::{
 use super::{
     admission::given_revision,
     object::{MASK, drop_detail},
-    query::Mode,
+    query::WriteMode,
     read::blocking,
     table::{Header, Presentation},
 };
 use crate::{
     authentication::accounts::{ACCOUNTS_SECRET, ADMIN_ACCOUNT},
     server::{
-        entry::{ApiServer, Asked},
+        entry::{ApiRequest, ApiServer},
         error::ApiError,
         media, response,
         route::TargetPart,
@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// A serialized object that is ready to be proposed, with the encrypted data if it is a Secret.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedObject {
     pub(crate) body: String,
     pub(crate) sealed: Option<Vec<u8>>,
 }
@@ -41,7 +41,12 @@ pub(crate) struct Prepared {
 impl ApiServer {
     /// Serializes an object for storage, encrypts a Secret's data and checks the size limit. A Secret whose data equals
     /// that of `old` keeps its stored ciphertext.
-    pub(crate) fn prepare(&self, key: &ObjectKey, mut value: Value, old: Option<&Value>) -> Result<Prepared, ApiError> {
+    pub(crate) fn prepare(
+        &self,
+        key: &ObjectKey,
+        mut value: Value,
+        old: Option<&Value>,
+    ) -> Result<PreparedObject, ApiError> {
         let sealer = &self.context.sealer;
         if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
             drop_detail(&mut value);
@@ -82,21 +87,21 @@ impl ApiServer {
         let body = value.to_string();
         let limit = self.context.limits.object_bytes;
         if body.len() + sealed.as_ref().map_or(0, Vec::len) > limit {
-            return Err(ApiError::too_large(limit).named("limits.object_bytes"));
+            return Err(ApiError::too_large(limit).with_limit_name("limits.object_bytes"));
         }
-        Ok(Prepared { body, sealed })
+        Ok(PreparedObject { body, sealed })
     }
 
     /// Authorizes writes and proposes them as one Raft command. A dry run applies them to a copy of the state instead.
     pub(crate) async fn commit(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         mut preconditions: Vec<Precondition>,
         writes: Vec<Write>,
-        mode: Mode,
+        mode: WriteMode,
     ) -> Result<Reply, CommandError> {
         let replica = &self.context.replica;
-        self.admit_writes(request, &writes, mode, &mut preconditions)?;
+        self.authorize_writes(request, &writes, mode, &mut preconditions)?;
         let keys: Vec<ObjectKey> = writes.iter().map(|write| write.key().clone()).collect();
         let command = Command::Write { writes };
         if mode == Mode::Commit {
@@ -128,9 +133,9 @@ impl ApiServer {
     }
 
     /// Builds the response to a write, which contains the object after the write.
-    pub(crate) async fn written(
+    pub(crate) async fn write_response(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         code: StatusCode,
         key: &ObjectKey,
         reply: &Reply,
@@ -141,7 +146,7 @@ impl ApiServer {
         let Some(body) = body else {
             // The reply has no body if the write removed the last finalizer, or if the object was too large to include.
             return match self.context.replica.state().object(key).cloned() {
-                Some(record) => self.shown(request, code, key, &record, warnings).await,
+                Some(record) => self.object_response(request, code, key, &record, warnings).await,
                 None => Ok(response::json(code, &deleted(key, ""))),
             };
         };
@@ -155,14 +160,14 @@ impl ApiServer {
             deleting: json::at(&value, &["metadata", "deletionTimestamp"]).is_some(),
             body: body.clone(),
             sealed,
-            known: Known::default(),
+            known: ParsedFields::default(),
         };
-        self.shown(request, code, key, &record, warnings).await
+        self.object_response(request, code, key, &record, warnings).await
     }
 
-    pub(crate) async fn shown(
+    pub(crate) async fn object_response(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         code: StatusCode,
         key: &ObjectKey,
         record: &ObjectRecord,
@@ -180,7 +185,7 @@ impl ApiServer {
 }
 
 /// Returns the write that replaces a stored object, or its status, with `prepared`.
-pub(crate) fn replacement(key: &ObjectKey, part: TargetPart, prepared: Prepared) -> Write {
+pub(crate) fn replacement(key: &ObjectKey, part: TargetPart, prepared: PreparedObject) -> Write {
     let part = match part {
         TargetPart::Whole => Part::Main,
         TargetPart::Status => Part::Status,

@@ -25,15 +25,15 @@ use windlass_protocol::{
 use super::{
     commit::deleted,
     paging::{self, Page, Paging},
-    query::{Mode, parse_revision},
+    query::{WriteMode, parse_revision},
     read::off_thread,
 };
 use crate::server::{
     body,
-    entry::{ApiServer, Asked},
+    entry::{ApiRequest, ApiServer},
     error::ApiError,
     response,
-    route::Target,
+    route::ResourceTarget,
 };
 
 /// The maximum number of objects that `deletecollection` deletes with one Raft command.
@@ -63,11 +63,11 @@ struct Options {
     propagation: Propagation,
     uid: String,
     revision: Option<windlass_protocol::ids::StateRevision>,
-    mode: Mode,
+    mode: WriteMode,
 }
 
 impl Options {
-    fn read(request: &Asked, bytes: &Bytes) -> Result<Self, ApiError> {
+    fn read(request: &ApiRequest, bytes: &Bytes) -> Result<Self, ApiError> {
         let options = body::optional_object(&request.headers, bytes)?;
         let text = |path: &[&str]| json::text(&options, path).to_owned();
         let policy = match text(&["propagationPolicy"]) {
@@ -140,7 +140,7 @@ impl Options {
 impl ApiServer {
     pub(crate) async fn delete(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
@@ -157,16 +157,16 @@ impl ApiServer {
             return Ok(response::json(StatusCode::OK, &deleted(key, &record.uid)));
         }
         if options.propagation == Propagation::Orphan {
-            self.wait_for_end(key, &record.uid).await;
+            self.wait_for_deletion(key, &record.uid).await;
         }
         let left = self.context.replica.state().object(key).filter(|left| left.uid == record.uid).cloned();
         match left {
-            Some(left) if left.deleting => self.shown(request, StatusCode::OK, key, &left, &[]).await,
+            Some(left) if left.deleting => self.object_response(request, StatusCode::OK, key, &left, &[]).await,
             _ => Ok(response::json(StatusCode::OK, &deleted(key, &record.uid))),
         }
     }
 
-    async fn delete_one(&self, request: &Asked, key: &ObjectKey, options: &Options) -> Result<(), ApiError> {
+    async fn delete_one(&self, request: &ApiRequest, key: &ObjectKey, options: &Options) -> Result<(), ApiError> {
         let mut attempt = 1;
         loop {
             let known = self.context.replica.state().object(key).cloned().filter(|_| attempt == 1);
@@ -201,7 +201,7 @@ impl ApiServer {
     }
 
     /// Waits up to `ORPHANED_TIME_MAX` for an object to disappear. The deletion continues in the background after that.
-    async fn wait_for_end(&self, key: &ObjectKey, uid: &str) {
+    async fn wait_for_deletion(&self, key: &ObjectKey, uid: &str) {
         let replica = &self.context.replica;
         let mut revisions = replica.live().revision();
         let gone = revisions.wait_for(|_| replica.state().object(key).is_none_or(|record| record.uid != uid));
@@ -210,8 +210,8 @@ impl ApiServer {
 
     pub(crate) async fn delete_collection(
         &self,
-        request: &Asked,
-        target: &Target,
+        request: &ApiRequest,
+        target: &ResourceTarget,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
         let options = Options::read(request, bytes)?;
@@ -246,7 +246,11 @@ impl ApiServer {
 
     /// Returns the keys of the objects that a `deletecollection` request selects, limited to one page if it is
     /// paginated.
-    async fn collection(&self, request: &Asked, target: &Target) -> Result<(Vec<ObjectKey>, Page), ApiError> {
+    async fn collection(
+        &self,
+        request: &ApiRequest,
+        target: &ResourceTarget,
+    ) -> Result<(Vec<ObjectKey>, Page), ApiError> {
         let paging = Paging::of(&request.query)?;
         let (state, _) = self.listed_state(&paging).await?;
         let selector = self.selector(request, target.kind, &state)?;

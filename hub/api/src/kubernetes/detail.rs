@@ -37,7 +37,7 @@ pub(crate) struct Detail<'a> {
 }
 
 /// A JSON path and the raw JSON to insert at it.
-type Text<'a> = (&'a [&'a str], &'a RawValue);
+type RawFragment<'a> = (&'a [&'a str], &'a RawValue);
 
 impl<'a> Detail<'a> {
     /// Parses a detailed status report. Returns an empty report if `text` is missing or invalid.
@@ -49,7 +49,7 @@ impl<'a> Detail<'a> {
     }
 
     /// Returns the report's resource lists, each with its path in the Application.
-    pub(crate) fn lists(&self) -> Vec<Text<'a>> {
+    pub(crate) fn lists(&self) -> Vec<RawFragment<'a>> {
         [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]
             .into_iter()
             .filter_map(|(path, list)| Some((path, list?)))
@@ -97,7 +97,7 @@ impl<'a> Detail<'a> {
 
 /// Removes the state of resources that users may not see from an Application's detailed status report. Returns the new
 /// report and the matching corrections for the stored status.
-pub(crate) fn corrected(state: &State, application: &NamespacedName, text: String) -> (String, Corrections) {
+pub(crate) fn filter_report(state: &State, application: &NamespacedName, text: String) -> (String, Corrections) {
     let Some(assignment) = state.assignment(application) else { return (text, Corrections::default()) };
     // A hub object that the Application may not adopt is always out of sync.
     let has_foreign_objects =
@@ -122,12 +122,12 @@ pub(crate) fn corrected(state: &State, application: &NamespacedName, text: Strin
 }
 
 /// A JSON value that is serialized with raw JSON fragments in place of the values at the given paths.
-pub(crate) struct Spliced<'a> {
+pub(crate) struct SplicedJson<'a> {
     pub(crate) value: &'a Value,
-    pub(crate) texts: &'a [Text<'a>],
+    pub(crate) texts: &'a [RawFragment<'a>],
 }
 
-impl Serialize for Spliced<'_> {
+impl Serialize for SplicedJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if let Some((_, text)) = self.texts.iter().find(|(path, _)| path.is_empty()) {
             return text.serialize(serializer);
@@ -141,14 +141,14 @@ impl Serialize for Spliced<'_> {
                 let (first, rest) = path.split_first()?;
                 (first == key).then_some((rest, *text))
             });
-            let below: Vec<Text<'_>> = below.collect();
-            written.serialize_entry(key, &Spliced { value, texts: &below })?;
+            let below: Vec<RawFragment<'_>> = below.collect();
+            written.serialize_entry(key, &SplicedJson { value, texts: &below })?;
         }
         written.end()
     }
 }
 
-impl fmt::Display for Spliced<'_> {
+impl fmt::Display for SplicedJson<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Serializing JSON values cannot fail.
         f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)

@@ -20,7 +20,7 @@ use super::{
     object::View,
     table::{Header, Presentation},
 };
-use crate::server::{error::ApiError, media::Form};
+use crate::server::{error::ApiError, media::Representation};
 
 /// The maximum number of cached events. It covers about one second of changes on a busy hub, in a few representations.
 const TEXTS_MAX: usize = 4_096;
@@ -30,18 +30,18 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A cache of recently encoded objects, shared by all watches that send the same object in the same representation.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedEvents {
-    kept: Mutex<Kept>,
+    kept: Mutex<EventCache>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct EventCache {
     texts: BTreeMap<TextKey, Bytes>,
     bytes: usize,
 }
 
 /// The cache key: revision, representation, `includeObject` mode and resource. A revision identifies one change and
 /// therefore one object. Keys sort oldest first.
-type TextKey = (StateRevision, Form, u8, &'static str);
+type TextKey = (StateRevision, Representation, u8, &'static str);
 
 impl EncodedEvents {
     /// Returns the cached encoding of an object at its revision, if there is one.

@@ -17,7 +17,7 @@ use super::{object::View, paging::Page, read::off_thread, selector::Selector, ta
 use crate::server::{concurrency::Permit, error::ApiError, response};
 
 /// The approximate size of one chunk. As in Kubernetes, a smaller list is neither streamed nor compressed.
-const PIECE_BYTES: usize = 128 * 1024;
+const CHUNK_BYTES: usize = 128 * 1024;
 /// The time limit for a client to read a list. An unfinished list keeps a snapshot of the state in memory.
 const READ_TIME_MAX: Duration = Duration::from_secs(120);
 
@@ -33,7 +33,7 @@ pub(crate) struct ListStream {
 }
 
 /// The progress of encoding a list.
-struct Writing {
+struct ListEncoder {
     list: ListStream,
     after: Option<NamespacedName>,
     first: bool,
@@ -43,19 +43,19 @@ struct Writing {
 
 impl ListStream {
     pub(crate) async fn response(self, headers: &HeaderMap) -> Result<Response<Body>, ApiError> {
-        let zip = takes_gzip(headers);
+        let zip = accepts_gzip(headers);
         let after = self.page.after.clone();
-        let writing = Writing { after, list: self, first: true, finished: false, gzip: None };
-        let (mut writing, text) = off_thread(move || writing.piece()).await?;
-        let zip = zip && text.len() >= PIECE_BYTES;
+        let writing = ListEncoder { after, list: self, first: true, finished: false, gzip: None };
+        let (mut writing, text) = off_thread(move || writing.encode_chunk()).await?;
+        let zip = zip && text.len() >= CHUNK_BYTES;
         if zip {
             writing.gzip = Some(GzEncoder::new(Vec::new(), Compression::fast()));
         }
         let mut response = if writing.finished && !zip {
             response::json_text(StatusCode::OK, text)
         } else {
-            let (writing, first) = off_thread(move || writing.packed(text)).await?;
-            let rest = futures::stream::unfold(Some(lend(writing)), next_piece);
+            let (writing, first) = off_thread(move || writing.compress(text)).await?;
+            let rest = futures::stream::unfold(Some(share_with_deadline(writing)), next_chunk);
             let first = futures::stream::iter([Ok::<Bytes, std::io::Error>(first)]);
             let mut response = Response::new(Body::from_stream(futures::StreamExt::chain(first, rest)));
             let headers = response.headers_mut();
@@ -72,12 +72,12 @@ impl ListStream {
     }
 }
 
-type Piece = Result<Bytes, std::io::Error>;
+type Chunk = Result<Bytes, std::io::Error>;
 
 /// The shared encoder of a partly sent list. A timer removes it if the client does not read the list in time.
-type Lent = Arc<Mutex<Option<Writing>>>;
+type SharedEncoder = Arc<Mutex<Option<ListEncoder>>>;
 
-fn lend(writing: Writing) -> Lent {
+fn share_with_deadline(writing: ListEncoder) -> SharedEncoder {
     let lent = Arc::new(Mutex::new(Some(writing)));
     let held = Arc::downgrade(&lent);
     // The stream is not polled while its client does not read, so a timer must release the snapshot and the concurrency
@@ -91,11 +91,11 @@ fn lend(writing: Writing) -> Lent {
     lent
 }
 
-fn take(lent: &Lent) -> Option<Writing> {
+fn take(lent: &SharedEncoder) -> Option<ListEncoder> {
     lent.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
 
-async fn next_piece(lent: Option<Lent>) -> Option<(Piece, Option<Lent>)> {
+async fn next_chunk(lent: Option<SharedEncoder>) -> Option<(Chunk, Option<SharedEncoder>)> {
     let lent = lent?;
     let Some(writing) = take(&lent) else {
         return Some((Err(std::io::Error::other("the client did not read the list within the time limit")), None));
@@ -104,8 +104,8 @@ async fn next_piece(lent: Option<Lent>) -> Option<(Piece, Option<Lent>)> {
         return None;
     }
     let packed = off_thread(move || {
-        let (writing, text) = if writing.finished { (writing, String::new()) } else { writing.piece()? };
-        writing.packed(text)
+        let (writing, text) = if writing.finished { (writing, String::new()) } else { writing.encode_chunk()? };
+        writing.compress(text)
     });
     match packed.await {
         Ok((writing, bytes)) => {
@@ -117,10 +117,10 @@ async fn next_piece(lent: Option<Lent>) -> Option<(Piece, Option<Lent>)> {
     }
 }
 
-impl Writing {
-    /// Encodes about [`PIECE_BYTES`] more of the list.
-    fn piece(mut self) -> Result<(Self, String), ApiError> {
-        let mut text = String::with_capacity(PIECE_BYTES + PIECE_BYTES / 4);
+impl ListEncoder {
+    /// Encodes about [`CHUNK_BYTES`] more of the list.
+    fn encode_chunk(mut self) -> Result<(Self, String), ApiError> {
+        let mut text = String::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
         let ListStream { view, presentation, selector, namespace, page, .. } = &self.list;
         if self.after == page.after && self.first {
             presentation.begin_list(&page.meta, &mut text);
@@ -136,7 +136,7 @@ impl Writing {
                     text.push(',');
                 }
                 presentation.item(view, key, record, &mut text)?;
-                if text.len() >= PIECE_BYTES {
+                if text.len() >= CHUNK_BYTES {
                     break true;
                 }
             }
@@ -152,7 +152,7 @@ impl Writing {
     }
 
     /// Returns the bytes to send for a chunk, compressed if gzip is in use. The last chunk finishes the gzip stream.
-    fn packed(mut self, text: String) -> Result<(Self, Bytes), ApiError> {
+    fn compress(mut self, text: String) -> Result<(Self, Bytes), ApiError> {
         let Some(mut gzip) = self.gzip.take() else { return Ok((self, text.into())) };
         let failed = |error: std::io::Error| ApiError::internal(format!("the list cannot be compressed: {error}"));
         gzip.write_all(text.as_bytes()).map_err(failed)?;
@@ -166,7 +166,7 @@ impl Writing {
 }
 
 /// Returns whether the client accepts gzip (RFC 9110, section 12.5.3).
-fn takes_gzip(headers: &HeaderMap) -> bool {
+fn accepts_gzip(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|coding| {
         let mut parts = coding.split(';').map(str::trim);

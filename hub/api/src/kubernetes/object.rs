@@ -12,10 +12,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
-    access::{Guarded, Rights, without_password},
+    access::{Authorizer, Rights, without_password},
     rules::{access::masked_annotations, is_skipped, pause::PausedCluster, withhold::Corrections},
     settings,
-    state::{GatesRecord, Held},
+    state::{BlockedCommit, GatesRecord},
     status, wording,
 };
 use windlass_hub_state::{replica::wall_clock, sealing::Sealer};
@@ -27,7 +27,7 @@ use windlass_protocol::{
     secrets,
 };
 
-use super::detail::{Detail, Spliced, corrected};
+use super::detail::{Detail, SplicedJson, filter_report};
 use crate::server::{backend::Backend, error::ApiError};
 
 /// A state snapshot as one caller may see it. It is cheap to create, but its methods may read blobs, so encode long
@@ -40,7 +40,7 @@ pub(crate) struct View {
     pub(crate) sealer: Arc<Sealer>,
     pub(crate) backend: Arc<dyn Backend>,
     /// The changes that are blocked from rolling out, by the Rollout whose status shows them. Computed once per list.
-    held: Arc<OnceLock<BTreeMap<NamespacedName, Held>>>,
+    held: Arc<OnceLock<BTreeMap<NamespacedName, BlockedCommit>>>,
     /// Whether the hubs have no majority to confirm the state. If so, Clusters are shown with `status.stale`.
     is_stale: bool,
 }
@@ -67,18 +67,18 @@ impl View {
     }
 
     /// Calls `ask` with the context that determines which permissions objects and changes require.
-    pub(crate) fn guarded<T>(&self, ask: impl FnOnce(&Guarded<'_>) -> T) -> T {
-        ask(&Guarded { state: &self.state, policy: self.rights.policy(), unseal: &|record| self.unsealed(record) })
+    pub(crate) fn guarded<T>(&self, ask: impl FnOnce(&Authorizer<'_>) -> T) -> T {
+        ask(&Authorizer { state: &self.state, policy: self.rights.policy(), unseal: &|record| self.decrypted(record) })
     }
 
     /// Returns whether the caller may read an object.
-    pub(crate) fn shows(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
+    pub(crate) fn may_read(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
         self.rights.are_unlimited() || self.guarded(|objects| objects.is_shown(&self.rights, key, record))
     }
 
     /// Returns a Secret with its values decrypted into `stringData`, for permission checks. Returns null if decryption
     /// fails, so only administrators can access such a Secret.
-    fn unsealed(&self, record: &ObjectRecord) -> Value {
+    fn decrypted(&self, record: &ObjectRecord) -> Value {
         let mut secret = record.value();
         if self.open(&mut secret, record).is_err() {
             return Value::Null;
@@ -89,8 +89,8 @@ impl View {
         secret
     }
 
-    fn held(&self, rollout: &NamespacedName) -> Option<&Held> {
-        self.held.get_or_init(|| self.state.held()).get(rollout)
+    fn held(&self, rollout: &NamespacedName) -> Option<&BlockedCommit> {
+        self.held.get_or_init(|| self.state.blocked_commits()).get(rollout)
     }
 
     /// Returns an object as JSON text. The stored text is borrowed if no field needs to be added.
@@ -98,9 +98,9 @@ impl View {
         let plain = match key.kind {
             Kind::Secret => record.sealed.is_none(),
             Kind::Application => {
-                let standing = self.state.standing(&key.name, &record.uid);
+                let standing = self.state.status_inputs(&key.name, &record.uid);
                 self.detail_of(key, record).is_none()
-                    && !standing.is_unheard()
+                    && !standing.has_no_report()
                     && standing.conditions(wall_clock()).is_empty()
                     && !is_skipped(record)
                     && PausedCluster::of_application(&self.state, &key.name).is_none()
@@ -120,21 +120,21 @@ impl View {
         }
         let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
-        let value = self.value_beside(key, record, &detail, corrections.as_ref())?;
-        Ok(Cow::Owned(Spliced { value: &value, texts: &detail.lists() }.to_string()))
+        let value = self.value_with_placeholders(key, record, &detail, corrections.as_ref())?;
+        Ok(Cow::Owned(SplicedJson { value: &value, texts: &detail.lists() }.to_string()))
     }
 
     /// Returns an object as a JSON value, including the fields that are computed on read.
     pub(crate) fn value(&self, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
         let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
-        let mut value = self.value_beside(key, record, &detail, corrections.as_ref())?;
+        let mut value = self.value_with_placeholders(key, record, &detail, corrections.as_ref())?;
         detail.fill(&mut value);
         Ok(value)
     }
 
     /// Returns an object as a JSON value, with null placeholders for the long resource lists of its status report.
-    fn value_beside(
+    fn value_with_placeholders(
         &self,
         key: &ObjectKey,
         record: &ObjectRecord,
@@ -156,7 +156,11 @@ impl View {
                     corrections.apply(&mut value);
                 }
                 detail.merge(&mut value);
-                status::say_now(&mut value, &self.state.standing(&key.name, &record.uid), wall_clock());
+                status::add_computed_conditions(
+                    &mut value,
+                    &self.state.status_inputs(&key.name, &record.uid),
+                    wall_clock(),
+                );
             }
             Kind::ApplicationSet => status::application_set(&mut value, &self.state, key, record),
             Kind::Rollout => status::rollout(&mut value, &self.state, &key.name, self.held(&key.name)),
@@ -200,7 +204,7 @@ impl View {
 
     fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
         let digest = Some(key).filter(|key| key.kind == Kind::Application).and_then(|key| self.detail_of(key, record));
-        Some(corrected(&self.state, &key.name, self.backend.detail(&digest?)?))
+        Some(filter_report(&self.state, &key.name, self.backend.detail(&digest?)?))
     }
 
     fn detail_of(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<windlass_protocol::ids::Digest> {
@@ -265,7 +269,7 @@ mod tests {
         let detail = detail.to_string();
         let detail = Detail::read(Some(&detail));
         detail.merge(&mut value);
-        let text = Spliced { value: &value, texts: &detail.lists() }.to_string();
+        let text = SplicedJson { value: &value, texts: &detail.lists() }.to_string();
         detail.fill(&mut value);
         let expect = json!({"status": {
             "conditions": [own, {"type": "B", "message": "n"}],

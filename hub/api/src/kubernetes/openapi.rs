@@ -23,17 +23,17 @@ const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+pro
 const JSON: &str = "application/json";
 const TITLE: &str = "Windlass";
 /// The `Cache-Control` value for a document whose URL contains its hash, and which therefore never changes.
-const FOR_EVER: HeaderValue = HeaderValue::from_static("public, immutable, max-age=31536000");
-const ASK_AGAIN: HeaderValue = HeaderValue::from_static("no-cache, private");
+const CACHE_FOREVER: HeaderValue = HeaderValue::from_static("public, immutable, max-age=31536000");
+const REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache, private");
 
 /// A serialized OpenAPI document and its content hash.
 #[derive(Debug)]
-struct Document {
+struct OpenApiDocument {
     text: Bytes,
     hash: String,
 }
 
-impl Document {
+impl OpenApiDocument {
     fn new(text: impl Into<Bytes>) -> Self {
         let text = text.into();
         let hash = blake3::hash(&text).to_hex().chars().take(32).collect();
@@ -41,7 +41,7 @@ impl Document {
     }
 
     /// Returns the document, or HTTP 304 if `If-None-Match` shows that the client already has it.
-    fn answer(&self, headers: &HeaderMap, media: &'static str, cache: HeaderValue) -> Response<Body> {
+    fn response(&self, headers: &HeaderMap, media: &'static str, cache: HeaderValue) -> Response<Body> {
         let tag = format!("\"{}\"", self.hash);
         let known = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let known = known.split(',').any(|one| one.trim().trim_start_matches("W/") == tag);
@@ -66,16 +66,16 @@ pub(crate) fn v2(headers: &HeaderMap) -> Result<Response<Body>, ApiError> {
     };
     let is_json = |media: &media::MediaType<'_>| matches!(media.name, "application/json" | "*/*" | "application/*");
     match accepted.iter().find(|media| is_protobuf(media) || is_json(media)) {
-        Some(media) if is_protobuf(media) => Ok(V2.1.answer(headers, V2_PROTOBUF, ASK_AGAIN)),
+        Some(media) if is_protobuf(media) => Ok(V2.1.response(headers, V2_PROTOBUF, REVALIDATE)),
         None if !accepted.is_empty() => {
             Err(ApiError::new(StatusCode::NOT_ACCEPTABLE, "NotAcceptable", "only JSON and protobuf are served"))
         }
-        _ => Ok(V2.0.answer(headers, JSON, ASK_AGAIN)),
+        _ => Ok(V2.0.response(headers, JSON, REVALIDATE)),
     }
 }
 
 /// The OpenAPI 2 document, as JSON and as protobuf.
-static V2: LazyLock<(Document, Document)> = LazyLock::new(|| {
+static V2: LazyLock<(OpenApiDocument, OpenApiDocument)> = LazyLock::new(|| {
     let (mut paths, mut definitions) = (Map::new(), Map::new());
     for (group, _) in discovery::served() {
         paths.extend(operations::of_group(Dialect::V2, group));
@@ -85,7 +85,7 @@ static V2: LazyLock<(Document, Document)> = LazyLock::new(|| {
         "swagger": "2.0", "info": {"title": TITLE, "version": env!("CARGO_PKG_VERSION")},
         "paths": paths, "definitions": definitions,
     });
-    (Document::new(document.to_string()), Document::new(gnostic::encode(&document)))
+    (OpenApiDocument::new(document.to_string()), OpenApiDocument::new(gnostic::encode(&document)))
 });
 
 /// Returns the index of the OpenAPI 3 documents, for `/openapi/v3`.
@@ -104,8 +104,8 @@ fn path(group: &str, version: &str) -> String {
 }
 
 /// The OpenAPI 3 documents by group and version. They are fixed for a given build.
-static V3: LazyLock<BTreeMap<(&str, &str), Document>> = LazyLock::new(|| {
-    let text = |group| Document::new(document(group).to_string());
+static V3: LazyLock<BTreeMap<(&str, &str), OpenApiDocument>> = LazyLock::new(|| {
+    let text = |group| OpenApiDocument::new(document(group).to_string());
     discovery::served().map(|served| (served, text(served.0))).collect()
 });
 
@@ -118,9 +118,9 @@ pub(crate) fn v3_of(
     headers: &HeaderMap,
 ) -> Result<Response<Body>, ApiError> {
     let document = V3.get(&(group, version)).ok_or_else(ApiError::no_such_path)?;
-    let Some(hash) = hash else { return Ok(document.answer(headers, JSON, ASK_AGAIN)) };
+    let Some(hash) = hash else { return Ok(document.response(headers, JSON, REVALIDATE)) };
     if hash == document.hash {
-        return Ok(document.answer(headers, JSON, FOR_EVER));
+        return Ok(document.response(headers, JSON, CACHE_FOREVER));
     }
     // The client's index is from another build, so redirect it to the current document.
     let mut response = response::json(StatusCode::MOVED_PERMANENTLY, &json!({}));

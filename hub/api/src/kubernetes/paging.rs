@@ -38,7 +38,7 @@ const INCONSISTENT: &str = "-1";
 
 /// The state revision that a list requires, derived from `resourceVersion` and `resourceVersionMatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Match {
+pub(crate) enum RevisionMatch {
     /// A state that contains every write acknowledged before the request.
     Newest,
     /// Any state at this revision or later.
@@ -50,15 +50,15 @@ pub(crate) enum Match {
 /// The paging parameters of a list request.
 #[derive(Clone, Debug)]
 pub(crate) struct Paging {
-    pub(crate) version: Match,
+    pub(crate) version: RevisionMatch,
     /// The maximum number of objects in the page, or `None` for no limit.
     pub(crate) limit: Option<usize>,
-    pub(crate) token: Option<Token>,
+    pub(crate) token: Option<ContinueToken>,
 }
 
 /// A decoded continue token, which tells where the next page of a list starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Token {
+pub(crate) struct ContinueToken {
     /// The revision of the list's snapshot, or `None` to continue on the latest state.
     pub(crate) revision: Option<StateRevision>,
     /// The last object of the previous page.
@@ -79,7 +79,7 @@ impl Paging {
     /// Parses and validates the paging parameters of a list, with Kubernetes' rules and messages.
     pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
         let (revision, matching) = (query.get("resourceVersion"), query.get("resourceVersionMatch"));
-        let token = query.get("continue").map(Token::parse).transpose()?;
+        let token = query.get("continue").map(ContinueToken::parse).transpose()?;
         check(query, revision, matching)?;
         let limit = match query.get("limit").map(str::parse::<i64>) {
             None => None,
@@ -135,7 +135,7 @@ fn check(query: &Query, revision: Option<&str>, matching: Option<&str>) -> Resul
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid_options("ListOptions", &errors)) }
 }
 
-impl Token {
+impl ContinueToken {
     fn parse(text: &str) -> Result<Self, ApiError> {
         let bad = |why: &str| ApiError::bad_request(format!("invalid continue token: {why}"));
         if text.len() > TOKEN_BYTES_MAX {
@@ -195,7 +195,7 @@ pub(crate) fn page(state: &State, kind: Kind, namespace: Option<&str>, selector:
     let rest = if selector.is_empty() { matching.count() } else { usize::from(matching.next().is_some()) };
     let Some(last) = last.filter(|_| rest > 0) else { return Page { after, last: None, meta } };
     // As in Kubernetes, a list that was resumed on the latest state is consistent again from this page on.
-    let token = Token { revision: Some(revision), after: last.clone() }.text();
+    let token = ContinueToken { revision: Some(revision), after: last.clone() }.text();
     let remaining = selector.is_empty().then(|| u64::try_from(rest).unwrap_or(u64::MAX));
     Page { after, last: Some(last), meta: ListMeta { revision, token, remaining } }
 }
@@ -216,17 +216,17 @@ impl Page {
 
 /// The state snapshots that this hub retains for continue tokens, by revision.
 #[derive(Debug, Default)]
-pub(crate) struct Pins {
-    pinned: Mutex<BTreeMap<StateRevision, Pin>>,
+pub(crate) struct PinnedSnapshots {
+    pinned: Mutex<BTreeMap<StateRevision, PinnedSnapshot>>,
 }
 
 #[derive(Debug)]
-struct Pin {
+struct PinnedSnapshot {
     state: Arc<State>,
     until: Instant,
 }
 
-impl Pins {
+impl PinnedSnapshots {
     /// Retains a snapshot for [`PIN_TIME`], and evicts the oldest one if there are too many. Returns whether the
     /// snapshot is new.
     pub(crate) fn pin(&self, state: &Arc<State>, now: Instant) -> bool {
@@ -235,7 +235,7 @@ impl Pins {
         let revision = state.meta().revision;
         // The retention starts with the first page. Later pages do not extend it.
         let new = !pinned.contains_key(&revision);
-        pinned.entry(revision).or_insert_with(|| Pin { state: Arc::clone(state), until: now + PIN_TIME });
+        pinned.entry(revision).or_insert_with(|| PinnedSnapshot { state: Arc::clone(state), until: now + PIN_TIME });
         while pinned.len() > PINS_MAX {
             pinned.pop_first();
         }
@@ -249,7 +249,7 @@ impl Pins {
     }
 
     /// Releases the snapshots whose retention time has passed.
-    pub(crate) fn forget_old(&self, now: Instant) {
+    pub(crate) fn release_expired(&self, now: Instant) {
         self.pinned.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, pin| pin.until > now);
     }
 }
@@ -261,17 +261,17 @@ mod tests {
     #[test]
     fn continue_tokens_round_trip() {
         for revision in [None, Some(StateRevision(7))] {
-            let token = Token { revision, after: NamespacedName::new("a", "b") };
-            assert_eq!(Token::parse(&token.text()).unwrap(), token);
+            let token = ContinueToken { revision, after: NamespacedName::new("a", "b") };
+            assert_eq!(ContinueToken::parse(&token.text()).unwrap(), token);
         }
         for bad in ["x", "e30", "!"] {
-            assert!(Token::parse(bad).unwrap_err().message.starts_with("invalid continue token: "), "{bad}");
+            assert!(ContinueToken::parse(bad).unwrap_err().message.starts_with("invalid continue token: "), "{bad}");
         }
     }
 
     #[test]
     fn snapshots_are_pinned_for_a_while_and_bounded() {
-        let (pins, start) = (Pins::default(), Instant::now());
+        let (pins, start) = (PinnedSnapshots::default(), Instant::now());
         let state = Arc::new(State::default());
         pins.pin(&state, start);
         assert!(pins.find(StateRevision::ZERO, start + PIN_TIME / 2).is_some());

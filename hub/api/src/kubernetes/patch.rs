@@ -84,7 +84,7 @@ impl Patch {
     }
 }
 
-fn map(document: body::Document) -> Result<body::Document, ApiError> {
+fn map(document: body::RequestDocument) -> Result<body::RequestDocument, ApiError> {
     if document.value.is_object() {
         return Ok(document);
     }

@@ -27,7 +27,7 @@ pub(crate) enum FieldValidation {
 
 /// Whether a write is committed or is a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum WriteMode {
     Commit,
     /// Process the write without storing the result.
     DryRun,
@@ -75,7 +75,7 @@ impl Query {
         self.get("resourceVersion").map(parse_revision).transpose()
     }
 
-    pub(crate) fn mode(&self) -> Result<Mode, ApiError> {
+    pub(crate) fn mode(&self) -> Result<WriteMode, ApiError> {
         match self.get("dryRun") {
             None => Ok(Mode::Commit),
             Some("All") => Ok(Mode::DryRun),

@@ -16,15 +16,15 @@ use windlass_raft::{Majority, ReadError};
 use super::{
     list_stream::ListStream,
     object::View,
-    paging::{self, Match, PIN_TIME, Page, Paging},
+    paging::{self, PIN_TIME, Page, Paging, RevisionMatch},
     selector::Selector,
     table::{Header, Presentation},
 };
 use crate::server::{
-    entry::{ApiServer, Asked},
+    entry::{ApiRequest, ApiServer},
     error::ApiError,
     media, response,
-    route::Target,
+    route::ResourceTarget,
 };
 
 /// How long a read waits for the leader's confirmation. After that, it uses the local state and marks the response as
@@ -41,7 +41,7 @@ const REVISION_TIME_MAX: Duration = Duration::from_secs(3);
 pub(crate) enum Freshness {
     /// The state contains every write acknowledged before the request.
     Linearizable,
-    AsAsked,
+    AsRequested,
     /// The state is a follower's and may lag behind the leader.
     Follower,
     /// No majority of the hubs confirmed the state, so it may be far out of date.
@@ -51,7 +51,7 @@ pub(crate) enum Freshness {
 impl Freshness {
     pub(crate) fn label(self, response: &mut Response<Body>) {
         let label = match self {
-            Self::Linearizable | Self::AsAsked => return,
+            Self::Linearizable | Self::AsRequested => return,
             Self::Follower => "follower",
             Self::Stale => "stale",
         };
@@ -65,26 +65,26 @@ impl ApiServer {
     }
 
     /// Returns a view of `state` with the caller's permissions.
-    pub(crate) fn view_of(&self, request: &Asked, state: Arc<State>) -> View {
+    pub(crate) fn view_of(&self, request: &ApiRequest, state: Arc<State>) -> View {
         self.view(state, Arc::clone(&request.rights))
     }
 
     /// Returns the request's label and field selectors, restricted to the objects that the caller may read.
-    pub(crate) fn selector(&self, request: &Asked, kind: Kind, state: &Arc<State>) -> Result<Selector, ApiError> {
+    pub(crate) fn selector(&self, request: &ApiRequest, kind: Kind, state: &Arc<State>) -> Result<Selector, ApiError> {
         let mut selector =
             Selector::parse(kind, request.query.get("labelSelector"), request.query.get("fieldSelector"))?;
-        selector.within = request.sees_part(kind).then(|| self.view_of(request, Arc::clone(state)));
+        selector.within = request.has_partial_access(kind).then(|| self.view_of(request, Arc::clone(state)));
         Ok(selector)
     }
 
-    pub(crate) async fn get(&self, request: &Asked, key: &ObjectKey) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn get(&self, request: &ApiRequest, key: &ObjectKey) -> Result<Response<Body>, ApiError> {
         let form = media::form(&request.headers)?;
         let presentation = Presentation::new(key.kind, form, &request.query, wall_clock())?;
         let (state, freshness) = self.read_state(request.query.revision()?).await?;
         let view = self.view_of(request, state).stale_if(freshness == Freshness::Stale);
         let key = key.clone();
         let text = blocking(key.kind, move || {
-            let record = view.state.object(&key).filter(|record| view.shows(&key, record));
+            let record = view.state.object(&key).filter(|record| view.may_read(&key, record));
             let record = record.ok_or_else(|| ApiError::not_found(&key))?;
             presentation.object(&view, &key, record, Header::Present)
         });
@@ -98,7 +98,7 @@ impl ApiServer {
     }
 
     /// Handles `list`: returns the objects of a kind that match the selectors, or one page of them.
-    pub(crate) async fn list(&self, request: &Asked, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn list(&self, request: &ApiRequest, target: &ResourceTarget) -> Result<Response<Body>, ApiError> {
         let form = media::form(&request.headers)?;
         let presentation = Presentation::new(target.kind, form, &request.query, wall_clock())?;
         let paging = Paging::of(&request.query)?;
@@ -129,11 +129,11 @@ impl ApiServer {
 
     /// Retains the snapshot of a page that has further pages, until its continue token expires.
     pub(crate) fn pin(&self, page: &Page, state: &Arc<State>) {
-        if page.last.is_some() && self.pins.pin(state, Instant::now()) {
-            let pins = Arc::clone(&self.pins);
+        if page.last.is_some() && self.snapshots.pin(state, Instant::now()) {
+            let pins = Arc::clone(&self.snapshots);
             tokio::spawn(async move {
                 tokio::time::sleep(PIN_TIME).await;
-                pins.forget_old(Instant::now());
+                pins.release_expired(Instant::now());
             });
         }
     }
@@ -143,10 +143,10 @@ impl ApiServer {
         let at = |revision: StateRevision| {
             let now = self.context.replica.state();
             // A revision has the same objects on every hub, so a token from another hub works too.
-            if now.meta().revision == revision { Some(now) } else { self.pins.find(revision, Instant::now()) }
+            if now.meta().revision == revision { Some(now) } else { self.snapshots.find(revision, Instant::now()) }
         };
         let is_lost = self.context.replica.raft().majority() == Majority::Lost;
-        let pinned = if is_lost { Freshness::Stale } else { Freshness::AsAsked };
+        let pinned = if is_lost { Freshness::Stale } else { Freshness::AsRequested };
         if let Some(token) = &paging.token {
             let Some(revision) = token.revision else { return self.read_state(None).await };
             let state = at(revision).ok_or_else(|| token.expired())?;
@@ -173,10 +173,10 @@ impl ApiServer {
         let is_lost = replica.raft().majority() == Majority::Lost;
         let barrier_time = if is_lost { LOST_BARRIER_TIME_MAX } else { BARRIER_TIME_MAX };
         let freshness = match requested {
-            Some(StateRevision::ZERO) => Freshness::AsAsked,
+            Some(StateRevision::ZERO) => Freshness::AsRequested,
             Some(revision) => {
                 self.wait_for(revision).await?;
-                Freshness::AsAsked
+                Freshness::AsRequested
             }
             None => match tokio::time::timeout(barrier_time, replica.read_barrier()).await {
                 Ok(Ok(())) => Freshness::Linearizable,

@@ -8,7 +8,7 @@ use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey,
-    access::{Guarded, Identity, Permission, Resource, Rights, Verb},
+    access::{Authorizer, Identity, Permission, Resource, Rights, Verb},
 };
 use windlass_protocol::{
     ids::NamespacedName,
@@ -18,10 +18,10 @@ use windlass_protocol::{
 
 use super::query::Query;
 use crate::{
-    authorization::permission::Question,
+    authorization::permission::PermissionInput,
     server::{
         body,
-        entry::{ApiServer, Asked, require_method},
+        entry::{ApiRequest, ApiServer, require_method},
         error::ApiError,
         response,
         route::{Review, Route},
@@ -51,7 +51,12 @@ const OPEN_PATHS: [&str; 9] =
     ["/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi/*", "/readyz", "/version"];
 
 impl ApiServer {
-    pub(crate) fn review(&self, review: Review, request: &Asked, bytes: &Bytes) -> Result<Response<Body>, ApiError> {
+    pub(crate) fn review(
+        &self,
+        review: Review,
+        request: &ApiRequest,
+        bytes: &Bytes,
+    ) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::POST)?;
         let spec = body::optional_object(&request.headers, bytes)?.get("spec").cloned().unwrap_or_else(|| json!({}));
         let who = if matches!(review, Review::AccessOf | Review::LocalAccessOf) {
@@ -63,7 +68,7 @@ impl ApiServer {
         let state = self.context.replica.state();
         let rights = self.policies.rights(&state, who);
         let (group, kind, status) = self.view(state, Arc::clone(&rights)).guarded(|objects| {
-            let reviewed = Reviewed { who, rights: &rights, objects };
+            let reviewed = ReviewSubject { user: who, rights: &rights, objects };
             match review {
                 Review::Access => ("authorization", "SelfSubjectAccessReview", reviewed.access(&spec)),
                 Review::AccessOf => ("authorization", "SubjectAccessReview", reviewed.access(&spec)),
@@ -85,19 +90,19 @@ impl ApiServer {
 }
 
 /// The user that a review is about, with their permissions.
-struct Reviewed<'a> {
-    who: &'a Identity,
+struct ReviewSubject<'a> {
+    user: &'a Identity,
     rights: &'a Rights,
-    objects: &'a Guarded<'a>,
+    objects: &'a Authorizer<'a>,
 }
 
-impl Reviewed<'_> {
+impl ReviewSubject<'_> {
     fn identity(&self) -> Value {
-        let own = self.who.groups.iter().map(String::as_str).chain(self.who.is_admin().then_some("system:masters"));
+        let own = self.user.groups.iter().map(String::as_str).chain(self.user.is_admin().then_some("system:masters"));
         let mut info =
-            json!({"username": self.who.name, "groups": own.chain(["system:authenticated"]).collect::<Vec<_>>()});
-        if self.who.subject != self.who.name {
-            json::set(&mut info, &["uid"], json!(self.who.subject));
+            json!({"username": self.user.name, "groups": own.chain(["system:authenticated"]).collect::<Vec<_>>()});
+        if self.user.subject != self.user.name {
+            json::set(&mut info, &["uid"], json!(self.user.subject));
         }
         json!({"userInfo": info})
     }
@@ -108,7 +113,7 @@ impl Reviewed<'_> {
             None => self.on_resource(spec.get("resourceAttributes").unwrap_or(&Value::Null)),
         };
         // Anonymous users have no access, and an action without a route is allowed only for administrators.
-        let is_somebody = !self.who.subject.is_empty() || !self.who.groups.is_empty();
+        let is_somebody = !self.user.subject.is_empty() || !self.user.groups.is_empty();
         json!({"allowed": is_somebody && self.rights.have(&permission.unwrap_or_else(Permission::administrators))})
     }
 
@@ -136,7 +141,7 @@ impl Reviewed<'_> {
             };
             let own = match info.kind {
                 Kind::Application if action == "rollback" => {
-                    Some(self.objects.on_going_back(Some(&named).filter(|_| !name.is_empty()), place))
+                    Some(self.objects.on_rollback(Some(&named).filter(|_| !name.is_empty()), place))
                 }
                 Kind::Application | Kind::Rollout if name.is_empty() => Some(somewhere),
                 Kind::Application if action == "sync" => Some(somewhere.and(self.objects.on_sync(&named))),
@@ -161,7 +166,7 @@ impl Reviewed<'_> {
     fn on_path(&self, verb: &str, path: &str) -> Option<Permission> {
         let known =
             VERBS.into_iter().chain([("post", Method::POST), ("put", Method::PUT)]).find(|(known, _)| *known == verb);
-        let input = Question { method: &known?.1, query: &Query::default(), body: &Value::Null, who: self.who };
+        let input = PermissionInput { method: &known?.1, query: &Query::default(), body: &Value::Null, who: self.user };
         Some(Route::of(path)?.permission(&input, self.objects))
     }
 

@@ -54,12 +54,12 @@ impl Selector {
     }
 
     pub(crate) fn matches(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
-        self.matches_labels(&record.labels) && self.matches_fields(key, record) && self.shows(key, record)
+        self.matches_labels(&record.labels) && self.matches_fields(key, record) && self.may_read(key, record)
     }
 
     /// Returns whether the caller may read an object.
-    pub(crate) fn shows(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
-        self.within.as_ref().is_none_or(|view| view.shows(key, record))
+    pub(crate) fn may_read(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
+        self.within.as_ref().is_none_or(|view| view.may_read(key, record))
     }
 
     fn matches_labels(&self, labels: &BTreeMap<String, String>) -> bool {

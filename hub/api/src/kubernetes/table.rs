@@ -13,7 +13,7 @@ use super::{
     query::Query,
     summary,
 };
-use crate::server::{error::ApiError, media::Form};
+use crate::server::{error::ApiError, media::Representation};
 
 /// The API version of `Table` and `PartialObjectMetadata`.
 const META_VERSION: &str = "meta.k8s.io/v1";
@@ -22,15 +22,15 @@ const META_VERSION: &str = "meta.k8s.io/v1";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Presentation {
     pub(crate) kind: Kind,
-    pub(crate) form: Form,
-    included: Included,
+    pub(crate) form: Representation,
+    included: IncludeObject,
     /// The current time, from which ages in table cells are computed.
     now: Millis,
 }
 
 /// The part of an object that a table row includes, as selected by the `includeObject` parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Included {
+enum IncludeObject {
     Nothing,
     Metadata,
     Object,
@@ -46,7 +46,7 @@ pub(crate) enum Header {
 }
 
 impl Presentation {
-    pub(crate) fn new(kind: Kind, form: Form, query: &Query, now: Millis) -> Result<Self, ApiError> {
+    pub(crate) fn new(kind: Kind, form: Representation, query: &Query, now: Millis) -> Result<Self, ApiError> {
         let included = match query.get("includeObject") {
             None | Some("Metadata") => Included::Metadata,
             Some("None") => Included::Nothing,
@@ -121,7 +121,7 @@ impl Presentation {
     }
 
     /// Returns a key that is equal for presentations that encode an object identically, apart from its age.
-    pub(crate) const fn shape(&self) -> (Form, u8) {
+    pub(crate) const fn shape(&self) -> (Representation, u8) {
         let included = match self.included {
             Included::Nothing => 0,
             Included::Metadata => 1,

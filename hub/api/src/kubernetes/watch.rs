@@ -36,14 +36,14 @@ use super::{
     table::{Header, Presentation},
 };
 use crate::{
-    authorization::Policies,
+    authorization::PolicyCache,
     server::{
         concurrency::Permit,
         context::ApiContext,
-        entry::{ApiServer, Asked},
+        entry::{ApiRequest, ApiServer},
         error::ApiError,
-        media::{self, Form},
-        route::Target,
+        media::{self, Representation},
+        route::ResourceTarget,
     },
 };
 
@@ -52,10 +52,10 @@ const BATCH: usize = 100;
 /// The number of changes by which a client that has stopped reading may fall behind before its watch is closed.
 const BEHIND_MAX: usize = 1_000;
 /// The interval at which a watch checks whether to disconnect a client that has stopped reading.
-const STALLED_LOOK: Duration = Duration::from_secs(5);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const STALLED_TIME_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of encoded batches that are queued for the connection.
-const PIECES: usize = 2;
+const QUEUED_BATCHES: usize = 2;
 /// The maximum number of initial objects in one batch of watch events.
 const INITIAL_BATCH: usize = 500;
 /// The total size of stored objects at which a batch ends, regardless of their number.
@@ -65,7 +65,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const DEFAULT_SECONDS: std::ops::Range<u64> = 1_800..3_600;
 
 impl ApiServer {
-    pub(crate) async fn watch(&self, request: Asked, target: &Target) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn watch(&self, request: ApiRequest, target: &ResourceTarget) -> Result<Response<Body>, ApiError> {
         let query = &request.query;
         let presentation = Presentation::new(target.kind, media::form(&request.headers)?, query, wall_clock())?;
         let revision = query.revision()?.filter(|revision| *revision != StateRevision::ZERO);
@@ -87,7 +87,7 @@ impl ApiServer {
         target.name.iter().for_each(|name| selector.require_name(name));
         let mut watch = Watch {
             policies: Arc::clone(&self.policies),
-            who: request.identity.clone(),
+            identity: request.identity.clone(),
             rights: Arc::clone(&request.rights),
             context: self.context.clone(),
             presentation,
@@ -118,7 +118,7 @@ impl ApiServer {
                 watch.end_of_initial = initial == Initial::ObjectsAndBookmark;
             }
         }
-        let (pieces, sent) = mpsc::channel(PIECES);
+        let (pieces, sent) = mpsc::channel(QUEUED_BATCHES);
         tokio::spawn(watch.run(pieces));
         let events = futures::stream::unfold(sent, |mut sent: mpsc::Receiver<Bytes>| async move {
             let piece = sent.recv().await?;
@@ -136,7 +136,7 @@ impl ApiServer {
 
 /// The events that a watch sends before it starts to stream changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Initial {
+enum InitialEvents {
     /// No initial events: only the changes after the starting revision.
     None,
     /// An `ADDED` event for every existing object.
@@ -145,7 +145,7 @@ enum Initial {
     ObjectsAndBookmark,
 }
 
-fn initial(request: &Asked, revision: Option<StateRevision>) -> Result<Initial, ApiError> {
+fn initial(request: &ApiRequest, revision: Option<StateRevision>) -> Result<InitialEvents, ApiError> {
     let query = &request.query;
     let (matching, sending) = (query.get("resourceVersionMatch"), query.get("sendInitialEvents"));
     let mut errors = Vec::new();
@@ -177,8 +177,8 @@ fn initial(request: &Asked, revision: Option<StateRevision>) -> Result<Initial, 
 }
 
 struct Watch {
-    policies: Arc<Policies>,
-    who: Identity,
+    policies: Arc<PolicyCache>,
+    identity: Identity,
     rights: Arc<Rights>,
     context: ApiContext,
     presentation: Presentation,
@@ -224,7 +224,7 @@ impl Watch {
                 () = pieces.closed() => return,
             };
             let Some(piece) = piece else { return };
-            let Some(place) = watch.place(&pieces).await else { return };
+            let Some(place) = watch.reserve_send(&pieces).await else { return };
             place.send(piece);
             watch.pace.sent(wall_clock());
         }
@@ -232,13 +232,13 @@ impl Watch {
 
     /// Waits for room in the send queue. Returns `None` if the client has disconnected or stalled, or if the server is
     /// shutting down.
-    async fn place<'a>(&self, pieces: &'a mpsc::Sender<Bytes>) -> Option<mpsc::Permit<'a, Bytes>> {
+    async fn reserve_send<'a>(&self, pieces: &'a mpsc::Sender<Bytes>) -> Option<mpsc::Permit<'a, Bytes>> {
         let begun = Instant::now();
         loop {
             tokio::select! {
                 place = pieces.reserve() => return place.ok(),
                 () = self.stopping.cancelled() => return None,
-                () = tokio::time::sleep(STALLED_LOOK) => {}
+                () = tokio::time::sleep(STALL_CHECK_INTERVAL) => {}
             }
             let kind = self.presentation.kind;
             let behind = self.context.replica.live().with_events(|ring| ring.after(kind, self.cursor, BEHIND_MAX + 1));
@@ -271,7 +271,7 @@ impl Watch {
 
     async fn step(&mut self) -> Result<Option<Bytes>, ApiError> {
         if !self.pending.is_empty() {
-            self.follow_rights()?;
+            self.check_permissions()?;
             let count = batch_length(self.pending.iter().take(INITIAL_BATCH).map(|(_, record)| &**record));
             let batch = self
                 .pending
@@ -287,7 +287,7 @@ impl Watch {
         // Mark the signal as seen before reading the ring buffer, so that a change in between wakes the wait below.
         self.changes.borrow_and_update();
         let (mut changes, now) = self.read_ring()?;
-        self.follow_rights()?;
+        self.check_permissions()?;
         let count = batch_length(changes.iter().map(|change| &*change.object));
         self.pace.is_behind = changes.len() == BATCH || count < changes.len();
         changes.truncate(count);
@@ -304,11 +304,11 @@ impl Watch {
 
     /// Fails with 410 if the caller's permissions have changed, which makes the client discard its cache and list
     /// again.
-    fn follow_rights(&mut self) -> Result<(), ApiError> {
+    fn check_permissions(&mut self) -> Result<(), ApiError> {
         if self.rights.are_unlimited() {
             return Ok(());
         }
-        let rights = self.policies.rights(&self.context.replica.state(), &self.who);
+        let rights = self.policies.rights(&self.context.replica.state(), &self.identity);
         if !Arc::ptr_eq(&rights, &self.rights) && !rights.are_same(&self.rights) {
             return Err(ApiError::expired(
                 "your permissions have changed: list the objects again and start a new watch",
@@ -355,7 +355,7 @@ impl Watch {
         // If the caller may no longer read the object, send its previous content so that the new content is not
         // revealed.
         let last_seen =
-            change.previous.as_ref().filter(|_| !after && !self.selector.shows(&change.key, &change.object));
+            change.previous.as_ref().filter(|_| !after && !self.selector.may_read(&change.key, &change.object));
         let record =
             last_seen.map_or_else(|| Arc::clone(&change.object), |record| at_revision(record, change.revision));
         Some(Event { kind, key: change.key.clone(), record, is_private: last_seen.is_some() })

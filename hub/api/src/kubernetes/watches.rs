@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::server::{
     concurrency::Permit,
-    entry::{ApiServer, Asked, require_method},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
     response,
     route::Route,
@@ -28,31 +28,31 @@ pub(crate) const PATH: &str = "/apis/windlass.io/v1alpha1/watches";
 /// The maximum number of watches in one multiplexed request, which allows about one per kind.
 const PATHS_MAX: usize = 10;
 /// How long to wait for the batches of other watches that woke up at the same time, so that all are sent in one write.
-const SAME_MOMENT: Duration = Duration::from_millis(10);
+const COALESCE_TIME: Duration = Duration::from_millis(10);
 
 /// The batches of one multiplexed watch, each with the watch's index. `None` ends the whole response.
-type Pieces = BoxStream<'static, Option<(usize, Bytes)>>;
+type WatchBatches = BoxStream<'static, Option<(usize, Bytes)>>;
 
 impl ApiServer {
     /// Handles a multiplexed watch request. Returns the response and the caller's user name.
-    pub(crate) async fn answer_watches(&self, parts: Parts) -> (Result<Response<Body>, ApiError>, String) {
-        match self.asked(parts.clone()).await {
+    pub(crate) async fn handle_multiplexed_watch(&self, parts: Parts) -> (Result<Response<Body>, ApiError>, String) {
+        match self.authenticated_request(parts.clone()).await {
             Ok(request) => (self.watch_several(&request, parts).await, request.account),
             Err(error) => (Err(error), String::new()),
         }
     }
 
     /// Acquires a slot in `limits.watches`, or reuses the slot that the request already has.
-    pub(crate) fn place_of_watch(&self, request: &Asked) -> Result<Arc<Permit>, ApiError> {
+    pub(crate) fn acquire_watch_slot(&self, request: &ApiRequest) -> Result<Arc<Permit>, ApiError> {
         let (all, own) = (self.context.limits.watches, self.context.limits.watches_per_account);
-        request.permit.clone().or_else(|| self.watches.take(&request.account)).ok_or_else(|| {
+        request.permit.clone().or_else(|| self.watches.try_acquire(&request.account)).ok_or_else(|| {
             ApiError::too_many_requests(format!(
                 "too many watches (limits.watches = {all}, at most {own} per account), try again later"
             ))
         })
     }
 
-    async fn watch_several(&self, request: &Asked, mut parts: Parts) -> Result<Response<Body>, ApiError> {
+    async fn watch_several(&self, request: &ApiRequest, mut parts: Parts) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::GET)?;
         let addresses = request.query.all("path").map(address).collect::<Result<Vec<_>, _>>()?;
         let (paths, with_problems) = (addresses.len(), request.query.flag("hubProblems"));
@@ -61,12 +61,12 @@ impl ApiServer {
                 "specify the query parameter path 1 to {PATHS_MAX} times, once for each collection to watch"
             )));
         }
-        let place = self.place_of_watch(request)?;
+        let place = self.acquire_watch_slot(request)?;
         parts.extensions.insert(Arc::clone(&place));
-        let mut watches: Vec<Pieces> = Vec::new();
+        let mut watches: Vec<WatchBatches> = Vec::new();
         for (number, uri) in addresses.into_iter().enumerate() {
             parts.uri = uri;
-            watches.push(match Box::pin(self.answer(parts.clone(), Body::empty())).await.0 {
+            watches.push(match Box::pin(self.handle(parts.clone(), Body::empty())).await.0 {
                 Ok(response) => {
                     let pieces = response.into_body().into_data_stream();
                     pieces.map(move |piece| Some((number, piece.ok()?))).chain(stream::iter([None])).boxed()
@@ -88,7 +88,8 @@ impl ApiServer {
             watches.push(events.chain(stream::iter([None])).boxed());
         }
         let all = stream::select_all(watches).scan((), |(), piece| std::future::ready(piece)).fuse();
-        let all = stream::unfold(all, async |mut all| Some((Ok::<_, Infallible>(together(&mut all).await?), all)));
+        let all =
+            stream::unfold(all, async |mut all| Some((Ok::<_, Infallible>(next_coalesced(&mut all).await?), all)));
         let response = response::typed(StatusCode::OK, HeaderValue::from_static("application/json"), Bytes::new());
         Ok(response.map(|_| Body::from_stream(all)))
     }
@@ -107,9 +108,9 @@ fn address(given: &str) -> Result<Uri, ApiError> {
 }
 
 /// Returns the next batch, joined with those that the other watches produce at the same time, to save network writes.
-async fn together(all: &mut (impl FusedStream<Item = (usize, Bytes)> + Unpin)) -> Option<Bytes> {
+async fn next_coalesced(all: &mut (impl FusedStream<Item = (usize, Bytes)> + Unpin)) -> Option<Bytes> {
     let first = all.next().await?;
-    tokio::time::sleep(SAME_MOMENT).await;
+    tokio::time::sleep(COALESCE_TIME).await;
     let others = std::iter::from_fn(|| all.next().now_or_never().flatten());
     let mut lines = Vec::new();
     for (number, piece) in std::iter::once(first).chain(others).take(PATHS_MAX) {

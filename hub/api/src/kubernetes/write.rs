@@ -17,14 +17,14 @@ use windlass_protocol::{
 };
 
 use super::{
-    admission::{check, complete, given_revision, place, unchanged_identity},
-    apply::manage,
+    admission::{check, check_type_and_namespace, given_revision, set_defaults, unchanged_identity},
+    apply::record_field_manager,
     commit::replacement,
     patch::Patch,
 };
 use crate::server::{
-    body::{self, Document},
-    entry::{ApiServer, Asked},
+    body::{self, RequestDocument},
+    entry::{ApiRequest, ApiServer},
     error::ApiError,
     media,
     route::TargetPart,
@@ -42,14 +42,14 @@ impl ApiServer {
     /// Creates an object. Handles `POST` to a collection.
     pub(crate) async fn create(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         kind: Kind,
         namespace: &str,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
         let document = body::object(&request.headers, bytes)?;
         let mut value = document.value;
-        place(kind, namespace, &mut value)?;
+        check_type_and_namespace(kind, namespace, &mut value)?;
         let prefix = json::text(&value, &["metadata", "generateName"]).to_owned();
         let generate = json::text(&value, &["metadata", "name"]).is_empty() && !prefix.is_empty();
         for attempt in 1..=ATTEMPTS_MAX {
@@ -61,10 +61,10 @@ impl ApiServer {
                 let error = FieldError::new("metadata.name", "Required value: name or generateName is required");
                 return Err(ApiError::invalid(&key, &[error]));
             }
-            complete(request, &key, &mut value);
+            set_defaults(request, &key, &mut value);
             let state = self.context.replica.state();
             let warnings = check((request, &state), &key, TargetPart::Whole, &mut value, None, &document.duplicates)?;
-            manage(request, &key, TargetPart::Whole, None, &mut value)?;
+            record_field_manager(request, &key, TargetPart::Whole, None, &mut value)?;
             match self.create_at(request, &key, value.clone(), &warnings).await? {
                 Ok(response) => return Ok(response),
                 Err(CommandError::Rejected(Rejection::AlreadyExists { .. })) if generate && attempt < ATTEMPTS_MAX => {}
@@ -78,7 +78,7 @@ impl ApiServer {
     /// that the caller can retry.
     pub(crate) async fn create_at(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         value: Value,
         warnings: &[String],
@@ -88,7 +88,7 @@ impl ApiServer {
         let uid = self.context.replica.new_uid().map_err(|error| ApiError::of_command(error, key))?;
         let write = Write::Create { key: key.clone(), uid, body: prepared.body, sealed: prepared.sealed };
         match self.commit(request, Vec::new(), vec![write], request.query.mode()?).await {
-            Ok(reply) => self.written(request, StatusCode::CREATED, key, &reply, sealed, warnings).await.map(Ok),
+            Ok(reply) => self.write_response(request, StatusCode::CREATED, key, &reply, sealed, warnings).await.map(Ok),
             Err(error) => Ok(Err(error)),
         }
     }
@@ -96,13 +96,13 @@ impl ApiServer {
     /// Replaces an object or its status. Handles `PUT`.
     pub(crate) async fn replace(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         part: TargetPart,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let Document { mut value, duplicates } = body::object(&request.headers, bytes)?;
-        place(key.kind, &key.name.namespace, &mut value)?;
+        let RequestDocument { mut value, duplicates } = body::object(&request.headers, bytes)?;
+        check_type_and_namespace(key.kind, &key.name.namespace, &mut value)?;
         let name = json::text(&value, &["metadata", "name"]);
         if name != key.name.name {
             let ours = &key.name.name;
@@ -116,13 +116,13 @@ impl ApiServer {
             state = self.newest_state().await?;
         }
         let record = state.object(key).ok_or_else(|| ApiError::not_found(key))?;
-        complete(request, key, &mut value);
+        set_defaults(request, key, &mut value);
         let old = self.view_of(request, Arc::clone(&state)).stored(key, record)?;
         if key.kind == Kind::Secret {
             cluster_secrets::keep_link(&old, &mut value);
         }
         let warnings = check((request, &state), key, part, &mut value, Some(&old), &duplicates)?;
-        manage(request, key, part, Some(&old), &mut value)?;
+        record_field_manager(request, key, part, Some(&old), &mut value)?;
         // Without a `resourceVersion`, a concurrent write may change a Secret's data, so always send the encrypted
         // data.
         let prepared = self.prepare(key, value.clone(), revision.map(|_| &old))?;
@@ -136,14 +136,14 @@ impl ApiServer {
         let write = replacement(key, part, prepared);
         let reply = self.commit(request, preconditions, vec![write], request.query.mode()?).await;
         let reply = reply.map_err(|error| ApiError::of_command(error, key))?;
-        self.written(request, StatusCode::OK, key, &reply, sealed, &warnings).await
+        self.write_response(request, StatusCode::OK, key, &reply, sealed, &warnings).await
     }
 
     /// Patches an object or its status. Handles `PATCH`, and applies the patch again if a concurrent write causes a
     /// conflict.
     pub(crate) async fn patch(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         part: TargetPart,
         bytes: &Bytes,
@@ -162,7 +162,7 @@ impl ApiServer {
     }
 
     /// Runs `write`, and retries it on the latest state after each conflict, up to `ATTEMPTS_MAX` attempts.
-    pub(crate) async fn retry<F: Future<Output = Result<Response<Body>, Attempt>>>(
+    pub(crate) async fn retry<F: Future<Output = Result<Response<Body>, AttemptError>>>(
         &self,
         key: &ObjectKey,
         write: impl Fn(Arc<State>) -> F,
@@ -174,8 +174,8 @@ impl ApiServer {
         let mut attempt = 1;
         loop {
             match write(state).await {
-                Err(Attempt::Lost(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
-                Err(Attempt::Lost(error) | Attempt::Failed(error)) => return Err(error),
+                Err(Attempt::Conflict(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
+                Err(Attempt::Conflict(error) | Attempt::Failed(error)) => return Err(error),
                 Ok(response) => return Ok(response),
             }
             state = self.newest_state().await?;
@@ -184,50 +184,50 @@ impl ApiServer {
 
     async fn try_patch(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         part: TargetPart,
         patch: &Patch,
         duplicates: &[String],
         state: Arc<State>,
-    ) -> Result<Response<Body>, Attempt> {
+    ) -> Result<Response<Body>, AttemptError> {
         let record = state.object(key).ok_or_else(|| ApiError::not_found(key))?;
         let old = self.view_of(request, Arc::clone(&state)).stored(key, record)?;
         let mut new = patch.apply(old.clone())?;
         let named = json::text(&new, &["metadata", "resourceVersion"]).to_owned();
         if !named.is_empty() && named != record.revision.to_string() {
-            return Err(Attempt::Lost(ApiError::conflict(key, MODIFIED)));
+            return Err(Attempt::Conflict(ApiError::conflict(key, MODIFIED)));
         }
         unchanged_identity(key, &old, &new)?;
-        complete(request, key, &mut new);
+        set_defaults(request, key, &mut new);
         let warnings = check((request, &state), key, part, &mut new, Some(&old), duplicates)
             .map_err(|error| as_patch_error(key, patch, error))?;
         if new == old {
-            return Ok(self.shown(request, StatusCode::OK, key, record, &warnings).await?);
+            return Ok(self.object_response(request, StatusCode::OK, key, record, &warnings).await?);
         }
-        manage(request, key, part, Some(&old), &mut new)?;
+        record_field_manager(request, key, part, Some(&old), &mut new)?;
         self.replace_at(request, key, part, record, (&old, new), &warnings).await
     }
 
     /// Replaces an object, on condition that it is still at the revision of `record`.
     pub(crate) async fn replace_at(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         part: TargetPart,
         record: &ObjectRecord,
         (old, new): (&Value, Value),
         warnings: &[String],
-    ) -> Result<Response<Body>, Attempt> {
+    ) -> Result<Response<Body>, AttemptError> {
         let prepared = self.prepare(key, new, Some(old))?;
         let sealed = prepared.sealed.clone().or_else(|| record.sealed.clone());
         let precondition =
             Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) };
         let write = replacement(key, part, prepared);
         match self.commit(request, vec![precondition], vec![write], request.query.mode()?).await {
-            Ok(reply) => Ok(self.written(request, StatusCode::OK, key, &reply, sealed, warnings).await?),
+            Ok(reply) => Ok(self.write_response(request, StatusCode::OK, key, &reply, sealed, warnings).await?),
             Err(error @ CommandError::Rejected(Rejection::Conflict { .. })) => {
-                Err(Attempt::Lost(ApiError::of_command(error, key)))
+                Err(Attempt::Conflict(ApiError::of_command(error, key)))
             }
             Err(error) => Err(ApiError::of_command(error, key).into()),
         }
@@ -247,13 +247,13 @@ impl ApiServer {
 }
 
 /// The failure of one attempt to patch an object.
-pub(crate) enum Attempt {
+pub(crate) enum AttemptError {
     /// A concurrent write changed the object, so the attempt can be retried.
-    Lost(ApiError),
+    Conflict(ApiError),
     Failed(ApiError),
 }
 
-impl From<ApiError> for Attempt {
+impl From<ApiError> for AttemptError {
     fn from(error: ApiError) -> Self {
         Self::Failed(error)
     }

@@ -7,7 +7,7 @@ use futures::{future::BoxFuture, stream::BoxStream};
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use windlass_engine::sync::Managed;
+use windlass_engine::sync::ManagedObject;
 use windlass_hub_core::ObjectKey;
 use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{
@@ -33,7 +33,7 @@ pub trait Backend: Send + Sync {
     fn hub_objects<'a>(
         &'a self,
         application: &'a NamespacedName,
-    ) -> BoxFuture<'a, Result<Vec<(ObjectKey, Managed)>, BackendError>>;
+    ) -> BoxFuture<'a, Result<Vec<(ObjectKey, ManagedObject)>, BackendError>>;
 
     /// Returns an Application's rendered target manifests. Secret values are not masked: the API masks them.
     fn manifests<'a>(&'a self, application: &'a NamespacedName) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
@@ -57,7 +57,11 @@ pub trait Backend: Send + Sync {
     ) -> BoxFuture<'a, Result<Option<Authorship>, BackendError>>;
 
     /// Returns the Applications that an ApplicationSet would generate, without storing anything.
-    fn generate<'a>(&'a self, namespace: &'a str, set: Value) -> BoxFuture<'a, Result<MadeBySet, BackendError>>;
+    fn generate<'a>(
+        &'a self,
+        namespace: &'a str,
+        set: Value,
+    ) -> BoxFuture<'a, Result<ApplicationSetPreview, BackendError>>;
 
     /// Tests the connection to a repository. Returns the problem, or `None` if the connection works.
     fn check_repository<'a>(
@@ -88,7 +92,11 @@ pub trait Backend: Send + Sync {
     /// Sends a request to the agent of the Cluster with the UID `cluster`, through the hub that the agent is connected
     /// to. Returns once the agent has accepted the request (see [`windlass_protocol::ask`]). The caller must have
     /// authorized the request.
-    fn ask_agent<'a>(&'a self, cluster: &'a str, request: ScopedRequest) -> BoxFuture<'a, Result<Answer, AskError>>;
+    fn ask_agent<'a>(
+        &'a self,
+        cluster: &'a str,
+        request: ScopedRequest,
+    ) -> BoxFuture<'a, Result<AgentResponseStream, AskError>>;
 
     /// Starts a backup of the hub cluster's current state.
     fn backup(&self) -> BoxFuture<'_, Result<BackupStream, BackendError>>;
@@ -119,7 +127,7 @@ pub enum BackendError {
 
 /// A preview of the Applications that an ApplicationSet would generate.
 #[derive(Clone, Debug, Default)]
-pub struct MadeBySet {
+pub struct ApplicationSetPreview {
     /// The generated Applications as a JSON `ApplicationList`. The bytes count toward the memory limit for previews
     /// until they are dropped.
     pub list: Bytes,
@@ -149,7 +157,7 @@ impl fmt::Debug for JoinToken {
 pub struct BackupStream {
     /// The suggested file name, which contains the time of the backup.
     pub name: String,
-    pub pieces: BoxStream<'static, io::Result<Bytes>>,
+    pub chunks: BoxStream<'static, io::Result<Bytes>>,
 }
 
 impl fmt::Debug for BackupStream {
@@ -169,4 +177,4 @@ pub struct ScopedRequest {
 }
 
 /// An agent's response as a stream of chunks, which ends after an error. Dropping the stream cancels the request.
-pub type Answer = BoxStream<'static, Result<Bytes, AskError>>;
+pub type AgentResponseStream = BoxStream<'static, Result<Bytes, AskError>>;

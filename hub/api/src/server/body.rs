@@ -20,7 +20,7 @@ pub(crate) const DEPTH_MAX: usize = 100;
 const DUPLICATES_MAX: usize = 50;
 
 #[derive(Debug)]
-pub(crate) struct Document {
+pub(crate) struct RequestDocument {
     pub(crate) value: Value,
     /// The paths of duplicate keys. For each, `value` contains the last occurrence.
     pub(crate) duplicates: Vec<String>,
@@ -39,7 +39,7 @@ pub(crate) async fn read(body: Body, limit: usize, within: Duration) -> Result<B
     }
 }
 
-pub(crate) fn object(headers: &HeaderMap, bytes: &Bytes) -> Result<Document, ApiError> {
+pub(crate) fn object(headers: &HeaderMap, bytes: &Bytes) -> Result<RequestDocument, ApiError> {
     let document = match media::content_type(headers) {
         "application/yaml" | "text/yaml" | "application/x-yaml" | "application/apply-patch+yaml" => from_yaml(bytes)?,
         "application/json" | "*/*" => from_json(bytes)?,
@@ -68,28 +68,28 @@ pub(crate) fn optional_object(headers: &HeaderMap, bytes: &Bytes) -> Result<Valu
     object(headers, bytes).map(|document| document.value)
 }
 
-pub(crate) fn from_json(bytes: &[u8]) -> Result<Document, ApiError> {
+pub(crate) fn from_json(bytes: &[u8]) -> Result<RequestDocument, ApiError> {
     let value = serde_json::from_slice(bytes)
         .map_err(|error| ApiError::bad_request(format!("couldn't get version/kind; json parse error: {error}")))?;
-    Ok(Document { value, duplicates: duplicates(bytes) })
+    Ok(RequestDocument { value, duplicates: duplicates(bytes) })
 }
 
-pub(crate) fn from_yaml(bytes: &[u8]) -> Result<Document, ApiError> {
+pub(crate) fn from_yaml(bytes: &[u8]) -> Result<RequestDocument, ApiError> {
     let bad = |error: String| ApiError::bad_request(format!("error converting YAML to JSON: {error}"));
     let mut documents =
         yaml::values(bytes, &yaml::Options::default()).map_err(|error| bad(error.to_string()))?.into_iter();
     match (documents.next(), documents.next()) {
-        (Some(only), None) => Ok(Document { value: only.value, duplicates: Vec::new() }),
+        (Some(only), None) => Ok(RequestDocument { value: only.value, duplicates: Vec::new() }),
         _ => Err(bad("exactly one document is expected".to_owned())),
     }
 }
 
-fn from_protobuf(bytes: &[u8]) -> Result<Document, ApiError> {
+fn from_protobuf(bytes: &[u8]) -> Result<RequestDocument, ApiError> {
     let value = protobuf::read(bytes).map_err(|error| match error {
         ProtobufError::Kind => ApiError::unsupported_media(error.to_string()),
         ProtobufError::Malformed => ApiError::bad_request(error.to_string()),
     })?;
-    Ok(Document { value, duplicates: Vec::new() })
+    Ok(RequestDocument { value, duplicates: Vec::new() })
 }
 
 /// Returns the nesting depth of a value. It does not recurse, so deep input cannot overflow the stack.
@@ -112,17 +112,17 @@ fn duplicates(bytes: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     // The text has already been parsed successfully, so this cannot fail.
-    let walked = Walk { path: String::new(), found: &mut found }.deserialize(&mut reader);
+    let walked = DuplicateKeyFinder { path: String::new(), found: &mut found }.deserialize(&mut reader);
     drop(walked);
     found
 }
 
-struct Walk<'a> {
+struct DuplicateKeyFinder<'a> {
     path: String,
     found: &'a mut Vec<String>,
 }
 
-impl<'de> DeserializeSeed<'de> for Walk<'_> {
+impl<'de> DeserializeSeed<'de> for DuplicateKeyFinder<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -130,7 +130,7 @@ impl<'de> DeserializeSeed<'de> for Walk<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Walk<'_> {
+impl<'de> Visitor<'de> for DuplicateKeyFinder<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -148,7 +148,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 }
                 self.found.push(path.clone());
             }
-            map.next_value_seed(Walk { path, found: self.found })?;
+            map.next_value_seed(DuplicateKeyFinder { path, found: self.found })?;
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
         let mut index = 0_usize;
         loop {
             let path = format!("{}[{index}]", self.path);
-            if list.next_element_seed(Walk { path, found: self.found })?.is_none() {
+            if list.next_element_seed(DuplicateKeyFinder { path, found: self.found })?.is_none() {
                 return Ok(());
             }
             index += 1;

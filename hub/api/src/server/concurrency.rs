@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Debug)]
 pub(crate) struct ConcurrencyLimit {
     all: Arc<Semaphore>,
-    each: usize,
+    per_account: usize,
     /// One semaphore per account. Only authenticated requests get here, so the map is bounded by the number of
     /// accounts.
     accounts: Mutex<BTreeMap<String, Arc<Semaphore>>>,
@@ -27,14 +27,14 @@ pub(crate) struct Permit {
 impl ConcurrencyLimit {
     pub(crate) fn new(all: usize, each: usize) -> Self {
         let permits = |count: usize| count.clamp(1, Semaphore::MAX_PERMITS);
-        Self { all: Arc::new(Semaphore::new(permits(all))), each: permits(each), accounts: Mutex::default() }
+        Self { all: Arc::new(Semaphore::new(permits(all))), per_account: permits(each), accounts: Mutex::default() }
     }
 
     /// Acquires a slot for an account. Returns `None` if the total limit or the account's limit is reached.
-    pub(crate) fn take(&self, account: &str) -> Option<Arc<Permit>> {
+    pub(crate) fn try_acquire(&self, account: &str) -> Option<Arc<Permit>> {
         let own = {
             let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
-            let new = || Arc::new(Semaphore::new(self.each));
+            let new = || Arc::new(Semaphore::new(self.per_account));
             Arc::clone(accounts.entry(account.to_owned()).or_insert_with(new))
         };
         let own = own.try_acquire_owned().ok()?;
@@ -50,11 +50,11 @@ mod tests {
     #[test]
     fn one_account_cannot_use_all_slots() {
         let limit = ConcurrencyLimit::new(3, 2);
-        let held: Vec<_> = (0..2).map(|_| limit.take("a").unwrap()).collect();
-        assert!(limit.take("a").is_none());
-        let other = limit.take("b").unwrap();
-        assert!(limit.take("c").is_none(), "the total limit is reached");
+        let held: Vec<_> = (0..2).map(|_| limit.try_acquire("a").unwrap()).collect();
+        assert!(limit.try_acquire("a").is_none());
+        let other = limit.try_acquire("b").unwrap();
+        assert!(limit.try_acquire("c").is_none(), "the total limit is reached");
         drop((held, other));
-        assert!(limit.take("a").is_some());
+        assert!(limit.try_acquire("a").is_some());
     }
 }

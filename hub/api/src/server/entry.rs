@@ -18,29 +18,29 @@ use super::{
     concurrency::{ConcurrencyLimit, Permit},
     context::ApiContext,
     error::ApiError,
-    recorder::Recorder,
+    recorder::AuditRecorder,
     response,
-    route::{Public, Route, Target, TargetPart},
+    route::{PublicRoute, ResourceTarget, Route, TargetPart},
     serve::Remote,
 };
 use crate::{
     administration::problems::MAJORITY_LOST,
     argo,
     authentication::Authenticator,
-    authorization::{self, ForArgo, Policies},
-    kubernetes::{discovery, encoded_events::EncodedEvents, openapi, paging::Pins, query::Query},
+    authorization::{self, ForArgo, PolicyCache},
+    kubernetes::{discovery, encoded_events::EncodedEvents, openapi, paging::PinnedSnapshots, query::Query},
 };
 
 /// The HTTP API server of one hub.
 pub struct ApiServer {
     pub(crate) context: ApiContext,
     pub(crate) authenticator: Authenticator,
-    pub(crate) policies: Arc<Policies>,
-    pub(crate) recorder: Arc<Recorder>,
+    pub(crate) policies: Arc<PolicyCache>,
+    pub(crate) recorder: Arc<AuditRecorder>,
     in_flight: ConcurrencyLimit,
     pub(crate) watches: ConcurrencyLimit,
     /// The state snapshots that are retained for the later pages of paginated lists.
-    pub(crate) pins: Arc<Pins>,
+    pub(crate) snapshots: Arc<PinnedSnapshots>,
     /// A cache of encoded watch events, shared by all watches.
     pub(crate) encoded_events: Arc<EncodedEvents>,
     pub(crate) webhooks: Semaphore,
@@ -54,7 +54,7 @@ impl fmt::Debug for ApiServer {
 
 /// An authenticated request, without its body.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ApiRequest {
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
     pub(crate) query: Query,
@@ -85,8 +85,8 @@ impl ApiServer {
             in_flight: ConcurrencyLimit::new(limits.in_flight, limits.in_flight_per_account),
             watches: ConcurrencyLimit::new(limits.watches, limits.watches_per_account),
             policies: Arc::default(),
-            recorder: Recorder::new(context.replica.clone()),
-            pins: Arc::default(),
+            recorder: AuditRecorder::new(context.replica.clone()),
+            snapshots: Arc::default(),
             encoded_events: Arc::default(),
             webhooks: Semaphore::new(permits(limits.webhooks)),
             context,
@@ -101,7 +101,7 @@ impl ApiServer {
 
     /// Handles a request. Returns the response and the caller's user name, which is empty if the caller was not
     /// authenticated.
-    pub(crate) async fn answer(&self, parts: Parts, body: Body) -> (Result<Response<Body>, ApiError>, String) {
+    pub(crate) async fn handle(&self, parts: Parts, body: Body) -> (Result<Response<Body>, ApiError>, String) {
         let Some(route) = Route::of(parts.uri.path()) else {
             // Authenticate first, so that a 404 does not reveal to anonymous clients which paths exist.
             return match self.authenticate(&parts).await {
@@ -110,23 +110,23 @@ impl ApiServer {
             };
         };
         if let Route::Public(route) = route {
-            return (self.answer_public(route, parts, body).await, String::new());
+            return (self.handle_public(route, parts, body).await, String::new());
         }
-        let request = match self.asked(parts).await {
+        let request = match self.authenticated_request(parts).await {
             Ok(request) => request,
             Err(error) => return (Err(error), String::new()),
         };
         let account = request.account.clone();
-        (self.answer_account(&route, request, body).await, account)
+        (self.handle_authenticated(&route, request, body).await, account)
     }
 
-    async fn answer_public(&self, route: Public, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {
+    async fn handle_public(&self, route: PublicRoute, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {
         match route {
             Public::Webhook => self.webhook(parts, body).await,
             Public::Badge => self.badge(&parts.uri).await,
             Public::SignIn(route) => Box::pin(self.sign_in(route, parts, body)).await,
             Public::Version => Ok(response::json(StatusCode::OK, &discovery::version())),
-            Public::Ready => Ok(match self.unready() {
+            Public::Ready => Ok(match self.not_ready_reason() {
                 Some(reason) => response::plain(StatusCode::SERVICE_UNAVAILABLE, reason),
                 None => response::plain(StatusCode::OK, "ok"),
             }),
@@ -135,7 +135,7 @@ impl ApiServer {
     }
 
     /// Returns the reason why this hub is not ready to serve requests, or `None` if it is ready.
-    fn unready(&self) -> Option<&'static str> {
+    fn not_ready_reason(&self) -> Option<&'static str> {
         let status = self.context.replica.raft().status();
         let status = status.borrow();
         let majority = self.context.replica.raft().majority();
@@ -174,11 +174,11 @@ impl ApiServer {
         }
     }
 
-    pub(crate) async fn asked(&self, parts: Parts) -> Result<Asked, ApiError> {
+    pub(crate) async fn authenticated_request(&self, parts: Parts) -> Result<ApiRequest, ApiError> {
         let identity = self.authenticate(&parts).await?;
         let account = identity.name.clone();
         let remote = parts.extensions.get::<Remote>();
-        Ok(Asked {
+        Ok(ApiRequest {
             query: Query::of(&parts.uri)?,
             path: parts.uri.path().to_owned(),
             is_for_argo: parts.extensions.get::<ForArgo>().is_some(),
@@ -195,16 +195,21 @@ impl ApiServer {
         })
     }
 
-    async fn answer_account(&self, route: &Route, mut request: Asked, body: Body) -> Result<Response<Body>, ApiError> {
+    async fn handle_authenticated(
+        &self,
+        route: &Route,
+        mut request: ApiRequest,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
         if let Route::Resource(target) = route
             && request.method == Method::GET
             && request.query.flag("watch")
         {
-            request.permit = Some(self.place_of_watch(&request)?);
-            drop(self.admit(route, &mut request, body).await?);
+            request.permit = Some(self.acquire_watch_slot(&request)?);
+            drop(self.authorize(route, &mut request, body).await?);
             return self.watch(request, target).await;
         }
-        let place = self.in_flight.take(&request.account).ok_or_else(|| {
+        let place = self.in_flight.try_acquire(&request.account).ok_or_else(|| {
             let (all, own) = (self.context.limits.in_flight, self.context.limits.in_flight_per_account);
             ApiError::too_many_requests(format!(
                 "too many requests in flight (limits.requests = {all}, at most {own} per account), please try \
@@ -213,21 +218,26 @@ impl ApiServer {
         })?;
         request.permit = Some(Arc::clone(&place));
         refuse_unsupported_dry_run(route, &request)?;
-        let body = self.admit(route, &mut request, body).await?;
-        let Route::Resource(target) = route else { return self.answer_other(route, request, body).await };
+        let body = self.authorize(route, &mut request, body).await?;
+        let Route::Resource(target) = route else { return self.handle_non_resource(route, request, body).await };
         let limit = self.context.limits.request_timeout;
         let limit = request.query.timeout()?.map_or(limit, |requested| requested.min(limit));
-        match tokio::time::timeout(limit, self.resource(&request, target, body)).await {
+        match tokio::time::timeout(limit, self.handle_resource(&request, target, body)).await {
             Ok(answer) => answer,
             Err(_) => {
                 let words = "Timeout: request did not complete within requested timeout - context deadline exceeded";
                 let error = ApiError::timeout(words);
-                Err(if request.method == Method::GET { error } else { error.once() })
+                Err(if request.method == Method::GET { error } else { error.without_retry() })
             }
         }
     }
 
-    async fn answer_other(&self, route: &Route, request: Asked, body: Body) -> Result<Response<Body>, ApiError> {
+    async fn handle_non_resource(
+        &self,
+        route: &Route,
+        request: ApiRequest,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
         match route {
             Route::Review(review) => {
                 let bytes = self.read_body(body).await?;
@@ -235,7 +245,7 @@ impl ApiServer {
             }
             Route::Credential(route) => Box::pin(self.credentials(&request, route, body))
                 .await
-                .inspect_err(|error| self.note_failure(&request, error)),
+                .inspect_err(|error| self.audit_failure(&request, error)),
             Route::HubBackup => self.hub_backup(&request).await,
             Route::HubStatus => self.hub_status(&request).await,
             Route::HubToken => self.hub_token(&request, body).await,
@@ -248,7 +258,7 @@ impl ApiServer {
             Route::HubAction { node, action } => self.hub_action(&request, node, *action).await,
             Route::JoinToken { cluster } => self.join_token(&request, cluster, body).await,
             Route::Manifests { namespace, name } => self.manifests(&request, namespace, name, body).await,
-            Route::Ask { namespace, name, part } => self.ask(&request, namespace, name, *part, body).await,
+            Route::Live { namespace, name, part } => self.handle_live(&request, namespace, name, *part, body).await,
             Route::Generate { namespace } => self.generate(&request, namespace, body).await,
             Route::Explanation { namespace, name } => self.explanation(&request, namespace, name).await,
             Route::Undelete { namespace, name } => self.undelete(&request, namespace, name, body).await,
@@ -266,7 +276,12 @@ impl ApiServer {
         }
     }
 
-    async fn resource(&self, request: &Asked, target: &Target, body: Body) -> Result<Response<Body>, ApiError> {
+    async fn handle_resource(
+        &self,
+        request: &ApiRequest,
+        target: &ResourceTarget,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
         let namespace = target.namespace.as_deref().unwrap_or_default();
         let key = target.name.as_deref().map(|name| ObjectKey::new(target.kind, namespace, name));
         match (&request.method, key) {
@@ -300,7 +315,7 @@ impl ApiServer {
         let limits = &self.context.limits;
         let read = body::read(body, limits.body_bytes, limits.body_timeout).await;
         let is_too_large = |error: &ApiError| error.code == StatusCode::PAYLOAD_TOO_LARGE;
-        read.map_err(|error| if is_too_large(&error) { error.named("limits.object_bytes") } else { error })
+        read.map_err(|error| if is_too_large(&error) { error.with_limit_name("limits.object_bytes") } else { error })
     }
 }
 
@@ -317,8 +332,8 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
             let (response, account) = api.argo(segments, parts, body).await;
             (Ok(response), account)
         }
-        None if path == crate::kubernetes::watches::PATH => api.answer_watches(parts).await,
-        None => api.answer(parts, body).await,
+        None if path == crate::kubernetes::watches::PATH => api.handle_multiplexed_watch(parts).await,
+        None => api.handle(parts, body).await,
     };
     let response = result.unwrap_or_else(|error| {
         if error.code.is_server_error() {
@@ -328,11 +343,11 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
     });
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     tracing::debug!(%method, path, code = response.status().as_u16(), account, elapsed_ms, "request");
-    if account.is_empty() { response } else { authorization::while_admitted(api, credentials, remote, response) }
+    if account.is_empty() { response } else { authorization::end_when_unauthorized(api, credentials, remote, response) }
 }
 
 /// Rejects `dryRun` on routes that do not implement it and would make the change anyway.
-fn refuse_unsupported_dry_run(route: &Route, request: &Asked) -> Result<(), ApiError> {
+fn refuse_unsupported_dry_run(route: &Route, request: &ApiRequest) -> Result<(), ApiError> {
     let is_safe = matches!(
         route,
         Route::Resource(_)
@@ -348,7 +363,7 @@ fn refuse_unsupported_dry_run(route: &Route, request: &Asked) -> Result<(), ApiE
 }
 
 /// Fails with HTTP 405 unless the request uses `method`.
-pub(crate) fn require_method(request: &Asked, method: &Method) -> Result<(), ApiError> {
+pub(crate) fn require_method(request: &ApiRequest, method: &Method) -> Result<(), ApiError> {
     if request.method == *method { Ok(()) } else { Err(ApiError::method_not_allowed()) }
 }
 

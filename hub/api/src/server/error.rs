@@ -85,7 +85,7 @@ impl ApiError {
     }
 
     /// Appends the name of the configuration key that sets the exceeded limit to the message.
-    pub(crate) fn named(mut self, limit: &str) -> Self {
+    pub(crate) fn with_limit_name(mut self, limit: &str) -> Self {
         self.message = format!("{} ({limit})", self.message);
         self
     }
@@ -109,7 +109,7 @@ impl ApiError {
 
     /// Removes `Retry-After` from an error whose write may have been applied. Clients such as client-go would otherwise
     /// repeat the write automatically.
-    pub(crate) const fn once(mut self) -> Self {
+    pub(crate) const fn without_retry(mut self) -> Self {
         self.retry_after_seconds = None;
         self
     }
@@ -133,7 +133,11 @@ impl ApiError {
     }
 
     /// Returns the 409 error for a server-side apply that conflicts with other field managers.
-    pub(crate) fn contested(key: &ObjectKey, message: String, conflicts: impl Iterator<Item = FieldError>) -> Self {
+    pub(crate) fn apply_conflict(
+        key: &ObjectKey,
+        message: String,
+        conflicts: impl Iterator<Item = FieldError>,
+    ) -> Self {
         let cause = |conflict: FieldError| json!({"reason": "FieldManagerConflict", "message": conflict.message, "field": conflict.path});
         let mut error = Self::new(StatusCode::CONFLICT, "Conflict", message).about_resource(key);
         let causes: Vec<Value> = conflicts.take(CAUSES_MAX).map(cause).collect();
@@ -287,10 +291,10 @@ impl ApiError {
         let message = error.to_string();
         match error {
             ProposeError::NotLeader { .. } => Self::unavailable(message),
-            ProposeError::Stopped { .. } => Self::unavailable(message).once(),
+            ProposeError::Stopped { .. } => Self::unavailable(message).without_retry(),
             ProposeError::Overloaded { .. } => Self::too_many_requests(message),
             ProposeError::TooLarge { maximum, .. } => Self::too_large(*maximum),
-            ProposeError::Timeout => Self::timeout(message).once(),
+            ProposeError::Timeout => Self::timeout(message).without_retry(),
         }
     }
 }

@@ -6,7 +6,7 @@ use super::error::ApiError;
 
 /// The representation in which objects are returned, selected by the `Accept` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Form {
+pub(crate) enum Representation {
     Full,
     /// Rows and columns, as `kubectl get` shows them.
     Table,
@@ -22,7 +22,7 @@ pub(crate) fn accepted(headers: &HeaderMap) -> Vec<MediaType<'_>> {
 
 /// Returns the first supported representation in the `Accept` header. Fails with HTTP 406 if the header lists only
 /// unsupported ones.
-pub(crate) fn form(headers: &HeaderMap) -> Result<Form, ApiError> {
+pub(crate) fn form(headers: &HeaderMap) -> Result<Representation, ApiError> {
     let accepted = accepted(headers);
     if accepted.is_empty() {
         return Ok(Form::Full);
@@ -34,7 +34,7 @@ pub(crate) fn form(headers: &HeaderMap) -> Result<Form, ApiError> {
     })
 }
 
-fn form_of(media: &MediaType<'_>) -> Option<Form> {
+fn form_of(media: &MediaType<'_>) -> Option<Representation> {
     if !matches!(media.name, "application/json" | "application/*" | "*/*") {
         return None;
     }

@@ -12,7 +12,7 @@ use std::{
 
 use windlass_hub_core::{
     Command,
-    audit::{Deed, Verdict},
+    audit::{AuditEvent, AuditOutcome},
 };
 use windlass_hub_state::replica::{CommandError, Replica};
 
@@ -22,66 +22,66 @@ const WAITING_MAX: usize = 10_000;
 const BATCH: usize = 40;
 /// How long a request waits for its audit record to be committed. The request then proceeds anyway, so that users can
 /// still read Secrets during a hub outage.
-const PATIENCE: Duration = Duration::from_secs(2);
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The interval of the background task that retries queued records and summarizes unrecorded denials.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-const RATION_TIME: Duration = Duration::from_secs(600);
-/// The number of denials that are recorded per subject within `RATION_TIME`. Failed sign-ins all share
-/// `STRANGERS_RATION`.
-const RATION: u64 = 100;
-const STRANGERS_RATION: u64 = 20;
+const DENIAL_WINDOW: Duration = Duration::from_secs(600);
+/// The number of denials that are recorded per subject within `DENIAL_WINDOW`. Failed sign-ins all share
+/// `SHARED_DENIALS_MAX`.
+const DENIALS_PER_SUBJECT: u64 = 100;
+const SHARED_DENIALS_MAX: u64 = 20;
 /// The maximum number of subjects with their own denial quota. Further subjects share the quota for failed sign-ins.
-const RATIONS_MAX: usize = 1_000;
+const QUOTAS_MAX: usize = 1_000;
 pub(crate) const SIGN_IN: &str = "sign-in";
 
 #[derive(Debug)]
-pub(crate) struct Recorder {
+pub(crate) struct AuditRecorder {
     replica: Replica,
-    queue: Mutex<Queue>,
+    queue: Mutex<AuditQueue>,
     writing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+struct AuditQueue {
     /// The audit records that are not yet committed, each with the time of its event.
-    waiting: VecDeque<(Instant, Deed)>,
+    waiting: VecDeque<(Instant, AuditEvent)>,
     lost: u64,
     /// For each subject, the start of the current rate-limit window and the number of denials in it.
-    refusals: BTreeMap<String, (Instant, u64)>,
-    is_tended: bool,
+    denials: BTreeMap<String, (Instant, u64)>,
+    has_writer_task: bool,
 }
 
-impl Recorder {
+impl AuditRecorder {
     pub(crate) fn new(replica: Replica) -> Arc<Self> {
         Arc::new(Self { replica, queue: Mutex::default(), writing: tokio::sync::Mutex::default() })
     }
 
     /// Queues an audit record without waiting for it to be committed.
-    pub(crate) fn note(self: &Arc<Self>, deed: Deed) {
+    pub(crate) fn enqueue(self: &Arc<Self>, deed: AuditEvent) {
         let mut queue = self.queue();
-        queue.offer(deed.bounded(), Instant::now());
-        if !std::mem::replace(&mut queue.is_tended, true) {
-            tokio::spawn(tend(Arc::downgrade(self)));
+        queue.offer(deed.sanitized(), Instant::now());
+        if !std::mem::replace(&mut queue.has_writer_task, true) {
+            tokio::spawn(write_in_background(Arc::downgrade(self)));
         }
     }
 
-    pub(crate) async fn record(self: &Arc<Self>, deed: Deed) {
-        self.note(deed);
-        self.settle().await;
+    pub(crate) async fn record(self: &Arc<Self>, deed: AuditEvent) {
+        self.enqueue(deed);
+        self.flush().await;
     }
 
-    /// Waits up to `PATIENCE` for the queued audit records to be committed.
-    pub(crate) async fn settle(self: &Arc<Self>) {
+    /// Waits up to `COMMIT_WAIT_MAX` for the queued audit records to be committed.
+    pub(crate) async fn flush(self: &Arc<Self>) {
         let recorder = Arc::clone(self);
         // Write in a separate task: a write that is cancelled halfway would be repeated and duplicate its records.
         let writing = tokio::spawn(async move { recorder.write().await });
-        let _ = tokio::time::timeout(PATIENCE, writing).await;
+        let _ = tokio::time::timeout(COMMIT_WAIT_MAX, writing).await;
     }
 
     async fn write(&self) {
-        let Ok(_alone) = tokio::time::timeout(PATIENCE, self.writing.lock()).await else { return };
+        let Ok(_alone) = tokio::time::timeout(COMMIT_WAIT_MAX, self.writing.lock()).await else { return };
         for _ in 0..WAITING_MAX / BATCH {
-            let deeds: Vec<Deed> = self.queue().waiting.iter().take(BATCH).map(dated).collect();
+            let deeds: Vec<AuditEvent> = self.queue().waiting.iter().take(BATCH).map(with_delay_noted).collect();
             let count = deeds.len();
             if count == 0 {
                 return;
@@ -96,27 +96,27 @@ impl Recorder {
         }
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, AuditQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Returns the audit event with its queueing delay, if significant, added to the detail. A record's timestamp is the
 /// time of writing, not of the event.
-fn dated((at, deed): &(Instant, Deed)) -> Deed {
+fn with_delay_noted((at, deed): &(Instant, AuditEvent)) -> AuditEvent {
     let waited = at.elapsed();
-    if waited <= PATIENCE {
+    if waited <= COMMIT_WAIT_MAX {
         return deed.clone();
     }
     let detail = format!("(happened {} s before this record was written) {}", waited.as_secs(), deed.detail);
-    Deed { detail: detail.trim_end().to_owned(), ..deed.clone() }
+    AuditEvent { detail: detail.trim_end().to_owned(), ..deed.clone() }
 }
 
 /// Writes queued audit records in the background until the queue is empty and all rate-limit windows have ended.
-async fn tend(recorder: Weak<Recorder>) {
+async fn write_in_background(recorder: Weak<AuditRecorder>) {
     while let Some(recorder) = recorder.upgrade() {
         recorder.write().await;
-        if !recorder.queue().sum_up(Instant::now()) {
+        if !recorder.queue().queue_summaries(Instant::now()) {
             return;
         }
         drop(recorder);
@@ -124,19 +124,19 @@ async fn tend(recorder: Weak<Recorder>) {
     }
 }
 
-impl Queue {
-    fn offer(&mut self, deed: Deed, now: Instant) {
+impl AuditQueue {
+    fn offer(&mut self, deed: AuditEvent, now: Instant) {
         if deed.verdict == Verdict::Denied {
-            let has_own = deed.verb != SIGN_IN
-                && (self.refusals.len() < RATIONS_MAX || self.refusals.contains_key(&deed.subject));
+            let has_own =
+                deed.verb != SIGN_IN && (self.denials.len() < QUOTAS_MAX || self.denials.contains_key(&deed.subject));
             let subject = if has_own { deed.subject.as_str() } else { "" };
-            let (_, count) = self.refusals.entry(subject.to_owned()).or_insert((now, 0));
+            let (_, count) = self.denials.entry(subject.to_owned()).or_insert((now, 0));
             *count += 1;
-            if *count > ration(subject) {
+            if *count > denial_quota(subject) {
                 return;
             }
         }
-        let Deed { subject, address, verb, object, verdict, detail } = &deed;
+        let AuditEvent { subject, address, verb, object, verdict, detail } = &deed;
         tracing::info!(subject, address, verb, object, ?verdict, detail, "audit");
         if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back((now, deed));
@@ -147,11 +147,11 @@ impl Queue {
 
     /// Queues summary records for events that were only counted. Returns whether records or open rate-limit windows
     /// remain.
-    fn sum_up(&mut self, now: Instant) -> bool {
+    fn queue_summaries(&mut self, now: Instant) -> bool {
         let sum = |subject: &str, verdict, detail| {
             (
                 now,
-                Deed {
+                AuditEvent {
                     subject: subject.to_owned(),
                     address: String::new(),
                     verb: "more".to_owned(),
@@ -163,9 +163,9 @@ impl Queue {
         };
         if self.waiting.is_empty() {
             for (subject, (_, count)) in
-                self.refusals.extract_if(.., |_, (since, _)| now.duration_since(*since) >= RATION_TIME)
+                self.denials.extract_if(.., |_, (since, _)| now.duration_since(*since) >= DENIAL_WINDOW)
             {
-                let more = count.saturating_sub(ration(&subject));
+                let more = count.saturating_sub(denial_quota(&subject));
                 self.waiting.extend((more > 0).then(|| {
                     sum(
                         &subject,
@@ -181,13 +181,13 @@ impl Queue {
             );
             self.waiting.extend((lost > 0).then(|| sum("hub", Verdict::Allowed, detail)));
         }
-        self.is_tended = !self.waiting.is_empty() || !self.refusals.is_empty();
-        self.is_tended
+        self.has_writer_task = !self.waiting.is_empty() || !self.denials.is_empty();
+        self.has_writer_task
     }
 }
 
-const fn ration(subject: &str) -> u64 {
-    if subject.is_empty() { STRANGERS_RATION } else { RATION }
+const fn denial_quota(subject: &str) -> u64 {
+    if subject.is_empty() { SHARED_DENIALS_MAX } else { DENIALS_PER_SUBJECT }
 }
 
 #[cfg(test)]
@@ -196,8 +196,8 @@ mod tests {
 
     #[test]
     fn denials_beyond_the_quota_are_only_counted() {
-        let (mut queue, start) = (Queue::default(), Instant::now());
-        let refusal = |subject: String, verb: &str| Deed {
+        let (mut queue, start) = (AuditQueue::default(), Instant::now());
+        let refusal = |subject: String, verb: &str| AuditEvent {
             subject,
             address: String::new(),
             verb: verb.to_owned(),
@@ -211,13 +211,13 @@ mod tests {
         }
         queue.offer(refusal("bob".to_owned(), "get"), start);
         assert_eq!(queue.waiting.drain(..).count(), 121);
-        assert!(queue.sum_up(start + RATION_TIME));
+        assert!(queue.queue_summaries(start + DENIAL_WINDOW));
         let sums: Vec<String> = queue
             .waiting
             .drain(..)
             .map(|(_, event)| format!("{}: {}", event.subject, event.detail.split(' ').next().unwrap()))
             .collect();
         assert_eq!(sums, [": 480", "ann: 400"]);
-        assert!(!queue.sum_up(start + RATION_TIME));
+        assert!(!queue.queue_summaries(start + DENIAL_WINDOW));
     }
 }

@@ -6,7 +6,7 @@ use crate::authentication::{CredentialRoute, SignInRoute};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    Public(Public),
+    Public(PublicRoute),
     /// Discovery of the core API versions, at `/api`.
     CoreVersions,
     /// Discovery of all API groups, at `/apis`.
@@ -24,14 +24,14 @@ pub(crate) enum Route {
         group: String,
         version: String,
     },
-    Resource(Target),
+    Resource(ResourceTarget),
     Review(Review),
     Credential(CredentialRoute),
     HubStatus,
     /// The backup download, at `/apis/windlass.io/v1alpha1/hubbackup`.
     HubBackup,
     HubToken,
-    HubTrust(Rotation),
+    HubTrust(RotationStep),
     /// The status of the operator keys: the key that encrypts Secrets, and the keys that each hub has.
     HubKeys,
     RotateHubKey,
@@ -47,10 +47,10 @@ pub(crate) enum Route {
         name: String,
     },
     /// A subresource of an Application that needs its cluster's agent, such as logs or live resources.
-    Ask {
+    Live {
         namespace: String,
         name: String,
-        part: AskPart,
+        part: LiveSubresource,
     },
     Generate {
         namespace: String,
@@ -75,7 +75,7 @@ pub(crate) enum Route {
 
 /// A route that needs no authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Public {
+pub(crate) enum PublicRoute {
     Version,
     /// The liveness probe, at `/healthz` and `/livez`.
     Health,
@@ -89,7 +89,7 @@ pub(crate) enum Public {
 
 /// The object, collection or subresource that a Kubernetes API path refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct ResourceTarget {
     pub(crate) kind: Kind,
     /// The namespace, or `None` for cluster-scoped kinds and for requests across all namespaces.
     pub(crate) namespace: Option<String>,
@@ -106,7 +106,7 @@ pub(crate) enum TargetPart {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AskPart {
+pub(crate) enum LiveSubresource {
     Logs,
     Events,
     ManagedResources,
@@ -114,7 +114,7 @@ pub(crate) enum AskPart {
     ResourceTree,
 }
 
-impl AskPart {
+impl LiveSubresource {
     fn of(part: &str) -> Option<Self> {
         match part {
             "logs" => Some(Self::Logs),
@@ -129,7 +129,7 @@ impl AskPart {
 
 /// A step in the rotation of the root certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rotation {
+pub(crate) enum RotationStep {
     Begin,
     Finish,
 }
@@ -213,10 +213,10 @@ impl Route {
                 Some(Self::Manifests { namespace: (*namespace).to_owned(), name: (*name).to_owned() })
             }
             ["apis", "argoproj.io", "v1alpha1", "namespaces", namespace, "applications", name, part]
-                if AskPart::of(part).is_some() =>
+                if LiveSubresource::of(part).is_some() =>
             {
                 let (namespace, name) = ((*namespace).to_owned(), (*name).to_owned());
-                AskPart::of(part).map(|part| Self::Ask { namespace, name, part })
+                LiveSubresource::of(part).map(|part| Self::Live { namespace, name, part })
             }
             ["apis", "argoproj.io", "v1alpha1", "namespaces", namespace, "applicationsets", "generate"] => {
                 Some(Self::Generate { namespace: (*namespace).to_owned() })
@@ -239,14 +239,14 @@ impl Route {
     }
 }
 
-impl Target {
+impl ResourceTarget {
     /// Returns whether the path refers to a namespaced kind across all namespaces.
     pub(crate) fn spans_namespaces(&self) -> bool {
         self.kind.info().namespaced && self.namespace.is_none()
     }
 }
 
-fn resource(group: &str, version: &str, rest: &[&str]) -> Option<Target> {
+fn resource(group: &str, version: &str, rest: &[&str]) -> Option<ResourceTarget> {
     // `namespaces/NAME` is the Namespace itself, while `namespaces/NAME/PLURAL` is a collection inside it.
     if let ["namespaces", namespace, plural, rest @ ..] = rest
         && KINDS.iter().any(|info| info.namespaced && info.plural == *plural && info.group == group)
@@ -259,7 +259,7 @@ fn resource(group: &str, version: &str, rest: &[&str]) -> Option<Target> {
     (target.name.is_none() || !target.kind.info().namespaced).then_some(target)
 }
 
-fn target(group: &str, version: &str, plural: &str, namespace: Option<&str>, rest: &[&str]) -> Option<Target> {
+fn target(group: &str, version: &str, plural: &str, namespace: Option<&str>, rest: &[&str]) -> Option<ResourceTarget> {
     let kind = Kind::of_path(group, version, plural)?;
     let (name, part) = match rest {
         [] => (None, TargetPart::Whole),
@@ -267,7 +267,7 @@ fn target(group: &str, version: &str, plural: &str, namespace: Option<&str>, res
         [name, "status"] if kind.info().status => (Some(*name), TargetPart::Status),
         _ => return None,
     };
-    Some(Target { kind, namespace: namespace.map(str::to_owned), name: name.map(str::to_owned), part })
+    Some(ResourceTarget { kind, namespace: namespace.map(str::to_owned), name: name.map(str::to_owned), part })
 }
 
 #[cfg(test)]
@@ -276,7 +276,7 @@ mod tests {
 
     fn check(path: &str, kind: Kind, namespace: Option<&str>, name: Option<&str>, part: TargetPart) {
         let (namespace, name) = (namespace.map(str::to_owned), name.map(str::to_owned));
-        assert_eq!(Route::of(path), Some(Route::Resource(Target { kind, namespace, name, part })), "{path}");
+        assert_eq!(Route::of(path), Some(Route::Resource(ResourceTarget { kind, namespace, name, part })), "{path}");
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub async fn serve(mut listener: HttpsListener, router: Router, shutdown: Cancel
                 Some((stream, address)) => {
                     let certificate = stream.client_certificate().map(Arc::new);
                     let remote = Remote { address, certificate, stopping: shutdown.clone() };
-                    connections.spawn(converse(stream, router.clone(), remote));
+                    connections.spawn(handle_connection(stream, router.clone(), remote));
                 }
                 None => {
                     tracing::error!("the API listener has stopped and no longer accepts connections");
@@ -70,7 +70,7 @@ pub async fn serve(mut listener: HttpsListener, router: Router, shutdown: Cancel
     }
 }
 
-async fn converse(stream: HttpsStream, router: Router, remote: Remote) {
+async fn handle_connection(stream: HttpsStream, router: Router, remote: Remote) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
     builder
@@ -94,7 +94,7 @@ async fn converse(stream: HttpsStream, router: Router, remote: Remote) {
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        had_request = stopping.run_until_cancelled(idle(&activity)) => {
+        had_request = stopping.run_until_cancelled(wait_until_idle(&activity)) => {
             if had_request == Some(false) {
                 return;
             }
@@ -108,7 +108,7 @@ async fn converse(stream: HttpsStream, router: Router, remote: Remote) {
 }
 
 /// Waits until a connection is idle. Returns whether it received any request.
-async fn idle(activity: &Notify) -> bool {
+async fn wait_until_idle(activity: &Notify) -> bool {
     let had_request = tokio::time::timeout(HEAD_TIME_MAX, activity.notified()).await.is_ok();
     if had_request {
         while tokio::time::timeout(IDLE_TIME_MAX, activity.notified()).await.is_ok() {}

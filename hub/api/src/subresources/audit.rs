@@ -8,7 +8,7 @@ use http::{Method, Response, StatusCode};
 use serde_json::json;
 use windlass_hub_core::{
     ObjectKey,
-    audit::{self, Deed, Verdict},
+    audit::{self, AuditEvent, AuditOutcome},
 };
 use windlass_protocol::{
     audit::{Decision, Link},
@@ -19,7 +19,7 @@ use crate::{
     authorization::permission::whole_audit,
     kubernetes::{object::View, read::off_thread},
     server::{
-        entry::{ApiServer, Asked, require_method},
+        entry::{ApiRequest, ApiServer, require_method},
         error::ApiError,
         recorder::SIGN_IN,
         response,
@@ -40,8 +40,8 @@ pub(crate) enum SignInOutcome {
 impl ApiServer {
     /// Lists audit records. Handles `GET .../auditrecords`. The parameters `subject` and `object` filter by substring,
     /// `verdict` by result, and `since` by time.
-    pub(crate) async fn audit_records(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
-        self.recorder.settle().await;
+    pub(crate) async fn audit_records(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
+        self.recorder.flush().await;
         let [subject, object, verdict] =
             ["subject", "object", "verdict"].map(|name| request.query.get(name).map(str::to_owned));
         let since = number(request, "since")?.unwrap_or_default();
@@ -56,13 +56,13 @@ impl ApiServer {
 
     /// Lists the decisions about Rollouts that the caller may read, optionally for one `owner`. Handles `GET
     /// .../rolloutdecisions`.
-    pub(crate) async fn rollout_decisions(&self, request: &Asked) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn rollout_decisions(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
         let owner = request.query.get("owner").map(|owner| format!("/{owner}"));
-        let sees_all = !request.sees_part(Kind::Rollout) || request.has(&whole_audit());
+        let sees_all = !request.has_partial_access(Kind::Rollout) || request.has_permission(&whole_audit());
         self.records(request, "RolloutDecisionList", move |view, decision| {
             let is_seen = || {
                 let key = ObjectKey { kind: Kind::Rollout, name: decision.rollout.clone() };
-                view.state.object(&key).is_some_and(|record| view.shows(&key, record))
+                view.state.object(&key).is_some_and(|record| view.may_read(&key, record))
             };
             !decision.rollout.name.is_empty()
                 && owner.as_ref().is_none_or(|owner| audit::input(decision, "owner").ends_with(owner))
@@ -75,7 +75,7 @@ impl ApiServer {
     /// numbers, and `last` selects the newest N records.
     async fn records(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         kind: &'static str,
         is_selected: impl Fn(&View, &Decision) -> bool + Send + 'static,
     ) -> Result<Response<Body>, ApiError> {
@@ -101,8 +101,8 @@ impl ApiServer {
 
     /// Audits the use of a revoked, expired or unknown token. All such events share one rate limit, separate from the
     /// one for wrong passwords.
-    pub(crate) fn note_dead_token(&self, address: Option<IpAddr>) {
-        self.recorder.note(Deed {
+    pub(crate) fn audit_invalid_token(&self, address: Option<IpAddr>) {
+        self.recorder.enqueue(AuditEvent {
             subject: "token:unknown".to_owned(),
             address: address.map(|address| address.to_string()).unwrap_or_default(),
             verb: "authenticate".to_owned(),
@@ -114,7 +114,7 @@ impl ApiServer {
 
     /// Audits a sign-in or sign-out. Pass an empty `name` if no such account exists, because the user may have typed a
     /// password into the name field.
-    pub(crate) fn note_sign_in(&self, name: &str, address: Option<IpAddr>, outcome: SignInOutcome) {
+    pub(crate) fn audit_sign_in(&self, name: &str, address: Option<IpAddr>, outcome: SignInOutcome) {
         let (verb, verdict) = match outcome {
             SignInOutcome::SignedIn => (SIGN_IN, Verdict::Allowed),
             SignInOutcome::Refused => (SIGN_IN, Verdict::Denied),
@@ -122,7 +122,7 @@ impl ApiServer {
         };
         let (subject, address) =
             (format!("user:{name}"), address.map(|address| address.to_string()).unwrap_or_default());
-        self.recorder.note(Deed {
+        self.recorder.enqueue(AuditEvent {
             subject,
             address,
             verb: verb.to_owned(),
@@ -133,7 +133,7 @@ impl ApiServer {
     }
 }
 
-fn number(request: &Asked, name: &str) -> Result<Option<u64>, ApiError> {
+fn number(request: &ApiRequest, name: &str) -> Result<Option<u64>, ApiError> {
     let parse = |text: &str| {
         text.parse().map_err(|_| {
             ApiError::bad_request(format!("the query parameter {name} must be a non-negative integer, not {text:?}"))

@@ -11,7 +11,7 @@ use windlass_protocol::resource::Kind;
 use crate::{
     kubernetes::read::off_thread,
     server::{
-        entry::{ApiServer, Asked, require_method},
+        entry::{ApiRequest, ApiServer, require_method},
         error::ApiError,
         response,
     },
@@ -20,7 +20,7 @@ use crate::{
 impl ApiServer {
     pub(crate) async fn explanation(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         namespace: &str,
         name: &str,
     ) -> Result<Response<Body>, ApiError> {

@@ -9,10 +9,10 @@ use windlass_protocol::{
 };
 
 use crate::{
-    kubernetes::admission::confine,
+    kubernetes::admission::restrict_to_project,
     server::{
         body,
-        entry::{ApiServer, Asked, require_method},
+        entry::{ApiRequest, ApiServer, require_method},
         error::ApiError,
         response,
     },
@@ -23,7 +23,7 @@ impl ApiServer {
     /// .../applicationsets/generate`.
     pub(crate) async fn generate(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         namespace: &str,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
@@ -35,7 +35,7 @@ impl ApiServer {
             return Err(ApiError::bad_request("the body of the request is not an ApplicationSet"));
         }
         json::set(&mut set, &["metadata", "namespace"], json!(namespace));
-        confine(request, &mut set);
+        restrict_to_project(request, &mut set);
         let made = self.context.backend.generate(namespace, set).await?;
         let mut response = response::json_text(StatusCode::OK, made.list);
         response::warn(&mut response, &made.warnings);

@@ -10,7 +10,7 @@ use windlass_protocol::{json, resource::Kind};
 
 use crate::server::{
     body,
-    entry::{ApiServer, Asked, require_method},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
     response,
 };
@@ -24,7 +24,7 @@ impl ApiServer {
     /// Creates a join token for a Cluster's agent. Handles `POST .../clusters/NAME/token`.
     pub(crate) async fn join_token(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         cluster: &str,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {

@@ -29,10 +29,10 @@ use crate::{
     kubernetes::{query::Query, read::blocking},
     server::{
         body,
-        entry::{ApiServer, Asked, require_method},
+        entry::{ApiRequest, ApiServer, require_method},
         error::ApiError,
         response,
-        route::AskPart,
+        route::LiveSubresource,
     },
 };
 
@@ -47,12 +47,12 @@ const PARAMETERS_MAX: usize = 32;
 
 impl ApiServer {
     /// Handles `.../applications/NAME/{logs,events,managedresources,actions,resourcetree}`.
-    pub(crate) async fn ask(
+    pub(crate) async fn handle_live(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
-        part: AskPart,
+        part: LiveSubresource,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
         let changes = match part {
@@ -111,7 +111,7 @@ impl ApiServer {
 
     /// Streams pod logs as one `LogEntry` per line, for `GET .../logs`. A failure is sent as a final line with the
     /// field `error`.
-    async fn logs(&self, api_request: &Asked, namespace: &str, name: &str) -> Result<Response<Body>, ApiError> {
+    async fn logs(&self, api_request: &ApiRequest, namespace: &str, name: &str) -> Result<Response<Body>, ApiError> {
         let entries = self.log_entries(api_request, namespace, name, log_query(&api_request.query)?).await?;
         let lines = entries.map(|entry| {
             let value = entry.unwrap_or_else(|error| json!({"error": failure(error).status()}));
@@ -127,13 +127,13 @@ impl ApiServer {
     /// Returns the logs of an Application's pods. A followed log counts toward the limit on watches.
     pub(crate) async fn log_entries(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
         query: LogQuery,
     ) -> Result<LogEntries, ApiError> {
         let place = if query.follow {
-            let place = self.watches.take(&api_request.account);
+            let place = self.watches.try_acquire(&api_request.account);
             let full = || {
                 ApiError::too_many_requests(
                     "too many concurrent watches and followed logs (limits.watches), try again later",
@@ -161,7 +161,7 @@ impl ApiServer {
     /// Returns the Events of a resource in the cluster, or of the Application itself if `object` is `None`.
     pub(crate) async fn events(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
         object: Option<ResourceKey>,
@@ -199,12 +199,12 @@ impl ApiServer {
     /// them, and its empty fields match everything.
     pub(crate) async fn managed_resources(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
         only: &ResourceKey,
     ) -> Result<Vec<Value>, ApiError> {
-        self.compared(&NamespacedName::new(namespace, name)).await;
+        self.wait_for_comparison(&NamespacedName::new(namespace, name)).await;
         let exact = [&only.kind, &only.namespace, &only.name].iter().all(|field| !field.is_empty());
         let mut objects = self.hub_resources(&NamespacedName::new(namespace, name)).await?;
         let (state, _) = self.read_state(None).await?;
@@ -234,12 +234,12 @@ impl ApiServer {
     /// Returns the actions that are available for a resource, each as `{name, disabled, params}`.
     pub(crate) async fn actions(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
         object: ResourceKey,
     ) -> Result<Vec<Value>, ApiError> {
-        named(&object)?;
+        require_kind_and_name(&object)?;
         let key = object.clone();
         let asking = self
             .request_from_agent(api_request, namespace, name, &object, |of| AskRequest::Actions { of, object: key });
@@ -258,14 +258,14 @@ impl ApiServer {
     /// Runs a resource action, such as `restart`, on a resource of an Application.
     pub(crate) async fn run_action(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
         object: ResourceKey,
         action: &str,
         parameters: Vec<(String, String)>,
     ) -> Result<(), ApiError> {
-        named(&object)?;
+        require_kind_and_name(&object)?;
         if action.is_empty() {
             return Err(ApiError::bad_request(
                 "the field action is required; a GET request to the same path lists the available actions",
@@ -286,13 +286,13 @@ impl ApiServer {
     /// Deletes or patches a live resource at a user's request.
     async fn change_object(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
         object: ResourceKey,
         change: ObjectChange,
     ) -> Result<(), ApiError> {
-        named(&object)?;
+        require_kind_and_name(&object)?;
         tracing::info!(
             subject = api_request.subject,
             application = %NamespacedName::new(namespace, name),
@@ -308,7 +308,7 @@ impl ApiServer {
     /// the agent responds.
     pub(crate) async fn resource_tree(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
     ) -> Result<Value, ApiError> {
@@ -412,7 +412,7 @@ pub(crate) fn action_of(input: &Value) -> (ResourceKey, String) {
     )
 }
 
-fn named(object: &ResourceKey) -> Result<(), ApiError> {
+fn require_kind_and_name(object: &ResourceKey) -> Result<(), ApiError> {
     if object.kind.is_empty() || object.name.is_empty() {
         return Err(ApiError::bad_request("both kind and resourceName are required to identify the resource"));
     }

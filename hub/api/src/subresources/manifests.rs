@@ -9,7 +9,7 @@ use windlass_protocol::{application_status::ApplicationStatus, ids::NamespacedNa
 
 use crate::server::{
     body,
-    entry::{ApiServer, Asked, require_method},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
     response,
 };
@@ -19,7 +19,7 @@ impl ApiServer {
     /// renders the Application in the body. `?revision=` selects another revision.
     pub(crate) async fn manifests(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         namespace: &str,
         name: &str,
         body: Body,

@@ -16,14 +16,14 @@ use windlass_protocol::json;
 use crate::server::{
     backend::RepositoryFields,
     body,
-    entry::{ApiServer, Asked, require_method},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
     response,
 };
 
 impl ApiServer {
     /// Tests the connection to a repository. Handles `POST .../repositorychecks`.
-    pub(crate) async fn repository_check(&self, request: &Asked, body: Body) -> Result<Response<Body>, ApiError> {
+    pub(crate) async fn repository_check(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
         require_method(request, &Method::POST)?;
         let bytes = self.read_body(body).await?;
         let input = body::object(&request.headers, &bytes)?.value;

@@ -16,11 +16,11 @@ const NODES_MAX: usize = 10_000;
 /// live nodes that the agent returned.
 pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Value {
     let mut nodes = Vec::new();
-    grow(view, application, None, 0, &mut nodes);
+    add_resource_nodes(view, application, None, 0, &mut nodes);
     for seen in owned {
         let own = nodes.iter_mut().find(|node| seen.owner.is_none() && is_of(node, &seen.key));
         if let Some(node) = own {
-            put_seen(node, &seen);
+            add_live_fields(node, &seen);
         } else if nodes.len() < NODES_MAX {
             // A node without an owner is a hook, or a resource that is not in the latest status report.
             let mut node = of_key(&seen.key);
@@ -30,14 +30,14 @@ pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
                 response::put(&mut parent, "uid", json!(owner.uid));
                 response::put(&mut node, "parentRefs", json!([parent]));
             }
-            put_seen(&mut node, &seen);
+            add_live_fields(&mut node, &seen);
             nodes.push(node);
         }
     }
     json!({"nodes": nodes, "orphanedNodes": [], "hosts": []})
 }
 
-fn grow(view: &View, application: &Value, parent: Option<&str>, depth: usize, nodes: &mut Vec<Value>) {
+fn add_resource_nodes(view: &View, application: &Value, parent: Option<&str>, depth: usize, nodes: &mut Vec<Value>) {
     let resources = ApplicationStatus::of(application).resources();
     for resource in resources.iter().filter(|resource| resource.get("hook") != Some(&Value::Bool(true))) {
         if nodes.len() >= NODES_MAX {
@@ -55,7 +55,7 @@ fn grow(view: &View, application: &Value, parent: Option<&str>, depth: usize, no
         let is_child =
             text("group") == "argoproj.io" && text("kind") == "Application" && depth < app_of_apps::DEPTH_MAX;
         let key = ObjectKey::new(Kind::Application, text("namespace"), text("name"));
-        let child = view.state.object(&key).filter(|child| is_child && view.shows(&key, child));
+        let child = view.state.object(&key).filter(|child| is_child && view.may_read(&key, child));
         let Some(child) = child else {
             nodes.push(node);
             continue;
@@ -63,7 +63,7 @@ fn grow(view: &View, application: &Value, parent: Option<&str>, depth: usize, no
         response::put(&mut node, "uid", json!(child.uid));
         nodes.push(node);
         if let Ok(application) = view.value(&key, child) {
-            grow(view, &application, Some(&child.uid), depth + 1, nodes);
+            add_resource_nodes(view, &application, Some(&child.uid), depth + 1, nodes);
         }
     }
 }
@@ -85,7 +85,7 @@ fn of_key(key: &ResourceKey) -> Value {
 }
 
 /// Adds the fields that only the agent's live data provides: UID, creation time, images and current health.
-fn put_seen(node: &mut Value, seen: &TreeNode) {
+fn add_live_fields(node: &mut Value, seen: &TreeNode) {
     response::put(node, "uid", json!(seen.uid));
     if !seen.created_at.is_empty() {
         response::put(node, "createdAt", json!(seen.created_at));

@@ -17,7 +17,7 @@ use windlass_protocol::{
 
 use crate::server::{
     body,
-    entry::{ApiServer, Asked},
+    entry::{ApiRequest, ApiServer},
     error::ApiError,
     response,
 };
@@ -27,7 +27,7 @@ impl ApiServer {
     /// `applications` field.
     pub(crate) async fn undelete(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         namespace: &str,
         name: &str,
         body: Body,
@@ -37,12 +37,12 @@ impl ApiServer {
         let uid = state.object(&key).map(|set| set.uid.clone()).ok_or_else(|| ApiError::not_found(&key))?;
         let items = match request.method {
             Method::GET => {
-                state.withdrawals(&uid).map(|(application, record)| withdrawn(&state, application, record)).collect()
+                state.withdrawals(&uid).map(|(application, record)| deleted_item(&state, application, record)).collect()
             }
             Method::POST => {
                 let bytes = self.read_body(body).await?;
                 let names = names(&key, &body::object(&request.headers, &bytes)?.value)?;
-                self.bring_back(request, &key, &uid, &names).await?
+                self.restore_applications(request, &key, &uid, &names).await?
             }
             _ => return Err(ApiError::method_not_allowed()),
         };
@@ -53,9 +53,9 @@ impl ApiServer {
         Ok(response::json(StatusCode::OK, &list))
     }
 
-    async fn bring_back(
+    async fn restore_applications(
         &self,
-        request: &Asked,
+        request: &ApiRequest,
         key: &ObjectKey,
         uid: &str,
         names: &[String],
@@ -97,8 +97,8 @@ impl ApiServer {
 
 /// Returns the list item for a deleted Application. If its resources are still being kept, `heldUntil` is the time at
 /// which that ends.
-fn withdrawn(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> Value {
-    let mut entry = item(application, standing(state, application, record));
+fn deleted_item(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> Value {
+    let mut entry = item(application, deletion_state(state, application, record));
     if let Some((until, now)) = record.held_until.zip(state.time_of_day()) {
         response::put(&mut entry, "heldUntil", json!(now.plus(until.since(state.meta().now)).rfc3339()));
     }
@@ -106,7 +106,7 @@ fn withdrawn(state: &State, application: &NamespacedName, record: &WithdrawnReco
 }
 
 /// Returns the state of an Application that its ApplicationSet deleted: `Deleted`, `Replaced`, `Held` or `Deleting`.
-fn standing(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> &'static str {
+fn deletion_state(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> &'static str {
     let key = ObjectKey::application(application);
     match state.object(&key) {
         None => "Deleted",

@@ -63,7 +63,7 @@ routes! {
     ],
     Route::JoinToken { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/token"],
     Route::Manifests { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/manifests"],
-    Route::Ask { .. } => Admin [
+    Route::Live { .. } => Admin [
         "/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/logs",
         "/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/events",
         "/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/managedresources",

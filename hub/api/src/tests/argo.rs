@@ -15,7 +15,7 @@ async fn responses_match_argo_cd() {
     let hub = Hub::start().await;
     let cluster =
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}, "spec": {}});
-    hub.make("/apis/windlass.io/v1alpha1/clusters", &cluster).await;
+    hub.create("/apis/windlass.io/v1alpha1/clusters", &cluster).await;
     let login = |password: &str| json!({"username": "admin", "password": password});
     let patch =
         json!({"name": "web", "patch": json!({"spec": {"source": {"path": "b"}}}).to_string(), "patchType": "merge"});
@@ -56,7 +56,7 @@ async fn responses_match_argo_cd() {
         ("GET", app, Value::Null, 404, "/code", json!(5)),
     ] {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let answer = hub.ask(method, path, "application/json", body).await;
+        let answer = hub.request(method, path, "application/json", body).await;
         assert_eq!(answer.code, code, "{method} {path}: {}", answer.body);
         assert_eq!(answer.body.pointer(pointer), Some(&expected), "{method} {path}: {}", answer.body);
     }
@@ -67,22 +67,22 @@ async fn a_manual_operation_replaces_only_an_automated_sync() {
     let hub = Hub::start().await;
     let cluster =
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}, "spec": {}});
-    hub.make("/apis/windlass.io/v1alpha1/clusters", &cluster).await;
+    hub.create("/apis/windlass.io/v1alpha1/clusters", &cluster).await;
     let app = "/api/v1/applications/web";
-    let made = hub.ask("POST", "/api/v1/applications", "application/json", application("a").to_string()).await;
+    let made = hub.request("POST", "/api/v1/applications", "application/json", application("a").to_string()).await;
     assert_eq!(made.code, 200, "{}", made.body);
     let object = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/web";
     for (by, code) in [(json!({"username": "eve"}), 400), (json!({"automated": true}), 200)] {
         let state = json!({"phase": "Running", "startedAt": "2026-01-01T00:00:00Z", "operation": {"initiatedBy": by}});
         let history = json!([{"id": 0, "deployedAt": "2026-01-01T00:00:00Z", "revision": "0123456789012345678901234567890123456789"}]);
         let patch = json!({"status": {"operationState": state, "history": history}}).to_string();
-        let written = hub.ask("PATCH", &format!("{object}/status"), "application/merge-patch+json", patch).await;
+        let written = hub.request("PATCH", &format!("{object}/status"), "application/merge-patch+json", patch).await;
         assert_eq!(written.code, 200, "{}", written.body);
         for (verb, body) in [("sync", json!({})), ("rollback", json!({"id": 0}))] {
-            let response = hub.ask("POST", &format!("{app}/{verb}"), "application/json", body.to_string()).await;
+            let response = hub.request("POST", &format!("{app}/{verb}"), "application/json", body.to_string()).await;
             assert_eq!(response.code, code, "{verb}: {}", response.body);
             let taken_back = json!({"operation": null}).to_string();
-            let taken_back = hub.ask("PATCH", object, "application/merge-patch+json", taken_back).await;
+            let taken_back = hub.request("PATCH", object, "application/merge-patch+json", taken_back).await;
             assert_eq!(taken_back.code, 200, "{}", taken_back.body);
         }
     }
@@ -93,11 +93,11 @@ async fn one_of_two_concurrent_syncs_is_rejected() {
     let hub = Hub::start().await;
     let cluster =
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}, "spec": {}});
-    hub.make("/apis/windlass.io/v1alpha1/clusters", &cluster).await;
-    let made = hub.ask("POST", "/api/v1/applications", "application/json", application("a").to_string()).await;
+    hub.create("/apis/windlass.io/v1alpha1/clusters", &cluster).await;
+    let made = hub.request("POST", "/api/v1/applications", "application/json", application("a").to_string()).await;
     assert_eq!(made.code, 200, "{}", made.body);
     let sync = |prune: bool| {
-        hub.ask("POST", "/api/v1/applications/web/sync", "application/json", json!({"prune": prune}).to_string())
+        hub.request("POST", "/api/v1/applications/web/sync", "application/json", json!({"prune": prune}).to_string())
     };
     let (one, other) = tokio::join!(sync(true), sync(false));
     let mut codes = [one.code, other.code];

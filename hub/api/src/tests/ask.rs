@@ -12,7 +12,7 @@ async fn live_requests_without_an_agent_report_the_cause() {
         let answer = hub.get(&format!("{path}/{part}")).await;
         assert_eq!((answer.code, answer.failure().starts_with("NotFound")), (404, true), "{part}: {answer:?}");
     }
-    hub.make(APPLICATIONS, &application("web")).await;
+    hub.create(APPLICATIONS, &application("web")).await;
     let answer = hub.get(&format!("{path}/logs?follow=true")).await;
     assert_eq!(answer.code, 404);
     assert!(answer.failure().contains("not assigned to a cluster"), "{answer:?}");
@@ -29,7 +29,7 @@ async fn live_requests_without_an_agent_report_the_cause() {
 #[tokio::test(flavor = "multi_thread")]
 async fn application_events_come_from_the_hub() {
     let hub = Hub::start().await;
-    let made = hub.make(APPLICATIONS, &application("web")).await;
+    let made = hub.create(APPLICATIONS, &application("web")).await;
     let event = |name: &str, about: &str, uid: &serde_json::Value| {
         json!({
             "apiVersion": "v1", "kind": "Event", "metadata": {"name": name, "namespace": "argocd"}, "reason": "R",
@@ -37,9 +37,9 @@ async fn application_events_come_from_the_hub() {
         })
     };
     let events = "/api/v1/namespaces/argocd/events";
-    hub.make(events, &event("one", "web", &made["metadata"]["uid"])).await;
-    hub.make(events, &event("other", "api", &json!("x"))).await;
-    hub.make(events, &event("earlier", "web", &json!("of another life"))).await;
+    hub.create(events, &event("one", "web", &made["metadata"]["uid"])).await;
+    hub.create(events, &event("other", "api", &json!("x"))).await;
+    hub.create(events, &event("earlier", "web", &json!("of another life"))).await;
     let list = hub.get(&format!("{APPLICATIONS}/web/events")).await.body;
     assert_eq!(list["kind"], "EventList");
     let names: Vec<_> = list["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();

@@ -15,7 +15,7 @@ async fn deletion_respects_finalizers_and_preconditions() {
     let hub = Hub::start().await;
     let mut body = config_map("a");
     body["metadata"]["finalizers"] = json!(["example.io/hold"]);
-    let made = hub.make(CONFIG_MAPS, &body).await;
+    let made = hub.create(CONFIG_MAPS, &body).await;
     let path = format!("{CONFIG_MAPS}/a");
     for wrong in [json!({"uid": "other"}), json!({"resourceVersion": "1"})] {
         let refused = hub.delete(&path, &json!({"preconditions": wrong})).await;
@@ -29,7 +29,7 @@ async fn deletion_respects_finalizers_and_preconditions() {
     assert_eq!(released.code, 200, "{}", released.body);
     assert_eq!(hub.get(&path).await.code, 404);
 
-    hub.make(CONFIG_MAPS, &config_map("b")).await;
+    hub.create(CONFIG_MAPS, &config_map("b")).await;
     let gone = hub.delete(&format!("{CONFIG_MAPS}/b"), &Value::Null).await.body;
     assert_eq!((&gone["status"], &gone["details"]["name"]), (&json!("Success"), &json!("b")));
     assert_eq!(hub.delete(&format!("{CONFIG_MAPS}/b"), &Value::Null).await.code, 404);
@@ -41,20 +41,20 @@ async fn the_orphan_policy_keeps_dependents() {
     let hub = Hub::start().await;
     let mut body = application("web");
     body["metadata"]["finalizers"] = json!([FINALIZER]);
-    hub.make(APPLICATIONS, &body).await;
+    hub.create(APPLICATIONS, &body).await;
     assert_eq!(hub.delete(&format!("{APPLICATIONS}/web"), &orphan()).await.code, 200);
     assert_eq!(hub.get(&format!("{APPLICATIONS}/web")).await.code, 404);
 
     let template = json!({"metadata": {}, "spec": {"destination": {}}});
     let set = json!({"metadata": {"name": "set"}, "spec": {"generators": [], "template": template}});
-    let set = hub.make(SETS, &set).await;
+    let set = hub.create(SETS, &set).await;
     let owner = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "name": "set",
         "uid": set["metadata"]["uid"], "controller": true});
     for index in 0..3 {
         let mut child = application(&format!("child-{index}"));
         child["metadata"]["ownerReferences"] = json!([owner]);
         child["metadata"]["finalizers"] = json!([FINALIZER]);
-        hub.make(APPLICATIONS, &child).await;
+        hub.create(APPLICATIONS, &child).await;
     }
     let deleted = hub.delete(&format!("{SETS}/set"), &orphan()).await;
     assert_eq!((deleted.code, &deleted.body["status"]), (200, &json!("Success")), "{}", deleted.body);
@@ -75,14 +75,14 @@ async fn deletecollection_uses_selectors_and_keeps_protected_objects() {
     for index in 0..5 {
         let mut body = config_map(&format!("m{index}"));
         body["metadata"]["labels"] = json!({"odd": (index % 2).to_string()});
-        hub.make(CONFIG_MAPS, &body).await;
+        hub.create(CONFIG_MAPS, &body).await;
     }
     let deleted = hub.delete(&format!("{CONFIG_MAPS}?labelSelector=odd=1"), &Value::Null).await;
     assert_eq!((deleted.code, &deleted.body["status"]), (200, &json!("Success")));
     assert_eq!(hub.get(CONFIG_MAPS).await.body["items"].as_array().unwrap().len(), 3);
     let projects = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
     let project = json!({"metadata": {"name": "a"}, "spec": {"sourceRepos": [], "destinations": []}});
-    hub.make(projects, &project).await;
+    hub.create(projects, &project).await;
     assert_eq!(hub.delete(projects, &Value::Null).await.code, 403);
     assert_eq!(hub.get(projects).await.body["items"].as_array().unwrap().len(), 1);
     assert_eq!(hub.delete("/api/v1/configmaps", &Value::Null).await.code, 405);
@@ -102,9 +102,9 @@ fn owned(name: &str, owner: &Value, blocks: bool) -> Value {
 async fn dependents_follow_the_propagation_policy() {
     let hub = Hub::start().await;
     let policy = |policy: &str| json!({"propagationPolicy": policy});
-    let a = hub.make(CONFIG_MAPS, &config_map("a")).await;
-    let b = hub.make(CONFIG_MAPS, &owned("b", &a, true)).await;
-    hub.make(CONFIG_MAPS, &owned("c", &b, true)).await;
+    let a = hub.create(CONFIG_MAPS, &config_map("a")).await;
+    let b = hub.create(CONFIG_MAPS, &owned("b", &a, true)).await;
+    hub.create(CONFIG_MAPS, &owned("c", &b, true)).await;
     let revision = hub.replica.state().meta().revision;
     let mut watch = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&resourceVersion={revision}")).await;
     let held = hub.delete(&format!("{CONFIG_MAPS}/a"), &policy("Foreground")).await.body;
@@ -119,20 +119,20 @@ async fn dependents_follow_the_propagation_policy() {
     }
     assert_eq!(gone, ["c", "b", "a"]);
 
-    let a = hub.make(CONFIG_MAPS, &config_map("a")).await;
-    hub.make(CONFIG_MAPS, &owned("b", &a, false)).await;
+    let a = hub.create(CONFIG_MAPS, &config_map("a")).await;
+    hub.create(CONFIG_MAPS, &owned("b", &a, false)).await;
     let mut foreign = config_map("foreign");
     foreign["metadata"]["ownerReferences"] =
         json!([{"apiVersion": "apps/v1", "kind": "Deployment", "name": "x", "uid": "elsewhere"}]);
-    hub.make(CONFIG_MAPS, &foreign).await;
+    hub.create(CONFIG_MAPS, &foreign).await;
     let mut named = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&fieldSelector=metadata.name=b")).await;
     named.expect("ADDED", "b", "").await;
     hub.delete(&format!("{CONFIG_MAPS}/a"), &policy("Background")).await;
     named.expect("DELETED", "b", "").await;
     assert_eq!(hub.get(&format!("{CONFIG_MAPS}/foreign")).await.code, 200, "its owner's kind is unknown here");
 
-    let a = hub.make(CONFIG_MAPS, &config_map("a")).await;
-    hub.make(CONFIG_MAPS, &owned("b", &a, true)).await;
+    let a = hub.create(CONFIG_MAPS, &config_map("a")).await;
+    hub.create(CONFIG_MAPS, &owned("b", &a, true)).await;
     let gone = hub.delete(&format!("{CONFIG_MAPS}/a"), &policy("Orphan")).await;
     assert_eq!((gone.code, &gone.body["status"]), (200, &json!("Success")));
     let kept = hub.get(&format!("{CONFIG_MAPS}/b")).await;
@@ -145,12 +145,12 @@ async fn dependents_follow_the_propagation_policy() {
 async fn deleting_a_namespace_deletes_its_contents() {
     let hub = Hub::start().await;
     let namespaces = "/api/v1/namespaces";
-    hub.make(namespaces, &json!({"metadata": {"name": "team"}})).await;
+    hub.create(namespaces, &json!({"metadata": {"name": "team"}})).await;
     let maps = format!("{namespaces}/team/configmaps");
     let mut held = config_map("held");
     held["metadata"]["finalizers"] = json!(["example.io/hold"]);
-    hub.make(&maps, &held).await;
-    hub.make(&maps, &config_map("free")).await;
+    hub.create(&maps, &held).await;
+    hub.create(&maps, &config_map("free")).await;
     let mut watch = Lines::open(&hub, &format!("{namespaces}?watch=1&fieldSelector=metadata.name=team")).await;
     watch.expect("ADDED", "team", "").await;
     let dry = hub.delete(&format!("{namespaces}/team?dryRun=All"), &Value::Null).await;

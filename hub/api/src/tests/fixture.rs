@@ -12,7 +12,7 @@ use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
-use windlass_engine::sync::Managed;
+use windlass_engine::sync::ManagedObject;
 use windlass_hub_core::{Command, ObjectKey};
 use windlass_hub_state::{
     live::LiveState,
@@ -40,7 +40,7 @@ pub(super) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 pub(super) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
 /// The timeout that keeps a failing test from hanging.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Hub {
     pub(super) router: Router,
@@ -52,13 +52,13 @@ pub(super) struct Hub {
 
 /// A response with its complete body.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct TestResponse {
     pub(super) code: u16,
     pub(super) headers: HeaderMap,
     pub(super) body: Value,
 }
 
-impl Answer {
+impl TestResponse {
     /// Returns the `Status` in the body as `reason: message`.
     pub(super) fn failure(&self) -> String {
         format!("{}: {}", self.body["reason"].as_str().unwrap_or("-"), self.body["message"].as_str().unwrap_or("-"))
@@ -81,10 +81,10 @@ impl Hub {
         let peer = Peer { name: "hub-1".to_owned(), address: "hub-1:7444".to_owned() };
         raft.bootstrap(BTreeMap::from([(1, peer)])).await.unwrap();
         let mut status = raft.status();
-        tokio::time::timeout(PATIENCE, status.wait_for(|status| status.role == Role::Leader)).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, status.wait_for(|status| status.role == Role::Leader)).await.unwrap().unwrap();
         let replica = Replica::new(Arc::clone(&live), raft);
         let sealer = Arc::new(Sealer::new(&[9; 32]).unwrap());
-        found(&replica, &sealer).await;
+        initialize(&replica, &sealer).await;
         // The leader's background tasks. They end with the test's runtime.
         tokio::spawn(windlass_hub_planner::collect_owned(replica.clone(), CancellationToken::new()));
         tokio::spawn(windlass_hub_planner::write_events(replica.clone(), CancellationToken::new()));
@@ -108,7 +108,13 @@ impl Hub {
     }
 
     /// Sends a request as `admin`. `content` is the media type of the body.
-    pub(super) async fn ask(&self, method: &str, path: &str, content: &str, body: impl Into<Bytes>) -> Answer {
+    pub(super) async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        content: &str,
+        body: impl Into<Bytes>,
+    ) -> TestResponse {
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -119,11 +125,11 @@ impl Hub {
         read(self.send(request).await).await
     }
 
-    pub(super) async fn get(&self, path: &str) -> Answer {
-        self.ask("GET", path, "", "").await
+    pub(super) async fn get(&self, path: &str) -> TestResponse {
+        self.request("GET", path, "", "").await
     }
 
-    pub(super) async fn get_as(&self, path: &str, accept: &str) -> Answer {
+    pub(super) async fn get_as(&self, path: &str, accept: &str) -> TestResponse {
         let request = Request::get(path)
             .header(header::AUTHORIZATION, "Bearer admin-token")
             .header(header::ACCEPT, accept)
@@ -132,37 +138,37 @@ impl Hub {
         read(self.send(request).await).await
     }
 
-    pub(super) async fn post(&self, path: &str, body: &Value) -> Answer {
-        self.ask("POST", path, "application/json", body.to_string()).await
+    pub(super) async fn post(&self, path: &str, body: &Value) -> TestResponse {
+        self.request("POST", path, "application/json", body.to_string()).await
     }
 
-    pub(super) async fn merge(&self, path: &str, patch: &Value) -> Answer {
-        self.ask("PATCH", path, "application/merge-patch+json", patch.to_string()).await
+    pub(super) async fn merge(&self, path: &str, patch: &Value) -> TestResponse {
+        self.request("PATCH", path, "application/merge-patch+json", patch.to_string()).await
     }
 
-    pub(super) async fn delete(&self, path: &str, options: &Value) -> Answer {
+    pub(super) async fn delete(&self, path: &str, options: &Value) -> TestResponse {
         let body = if options.is_null() { String::new() } else { options.to_string() };
-        self.ask("DELETE", path, "application/json", body).await
+        self.request("DELETE", path, "application/json", body).await
     }
 
     /// Creates an object and asserts that the request succeeds.
-    pub(super) async fn make(&self, path: &str, body: &Value) -> Value {
+    pub(super) async fn create(&self, path: &str, body: &Value) -> Value {
         let answer = self.post(path, body).await;
         assert_eq!(answer.code, 201, "{}", answer.body);
         answer.body
     }
 }
 
-pub(super) async fn read(response: http::Response<Body>) -> Answer {
+pub(super) async fn read(response: http::Response<Body>) -> TestResponse {
     let (parts, body) = response.into_parts();
-    let bytes = tokio::time::timeout(PATIENCE, body.collect()).await.unwrap().unwrap().to_bytes();
+    let bytes = tokio::time::timeout(TIMEOUT, body.collect()).await.unwrap().unwrap().to_bytes();
     let text = || Value::String(String::from_utf8_lossy(&bytes).into_owned());
     let body = serde_json::from_slice(&bytes).unwrap_or_else(|_| text());
-    Answer { code: parts.status.as_u16(), headers: parts.headers, body }
+    TestResponse { code: parts.status.as_u16(), headers: parts.headers, body }
 }
 
 /// Initializes the state as `windlass-hub init` does, with the accounts `admin` and `guest`.
-async fn found(replica: &Replica, sealer: &Sealer) {
+async fn initialize(replica: &Replica, sealer: &Sealer) {
     let uids = (0..3).map(|_| replica.new_uid().unwrap()).collect();
     let (cluster_id, trust_domain) = ("c".to_owned(), "fleet.example".to_owned());
     let bootstrap = Command::Bootstrap { cluster_id, trust_domain, uids };
@@ -179,7 +185,7 @@ impl Backend for Stub {
     fn hub_objects<'a>(
         &'a self,
         _application: &'a NamespacedName,
-    ) -> BoxFuture<'a, Result<Vec<(ObjectKey, Managed)>, BackendError>> {
+    ) -> BoxFuture<'a, Result<Vec<(ObjectKey, ManagedObject)>, BackendError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -212,9 +218,9 @@ impl Backend for Stub {
         Box::pin(async { Ok(vec![application]) })
     }
 
-    fn generate<'a>(&'a self, _: &'a str, set: Value) -> BoxFuture<'a, Result<MadeBySet, BackendError>> {
+    fn generate<'a>(&'a self, _: &'a str, set: Value) -> BoxFuture<'a, Result<ApplicationSetPreview, BackendError>> {
         let list = json!({"items": [set]}).to_string().into();
-        Box::pin(async { Ok(MadeBySet { list, warnings: vec!["one is refused".to_owned()] }) })
+        Box::pin(async { Ok(ApplicationSetPreview { list, warnings: vec!["one is refused".to_owned()] }) })
     }
 
     fn check_repository<'a>(
@@ -252,14 +258,18 @@ impl Backend for Stub {
         3
     }
 
-    fn ask_agent<'a>(&'a self, _: &'a str, _: ScopedRequest) -> BoxFuture<'a, Result<crate::Answer, AskError>> {
+    fn ask_agent<'a>(
+        &'a self,
+        _: &'a str,
+        _: ScopedRequest,
+    ) -> BoxFuture<'a, Result<crate::AgentResponseStream, AskError>> {
         Box::pin(async { Err(AskError::new(AskFailure::Unreachable, "the agent is not connected")) })
     }
 
     fn backup(&self) -> BoxFuture<'_, Result<BackupStream, BackendError>> {
         let pieces = futures::stream::iter([Ok(Bytes::from_static(b"first ")), Ok(Bytes::from_static(b"second"))]);
         Box::pin(async move {
-            Ok(BackupStream { name: "20260102-030405.windlass-backup".to_owned(), pieces: Box::pin(pieces) })
+            Ok(BackupStream { name: "20260102-030405.windlass-backup".to_owned(), chunks: Box::pin(pieces) })
         })
     }
 }

@@ -13,7 +13,7 @@ use crate::ApiLimits;
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_are_created_read_updated_and_listed() {
     let hub = Hub::start().await;
-    let made = hub.make(APPLICATIONS, &application("web")).await;
+    let made = hub.create(APPLICATIONS, &application("web")).await;
     assert_eq!(made["metadata"]["namespace"], "argocd");
     assert_eq!(made["metadata"]["generation"], 1);
     let path = format!("{APPLICATIONS}/web");
@@ -23,7 +23,7 @@ async fn objects_are_created_read_updated_and_listed() {
     assert_eq!((patched.code, &patched.body["metadata"]["generation"]), (200, &json!(2)));
     let operations = json!([{"op": "test", "path": "/spec/source/path", "value": "b"},
         {"op": "replace", "path": "/spec/source/path", "value": "c"}]);
-    let patched = hub.ask("PATCH", &path, "application/json-patch+json", operations.to_string()).await;
+    let patched = hub.request("PATCH", &path, "application/json-patch+json", operations.to_string()).await;
     assert_eq!((patched.code, &patched.body["spec"]["source"]["path"]), (200, &json!("c")));
     let same = hub.merge(&path, &json!({"spec": {"source": {"path": "c"}}})).await;
     assert_eq!(same.body["metadata"]["resourceVersion"], patched.body["metadata"]["resourceVersion"]);
@@ -35,11 +35,11 @@ async fn objects_are_created_read_updated_and_listed() {
     let mut put = status.body.clone();
     put["spec"]["source"]["path"] = json!("d");
     put["status"] = json!({"sourceType": "Helm"});
-    let put = hub.ask("PUT", &path, "application/json", put.to_string()).await;
+    let put = hub.request("PUT", &path, "application/json", put.to_string()).await;
     let found = (&put.body["spec"]["source"]["path"], &put.body["status"]);
     assert_eq!(found, (&json!("d"), &json!({"sourceType": "Kustomize"})));
 
-    hub.make(APPLICATIONS, &application("other")).await;
+    hub.create(APPLICATIONS, &application("other")).await;
     let list = hub.get("/apis/argoproj.io/v1alpha1/applications").await.body;
     assert_eq!(list["kind"], "ApplicationList");
     assert_eq!(list["metadata"]["resourceVersion"], hub.replica.state().meta().revision.to_string());
@@ -62,7 +62,7 @@ async fn objects_are_created_read_updated_and_listed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operation_records_its_initiator() {
     let hub = Hub::start().await;
-    hub.make(APPLICATIONS, &application("web")).await;
+    hub.create(APPLICATIONS, &application("web")).await;
     let path = format!("{APPLICATIONS}/web");
     let response = hub.merge(&path, &json!({"operation": {"sync": {}}})).await;
     assert_eq!(response.body["operation"]["initiatedBy"], json!({"username": "admin"}));
@@ -74,7 +74,7 @@ async fn an_operation_records_its_initiator() {
 #[tokio::test(flavor = "multi_thread")]
 async fn error_messages_match_kubernetes() {
     let hub = Hub::start().await;
-    let made = hub.make(APPLICATIONS, &application("web")).await;
+    let made = hub.create(APPLICATIONS, &application("web")).await;
     let path = format!("{APPLICATIONS}/web");
     let mut stale = made.clone();
     stale["metadata"]["resourceVersion"] = json!("1");
@@ -107,7 +107,7 @@ async fn error_messages_match_kubernetes() {
         ("GET", format!("{APPLICATIONS}?continue=x"), json, Value::Null, 400, "BadRequest: invalid continue token: "),
         ("PUT", format!("{APPLICATIONS}/no"), json, application("no"), 404, "NotFound: "),
     ] {
-        let answer = hub.ask(method, &path, content, body.to_string()).await;
+        let answer = hub.request(method, &path, content, body.to_string()).await;
         assert_eq!(answer.code, code, "{method} {path}: {}", answer.body);
         assert!(answer.failure().starts_with(failure), "{method} {path}: {}", answer.failure());
         assert_eq!((&answer.body["kind"], &answer.body["code"]), (&json!("Status"), &json!(code)));
@@ -138,11 +138,12 @@ async fn unknown_and_duplicate_fields_cause_errors_or_warnings() {
     assert_eq!((ignored.code, ignored.headers.get(header::WARNING)), (200, None));
 
     let doubled = r#"{"metadata": {"name": "a"}, "data": {"a": "1"}, "data": {"a": "2"}}"#;
-    let strict = hub.ask("POST", &format!("{CONFIG_MAPS}?fieldValidation=Strict"), "application/json", doubled).await;
+    let strict =
+        hub.request("POST", &format!("{CONFIG_MAPS}?fieldValidation=Strict"), "application/json", doubled).await;
     assert!(strict.failure().ends_with("duplicate field \"data\""), "{}", strict.failure());
-    let yaml = hub.ask("POST", CONFIG_MAPS, "application/yaml", "metadata: {name: z}\ndata: {a: on}\n").await;
+    let yaml = hub.request("POST", CONFIG_MAPS, "application/yaml", "metadata: {name: z}\ndata: {a: on}\n").await;
     assert!(yaml.failure().contains("data.a in body must be of type string: \"boolean\""), "{}", yaml.failure());
-    let yaml = hub.ask("POST", CONFIG_MAPS, "application/yaml", "metadata: {name: z}\ndata: {a: 'on'}\n").await;
+    let yaml = hub.request("POST", CONFIG_MAPS, "application/yaml", "metadata: {name: z}\ndata: {a: 'on'}\n").await;
     assert_eq!((yaml.code, &yaml.body["data"]["a"]), (CREATED, &json!("on")));
 }
 
@@ -150,7 +151,7 @@ async fn unknown_and_duplicate_fields_cause_errors_or_warnings() {
 async fn secrets_are_encrypted_at_rest_and_decrypted_for_clients() {
     let hub = Hub::start().await;
     let secret = json!({"metadata": {"name": "s"}, "data": {"a": "eA=="}, "stringData": {"b": "y"}});
-    let made = hub.make(SECRETS, &secret).await;
+    let made = hub.create(SECRETS, &secret).await;
     assert_eq!((&made["data"], &made["type"]), (&json!({"a": "eA==", "b": "eQ=="}), &json!("Opaque")));
     let key = ObjectKey::new(Kind::Secret, "default", "s");
     let stored = || hub.replica.state().object(&key).cloned().unwrap();
@@ -161,13 +162,13 @@ async fn secrets_are_encrypted_at_rest_and_decrypted_for_clients() {
 
     let strategic = "application/strategic-merge-patch+json";
     let before = stored().sealed.clone();
-    let labelled = hub.ask("PATCH", &path, strategic, r#"{"metadata": {"labels": {"a": "b"}}}"#).await;
+    let labelled = hub.request("PATCH", &path, strategic, r#"{"metadata": {"labels": {"a": "b"}}}"#).await;
     assert_eq!(labelled.body["data"], made["data"]);
     assert_eq!(stored().sealed, before, "unchanged data is not sealed again");
-    let changed = hub.ask("PATCH", &path, strategic, r#"{"data": {"a": null, "c": "eg=="}}"#).await;
+    let changed = hub.request("PATCH", &path, strategic, r#"{"data": {"a": null, "c": "eg=="}}"#).await;
     assert_eq!(changed.body["data"], json!({"b": "eQ==", "c": "eg=="}));
     assert_eq!(hub.get(&path).await.body, changed.body);
-    let bad = hub.ask("PATCH", &path, strategic, r#"{"data": {"a": "§"}}"#).await;
+    let bad = hub.request("PATCH", &path, strategic, r#"{"data": {"a": "§"}}"#).await;
     assert_eq!(bad.code, 422, "{}", bad.body);
     let retyped = hub.merge(&path, &json!({"type": "other"})).await;
     assert!(retyped.failure().contains("type: Invalid value: field is immutable"), "{}", retyped.failure());
@@ -181,7 +182,7 @@ async fn a_dry_run_returns_the_result_and_changes_nothing() {
     assert_eq!((made.code, made.body["metadata"].get("resourceVersion")), (CREATED, None));
     assert_eq!(hub.get(&format!("{CONFIG_MAPS}/a")).await.code, 404);
     assert_eq!(hub.replica.state().meta().revision, before);
-    let real = hub.make(CONFIG_MAPS, &config_map("a")).await;
+    let real = hub.create(CONFIG_MAPS, &config_map("a")).await;
     let tried = hub.merge(&format!("{CONFIG_MAPS}/a?dryRun=All"), &json!({"data": {"a": "2"}})).await.body;
     assert_eq!(tried["data"]["a"], "2");
     assert_eq!(tried["metadata"]["resourceVersion"], real["metadata"]["resourceVersion"]);
@@ -197,11 +198,11 @@ async fn names_are_generated_and_conflicting_patches_are_retried() {
     body["metadata"] = json!({"generateName": "x-"});
     let mut names = BTreeSet::new();
     for _ in 0..3 {
-        names.insert(hub.make(CONFIG_MAPS, &body).await["metadata"]["name"].as_str().unwrap().to_owned());
+        names.insert(hub.create(CONFIG_MAPS, &body).await["metadata"]["name"].as_str().unwrap().to_owned());
     }
     assert!(names.len() == 3 && names.iter().all(|name| name.len() == 7 && name.starts_with("x-")), "{names:?}");
 
-    hub.make(CONFIG_MAPS, &config_map("shared")).await;
+    hub.create(CONFIG_MAPS, &config_map("shared")).await;
     let path = format!("{CONFIG_MAPS}/shared");
     let patches = (0..4).map(|index| {
         let (hub, path) = (&hub, &path);
@@ -214,7 +215,7 @@ async fn names_are_generated_and_conflicting_patches_are_retried() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_accept_header_selects_tables_or_metadata() {
     let hub = Hub::start().await;
-    hub.make(APPLICATIONS, &application("web")).await;
+    hub.create(APPLICATIONS, &application("web")).await;
     let table = hub.get_as(APPLICATIONS, "application/json;as=Table;v=v1;g=meta.k8s.io,application/json").await.body;
     let columns: Vec<&str> =
         table["columnDefinitions"].as_array().unwrap().iter().map(|column| column["name"].as_str().unwrap()).collect();

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{fixture::*, watches::Lines};
 use crate::{ApiLimits, kubernetes::watches::PATH, web::FILES};
 
-async fn as_stranger(hub: &Hub, path: &str) -> Answer {
+async fn get_unauthenticated(hub: &Hub, path: &str) -> TestResponse {
     read(hub.send(Request::get(path).body(Body::empty()).unwrap()).await).await
 }
 
@@ -32,24 +32,24 @@ fn all_files_are_embedded_and_within_the_budget() {
 async fn unauthenticated_clients_get_only_the_web_ui_files() {
     let hub = Hub::start().await;
     for path in ["/", "/applications/shop", "/applications/argocd/shop?view=tree"] {
-        let page = as_stranger(&hub, path).await;
+        let page = get_unauthenticated(&hub, path).await;
         assert!(page.body.as_str().unwrap().starts_with("<!doctype html>"), "{path}");
         assert!(page.headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap().starts_with("default-src 'none'"));
     }
-    let script = as_stranger(&hub, "/ui/main.js").await;
+    let script = get_unauthenticated(&hub, "/ui/main.js").await;
     for (path, code) in [("/ui/main.js", 304), ("/", 200)] {
         let again = Request::get(path).header(header::IF_NONE_MATCH, &script.headers[header::ETAG]);
         assert_eq!(hub.send(again.body(Body::empty()).unwrap()).await.status(), code);
     }
     for path in ["/ui/../Cargo.toml", "//api/v1/secrets", &format!("{PATH}?path={CLUSTERS}")] {
-        assert_eq!(as_stranger(&hub, path).await.code, 401, "{path}");
+        assert_eq!(get_unauthenticated(&hub, path).await.code, 401, "{path}");
     }
 }
 
 #[tokio::test]
 async fn a_summary_contains_only_overview_fields() {
     let hub = Hub::start().await;
-    hub.make(APPLICATIONS, &application("a")).await;
+    hub.create(APPLICATIONS, &application("a")).await;
     let table = "application/json;as=Table;g=meta.k8s.io;v=v1";
     let cell = async |name: &str| {
         let table = hub.get_as(&format!("{APPLICATIONS}?includeObject=Summary"), table).await.body;
@@ -62,7 +62,7 @@ async fn a_summary_contains_only_overview_fields() {
     assert_eq!(cell("Labels").await, json!({"ring": "1"}));
     let cluster =
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "c"}, "spec": {}});
-    hub.make(CLUSTERS, &cluster).await;
+    hub.create(CLUSTERS, &cluster).await;
     let row = &hub.get_as(&format!("{CLUSTERS}?includeObject=Summary"), table).await.body["rows"][0];
     assert_eq!((&row["cells"], &row["object"]["metadata"]["name"]), (&json!(["c"]), &json!("c")));
     assert_eq!(row["object"]["metadata"].get("managedFields"), None);
@@ -74,7 +74,7 @@ async fn a_batching_watch_loses_no_events() {
     let mut lines = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&gatherMilliseconds=250")).await;
     let names: Vec<String> = (0..120).map(|number| format!("m-{number}")).collect();
     for name in &names {
-        hub.make(CONFIG_MAPS, &config_map(name)).await;
+        hub.create(CONFIG_MAPS, &config_map(name)).await;
     }
     for name in &names {
         lines.expect("ADDED", name, "").await;
@@ -90,7 +90,7 @@ async fn multiplexed_watches_share_one_slot() {
     let both = format!("{PATH}?path={APPLICATIONS}&path={CONFIG_MAPS}");
     let mut lines = Lines::open(&hub, &both).await;
     for (number, path, object) in [(1, CONFIG_MAPS, config_map("m")), (0, APPLICATIONS, application("a"))] {
-        hub.make(path, &object).await;
+        hub.create(path, &object).await;
         let event = lines.next().await.unwrap();
         assert_eq!((&event["watch"], &event["object"]["kind"]), (&json!(number), &object["kind"]));
     }
@@ -114,9 +114,9 @@ async fn multiplexed_watches_end_together_and_are_authorized_separately() {
 #[tokio::test]
 async fn badges_show_unknown_until_they_are_enabled() {
     let hub = Hub::start().await;
-    hub.make(APPLICATIONS, &application("a")).await;
+    hub.create(APPLICATIONS, &application("a")).await;
     let title = async |query: &str| {
-        let badge = as_stranger(&hub, &format!("/api/badge?{query}")).await.body;
+        let badge = get_unauthenticated(&hub, &format!("/api/badge?{query}")).await.body;
         badge.as_str().unwrap().split("title>").nth(1).unwrap().trim_end_matches("</").to_owned()
     };
     let enabled = [
@@ -130,7 +130,7 @@ async fn badges_show_unknown_until_they_are_enabled() {
     }
     let mut settings = config_map("argocd-cm");
     settings["data"] = json!({"statusbadge.enabled": "true"});
-    hub.make("/api/v1/namespaces/argocd/configmaps", &settings).await;
+    hub.create("/api/v1/namespaces/argocd/configmaps", &settings).await;
     for (query, words) in enabled {
         assert_eq!(title(query).await, words);
     }
@@ -139,7 +139,7 @@ async fn badges_show_unknown_until_they_are_enabled() {
 #[tokio::test]
 async fn a_revision_is_looked_up_in_the_source_that_had_it() {
     let hub = Hub::start().await;
-    hub.make(APPLICATIONS, &application("a")).await;
+    hub.create(APPLICATIONS, &application("a")).await;
     let source = |name: &str| json!({"repoURL": format!("https://git.example.com/{name}")});
     let at = "2026-01-01T00:00:00Z";
     let history = json!([

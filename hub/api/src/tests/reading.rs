@@ -20,7 +20,7 @@ fn names(list: &Value) -> Vec<String> {
 async fn pages_share_one_snapshot_and_expire_as_in_kubernetes() {
     let hub = Hub::start().await;
     for index in 0..5 {
-        hub.make(CONFIG_MAPS, &config_map(&format!("m{index}"))).await;
+        hub.create(CONFIG_MAPS, &config_map(&format!("m{index}"))).await;
     }
     let first = hub.get(&format!("{CONFIG_MAPS}?limit=2")).await.body;
     assert_eq!(
@@ -29,7 +29,7 @@ async fn pages_share_one_snapshot_and_expire_as_in_kubernetes() {
     );
     // Later pages must not reflect these changes.
     hub.delete(&format!("{CONFIG_MAPS}/m3"), &Value::Null).await;
-    hub.make(CONFIG_MAPS, &config_map("m9")).await;
+    hub.create(CONFIG_MAPS, &config_map("m9")).await;
     let token = first["metadata"]["continue"].as_str().unwrap();
     let second = hub.get(&format!("{CONFIG_MAPS}?limit=2&continue={token}")).await.body;
     assert_eq!(names(&second), ["m2", "m3"]);
@@ -61,7 +61,7 @@ async fn pages_share_one_snapshot_and_expire_as_in_kubernetes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn revisions_are_matched_by_kubernetes_rules() {
     let hub = Hub::start().await;
-    hub.make(CONFIG_MAPS, &config_map("a")).await;
+    hub.create(CONFIG_MAPS, &config_map("a")).await;
     let now = hub.replica.state().meta().revision.0;
     let ahead = now + 1_000;
     for (query, code, part) in [
@@ -108,7 +108,7 @@ async fn long_lists_are_streamed_and_compressed() {
     for index in 0..6 {
         let mut body = config_map(&format!("m{index}"));
         body["data"]["a"] = json!("x".repeat(60_000));
-        hub.make(CONFIG_MAPS, &body).await;
+        hub.create(CONFIG_MAPS, &body).await;
     }
     let plain = hub.get(CONFIG_MAPS).await;
     assert_eq!((names(&plain.body).len(), plain.headers.get(header::CONTENT_ENCODING)), (6, None));
@@ -137,7 +137,7 @@ async fn one_account_cannot_use_all_watch_slots() {
 #[tokio::test(flavor = "multi_thread")]
 async fn creating_an_application_emits_an_event() {
     let hub = Hub::start().await;
-    let made = hub.make(APPLICATIONS, &application("web")).await;
+    let made = hub.create(APPLICATIONS, &application("web")).await;
     let events = "/api/v1/namespaces/argocd/events";
     let uid = made["metadata"]["uid"].as_str().unwrap();
     let selector = format!("involvedObject.name=web,involvedObject.uid={uid},involvedObject.kind=Application");

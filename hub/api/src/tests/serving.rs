@@ -64,19 +64,19 @@ async fn https_serves_both_http_versions_and_shuts_down_gracefully() {
     let watch = watch.send().await.unwrap();
     assert_eq!(watch.status().as_u16(), 200);
     shutdown.cancel();
-    let text = tokio::time::timeout(PATIENCE, watch.text()).await.unwrap().unwrap();
+    let text = tokio::time::timeout(TIMEOUT, watch.text()).await.unwrap().unwrap();
     assert!(text.lines().all(|line| line.starts_with("{\"type\":\"ADDED\"")), "{text}");
-    tokio::time::timeout(PATIENCE, serving).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, serving).await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endpoints_call_the_backend() {
     let hub = Hub::start().await;
-    hub.make(CLUSTERS, &json!({"metadata": {"name": "eu-1"}})).await;
+    hub.create(CLUSTERS, &json!({"metadata": {"name": "eu-1"}})).await;
     let response = hub.post(&format!("{CLUSTERS}/eu-1/token"), &json!({"spec": {"expirationSeconds": 600}})).await;
     assert_eq!((response.code, &response.body["status"]["token"]), (CREATED, &json!("eu-1 for user:admin in 600 s")));
     assert_eq!(response.body["status"]["hubs"], json!(["hub:7443"]));
-    let without_body = hub.ask("POST", &format!("{CLUSTERS}/eu-1/token"), "", "").await;
+    let without_body = hub.request("POST", &format!("{CLUSTERS}/eu-1/token"), "", "").await;
     assert_eq!(without_body.body["status"]["token"], "eu-1 for user:admin in 3600 s");
     assert_eq!(hub.post(&format!("{CLUSTERS}/none/token"), &json!({})).await.code, 404);
     let too_long = json!({"spec": {"expirationSeconds": 1_000_000_000}});
@@ -86,7 +86,7 @@ async fn endpoints_call_the_backend() {
     assert_eq!((&status["status"]["role"], &status["status"]["sessions"]), (&json!("Leader"), &json!(3)));
     assert_eq!(status["status"]["voters"][0]["name"], "hub-1");
 
-    hub.make(APPLICATIONS, &application("web")).await;
+    hub.create(APPLICATIONS, &application("web")).await;
     let manifests = hub.get(&format!("{APPLICATIONS}/web/manifests")).await.body;
     assert_eq!(manifests["items"][0]["data"], json!({"a": "++++++++"}));
     assert_eq!(hub.get(&format!("{APPLICATIONS}/none/manifests")).await.code, 404);

@@ -5,22 +5,22 @@ use http::header;
 use serde_json::{Value, json};
 use windlass_protocol::percent;
 
-use super::fixture::{APPLICATIONS, Answer, CLUSTERS, Hub, application};
+use super::fixture::{APPLICATIONS, CLUSTERS, Hub, TestResponse, application};
 
 const CONTROL: &str = "/api/v1/namespaces/argocd";
 
-async fn rest(hub: &Hub, request: &str, body: Value) -> Answer {
+async fn rest(hub: &Hub, request: &str, body: Value) -> TestResponse {
     let (method, path) = request.split_once(' ').unwrap();
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    hub.ask(method, &format!("/api/v1/{path}"), "application/json", body).await
+    hub.request(method, &format!("/api/v1/{path}"), "application/json", body).await
 }
 
-fn warnings(answer: &Answer) -> Vec<&str> {
+fn warnings(answer: &TestResponse) -> Vec<&str> {
     answer.headers.get_all(header::WARNING).iter().map(|warning| warning.to_str().unwrap()).collect()
 }
 
 #[track_caller]
-fn assert_warns(answer: &Answer, fragment: &str) {
+fn assert_warns(answer: &TestResponse, fragment: &str) {
     let warnings = warnings(answer);
     assert!(answer.code < 300, "{}", answer.body);
     assert_eq!(warnings.iter().filter(|warning| warning.contains(fragment)).count(), 1, "{warnings:?}");
@@ -75,10 +75,11 @@ async fn a_repository_is_selected_by_url_and_project() {
 #[tokio::test]
 async fn a_cluster_update_changes_only_the_named_fields() {
     let hub = Hub::start().await;
-    hub.make(CLUSTERS, &cluster("east", &json!({"ring": "1"}))).await;
+    hub.create(CLUSTERS, &cluster("east", &json!({"ring": "1"}))).await;
     let put =
         async |query: &str, body: Value| rest(&hub, &format!("PUT clusters/east?id.type=name{query}"), body).await;
-    let state = |answer: Answer| json!([answer.body["labels"], answer.body["annotations"], answer.body["project"]]);
+    let state =
+        |answer: TestResponse| json!([answer.body["labels"], answer.body["annotations"], answer.body["project"]]);
     let body = json!({"labels": {}, "annotations": {"a": "b"}, "project": "", "name": "west"});
     assert_eq!(state(put("&updatedFields=annotations", body).await), json!([{"ring": "1"}, {"a": "b"}, "default"]));
     for (query, body) in [
@@ -101,13 +102,13 @@ async fn a_cluster_update_changes_only_the_named_fields() {
 async fn a_cluster_and_its_secret_stay_linked() {
     let hub = Hub::start().await;
     let labels = json!({"argocd.argoproj.io/secret-type": "cluster", "ring": "1"});
-    let uid = hub.make(CLUSTERS, &cluster("east", &labels)).await["metadata"]["uid"].clone();
+    let uid = hub.create(CLUSTERS, &cluster("east", &labels)).await["metadata"]["uid"].clone();
     let mut secret =
         json!({"metadata": {"name": "s", "labels": labels}, "stringData": {"name": "east", "server": "https://east"}});
     let (manifest, path) = (secret.to_string(), format!("{CONTROL}/secrets/s"));
     secret["metadata"]["annotations"] = json!({"windlass.io/cluster": uid});
-    hub.make(&format!("{CONTROL}/secrets"), &secret).await;
-    let replaced = hub.ask("PUT", &path, "application/json", manifest).await;
+    hub.create(&format!("{CONTROL}/secrets"), &secret).await;
+    let replaced = hub.request("PUT", &path, "application/json", manifest).await;
     assert_eq!(replaced.body["metadata"]["annotations"]["windlass.io/cluster"], uid);
 
     let updated = rest(&hub, "PUT clusters/east?id.type=name", json!({"labels": {"zone": "a"}})).await;
@@ -121,7 +122,7 @@ async fn a_cluster_and_its_secret_stay_linked() {
 #[tokio::test]
 async fn a_write_to_an_application_of_another_project_is_refused() {
     let hub = Hub::start().await;
-    let created = hub.make(APPLICATIONS, &application("web")).await;
+    let created = hub.create(APPLICATIONS, &application("web")).await;
     let resource = "kind=Service&resourceName=web&project=other";
     for (request, body) in [
         ("POST applications/web/sync".to_owned(), json!({"project": "other"})),

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, STATE_VERSION};
 use windlass_protocol::resource::Kind;
 
-use super::fixture::{Answer, Hub, PATIENCE, read};
+use super::fixture::{Hub, TIMEOUT, TestResponse, read};
 use crate::Remote;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/argocd/configmaps";
@@ -22,7 +22,7 @@ const PASSWORD: &str = "correct horse";
 async fn hub() -> Hub {
     let (hub, hash) = (Hub::start().await, bcrypt::hash(PASSWORD, 4).unwrap());
     let data = json!({"accounts.alice": "login", "accounts.ci": "apiKey"});
-    hub.make(
+    hub.create(
         CONFIG_MAPS,
         &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data}),
     )
@@ -30,7 +30,7 @@ async fn hub() -> Hub {
     let data = json!({"admin.password": hash, "accounts.alice.password": hash, "accounts.ci.password": hash});
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "argocd-secret"}, "stringData": data});
-    hub.make(SECRETS, &secret).await;
+    hub.create(SECRETS, &secret).await;
     hub
 }
 
@@ -38,7 +38,7 @@ async fn set(hub: &Hub, key: &str, value: &str) {
     assert_eq!(hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {key: value}})).await.code, 200);
 }
 
-async fn call(hub: &Hub, line: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+async fn call(hub: &Hub, line: &str, headers: &[(&str, &str)], body: Value) -> TestResponse {
     let (method, path) = line.split_once(' ').unwrap();
     let remote = Remote { address: ([127, 0, 0, 1], 1).into(), certificate: None, stopping: CancellationToken::new() };
     let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
@@ -46,7 +46,7 @@ async fn call(hub: &Hub, line: &str, headers: &[(&str, &str)], body: Value) -> A
     read(hub.send(request.extension(remote).body(Body::from(body.to_string())).unwrap()).await).await
 }
 
-async fn with_token(hub: &Hub, token: &str, line: &str, body: Value) -> Answer {
+async fn with_token(hub: &Hub, token: &str, line: &str, body: Value) -> TestResponse {
     call(hub, line, &[("authorization", &format!("Bearer {token}"))], body).await
 }
 
@@ -61,15 +61,15 @@ async fn whose(hub: &Hub, token: &str) -> String {
     who(hub, &[("authorization", &format!("Bearer {token}"))]).await
 }
 
-async fn log_in(hub: &Hub, name: &str, password: &str) -> Answer {
+async fn log_in(hub: &Hub, name: &str, password: &str) -> TestResponse {
     call(hub, "POST /api/v1/session", &[], json!({"username": name, "password": password})).await
 }
 
-fn token(answer: Answer) -> String {
+fn token(answer: TestResponse) -> String {
     answer.body["token"].as_str().unwrap_or_else(|| panic!("{answer:?}")).to_owned()
 }
 
-fn cookie(answer: &Answer) -> &str {
+fn cookie(answer: &TestResponse) -> &str {
     answer.headers[header::SET_COOKIE].to_str().unwrap().split(';').next().unwrap()
 }
 
@@ -85,7 +85,7 @@ fn kept(hub: &Hub, prefix: &str) -> Vec<String> {
 async fn swept(hub: &Hub, prefix: &str) {
     let mut revisions = hub.live.revision();
     while !kept(hub, prefix).is_empty() {
-        tokio::time::timeout(PATIENCE, revisions.changed()).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, revisions.changed()).await.unwrap().unwrap();
     }
 }
 

@@ -26,16 +26,16 @@ impl Hub {
         hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
         for tenant in ["shop", "bank"] {
             let named = |spec: Value| json!({"metadata": {"name": tenant}, "spec": spec});
-            hub.make("/api/v1/namespaces", &named(json!({}))).await;
-            hub.make(PROJECTS, &named(json!({"sourceNamespaces": [tenant], "sourceRepos": [url(tenant)]}))).await;
-            hub.make(CLUSTERS, &named(json!({"project": tenant}))).await;
-            hub.make(&format!("{ARGO}/namespaces/{tenant}/applications"), &app("web", tenant)).await;
-            hub.make(APPLICATIONS, &app(tenant, tenant)).await;
-            hub.make(HUB_SECRETS, &repository(tenant, tenant)).await;
+            hub.create("/api/v1/namespaces", &named(json!({}))).await;
+            hub.create(PROJECTS, &named(json!({"sourceNamespaces": [tenant], "sourceRepos": [url(tenant)]}))).await;
+            hub.create(CLUSTERS, &named(json!({"project": tenant}))).await;
+            hub.create(&format!("{ARGO}/namespaces/{tenant}/applications"), &app("web", tenant)).await;
+            hub.create(APPLICATIONS, &app(tenant, tenant)).await;
+            hub.create(HUB_SECRETS, &repository(tenant, tenant)).await;
             let token = json!({"metadata": {"name": "token"}, "stringData": {"token": "hunter2"}});
-            hub.make(&format!("/api/v1/namespaces/{tenant}/secrets"), &token).await;
+            hub.create(&format!("/api/v1/namespaces/{tenant}/secrets"), &token).await;
         }
-        hub.make(SETTINGS, &json!({"metadata": {"name": "argocd-rbac-cm"}})).await;
+        hub.create(SETTINGS, &json!({"metadata": {"name": "argocd-rbac-cm"}})).await;
         hub.grant(lines).await;
         hub
     }
@@ -50,7 +50,7 @@ impl Hub {
         assert_eq!(self.merge(&format!("{SETTINGS}/argocd-rbac-cm"), &json!({"data": {key: text}})).await.code, 200);
     }
 
-    async fn guest(&self, method: &str, path: &str, body: &Value) -> Answer {
+    async fn guest(&self, method: &str, path: &str, body: &Value) -> TestResponse {
         let request = Request::builder().method(method).uri(path).header(header::AUTHORIZATION, "Bearer guest-token");
         let request = request.header(
             header::CONTENT_TYPE,
@@ -120,7 +120,7 @@ async fn a_tenant_sees_only_its_own_objects() {
     for tenant in ["shop", "bank"] {
         let about =
             json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "namespace": "argocd", "name": tenant});
-        hub.make(
+        hub.create(
             "/api/v1/namespaces/argocd/events",
             &json!({"metadata": {"name": tenant}, "involvedObject": about, "reason": "Test"}),
         )

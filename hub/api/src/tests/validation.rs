@@ -52,13 +52,13 @@ async fn unknown_fields_of_any_depth_are_named_and_pruned() {
     let mut body = application("web");
     body["spec"]["source"]["kustomize"] = json!({"buildOption": "x", "buildOptions": "--enable-helm"});
     body["metadata"]["extra"] = json!(1);
-    let strict = hub.ask("POST", &format!("{APPLICATIONS}?fieldValidation=Strict"), "", body.to_string()).await;
+    let strict = hub.request("POST", &format!("{APPLICATIONS}?fieldValidation=Strict"), "", body.to_string()).await;
     let found = "unknown field \"metadata.extra\", unknown field \"spec.source.kustomize.buildOption\" \
                  (did you mean \"buildOptions\"?)";
     assert!(strict.failure().ends_with(found), "{}", strict.failure());
     let dry = hub.post(&format!("{APPLICATIONS}?dryRun=All"), &body).await;
     assert_eq!(dry.headers.get_all(header::WARNING).iter().count(), 2);
-    let made = hub.make(APPLICATIONS, &body).await;
+    let made = hub.create(APPLICATIONS, &body).await;
     assert_eq!(made["spec"]["source"]["kustomize"], json!({"buildOptions": "--enable-helm"}));
     assert_eq!(made["metadata"].get("extra"), None);
 }

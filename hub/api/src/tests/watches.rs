@@ -36,7 +36,7 @@ impl Lines {
                 let line: Vec<u8> = self.rest.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).unwrap());
             }
-            let frame = tokio::time::timeout(PATIENCE, self.body.frame()).await.expect("an event in time")?;
+            let frame = tokio::time::timeout(TIMEOUT, self.body.frame()).await.expect("an event in time")?;
             self.rest.extend_from_slice(&frame.unwrap().into_data().unwrap());
         }
     }
@@ -57,7 +57,7 @@ impl Lines {
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_start_and_stop_matching_a_watch() {
     let hub = Hub::start().await;
-    hub.make(CONFIG_MAPS, &config_map("old")).await;
+    hub.create(CONFIG_MAPS, &config_map("old")).await;
     let label = async |name: &str, label: Value| {
         hub.merge(&format!("{CONFIG_MAPS}/{name}"), &json!({"metadata": {"labels": {"a": label}}})).await;
     };
@@ -68,10 +68,10 @@ async fn objects_start_and_stop_matching_a_watch() {
     all.expect("ADDED", "old", "").await;
     label("old", json!("1")).await;
     label("old", json!("2")).await;
-    hub.make(CONFIG_MAPS, &config_map("new")).await;
+    hub.create(CONFIG_MAPS, &config_map("new")).await;
     label("old", json!("1")).await;
     hub.delete(&format!("{CONFIG_MAPS}/old"), &Value::Null).await;
-    hub.make("/api/v1/namespaces/argocd/configmaps", &config_map("there")).await;
+    hub.create("/api/v1/namespaces/argocd/configmaps", &config_map("there")).await;
     for (kind, name, value) in [
         ("MODIFIED", "old", "1"),
         ("MODIFIED", "old", "2"),
@@ -91,10 +91,10 @@ async fn objects_start_and_stop_matching_a_watch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_resumes_from_the_revision_of_a_list() {
     let hub = Hub::start().await;
-    hub.make(CONFIG_MAPS, &config_map("old")).await;
+    hub.create(CONFIG_MAPS, &config_map("old")).await;
     let list = hub.get(CONFIG_MAPS).await.body;
     let revision = list["metadata"]["resourceVersion"].as_str().unwrap().to_owned();
-    hub.make(CONFIG_MAPS, &config_map("new")).await;
+    hub.create(CONFIG_MAPS, &config_map("new")).await;
     let mut watch = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&resourceVersion={revision}")).await;
     watch.expect("ADDED", "new", "").await;
 
@@ -105,7 +105,7 @@ async fn a_watch_resumes_from_the_revision_of_a_list() {
     let bookmark = watch.next().await.unwrap();
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["metadata"]["annotations"], json!({"k8s.io/initial-events-end": "true"}));
-    hub.make(CONFIG_MAPS, &config_map("newer")).await;
+    hub.create(CONFIG_MAPS, &config_map("newer")).await;
     watch.expect("ADDED", "newer", "").await;
     for (query, message) in [
         ("sendInitialEvents=true", "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"),
@@ -121,7 +121,7 @@ async fn a_watch_resumes_from_the_revision_of_a_list() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_from_an_expired_revision_gets_410() {
     let hub = Hub::start().await;
-    hub.make(CONFIG_MAPS, &config_map("old")).await;
+    hub.create(CONFIG_MAPS, &config_map("old")).await;
     // After restoring a snapshot, a hub has no record of earlier changes.
     let mut snapshot = Vec::new();
     hub.live.snapshot().write(&mut snapshot).unwrap();
@@ -135,7 +135,7 @@ async fn a_watch_from_an_expired_revision_gets_410() {
     assert_eq!(watch.next().await, None);
     let now = hub.replica.state().meta().revision;
     let mut watch = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&resourceVersion={now}")).await;
-    hub.make(CONFIG_MAPS, &config_map("new")).await;
+    hub.create(CONFIG_MAPS, &config_map("new")).await;
     watch.expect("ADDED", "new", "").await;
 }
 
@@ -161,7 +161,7 @@ async fn watches_are_limited_in_number_and_duration() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_watch_sends_its_columns_once() {
     let hub = Hub::start().await;
-    hub.make(CONFIG_MAPS, &config_map("a")).await;
+    hub.create(CONFIG_MAPS, &config_map("a")).await;
     let request = Request::get(format!("{CONFIG_MAPS}?watch=1"))
         .header(header::AUTHORIZATION, "Bearer admin-token")
         .header(header::ACCEPT, "application/json;as=Table;v=v1;g=meta.k8s.io");
@@ -170,7 +170,7 @@ async fn a_table_watch_sends_its_columns_once() {
     let first = watch.next().await.unwrap();
     assert_eq!(first["object"]["columnDefinitions"].as_array().unwrap().len(), 3);
     assert_eq!(first["object"]["rows"][0]["cells"][0], "a");
-    hub.make(CONFIG_MAPS, &config_map("b")).await;
+    hub.create(CONFIG_MAPS, &config_map("b")).await;
     let second = watch.next().await.unwrap();
     assert_eq!(second["object"]["columnDefinitions"], json!([]));
     assert_eq!(second["object"]["rows"][0]["cells"][0], "b");
@@ -179,10 +179,10 @@ async fn a_table_watch_sends_its_columns_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_objects_are_sent_in_several_batches() {
     let hub = Hub::start().await;
-    let before = hub.make(CONFIG_MAPS, &config_map("0")).await["metadata"]["resourceVersion"].take();
+    let before = hub.create(CONFIG_MAPS, &config_map("0")).await["metadata"]["resourceVersion"].take();
     for name in 1..=5 {
         let large = json!({"metadata": {"name": name.to_string()}, "data": {"a": "x".repeat(600_000)}});
-        hub.make(CONFIG_MAPS, &large).await;
+        hub.create(CONFIG_MAPS, &large).await;
     }
     for (first, from) in [(0, "0"), (1, before.as_str().unwrap())] {
         let mut lines = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1&resourceVersion={from}")).await;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use windlass_protocol::json;
 
-use super::{Client, NAMESPACE, SessionFile, group::Group};
+use super::{Client, NAMESPACE, SessionFile, group::HubFailover};
 use crate::{
     args::Global,
     failure::Failure,
@@ -23,7 +23,7 @@ use crate::{
 /// The default port of the hub's API.
 pub(super) const PORT: u16 = 7443;
 /// The name of the context, cluster and user in the in-memory kubeconfig that is built from the flags.
-const CHOSEN: &str = "chosen";
+const ENTRY_NAME: &str = "chosen";
 
 pub(super) async fn connect(global: &Global) -> Result<Client> {
     let files = Files::find(global.kubeconfig.as_deref());
@@ -40,16 +40,16 @@ pub(super) async fn connect(global: &Global) -> Result<Client> {
         // The kube client also runs the exec credential plugin, but it would hide the plugin's error message.
         Box::pin(session.credential(global.request_timeout)).await?;
     }
-    of_entries(&chosen.cluster, &chosen.user, &namespace, chosen.others, global.request_timeout).await
+    client_from_entries(&chosen.cluster, &chosen.user, &namespace, chosen.others, global.request_timeout).await
 }
 
 /// Returns the kubeconfig cluster entry of the selected hub, and the URLs of its failover hubs.
-pub(crate) fn hub_of(global: &Global) -> Result<(Value, Vec<String>)> {
+pub(crate) fn selected_hub(global: &Global) -> Result<(Value, Vec<String>)> {
     let chosen = choose(global, &Files::find(global.kubeconfig.as_deref()).load()?)?;
     Ok((chosen.cluster, chosen.others))
 }
 
-pub(super) async fn of_entries(
+pub(super) async fn client_from_entries(
     cluster: &Value,
     user: &Value,
     namespace: &str,
@@ -57,14 +57,14 @@ pub(super) async fn of_entries(
     timeout_seconds: u64,
 ) -> Result<Client> {
     let config = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": CHOSEN,
-        "clusters": [{"name": CHOSEN, "cluster": cluster}],
-        "users": [{"name": CHOSEN, "user": user}],
-        "contexts": [{"name": CHOSEN, "context": {"cluster": CHOSEN, "user": CHOSEN, "namespace": namespace}}],
+        "apiVersion": "v1", "kind": "Config", "current-context": ENTRY_NAME,
+        "clusters": [{"name": ENTRY_NAME, "cluster": cluster}],
+        "users": [{"name": ENTRY_NAME, "user": user}],
+        "contexts": [{"name": ENTRY_NAME, "context": {"cluster": ENTRY_NAME, "user": ENTRY_NAME, "namespace": namespace}}],
     });
-    let mut group = Group::new(config, others);
-    if let Some(moved) = group.find_living().await {
-        super::tell_warning(&moved);
+    let mut group = HubFailover::new(config, others);
+    if let Some(moved) = group.fail_over().await {
+        super::print_warning(&moved);
     }
     let link = group.link().await?;
     let namespace = group.namespace().to_owned();
@@ -99,7 +99,7 @@ pub(crate) fn server_url(text: &str) -> Result<String> {
 }
 
 /// The connection settings that were selected from the flags and the kubeconfig.
-struct Chosen {
+struct ConnectionSettings {
     cluster: Value,
     user: Value,
     namespace: String,
@@ -107,13 +107,13 @@ struct Chosen {
     others: Vec<String>,
 }
 
-fn choose(global: &Global, known: &Value) -> Result<Chosen> {
+fn choose(global: &Global, known: &Value) -> Result<ConnectionSettings> {
     let context_name = match (&global.context, &global.server) {
         (Some(name), _) => Some(name.clone()),
         (None, Some(server)) => {
             let is_verified = !global.insecure_skip_tls_verify && global.ca_file.is_none();
-            let same_root = || of_own_root(known).filter(|_| is_verified);
-            serving(known, &server_url(server)?).or_else(same_root)
+            let same_root = || default_context_with_ca(known).filter(|_| is_verified);
+            context_for_server(known, &server_url(server)?).or_else(same_root)
         }
         (None, None) => kubeconfig::choose(known)?,
     };
@@ -139,18 +139,18 @@ fn choose(global: &Global, known: &Value) -> Result<Chosen> {
         ))
         .into());
     }
-    trust(global, &mut cluster)?;
+    apply_tls_flags(global, &mut cluster)?;
     let user = match &global.token {
         Some(token) => json!({"token": token.trim()}),
         None => part("users", "user"),
     };
     let namespace = Some(json::text(&context, &["namespace"])).filter(|name| !name.is_empty()).unwrap_or(NAMESPACE);
     let others = if global.server.is_none() { kubeconfig::hubs(&context) } else { Vec::new() };
-    Ok(Chosen { cluster, user, namespace: namespace.to_owned(), others })
+    Ok(ConnectionSettings { cluster, user, namespace: namespace.to_owned(), others })
 }
 
 /// Applies the TLS flags to a kubeconfig cluster entry, overriding its own settings.
-fn trust(global: &Global, cluster: &mut Value) -> Result<()> {
+fn apply_tls_flags(global: &Global, cluster: &mut Value) -> Result<()> {
     if let Some(path) = &global.ca_file {
         drop(json::remove(cluster, &["certificate-authority"]));
         json::set(cluster, &["certificate-authority-data"], json!(STANDARD.encode(read_pem(path)?)));
@@ -177,7 +177,7 @@ pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Returns the context whose server or failover hubs include `server`. Contexts named `windlass*` are preferred.
-fn serving(known: &Value, server: &str) -> Option<String> {
+fn context_for_server(known: &Value, server: &str) -> Option<String> {
     let serves = |name: &&str| {
         let context = kubeconfig::entry(known, "contexts", name);
         let cluster = context.map_or("", |context| json::text(context, &["cluster"]));
@@ -193,7 +193,7 @@ fn serving(known: &Value, server: &str) -> Option<String> {
 /// Returns the default context if it specifies its own CA.
 ///
 /// Its token can safely be sent to another address: only hubs of the same installation have a certificate from that CA.
-fn of_own_root(known: &Value) -> Option<String> {
+fn default_context_with_ca(known: &Value) -> Option<String> {
     let name = kubeconfig::choose(known).ok().flatten()?;
     let cluster = json::text(kubeconfig::entry(known, "contexts", &name)?, &["cluster"]);
     let cluster = kubeconfig::entry(known, "clusters", cluster)?;

@@ -110,7 +110,7 @@ impl ApiError {
     }
 
     /// Returns whether a retry may succeed, for example because the hub is restarting, electing a leader or overloaded.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::Timeout { .. } | Self::Outdated { .. } | Self::Body { .. } => true,
             Self::Refused { code, .. } => matches!(code, 429 | 500..=599),

@@ -31,7 +31,7 @@ impl SessionFile {
     pub(crate) fn create(kubeconfig: &Path, cluster: &Value, others: &[String], answer: &Value) -> Result<Self> {
         let name: String = Digest::of(answer.to_string().as_bytes()).to_string().chars().take(16).collect();
         let file = Self(std::path::absolute(kubeconfig)?.with_file_name("windlass-sessions").join(name));
-        file.keep(&mut json!({"cluster": cluster, "hubs": others}), answer)?;
+        file.save_tokens(&mut json!({"cluster": cluster, "hubs": others}), answer)?;
         Ok(file)
     }
 
@@ -55,13 +55,13 @@ impl SessionFile {
     /// Returns an `ExecCredential` with a valid token, renewing the token if it is about to expire.
     pub(crate) async fn credential(&self, timeout: u64) -> Result<Value> {
         let ended = || Failure::new("your login session has ended: log in again with `windlass relogin`");
-        let _turn = self.turn().await;
+        let _turn = self.lock().await;
         let mut kept = kubeconfig::read(&self.0)?.ok_or_else(ended)?;
         if Millis::parse_rfc3339(json::text(&kept, &["expiresAt"])).is_none_or(|end| end < now().plus(MARGIN)) {
             let question = json!({"refreshToken": json::text(&kept, &["refreshToken"])});
             match hub(&kept, &json!({}), timeout).await?.create(TOKEN_PATH, &question).await {
                 Err(ApiError::Unauthorized { .. }) => return Err(ended().into()),
-                answer => self.keep(&mut kept, &answer?)?,
+                answer => self.save_tokens(&mut kept, &answer?)?,
             }
         }
         let status = json!({"token": kept.get("token"), "expirationTimestamp": kept.get("expiresAt")});
@@ -77,7 +77,7 @@ impl SessionFile {
     }
 
     /// Deletes the file, but only if it really is a session file.
-    pub(crate) fn forget(&self) -> Result<()> {
+    pub(crate) fn delete_file(&self) -> Result<()> {
         if kubeconfig::read(&self.0).ok().flatten().is_some_and(|kept| kept.get("refreshToken").is_some()) {
             fs::remove_file(&self.0).with_context(|| format!("cannot delete {}", self.0.display()))?;
         }
@@ -87,12 +87,12 @@ impl SessionFile {
     /// Locks the session file, so that only one of several concurrent processes renews the token.
     ///
     /// Returns `None` if locking is not possible. Each process then renews the token separately.
-    async fn turn(&self) -> Option<File> {
+    async fn lock(&self) -> Option<File> {
         let file = File::open(&self.0).ok().filter(|_| cfg!(unix))?;
         tokio::task::spawn_blocking(move || file.lock().ok().map(|()| file)).await.ok()?
     }
 
-    fn keep(&self, kept: &mut Value, answer: &Value) -> Result<()> {
+    fn save_tokens(&self, kept: &mut Value, answer: &Value) -> Result<()> {
         // Compute the expiry time with the local clock, which may differ from the hub's.
         let life = Millis::from_secs(answer.get("expiresIn").and_then(Value::as_u64).unwrap_or_default());
         json::set(kept, &["expiresAt"], json!(now().plus(life).rfc3339()));
@@ -105,5 +105,6 @@ impl SessionFile {
 
 async fn hub(kept: &Value, user: &Value, timeout: u64) -> Result<Client> {
     let others = crate::view::items(kept, &["hubs"]).filter_map(Value::as_str).map(str::to_owned).collect();
-    connect::of_entries(kept.get("cluster").unwrap_or(&Value::Null), user, super::NAMESPACE, others, timeout).await
+    connect::client_from_entries(kept.get("cluster").unwrap_or(&Value::Null), user, super::NAMESPACE, others, timeout)
+        .await
 }

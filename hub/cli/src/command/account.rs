@@ -36,7 +36,7 @@ use crate::{
 pub(crate) enum Account {
     /// List accounts
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListAccounts),
     /// Show an account and its tokens
     Get(Get),
     /// Show your user name and groups as the hub sees them
@@ -60,7 +60,7 @@ pub(crate) enum Account {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListAccounts {
     /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
@@ -130,9 +130,9 @@ pub(crate) async fn run(client: &Client, command: Account, output: &mut Output) 
     }
 }
 
-async fn list_accounts(client: &Client, options: List, output: &mut Output) -> Result<()> {
+async fn list_accounts(client: &Client, options: ListAccounts, output: &mut Output) -> Result<()> {
     let accounts = match client.get(ACCOUNTS_PATH).await {
-        Err(ApiError::UnknownPath { .. }) => of_older_hub(client).await?,
+        Err(ApiError::UnknownPath { .. }) => list_legacy_accounts(client).await?,
         list => view::items(&list?, &["items"]).cloned().collect(),
     };
     let columns = Columns { narrow: &["NAME", "ENABLED", "CAPABILITIES"], wide: &[] };
@@ -206,21 +206,23 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
                  instead). Are you sure?"
         );
         if !options.yes && !output.confirm(&question)? {
-            output.say("cancelled: the token was not replaced");
+            output.print_message("cancelled: the token was not replaced");
             return Ok(());
         }
     }
     let token = new_token()?;
     let kept = STANDARD.encode(Digest::of(token.as_bytes()).to_string());
-    keep(client, &name, Some(&kept)).await?;
+    store_primary_token_hash(client, &name, Some(&kept)).await?;
     if account.is_none() {
-        output.say(format!(
+        output.print_message(format!(
             "created account '{name}'. Its token never expires. If argocd-secret has a password for this name, \
              that password also logs in to the account"
         ));
     }
     if name == own {
-        output.say("your current context uses this account: run `windlass relogin` to store the new token in it");
+        output.print_message(
+            "your current context uses this account: run `windlass relogin` to store the new token in it",
+        );
     }
     output.line(token)
 }
@@ -248,17 +250,17 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         return Err(Failure::new(message).into());
     }
     if !options.yes && !output.confirm(&format!("Are you sure you want to delete the token of account '{name}'?"))? {
-        output.say("cancelled: the token was not deleted");
+        output.print_message("cancelled: the token was not deleted");
         return Ok(());
     }
-    keep(client, &name, None).await?;
+    store_primary_token_hash(client, &name, None).await?;
     output.line(format!("token of account '{name}' deleted"))
 }
 
 /// Stores or removes the hash of an account's primary token.
 ///
 /// The audit log omits Secret data, so an annotation records which account's token changed.
-async fn keep(client: &Client, account: &str, hash: Option<&str>) -> Result<Value, ApiError> {
+async fn store_primary_token_hash(client: &Client, account: &str, hash: Option<&str>) -> Result<Value, ApiError> {
     let what = hash.map_or_else(|| "deleted".to_owned(), |hash| format!("is {}", Digest::of(hash.as_bytes()).short()));
     let annotations = json!({TOKEN_IDS_ANNOTATION: format!("primary token of {account} {what}")});
     client.patch(&address(), &json!({"metadata": {"annotations": annotations}, "data": {account: hash}})).await
@@ -267,14 +269,14 @@ async fn keep(client: &Client, account: &str, hash: Option<&str>) -> Result<Valu
 async fn find(client: &Client, name: &str) -> Result<Option<Value>> {
     match client.find(&at(name, "")).await {
         Err(ApiError::UnknownPath { .. }) => {
-            Ok(of_older_hub(client).await?.into_iter().find(|it| json::text(it, &["name"]) == name))
+            Ok(list_legacy_accounts(client).await?.into_iter().find(|it| json::text(it, &["name"]) == name))
         }
         found => Ok(found?),
     }
 }
 
 /// Lists the accounts of an older hub that has no accounts API. Such a hub has only primary tokens.
-async fn of_older_hub(client: &Client) -> Result<Vec<Value>> {
+async fn list_legacy_accounts(client: &Client) -> Result<Vec<Value>> {
     let secret = client.get(&address()).await?;
     let names = json::at(&secret, &["data"]).and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name);
     Ok(names

@@ -33,7 +33,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use windlass_protocol::{
-    application::{gives_way, is_operating},
+    application::{can_replace_operation, is_operating},
     json,
     resource::Kind,
 };
@@ -54,7 +54,7 @@ use crate::{
 pub(crate) enum App {
     /// List Applications
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListApps),
     /// Show an Application's status and resources
     Get(get::Get),
     /// Create an Application from flags or manifest files
@@ -104,18 +104,18 @@ pub(crate) enum App {
     #[command(subcommand)]
     Actions(actions::Actions),
     /// Terminate an Application's running sync operation
-    TerminateOp(operation::Named),
+    TerminateOp(operation::AppName),
     /// Approve an Application's pending resource deletions
     ///
     /// Resources with the sync option Prune=confirm or Delete=confirm are deleted only after this approval.
-    ConfirmDeletion(operation::Named),
+    ConfirmDeletion(operation::AppName),
     /// Delete Applications and their deployed resources
     #[command(visible_alias = "rm")]
     Delete(delete::Delete),
 }
 
 #[derive(Args, Debug, Default)]
-pub(crate) struct List {
+pub(crate) struct ListApps {
     #[command(flatten)]
     options: ListOptions,
     /// List only Applications in these projects (comma-separated)
@@ -134,7 +134,7 @@ pub(crate) struct List {
 
 /// The Applications that a command acts on, given by name, label selector or project.
 #[derive(Args, Debug, Default)]
-pub(crate) struct Targets {
+pub(crate) struct TargetApps {
     /// Application names, each as NAME or NAMESPACE/NAME
     #[arg(value_name = "NAME", required_unless_present_any = ["selector", "project"])]
     names: Vec<String>,
@@ -176,22 +176,24 @@ pub(crate) async fn run(client: &Client, command: App, output: &mut Output) -> R
 }
 
 /// The maximum number of warnings about disconnected clusters that `app list` prints.
-const SILENCES_MAX: usize = 10;
+const DISCONNECTED_WARNINGS_MAX: usize = 10;
 
-async fn list_apps(client: &Client, options: List, output: &mut Output) -> Result<()> {
+async fn list_apps(client: &Client, options: ListApps, output: &mut Output) -> Result<()> {
     let mut apps = options.options.fetch(client, Kind::Application).await?;
     let is_any_listed = !apps.is_empty();
     let destinations = match &options.cluster {
-        Some(wanted) => Some(names_of(client, wanted).await),
+        Some(wanted) => Some(cluster_identifiers(client, wanted).await),
         None => None,
     };
-    apps.retain(|app| options.picks(app, destinations.as_deref()));
+    apps.retain(|app| options.matches_filters(app, destinations.as_deref()));
     if apps.is_empty() {
-        output.say(options.empty_notice(client.namespace(), is_any_listed));
+        output.print_message(options.empty_notice(client.namespace(), is_any_listed));
     }
     apps.sort_by_cached_key(view::qualified);
-    for (silence, count) in view::silences(&apps).into_iter().take(SILENCES_MAX) {
-        output.say(format!("Warning: {silence}: the status of {count} listed Application(s) may be out of date"));
+    for (silence, count) in view::disconnected_counts(&apps).into_iter().take(DISCONNECTED_WARNINGS_MAX) {
+        output.print_message(format!(
+            "Warning: {silence}: the status of {count} listed Application(s) may be out of date"
+        ));
     }
     let columns = Columns { narrow: view::APP_COLUMNS, wide: view::APP_COLUMNS_WIDE };
     list::print(output, options.options.output, &columns, apps, view::qualified, view::app_row)
@@ -199,7 +201,7 @@ async fn list_apps(client: &Client, options: List, output: &mut Output) -> Resul
 
 /// Returns the name and server URLs of the cluster that `wanted` identifies. If the cluster is unknown or the user may
 /// not list clusters, returns only `wanted`.
-async fn names_of(client: &Client, wanted: &str) -> Vec<String> {
+async fn cluster_identifiers(client: &Client, wanted: &str) -> Vec<String> {
     let clusters = client.list(Kind::Cluster, None, &Query::default()).await.unwrap_or_default();
     let names = |cluster: &Value| {
         let servers = view::items(cluster, &["spec", "servers"]).filter_map(Value::as_str);
@@ -209,7 +211,7 @@ async fn names_of(client: &Client, wanted: &str) -> Vec<String> {
     known.next().unwrap_or_else(|| vec![wanted.to_owned()])
 }
 
-impl List {
+impl ListApps {
     /// Explains an empty list. `is_any_listed` is whether the hub returned Applications that the CLI's own filters then removed.
     fn empty_notice(&self, namespace: &str, is_any_listed: bool) -> String {
         let (scope, hint) = if self.options.all_namespaces {
@@ -226,7 +228,7 @@ impl List {
 
     /// Returns whether the Application passes the project, repository, path and cluster filters. `destinations`
     /// contains the name and URLs of the `--cluster` value.
-    fn picks(&self, app: &Value, destinations: Option<&[String]>) -> bool {
+    fn matches_filters(&self, app: &Value, destinations: Option<&[String]>) -> bool {
         let empty = Value::Null;
         let spec = app.get("spec").unwrap_or(&empty);
         let source = |field: &str, wanted: &Option<String>| {
@@ -245,7 +247,7 @@ impl List {
     }
 }
 
-impl Targets {
+impl TargetApps {
     /// Returns whether the Applications are selected by label or project rather than by name.
     const fn is_selection(&self) -> bool {
         self.names.is_empty()
@@ -296,7 +298,7 @@ impl Targets {
 /// Fails if `change` returns an error or the hub rejects the request.
 async fn update(client: &Client, key: &Key, change: impl Fn(&mut Value) -> Result<()>) -> Result<bool> {
     let address = app_path(key);
-    let mut tries = UPDATES;
+    let mut tries = UPDATE_ATTEMPTS_MAX;
     loop {
         let app = client.get(&address).await?;
         let mut wanted = app.clone();
@@ -314,7 +316,7 @@ async fn update(client: &Client, key: &Key, change: impl Fn(&mut Value) -> Resul
 }
 
 /// The maximum number of attempts to update an Application when the writes conflict with other changes.
-const UPDATES: u32 = 5;
+const UPDATE_ATTEMPTS_MAX: u32 = 5;
 
 /// Returns the API path of an Application.
 fn app_path(key: &Key) -> String {

@@ -78,7 +78,7 @@ pub(crate) async fn run(client: &Client, options: Apply, output: &mut Output) ->
     for manifest in read.manifests {
         match apply(client, &manifest, options.dry_run).await {
             Ok(line) => output.line(line)?,
-            Err(error) => failures.push(format!("{}: {error:#}", manifest.place)),
+            Err(error) => failures.push(format!("{}: {error:#}", manifest.location)),
         }
     }
     if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\nerror: ")).into()) }
@@ -155,7 +155,7 @@ async fn attempt(client: &Client, address: &Address, object: &Value, dry: DryRun
     let changed = |answer: &Value| {
         let version = |object: &Value| json::text(object, &["metadata", "resourceVersion"]).to_owned();
         match () {
-            () if is_going(answer) => Verb::Deleting,
+            () if is_terminating(answer) => Verb::Deleting,
             () if version(answer) == version(&live) => Verb::Unchanged,
             () => Verb::Configured,
         }
@@ -198,7 +198,7 @@ fn keep_passwords(wanted: &mut Value, live: &Value) {
 }
 
 /// Returns whether an object is being deleted and is waiting for finalizers.
-fn is_going(object: &Value) -> bool {
+fn is_terminating(object: &Value) -> bool {
     !json::text(object, &["metadata", "deletionTimestamp"]).is_empty() && !finalizers(object).is_empty()
 }
 

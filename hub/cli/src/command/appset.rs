@@ -33,7 +33,7 @@ use crate::{
 pub(crate) enum Appset {
     /// List ApplicationSets
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListApplicationSets),
     /// Show an ApplicationSet with its conditions and its latest rollout
     Get(GetOptions),
     /// Create ApplicationSets from files
@@ -60,7 +60,7 @@ pub(crate) enum Appset {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListApplicationSets {
     #[command(flatten)]
     options: ListOptions,
     /// List only ApplicationSets whose template uses one of these projects
@@ -146,7 +146,7 @@ pub(crate) async fn run(client: &Client, command: Appset, output: &mut Output) -
     }
 }
 
-async fn list_sets(client: &Client, options: List, output: &mut Output) -> Result<()> {
+async fn list_sets(client: &Client, options: ListApplicationSets, output: &mut Output) -> Result<()> {
     let mut sets = options.options.fetch(client, Kind::ApplicationSet).await?;
     sets.retain(|set| {
         options.project.is_empty() || options.project.iter().any(|name| name == view::project(template(set)))
@@ -241,7 +241,7 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
                     let message = format!(
                         "{}: ApplicationSet {name} already exists with a different spec: pass --upsert to \
                              update it",
-                        set.place
+                        set.location
                     );
                     return Err(Failure::new(message).into());
                 }
@@ -333,13 +333,13 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
         let (namespace, name) = client.qualified(name);
         let shown = format!("{namespace}/{name}");
         if !options.yes && !output.confirm(&format!("Are you sure you want to delete {shown} {what}?"))? {
-            output.say(format!("cancelled: {shown} was not deleted"));
+            output.print_message(format!("cancelled: {shown} was not deleted"));
             continue;
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy});
         client.delete(&path(Kind::ApplicationSet, Some(&namespace), Some(&name)), &body).await?;
         if options.wait {
-            gone(client, &path(Kind::ApplicationSet, Some(&namespace), Some(&name)), &shown).await?;
+            wait_until_deleted(client, &path(Kind::ApplicationSet, Some(&namespace), Some(&name)), &shown).await?;
         }
         output.line(format!("applicationset '{shown}' deleted"))?;
     }
@@ -347,14 +347,14 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
 }
 
 /// Waits until the object at the API path `address` no longer exists.
-async fn gone(client: &Client, address: &str, shown: &str) -> Result<()> {
-    for _ in 0..LOOKS_MAX {
+async fn wait_until_deleted(client: &Client, address: &str, shown: &str) -> Result<()> {
+    for _ in 0..POLLS_MAX {
         if client.find(address).await?.is_none() {
             return Ok(());
         }
-        tokio::time::sleep(BETWEEN_LOOKS).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let seconds = BETWEEN_LOOKS.as_secs().saturating_mul(u64::from(LOOKS_MAX));
+    let seconds = POLL_INTERVAL.as_secs().saturating_mul(u64::from(POLLS_MAX));
     Err(Failure::new(format!("{shown} is still being deleted after {seconds} s: check its finalizers")).into())
 }
 
@@ -366,10 +366,10 @@ fn read_sets(files: &[PathBuf], output: &mut Output) -> Result<Vec<Manifest>> {
         if kind != Kind::ApplicationSet.info().name {
             read.problems.push(format!(
                 "{}: expected an ApplicationSet, found {kind}; use `windlass apply` for other kinds",
-                manifest.place
+                manifest.location
             ));
         } else if json::text(&manifest.object, &["metadata", "name"]).is_empty() {
-            read.problems.push(format!("{}: metadata.name is missing", manifest.place));
+            read.problems.push(format!("{}: metadata.name is missing", manifest.location));
         }
     }
     if read.problems.is_empty() && read.manifests.is_empty() {
@@ -402,9 +402,9 @@ fn conditions(set: &Value) -> String {
 }
 
 /// The interval at which `delete --wait` polls the hub.
-const BETWEEN_LOOKS: std::time::Duration = std::time::Duration::from_secs(1);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 /// The maximum number of polls before `delete --wait` times out.
-const LOOKS_MAX: u32 = 600;
+const POLLS_MAX: u32 = 600;
 
 /// Returns the `spec` of an object, or null if it is missing.
 fn spec(object: &Value) -> &Value {

@@ -40,7 +40,7 @@ const FAILURES_MAX: usize = 30;
 pub(crate) enum Audit {
     /// List audit records, oldest first
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListRecords),
     /// Verify that no audit record was changed, removed or inserted
     ///
     /// The command checks the hash chain and fails at the first invalid record. On success it prints NUMBER:HASH of the
@@ -51,7 +51,7 @@ pub(crate) enum Audit {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListRecords {
     /// Show only records whose subject (the acting user) contains this text
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
@@ -103,7 +103,7 @@ pub(crate) async fn run(global: &Global, command: Audit, output: &mut Output) ->
     }
 }
 
-async fn list(client: &Client, options: List, output: &mut Output) -> Result<()> {
+async fn list(client: &Client, options: ListRecords, output: &mut Output) -> Result<()> {
     let [since, last] =
         [options.since.map(|since| since.0), options.tail].map(|number| number.map(|number| number.to_string()));
     let filters = [
@@ -146,14 +146,14 @@ async fn export(client: &Client, options: &Export, output: &mut Output) -> Resul
             }
             Err(_) if options.follow && after.is_some() && failures < FAILURES_MAX => {
                 failures += 1;
-                client.find_living().await.into_iter().for_each(|message| output.say(message));
+                client.fail_over().await.into_iter().for_each(|message| output.print_message(message));
                 Vec::new()
             }
             Err(error) => return Err(error),
         };
         for link in &links {
             if let Some(next) = after.replace(link.number).map(|after| after + 1).filter(|next| *next < link.number) {
-                output.say(format!(
+                output.print_message(format!(
                     "audit records {next} to {} have expired and are missing from this export",
                     link.number - 1
                 ));
@@ -206,7 +206,7 @@ fn verify(links: impl Iterator<Item = Result<Link>>, noted: Option<(u64, Digest)
         return output.line("the audit log has no records yet");
     };
     if let Some((number, _)) = noted.filter(|(number, _)| *number < first) {
-        output.say(format!("cannot check --noted: record {number} is older than the first available record"));
+        output.print_message(format!("cannot check --noted: record {number} is older than the first available record"));
     }
     output.line(format!("records {first} to {last} are intact"))?;
     output.line(format!("{last}:{hash}"))
@@ -233,14 +233,14 @@ async fn fetch(client: &Client, address: &str) -> Result<Vec<Link>> {
 
 /// Returns the decisions about the rollouts of one ApplicationSet, Application or project. An older hub without this
 /// API returns none.
-pub(super) async fn known(client: &Client, owner: &str) -> Result<Vec<Link>> {
+pub(super) async fn decisions_of_owner(client: &Client, owner: &str) -> Result<Vec<Link>> {
     match fetch(client, &format!("{DECISIONS}owner={owner}&")).await {
         Err(error) if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_not_found) => Ok(Vec::new()),
         other => other,
     }
 }
 
-fn moment(text: &str) -> Result<Millis, &'static str> {
+fn parse_since(text: &str) -> Result<Millis, &'static str> {
     let ago = || Millis::parse_duration(text).map(|time| super::now().since(time));
     Millis::parse_rfc3339(text)
         .or_else(ago)
@@ -262,7 +262,7 @@ pub(super) fn table<'a>(links: impl Iterator<Item = &'a Link>) -> Table {
     table
 }
 
-fn noted(text: &str) -> Result<(u64, Digest), String> {
+fn parse_checkpoint(text: &str) -> Result<(u64, Digest), String> {
     let parsed = text.split_once(':').and_then(|(number, hash)| Some((number.parse().ok()?, hash.parse().ok()?)));
     parsed.ok_or_else(|| {
         "must be a number, a colon and 64 hexadecimal digits, as `windlass audit verify` prints it".to_owned()

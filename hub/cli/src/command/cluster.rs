@@ -127,13 +127,13 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     for name in &options.names {
         let question = format!("Are you sure you want to remove cluster {name} and revoke its agent's access?");
         if !options.yes && !output.confirm(&question)? {
-            output.say(format!("cancelled: cluster {name} was not removed"));
+            output.print_message(format!("cancelled: cluster {name} was not removed"));
             continue;
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         client.delete(&path(Kind::Cluster, None, Some(name)), &body).await?;
         output.line(format!("cluster '{name}' removed"))?;
-        output.say("Its agent stops writing when it next reaches a hub. Resources in the cluster are kept.");
+        output.print_message("Its agent stops writing when it next reaches a hub. Resources in the cluster are kept.");
     }
     Ok(())
 }
@@ -176,7 +176,7 @@ fn describe_skew(cluster: &Value) -> Option<String> {
         (Millis::from_secs(seconds.unsigned_abs()), if seconds > 0 { "ahead of" } else { "behind" });
     Some(format!(
         "clock skew: the agent's clock is {} {direction} the hub's; check NTP on its host",
-        amount.for_people()
+        amount.human_duration()
     ))
 }
 

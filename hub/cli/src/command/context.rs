@@ -49,9 +49,9 @@ pub(crate) async fn run(global: &Global, options: &Context, output: &mut Output)
         Some(name) => {
             let target = files.target()?;
             let mut config = kubeconfig::read(&target)?.unwrap_or_default();
-            let name = kubeconfig::chosen(&config, Some(name))?;
+            let name = kubeconfig::resolve_context(&config, Some(name))?;
             if options.delete {
-                if !options.yes && !may_forget(&config, &name, &target, output)? {
+                if !options.yes && !confirm_credential_removal(&config, &name, &target, output)? {
                     return Ok(());
                 }
                 if let Some(session) = kubeconfig::user(&config, &name).and_then(SessionFile::of) {
@@ -107,11 +107,11 @@ pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Outpu
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
     let named = options.name.as_deref().or(global.context.as_deref());
-    let name = match named.and_then(|server| serving(&config, server)) {
+    let name = match named.and_then(|server| context_for_server(&config, server)) {
         Some(name) => name,
-        None => kubeconfig::chosen(&config, named)?,
+        None => kubeconfig::resolve_context(&config, named)?,
     };
-    if !options.yes && !may_forget(&config, &name, &target, output)? {
+    if !options.yes && !confirm_credential_removal(&config, &name, &target, output)? {
         return Ok(());
     }
     match kubeconfig::user(&config, &name).and_then(SessionFile::of) {
@@ -121,9 +121,9 @@ pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Outpu
                 .end(global.request_timeout)
                 .await
                 .context("cannot end the session on the hub (pass --yes to remove the local credentials anyway)")?;
-            session.forget()?;
+            session.delete_file()?;
         }
-        None if kubeconfig::user(&config, &name).is_some_and(|user| user.get("token").is_some()) => output.say(
+        None if kubeconfig::user(&config, &name).is_some_and(|user| user.get("token").is_some()) => output.print_message(
             "Warning: the token is removed from the kubeconfig, but it is not revoked. Delete an account's token with \
              `windlass account delete-token`; an ID token stays valid until it expires.",
         ),
@@ -139,17 +139,17 @@ pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Outpu
 /// Deletes a session file. Tries to end the session on the hub first, and only warns if that fails.
 pub(super) async fn abandon(session: &SessionFile, global: &Global, output: &mut Output) -> Result<()> {
     if let Err(error) = session.end(global.request_timeout).await {
-        output.say(format!(
+        output.print_message(format!(
             "Warning: cannot end the old session on the hub, so it stays valid until it expires: {error:#}"
         ));
     }
-    session.forget()
+    session.delete_file()
 }
 
 /// Returns whether a context's credentials may be deleted. Prompts first if they may be the only copy, such as the
 /// token that `windlass-hub init` wrote.
-fn may_forget(config: &Value, name: &str, file: &Path, output: &mut Output) -> Result<bool> {
-    if !kubeconfig::holds_only_copy(config, name) {
+fn confirm_credential_removal(config: &Value, name: &str, file: &Path, output: &mut Output) -> Result<bool> {
+    if !kubeconfig::may_have_only_copy(config, name) {
         return Ok(true);
     }
     let question = format!(
@@ -158,13 +158,13 @@ fn may_forget(config: &Value, name: &str, file: &Path, output: &mut Output) -> R
     );
     let agreed = output.confirm(&question)?;
     if !agreed {
-        output.say(format!("cancelled: context '{name}' was not changed"));
+        output.print_message(format!("cancelled: context '{name}' was not changed"));
     }
     Ok(agreed)
 }
 
 /// Returns the context for the hub address `server`. Returns `None` if `server` is itself the name of a context.
-fn serving(config: &Value, server: &str) -> Option<String> {
+fn context_for_server(config: &Value, server: &str) -> Option<String> {
     if kubeconfig::entry(config, "contexts", server).is_some() {
         return None;
     }

@@ -78,7 +78,7 @@ async fn add(client: &Client, from: Option<&Path>, output: &mut Output) -> Resul
         let mut lines = Vec::new();
         for key in &keys {
             let mut known = data.values().flat_map(|text| GpgKey::parse(text.as_bytes()).unwrap_or_default());
-            if known.any(|known| key.undoes(&known)) {
+            if known.any(|known| key.drops_revocation(&known)) {
                 lines.push(format!(
                     "Key {} unchanged: the stored key has a revocation that this export lacks",
                     key.id()
@@ -115,7 +115,7 @@ async fn keys(client: &Client, output: &mut Output) -> Result<Vec<GpgKey>> {
     for (entry, text) in trusted::read(client, GPG_KEYS_CONFIG_MAP).await? {
         match GpgKey::parse(text.as_bytes()) {
             Ok(found) => keys.extend(found),
-            Err(error) => output.say(format!("{GPG_KEYS_CONFIG_MAP}: {entry}: {error}")),
+            Err(error) => output.print_message(format!("{GPG_KEYS_CONFIG_MAP}: {entry}: {error}")),
         }
     }
     Ok(keys)

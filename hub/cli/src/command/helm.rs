@@ -16,8 +16,8 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use windlass_render::{
-    Chance, ChartAt, ChartDocument, Circumstances, HelmOptions, HelmValues, HelmWarnings, Limits, helm_release_name,
-    helm_shown, helm_template, helm_text,
+    ChartDocument, ChartLocation, HelmOptions, HelmValues, HelmWarnings, Limits, Randomness, TimeAndSeed,
+    helm_release_name, helm_show_only, helm_template, helm_text,
 };
 
 use super::{now, render::Disk};
@@ -88,9 +88,9 @@ pub(crate) struct Template {
     #[arg(long)]
     release_name: bool,
     #[command(flatten)]
-    refused: beside::Refused,
+    refused: beside::UnsupportedHelmFlags,
     #[command(flatten)]
-    idle: beside::Idle,
+    idle: beside::IgnoredHelmFlags,
 }
 
 /// The flags that control which parts of the chart are rendered and checked.
@@ -118,7 +118,7 @@ pub(crate) fn run(command: &Helm, global: &Global, output: &mut Output) -> Resul
     let warnings = HelmWarnings::default();
     let result = documents(options, global, &warnings);
     for warning in warnings.take() {
-        output.say(format!("Warning: {warning}"));
+        output.print_message(format!("Warning: {warning}"));
     }
     let result = result.and_then(|(release, documents)| print(options, &release, &documents, output));
     result.map_err(|error| {
@@ -127,7 +127,7 @@ pub(crate) fn run(command: &Helm, global: &Global, output: &mut Output) -> Resul
             return error;
         }
         // Use Helm's error prefix, which pipelines match on.
-        output.say(format!("Error: {error:#}"));
+        output.print_message(format!("Error: {error:#}"));
         Failure::quiet(1).into()
     })
 }
@@ -147,7 +147,7 @@ fn print(options: &Template, release: &str, documents: &[ChartDocument], output:
     }
     let mut shown = Vec::new();
     for template in &options.show_only {
-        let found = helm_shown(&text, template);
+        let found = helm_show_only(&text, template);
         if found.is_empty() {
             return Err(Failure::new(format!("could not find template {template} in chart")).into());
         }
@@ -189,7 +189,7 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
     let (limits, path) = (Limits::default(), Path::new(chart));
     let content = |name: &str| read(name).map_err(|error| format!("{error:#}"));
     let documents = if path.is_dir() {
-        let (disk, start) = Disk::holding(&fs::canonicalize(path)?, limits.source_file_bytes);
+        let (disk, start) = Disk::containing(&fs::canonicalize(path)?, limits.source_file_bytes);
         helm_template(ChartAt::Directory(&disk, &start), &values, &content, &helm_options, &limits)?
     } else if path.exists() {
         helm_template(ChartAt::Archive(&fs::read(path)?), &values, &content, &helm_options, &limits)?
@@ -205,7 +205,7 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
 
 impl Template {
     /// Returns the Helm release name and the path of the chart.
-    fn release(&self, circumstances: Circumstances) -> Result<(String, &str)> {
+    fn release(&self, circumstances: TimeAndSeed) -> Result<(String, &str)> {
         let template = self.name_template.as_ref().filter(|template| !template.is_empty());
         match (self.names.as_slice(), template) {
             ([_, _, ..], Some(_)) => Err(Failure::new("cannot set --name-template and also specify a name").into()),
@@ -256,9 +256,9 @@ fn write(directory: &Path, documents: &[ChartDocument], output: &mut Output) -> 
 ///
 /// # Errors
 /// The system's random number generator failed. There is no fallback, because rendered passwords would be guessable.
-pub(crate) fn circumstances() -> Result<Circumstances> {
+pub(crate) fn circumstances() -> Result<TimeAndSeed> {
     let mut seed = [0; 32];
     let filled = SystemRandom::new().fill(&mut seed);
     filled.map_err(|_| Failure::new("cannot render the chart: the system's random number generator failed"))?;
-    Ok(Circumstances { now_millis: i64::try_from(now().0).unwrap_or_default(), seed })
+    Ok(TimeAndSeed { now_millis: i64::try_from(now().0).unwrap_or_default(), seed })
 }

@@ -140,7 +140,7 @@ pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> R
             let question = json!({"spec": {"force": options.force, "afterTheft": options.after_theft}});
             let object = client.create(&format!("{KEYS}/rotate"), &question).await?;
             operator_keys(&object, output)?;
-            problems(&object).for_each(|problem| output.say(format!("Warning: {problem}")));
+            problems(&object).for_each(|problem| output.print_message(format!("Warning: {problem}")));
             Ok(())
         }
         Hub::TransferLeader(options) => {
@@ -200,7 +200,7 @@ async fn token(client: &Client, options: &Token, output: &mut Output) -> Result<
     let token = json::text(status, &["token"]);
     output.line(token)?;
     let hub = view::items(status, &["hubs"]).find_map(Value::as_str).unwrap_or("HUB:7444");
-    output.say(format!(
+    output.print_message(format!(
         "\nThe token expires at {}. Copy the operator key file to the new hub's host, and run there:\n  \
          windlass-hub serve --data DIR --join {hub} --token TOKEN --operator-key-file FILE --advertise HOST:7443",
         json::text(status, &["expirationTimestamp"]),
@@ -212,7 +212,7 @@ async fn remove(client: &Client, options: &Remove, output: &mut Output) -> Resul
     let node = options.node;
     let question = format!("Are you sure you want to remove hub {node}? Its data directory can never be used again.");
     if !options.yes && !output.confirm(&question)? {
-        output.say(format!("cancelled: hub {node} was not removed"));
+        output.print_message(format!("cancelled: hub {node} was not removed"));
         return Ok(());
     }
     client.create(&format!("{HUBS}/{node}/remove"), &json!({})).await?;
@@ -229,12 +229,12 @@ async fn rotate_root(client: &Client, options: &RotateRoot, output: &mut Output)
         output.line(pin)?;
     }
     if options.finish {
-        output.say(
+        output.print_message(
             "\nThe old root certificate was removed. Run `windlass login` again for each kubeconfig that has only \
              the old root.",
         );
     } else {
-        output.say(
+        output.print_message(
             "\nCertificates are now signed by the new root (the first pin above). Agents receive both roots and \
              renew their certificates. Add both roots to your kubeconfigs, then run:\n  windlass hub rotate-root \
              --finish",
@@ -263,7 +263,7 @@ fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
     if problems(object).next().is_some() && (newest != key || is_done) {
         return Ok(());
     }
-    output.say(match (newest == key, is_done) {
+    output.print_message(match (newest == key, is_done) {
         (false, _) => {
             format!("\nKey {newest} is newer. To re-encrypt all data with it, run:\n  windlass hub rotate-operator-key")
         }

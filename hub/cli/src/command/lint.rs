@@ -21,7 +21,7 @@ use windlass_interpreter::Jsonnet;
 use windlass_lint::{Finding, Limits, Report, Severity, apply_fixes, lint_with, rules};
 use windlass_render::{MemoryTree, Tree};
 
-use self::calendar::Almanac;
+use self::calendar::CronCalendar;
 use super::{now, render::Disk};
 use crate::{failure::Failure, output::Output};
 
@@ -80,7 +80,7 @@ pub(crate) fn run(options: &Lint, output: &mut Output) -> Result<()> {
     }
     check_names(options)?;
     let mut runs = Vec::new();
-    for place in places(options)? {
+    for place in lint_targets(options)? {
         runs.push(one(options, place, output)?);
     }
     match options.output {
@@ -94,7 +94,7 @@ pub(crate) fn run(options: &Lint, output: &mut Output) -> Result<()> {
 }
 
 /// A repository to lint, with the paths in it that the user specified.
-struct Place {
+struct LintTarget {
     /// The root directory of the repository, or `None` for standard input.
     root: Option<PathBuf>,
     tree: Box<dyn Tree>,
@@ -103,7 +103,7 @@ struct Place {
 
 /// The lint results for one repository.
 struct Run {
-    place: Place,
+    place: LintTarget,
     report: Report,
     /// The fixes that were applied, each as file, line and title.
     fixed: Vec<(String, u32, String)>,
@@ -149,7 +149,7 @@ fn is_named(id: &str, name: &str) -> bool {
     id == name || id.split('/').next() == Some(name.trim_end_matches(['/', '*']))
 }
 
-fn places(options: &Lint) -> Result<Vec<Place>> {
+fn lint_targets(options: &Lint) -> Result<Vec<LintTarget>> {
     let mut places: BTreeMap<PathBuf, Vec<String>> = BTreeMap::new();
     for path in &options.paths {
         if path.as_os_str() == "-" {
@@ -177,12 +177,12 @@ fn places(options: &Lint) -> Result<Vec<Place>> {
     let file_max = windlass_render::Limits::default().source_file_bytes;
     let place = |(root, paths): (PathBuf, Vec<String>)| {
         let tree = Box::new(Disk::at(root.clone(), file_max));
-        Place { root: Some(root), tree, paths }
+        LintTarget { root: Some(root), tree, paths }
     };
     Ok(places.into_iter().map(place).collect())
 }
 
-fn standard_input(options: &Lint) -> Result<Place> {
+fn standard_input(options: &Lint) -> Result<LintTarget> {
     if options.fix || options.paths.len() > 1 {
         return Err(Failure::usage(
             "standard input cannot be combined with --fix or with other paths: pass a file instead",
@@ -192,7 +192,7 @@ fn standard_input(options: &Lint) -> Result<Place> {
     let limit = u64::try_from(Limits::default().file_bytes).unwrap_or(u64::MAX).saturating_add(1);
     let mut bytes = Vec::new();
     std::io::stdin().take(limit).read_to_end(&mut bytes).context("cannot read standard input")?;
-    Ok(Place { root: None, tree: Box::new(MemoryTree::new([(STDIN, bytes)])), paths: vec![String::new()] })
+    Ok(LintTarget { root: None, tree: Box::new(MemoryTree::new([(STDIN, bytes)])), paths: vec![String::new()] })
 }
 
 /// Returns the nearest ancestor of `path` that contains `.git`, or the path's own directory if there is none.
@@ -201,14 +201,14 @@ fn root_of(path: &Path) -> PathBuf {
     own.ancestors().find(|directory| directory.join(".git").exists()).unwrap_or(own).to_owned()
 }
 
-fn one(options: &Lint, place: Place, output: &mut Output) -> Result<Run> {
+fn one(options: &Lint, place: LintTarget, output: &mut Output) -> Result<Run> {
     let mut fixed = Vec::new();
-    let moment = Moment { calendar: &Almanac, now: now() };
+    let moment = Moment { calendar: &CronCalendar, now: now() };
     for _ in 0..ROUNDS_MAX {
         let mut report = lint_with(&*place.tree, &Limits::default(), moment, Some(&Jsonnet::BOUNDED));
-        report.findings.retain(|finding| is_asked(options, &place, &finding.file, finding.rule.id));
-        report.policies.retain(|policy| is_asked(options, &place, &policy.file, POLICIES));
-        let changed = options.fix && mend(options, &place, &report, &mut fixed)?;
+        report.findings.retain(|finding| is_selected(options, &place, &finding.file, finding.rule.id));
+        report.policies.retain(|policy| is_selected(options, &place, &policy.file, POLICIES));
+        let changed = options.fix && write_fixes(options, &place, &report, &mut fixed)?;
         if !changed {
             return Ok(Run { place, report, fixed });
         }
@@ -220,7 +220,7 @@ fn one(options: &Lint, place: Place, output: &mut Output) -> Result<Run> {
     .into())
 }
 
-fn is_asked(options: &Lint, place: &Place, file: &str, rule: &str) -> bool {
+fn is_selected(options: &Lint, place: &LintTarget, file: &str, rule: &str) -> bool {
     let inside = |path: &String| {
         let rest = file.strip_prefix(path.as_str());
         path.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -230,7 +230,12 @@ fn is_asked(options: &Lint, place: &Place, file: &str, rule: &str) -> bool {
 }
 
 /// Applies the available fixes to the files, and returns whether any file changed.
-fn mend(options: &Lint, place: &Place, report: &Report, fixed: &mut Vec<(String, u32, String)>) -> Result<bool> {
+fn write_fixes(
+    options: &Lint,
+    place: &LintTarget,
+    report: &Report,
+    fixed: &mut Vec<(String, u32, String)>,
+) -> Result<bool> {
     let Some(root) = &place.root else { return Ok(false) };
     let before = fixed.len();
     for findings in report.findings.chunk_by(|one, other| one.file == other.file) {

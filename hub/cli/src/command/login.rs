@@ -22,7 +22,7 @@ use windlass_transport::{identity::RootPin, root::fetch_root};
 
 use crate::{
     args::Global,
-    client::{ApiError, Client, SessionFile, TOKEN_PATH, hub_of, read_pem, server_url},
+    client::{ApiError, Client, SessionFile, TOKEN_PATH, read_pem, selected_hub, server_url},
     failure::Failure,
     kubeconfig::{self, Current, Files, Session},
     output::Output,
@@ -35,7 +35,7 @@ pub(crate) struct Login {
     #[arg(value_name = "SERVER")]
     address: String,
     #[command(flatten)]
-    way: Way,
+    way: LoginMethod,
     /// Trust the hub if its root certificate has this hash (sha256:...); `windlass-hub init` prints it
     #[arg(long, value_name = "PIN", conflicts_with_all = ["ca_file", "insecure_skip_tls_verify"])]
     root_pin: Option<RootPin>,
@@ -50,7 +50,7 @@ pub(crate) struct Login {
 #[derive(Args, Debug)]
 pub(crate) struct Relogin {
     #[command(flatten)]
-    way: Way,
+    way: LoginMethod,
 }
 
 #[derive(Args, Debug)]
@@ -62,7 +62,7 @@ pub(crate) struct Credential {
 
 // The flags that select the login method. The default method is a token.
 #[derive(Args, Debug)]
-struct Way {
+struct LoginMethod {
     /// File that contains the token, or - for standard input [default: standard input]
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
@@ -86,7 +86,7 @@ struct Way {
 }
 
 /// The result of a successful login, before it is written to the kubeconfig.
-struct Entered {
+struct VerifiedLogin {
     /// A client that is authenticated with the new credentials.
     client: Client,
     /// The credentials as a kubeconfig user entry.
@@ -104,27 +104,27 @@ pub(crate) async fn credential(global: &Global, options: Credential, output: &mu
 }
 
 /// Runs `windlass relogin`: verifies new credentials with the context's hub, then stores them in the context.
-pub(crate) async fn again(global: &Global, Relogin { mut way }: Relogin, output: &mut Output) -> Result<()> {
+pub(crate) async fn relogin(global: &Global, Relogin { mut way }: Relogin, output: &mut Output) -> Result<()> {
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
     let config = kubeconfig::read(&target)?.unwrap_or_default();
-    let name = kubeconfig::chosen(&config, global.context.as_deref())?;
+    let name = kubeconfig::resolve_context(&config, global.context.as_deref())?;
     let has_token = global.token.is_some() || way.token_file.is_some();
     let has_method = has_token || way.sso || way.username.is_some() || way.client_crt.is_some();
-    if let Some(last) = kubeconfig::way(&config, &name).filter(|_| !has_method) {
+    if let Some(last) = kubeconfig::login_method(&config, &name).filter(|_| !has_method) {
         let port = last.get("ssoPort").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
         way.username = last.get("username").and_then(Value::as_str).map(str::to_owned);
         way.sso = port.is_some() && way.password.is_none();
         way.browser.sso_port = way.browser.sso_port.or(port);
     }
-    let (cluster, others) = hub_of(&Global { context: Some(name.clone()), ..global.clone() })?;
-    let entered = Box::pin(enter(global, &way, &cluster, &others, output)).await?;
+    let (cluster, others) = selected_hub(&Global { context: Some(name.clone()), ..global.clone() })?;
+    let entered = Box::pin(authenticate(global, &way, &cluster, &others, output)).await?;
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let config = kubeconfig::read(&target)?.unwrap_or_default();
     let hubs = kubeconfig::entry(&config, "contexts", &name).map(kubeconfig::hubs).unwrap_or_default();
-    if let Some(old) = entered.keep(config, &target, &name, &cluster, &hubs)? {
+    if let Some(old) = entered.save(config, &target, &name, &cluster, &hubs)? {
         super::context::abandon(&old, global, output).await?;
     }
-    output.say(format!("logged in to {} ({})", entered.client.server(), entered.version));
+    output.print_message(format!("logged in to {} ({})", entered.client.server(), entered.version));
     output.line(name)
 }
 
@@ -156,19 +156,19 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     let current = if options.set_current { Current::Always } else { Current::WhenNone };
     kubeconfig::upsert(&mut config, &session, current);
     let cluster = kubeconfig::entry(&config, "clusters", &name).cloned().unwrap_or_default();
-    let entered = Box::pin(enter(global, &options.way, &cluster, &[], output)).await?;
+    let entered = Box::pin(authenticate(global, &options.way, &cluster, &[], output)).await?;
     let hubs = other_hubs(&entered.client).await;
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
     kubeconfig::upsert(&mut config, &session, current);
     let is_current = json::text(&config, &["current-context"]) == name;
-    if let Some(old) = entered.keep(config, &target, &name, &cluster, &hubs)? {
+    if let Some(old) = entered.save(config, &target, &name, &cluster, &hubs)? {
         super::context::abandon(&old, global, output).await?;
     }
-    output.say(format!("logged in to {server} ({})", entered.version));
-    output.say(format!("saved context {name:?} in {}", target.display()));
+    output.print_message(format!("logged in to {server} ({})", entered.version));
+    output.print_message(format!("saved context {name:?} in {}", target.display()));
     if !is_current {
-        output.say(format!(
+        output.print_message(format!(
             "windlass uses this context automatically. For kubectl, pass --context {name}, or log in with \
              --set-current"
         ));
@@ -176,9 +176,9 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     output.line(name)
 }
 
-impl Entered {
+impl VerifiedLogin {
     /// Writes the credentials to the context `name`, and returns the context's previous session file, if any.
-    fn keep(
+    fn save(
         &self,
         mut config: Value,
         target: &Path,
@@ -199,7 +199,7 @@ impl Entered {
         }
         kubeconfig::set_hubs(&mut config, name, hubs);
         if self.session.is_some() {
-            kubeconfig::set_way(&mut config, name, self.way.clone());
+            kubeconfig::set_login_method(&mut config, name, self.way.clone());
         }
         kubeconfig::write(target, &config)?;
         Ok(old)
@@ -207,8 +207,15 @@ impl Entered {
 }
 
 /// Obtains credentials with the selected login method, and checks that the hub is reachable, trusted and accepts them.
-async fn enter(global: &Global, way: &Way, cluster: &Value, others: &[String], output: &mut Output) -> Result<Entered> {
-    let connect = async |user: &Value| Client::of(cluster, user, others, global.request_timeout).await;
+async fn authenticate(
+    global: &Global,
+    way: &LoginMethod,
+    cluster: &Value,
+    others: &[String],
+    output: &mut Output,
+) -> Result<VerifiedLogin> {
+    let connect =
+        async |user: &Value| Client::from_kubeconfig_entries(cluster, user, others, global.request_timeout).await;
     let (mut user, mut question) = (json!({}), None);
     if way.sso {
         question = Some(sso::authorize(&connect(&user).await?, &way.browser, output).await?);
@@ -221,7 +228,7 @@ async fn enter(global: &Global, way: &Way, cluster: &Value, others: &[String], o
         let secret = match &way.password {
             Some(password) => password.clone(),
             None if may_be_password => {
-                secret_input::ask(output, "password")?.map_or_else(|| secret_input::from_stdin("password"), Ok)?
+                secret_input::prompt(output, "password")?.map_or_else(|| secret_input::from_stdin("password"), Ok)?
             }
             None => token(global, way.token_file.as_deref(), output)?,
         };
@@ -233,20 +240,20 @@ async fn enter(global: &Global, way: &Way, cluster: &Value, others: &[String], o
     }
     let mut session = None;
     if let Some(question) = question {
-        let answer = connect(&user).await?.create(TOKEN_PATH, &question).await.map_err(of_sign_in)?;
+        let answer = connect(&user).await?.create(TOKEN_PATH, &question).await.map_err(sign_in_error)?;
         user = json!({"token": answer.get("token")});
         session = Some(answer);
     }
     let client = connect(&user).await?;
-    let version = client.get("/version").await.map_err(without_advice)?;
-    let (known, _) = super::account::whoami(&client).await.map_err(without_advice)?;
+    let version = client.get("/version").await.map_err(login_error)?;
+    let (known, _) = super::account::whoami(&client).await.map_err(login_error)?;
     if let Some(account) = way.username.as_ref().filter(|account| **account != known) {
         let message = format!("Invalid username or password: the token belongs to {known:?}, not to {account:?}");
         return Err(Failure::new(message).into());
     }
     let port = way.browser.sso_port.unwrap_or(sso::PORT);
     let way = if way.sso { json!({"ssoPort": port}) } else { json!({"username": way.username}) };
-    Ok(Entered { client, user, session, way, version: json::text(&version, &["gitVersion"]).to_owned() })
+    Ok(VerifiedLogin { client, user, session, way, version: json::text(&version, &["gitVersion"]).to_owned() })
 }
 
 /// Returns the URLs of the other hubs, for failover. The list is empty for non-administrators, who cannot read the hub
@@ -261,15 +268,15 @@ async fn other_hubs(client: &Client) -> Vec<String> {
 }
 
 /// Converts a failed sign-in request to an error. A rejection keeps the hub's own message, which states the reason.
-fn of_sign_in(error: ApiError) -> anyhow::Error {
+fn sign_in_error(error: ApiError) -> anyhow::Error {
     match error {
         ApiError::Unauthorized { message, .. } => Failure::new(message).into(),
-        error => without_advice(error),
+        error => login_error(error),
     }
 }
 
 /// Rewords errors that advise the user to log in again, because that advice does not help during a login.
-fn without_advice(error: ApiError) -> anyhow::Error {
+fn login_error(error: ApiError) -> anyhow::Error {
     match error {
         ApiError::Unauthorized { server, message } => Failure::new(format!(
             "the hub at {server} rejected the credentials ({message}): ask the hub's administrator for valid \
@@ -312,7 +319,7 @@ fn token(global: &Global, file: Option<&Path>, output: &mut Output) -> Result<St
             fs::read_to_string(path).with_context(|| format!("cannot read the token file {}", path.display()))?
         }
         (None, _) => {
-            output.ask_for("token (press Ctrl-D to finish): ");
+            output.prompt("token (press Ctrl-D to finish): ");
             let mut text = String::new();
             std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text).context("cannot read the token")?;
             text

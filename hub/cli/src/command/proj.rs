@@ -166,7 +166,7 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
     for name in &options.names {
         let (namespace, name) = client.qualified(name);
         if !options.yes && !output.confirm(&format!("Are you sure you want to delete project '{name}'?"))? {
-            output.say(format!("cancelled: project {name} was not deleted"));
+            output.print_message(format!("cancelled: project {name} was not deleted"));
             continue;
         }
         let apps = client.list(Kind::Application, None, &Query::default()).await?;

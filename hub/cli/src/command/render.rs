@@ -12,7 +12,7 @@ use std::{fs, path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use windlass_render::{Built, GitDirectory, Limits, MemoryTree, RenderError, Tree, kustomize_build};
+use windlass_render::{GitDirectory, KustomizeOutput, Limits, MemoryTree, RenderError, Tree, kustomize_build};
 
 pub(crate) use self::{
     application::{environment, one_source},
@@ -47,7 +47,7 @@ pub(crate) async fn run(options: &Render, output: &mut Output) -> Result<()> {
         None => kustomization(options).await?,
     };
     for warning in &built.warnings {
-        output.say(format!("Warning: {warning}"));
+        output.print_message(format!("Warning: {warning}"));
     }
     let Some(path) = &options.output else { return output.raw(&built.to_yaml()) };
     let write = |path: PathBuf, text: String| {
@@ -59,7 +59,7 @@ pub(crate) async fn run(options: &Render, output: &mut Output) -> Result<()> {
     write(path.clone(), built.to_yaml())
 }
 
-async fn kustomization(options: &Render) -> Result<Built> {
+async fn kustomization(options: &Render) -> Result<KustomizeOutput> {
     let limits = Limits::default();
     let flags = options.flags.to_kustomize()?;
     let target = options.target.as_str();
@@ -67,7 +67,8 @@ async fn kustomization(options: &Render) -> Result<Built> {
         (Arc::new(MemoryTree::default()), None)
     } else {
         let context = || format!("cannot read the directory {target}");
-        let (disk, start) = Disk::holding(&fs::canonicalize(target).with_context(context)?, limits.source_file_bytes);
+        let (disk, start) =
+            Disk::containing(&fs::canonicalize(target).with_context(context)?, limits.source_file_bytes);
         (Arc::new(disk), Some(start))
     };
     let build = |tree: &dyn Tree| {

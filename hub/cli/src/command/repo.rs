@@ -21,7 +21,7 @@ pub(crate) enum Repo {
     Add(Box<Add>),
     /// List repositories and their connection status
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListRepositories),
     /// Show a repository and its connection status
     Get(Get),
     /// Remove repositories
@@ -73,9 +73,9 @@ pub(crate) struct Add {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListRepositories {
     #[command(flatten)]
-    look: Look,
+    look: DisplayOptions,
 }
 
 #[derive(Args, Debug)]
@@ -86,12 +86,12 @@ pub(crate) struct Get {
     #[arg(long)]
     project: Option<String>,
     #[command(flatten)]
-    look: Look,
+    look: DisplayOptions,
 }
 
 /// The flags that `repo list` and `repo get` share.
 #[derive(Args, Debug)]
-struct Look {
+struct DisplayOptions {
     /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
@@ -121,7 +121,7 @@ const TYPE: &str = "repository";
 pub(crate) async fn run(client: &Client, command: Repo, output: &mut Output) -> Result<()> {
     match command {
         Repo::Add(options) => add(client, *options, output).await,
-        Repo::List(List { look }) => {
+        Repo::List(ListRepositories { look }) => {
             let entries = repository::entries(client, TYPE).await?;
             print(look.at(client, entries).await?, look.output, output)
         }
@@ -212,7 +212,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     for url in &options.urls {
         let entry = find(&entries, url, options.project.as_deref())?;
         if !options.yes && !output.confirm(&format!("Are you sure you want to remove repository '{url}'?"))? {
-            output.say(format!("cancelled: repository {url} was not removed"));
+            output.print_message(format!("cancelled: repository {url} was not removed"));
             continue;
         }
         repository::delete(client, entry).await?;
@@ -254,7 +254,7 @@ fn print(shown: Vec<Value>, format: ListFormat, output: &mut Output) -> Result<(
     list::print(output, format, &columns, shown, url, row)
 }
 
-impl Look {
+impl DisplayOptions {
     /// Returns the repositories in Argo CD's output format, each with the result of the hub's connection check.
     async fn at(&self, client: &Client, entries: Vec<Entry>) -> Result<Vec<Value>> {
         let prefixes = repository::entries(client, "repo-creds").await?;

@@ -18,7 +18,7 @@ pub(crate) enum Repocreds {
     Add(Box<Add>),
     /// List the URL prefixes that have credentials
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListCredentials),
     /// Remove the credentials for URL prefixes
     #[command(visible_alias = "remove")]
     Rm(Rm),
@@ -42,7 +42,7 @@ pub(crate) struct Add {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListCredentials {
     /// Output format
     #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
     output: ListFormat,
@@ -111,7 +111,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
             );
         };
         if !options.yes && !output.confirm(&format!("Are you sure you want to remove the credentials for '{url}'?"))? {
-            output.say(format!("cancelled: the credentials for {url} were not removed"));
+            output.print_message(format!("cancelled: the credentials for {url} were not removed"));
             continue;
         }
         repository::delete(client, entry).await?;

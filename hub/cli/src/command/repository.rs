@@ -119,7 +119,7 @@ impl CredentialOptions {
         if self.password.is_some() || self.username.is_none() {
             return Ok(self.password.clone());
         }
-        match secret_input::ask(output, "password")? {
+        match secret_input::prompt(output, "password")? {
             Some(password) => Ok(Some(password)),
             None => Err(Failure::usage(
                 "--username needs a password, and there is no terminal to prompt on: pass --password-stdin or \

@@ -25,13 +25,13 @@ use crate::{
 };
 
 /// The terminal phases of a Rollout.
-const OVER: [&str; 4] = ["Succeeded", "Superseded", "RolledBack", "Aborted"];
+const TERMINAL_PHASES: [&str; 4] = ["Succeeded", "Superseded", "RolledBack", "Aborted"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Rollout {
     /// List rollouts
     #[command(visible_alias = "ls")]
-    List(show::List),
+    List(show::ListRollouts),
     /// Show a rollout with its steps and Applications
     Get(show::Get),
     /// Explain what a rollout is waiting for and how to continue it
@@ -46,7 +46,7 @@ pub(crate) enum Rollout {
     /// List the finished rollouts and the decisions about them, newest first
     History(history::History),
     /// Approve the rollout step that is waiting for approval
-    Approve(Decided),
+    Approve(RolloutName),
     /// Bypass the approval, window and soak time of a rollout's current step
     ///
     /// The Applications in the step must still become healthy.
@@ -54,28 +54,28 @@ pub(crate) enum Rollout {
     /// Continue a rollout without the stuck Applications of its current step
     ///
     /// The other Applications in the step must still become healthy.
-    Skip(Decided),
+    Skip(RolloutName),
     /// Pause a rollout
     ///
     /// No further Applications are updated or rolled back until you run `windlass rollout resume`.
-    Pause(Decided),
+    Pause(RolloutName),
     /// Resume a paused rollout
-    Resume(Decided),
+    Resume(RolloutName),
     /// Roll back every Application that a rollout has updated
     ///
     /// The rolled-back revision is quarantined: it is not deployed again until you run `windlass rollout retry` or push
     /// a commit that changes the manifests.
-    Rollback(Decided),
+    Rollback(RolloutName),
     /// Stop a rollout without rolling back
     ///
     /// Applications that already have the new revision keep it. No further Applications are updated.
-    Abort(Decided),
+    Abort(RolloutName),
     /// Restart a failed, rolled-back or aborted rollout from its first step
-    Retry(Decided),
+    Retry(RolloutName),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Decided {
+pub(crate) struct RolloutName {
     /// Name of the rollout, or of an ApplicationSet, Application or AppProject to select its latest rollout; may be
     /// NAMESPACE/NAME
     name: String,
@@ -84,7 +84,7 @@ pub(crate) struct Decided {
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
     #[command(flatten)]
-    of: Decided,
+    of: RolloutName,
     /// Promote all remaining steps: update every Application as soon as one is healthy at the new revision
     #[arg(long)]
     emergency: bool,
@@ -109,7 +109,7 @@ pub(crate) async fn run(client: &Client, command: Rollout, output: &mut Output) 
     }
 }
 
-async fn decide(client: &Client, of: &Decided, decision: Decision, output: &mut Output) -> Result<()> {
+async fn decide(client: &Client, of: &RolloutName, decision: Decision, output: &mut Output) -> Result<()> {
     let rollout = find_or_fail(client, &of.name).await?;
     let (namespace, name) =
         (json::text(&rollout, &["metadata", "namespace"]), json::text(&rollout, &["metadata", "name"]));
@@ -142,7 +142,7 @@ async fn find_or_fail(client: &Client, named: &str) -> Result<Value> {
         return Ok(rollout);
     }
     let (namespace, name) = client.qualified(named);
-    let (_, applications) = owned(client, &namespace, &name).await?;
+    let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
     let message = match explain::waiting(&applications, &explain::PENDING).first() {
         Some((application, why)) => format!("{namespace}/{name} has no rollout yet: {application}: {}", clean(why)),
         None => {
@@ -156,7 +156,11 @@ async fn find_or_fail(client: &Client, named: &str) -> Result<Value> {
 ///
 /// The name is tried as an ApplicationSet, as an Application (returned without an owner), and as an AppProject. For a
 /// project, only Applications without owner references are returned.
-async fn owned(client: &Client, namespace: &str, name: &str) -> Result<(Option<Value>, Vec<Value>), ApiError> {
+async fn owner_and_applications(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+) -> Result<(Option<Value>, Vec<Value>), ApiError> {
     let set = client.find(&path(Kind::ApplicationSet, Some(namespace), Some(name))).await;
     if matches!(set, Err(ApiError::Forbidden { .. })) {
         // A user who may only read Applications can still identify the ApplicationSet by their owner references.
@@ -173,7 +177,9 @@ async fn owned(client: &Client, namespace: &str, name: &str) -> Result<(Option<V
         if application.is_some() || namespace != CONTROL_NAMESPACE {
             return Ok((None, application.into_iter().collect()));
         }
-        let Some(project) = or_nothing(client.find(&path(Kind::AppProject, Some(namespace), Some(name))).await)? else {
+        let Some(project) =
+            empty_if_forbidden(client.find(&path(Kind::AppProject, Some(namespace), Some(name))).await)?
+        else {
             return Ok((None, Vec::new()));
         };
         let mut all = client.list(Kind::Application, Some(namespace), &Query::default()).await?;
@@ -192,7 +198,7 @@ async fn owned(client: &Client, namespace: &str, name: &str) -> Result<(Option<V
 }
 
 /// Turns a Forbidden error into an empty result. Permission to read its Applications is enough to view a Rollout.
-fn or_nothing<T: Default>(answer: Result<T, ApiError>) -> Result<T, ApiError> {
+fn empty_if_forbidden<T: Default>(answer: Result<T, ApiError>) -> Result<T, ApiError> {
     if matches!(answer, Err(ApiError::Forbidden { .. })) { Ok(T::default()) } else { answer }
 }
 
@@ -218,7 +224,7 @@ async fn of_name(client: &Client, namespace: &str, name: &str) -> Result<Vec<Val
     owners.push((CONTROL_NAMESPACE.to_owned(), application::project(&application).to_owned()));
     for (namespace, name) in owners {
         let shared = of_owner(client, &namespace, &name).await?.into_iter();
-        found.extend(shared.filter(|rollout| releases(rollout, &application)));
+        found.extend(shared.filter(|rollout| includes_application(rollout, &application)));
     }
     found.sort_by_cached_key(view::qualified);
     found.dedup_by_key(|rollout| view::qualified(rollout));
@@ -229,7 +235,7 @@ async fn of_name(client: &Client, namespace: &str, name: &str) -> Result<Vec<Val
 ///
 /// Very large steps list only their first members. An unlisted Application is included only if it has the Rollout's
 /// revision or a condition that names the Rollout, so that users do not act on an unrelated Rollout.
-fn releases(rollout: &Value, application: &Value) -> bool {
+fn includes_application(rollout: &Value, application: &Value) -> bool {
     let (name, revision) = (view::qualified(application), json::text(rollout, &["spec", "revision"]));
     let listed: Vec<&Value> =
         view::items(rollout, &["spec", "steps"]).flat_map(|step| view::items(step, &["members"])).collect();
@@ -254,7 +260,7 @@ pub(crate) async fn newest_of(client: &Client, namespace: &str, name: &str) -> R
     let is_its = |rollout: &Value| json::text(rollout, &["spec", "ownerKind"]) == Kind::ApplicationSet.info().name;
     let own = of_owner(client, namespace, name).await?.into_iter().filter(is_its);
     let Some(rollout) = own.max_by_key(rank) else {
-        let (_, applications) = owned(client, namespace, name).await?;
+        let (_, applications) = owner_and_applications(client, namespace, name).await?;
         let waiting = explain::waiting(&applications, &[conditions::ROLLOUT_PENDING]);
         return Ok(waiting.first().map(|(application, why)| format!("none yet: {application}: {why}")));
     };
@@ -268,7 +274,7 @@ pub(crate) async fn newest_of(client: &Client, namespace: &str, name: &str) -> R
 ///
 /// An unfinished Rollout without steps gets no priority, because it may never finish.
 fn rank(rollout: &Value) -> (bool, (String, u64)) {
-    (!is_over(rollout) && json::at(rollout, &["status", "stepName"]).is_some(), age(rollout))
+    (!is_finished(rollout) && json::at(rollout, &["status", "stepName"]).is_some(), age(rollout))
 }
 
 /// Returns a sort key for the age of a Rollout: its creation time, then its `resourceVersion` to break ties within a
@@ -279,8 +285,8 @@ fn age(rollout: &Value) -> (String, u64) {
 }
 
 /// Returns whether the Rollout is in a terminal phase.
-fn is_over(rollout: &Value) -> bool {
-    OVER.contains(&json::text(rollout, &["status", "phase"]))
+fn is_finished(rollout: &Value) -> bool {
+    TERMINAL_PHASES.contains(&json::text(rollout, &["status", "phase"]))
 }
 
 fn owner_text(rollout: &Value) -> String {

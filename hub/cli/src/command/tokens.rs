@@ -113,7 +113,7 @@ pub(crate) async fn delete_of_role(client: &Client, options: DeleteToken, output
 /// Revokes all tokens of a role before the role is deleted.
 ///
 /// The hub removes them only after a delay, so a role that is quickly recreated would otherwise get them back.
-pub(crate) async fn end_of_role(client: &Client, project: &str, role: &str) -> Result<()> {
+pub(crate) async fn revoke_all_of_role(client: &Client, project: &str, role: &str) -> Result<()> {
     let tokens = OfRole { project: project.to_owned(), role: role.to_owned() }.tokens(client);
     let known = client.find(&tokens).await?.unwrap_or_default();
     for token in view::items(&known, &["items"]) {

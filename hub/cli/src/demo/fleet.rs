@@ -121,7 +121,7 @@ impl Fleet {
     }
 
     /// Adds a RolloutPolicy to the ApplicationSet, so that later changes reach one canary cluster first.
-    pub(super) async fn guard(&self) -> anyhow::Result<()> {
+    pub(super) async fn add_rollout_policy(&self) -> anyhow::Result<()> {
         let policies = resource("windlass.io", "RolloutPolicy", "rolloutpolicies");
         let policies: Api<DynamicObject> = Api::namespaced_with(self.client()?, NAMESPACE, &policies);
         let policy: DynamicObject = serde_json::from_value(json!({
@@ -139,7 +139,7 @@ impl Fleet {
 
     /// Returns the `windlass rollout explain` output for the Rollout of `commit`, or `None` if it is not rolled back
     /// yet.
-    pub(super) async fn taken_back(&self, commit: &str) -> anyhow::Result<Option<Vec<String>>> {
+    pub(super) async fn rollback_explanation(&self, commit: &str) -> anyhow::Result<Option<Vec<String>>> {
         let rollouts = resource("windlass.io", "Rollout", "rollouts");
         let rollouts: Api<DynamicObject> = Api::namespaced_with(self.client()?, NAMESPACE, &rollouts);
         let rollouts = rollouts.list(&ListParams::default()).await?;
@@ -157,7 +157,7 @@ impl Fleet {
     }
 
     /// Returns the current status of each Application as a table row.
-    pub(super) async fn look(&self) -> anyhow::Result<Vec<Row>> {
+    pub(super) async fn application_rows(&self) -> anyhow::Result<Vec<Row>> {
         ensure!(!self.agents.is_closed(), "the fleet is stopped");
         let resource = resource("argoproj.io", "Application", "applications");
         let mut list = None;

@@ -30,7 +30,7 @@ const COUNT: u64 = 3;
 /// The time limit for a hub to start and join the Raft cluster.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 /// The interval at which a starting hub's status is polled.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Arguments of the hidden command that runs one demo hub.
 #[derive(Args, Clone, Debug)]
@@ -156,7 +156,7 @@ impl Hubs {
                 Instant::now() < deadline,
                 "timed out waiting for {voters} hubs to form a Raft cluster: see the hub logs"
             );
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -222,7 +222,7 @@ impl Hubs {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "hub {node} did not catch up with the leader after its restart");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -43,7 +43,7 @@ impl Repository {
     }
 
     /// Commits a reference to an image that does not exist, and returns the commit SHA.
-    pub(super) fn mistake(&self) -> anyhow::Result<String> {
+    pub(super) fn commit_broken_image(&self) -> anyhow::Result<String> {
         let path = self.folder.join("base/deployment.yaml");
         let old = fs::read_to_string(&path)?;
         fs::write(&path, old.replace("shop:1.0", "shop:bad"))?;

@@ -49,7 +49,7 @@ impl Screen {
     }
 
     /// Prints a line that stays above the table.
-    pub(super) fn say(&mut self, text: &str) {
+    pub(super) fn print_step(&mut self, text: &str) {
         let seconds = self.began.elapsed().as_secs_f64();
         self.write(&format!("{seconds:6.1} s  {text}\n"));
         self.drawn = 0;

@@ -68,7 +68,7 @@ impl Hub {
         let bound = runtime.spawn(TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))));
         let listener = bound.await.unwrap().unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let router = Router::new().fallback(answer).with_state(Arc::clone(&store));
+        let router = Router::new().fallback(handle_request).with_state(Arc::clone(&store));
         runtime.spawn(async move { axum::serve(listener, router).await.unwrap() });
         Self { url, store, runtime: Some(runtime) }
     }
@@ -153,7 +153,7 @@ impl Store {
     }
 }
 
-async fn answer(
+async fn handle_request(
     State(store): State<Arc<Store>>,
     method: Method,
     uri: Uri,

@@ -9,7 +9,7 @@ use super::{
     Captured,
     api::{Hub, TOKEN},
     captured,
-    commands::{APPS, Ended, app, idle},
+    commands::{APPS, CommandResult, app, idle},
 };
 use crate::{args::Arguments, command, failure};
 
@@ -17,7 +17,13 @@ const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 
 /// Runs a command with a kubeconfig context that lists two hubs, and stops the first hub once the command has printed
 /// `sign`. Returns when the command or `enough` finishes.
-async fn outlive(first: Hub, second: &Hub, line: &str, sign: &str, enough: impl AsyncFnOnce(&Captured)) -> Ended {
+async fn run_with_failover(
+    first: Hub,
+    second: &Hub,
+    line: &str,
+    sign: &str,
+    enough: impl AsyncFnOnce(&Captured),
+) -> CommandResult {
     windlass_transport::install_crypto_provider();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("config");
@@ -52,7 +58,7 @@ async fn outlive(first: Hub, second: &Hub, line: &str, sign: &str, enough: impl 
         Ok(()) => (0, String::new()),
         Err(error) => (failure::code(error).unwrap_or_default(), format!("{error:#}")),
     };
-    Ended { code, data: data.text(), talk: talk.text(), error }
+    CommandResult { code, stdout: data.text(), stderr: talk.text(), error }
 }
 
 /// Part of the progress line that `app wait` prints for Application b, which comes after the line for a.
@@ -69,16 +75,16 @@ async fn apps(a: &str, b: &str) -> Hub {
 #[tokio::test]
 async fn app_wait_continues_with_the_next_hub() {
     let (first, second) = (apps("Healthy", "Progressing").await, apps("Healthy", "Healthy").await);
-    let ended = outlive(first, &second, "app wait a b --health", B, async |_| pending().await).await;
+    let ended = run_with_failover(first, &second, "app wait a b --health", B, async |_| pending().await).await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    assert!(!ended.data.contains("Progressing"), "{}", ended.data);
+    assert!(!ended.stdout.contains("Progressing"), "{}", ended.stdout);
 }
 
 #[tokio::test]
 async fn app_wait_discards_states_from_before_the_failover() {
     let (first, second) = (apps("Healthy", "Progressing").await, apps("Degraded", "Healthy").await);
     let line = "app wait a b --health --timeout 8";
-    let ended = outlive(first, &second, line, B, async |_| pending().await).await;
+    let ended = run_with_failover(first, &second, line, B, async |_| pending().await).await;
     assert_eq!(ended.code, 1, "{ended:?}");
     assert!(ended.error.contains("argocd/a: sync Synced, health Degraded"), "{}", ended.error);
     assert!(!ended.error.contains("argocd/b"), "{}", ended.error);
@@ -89,9 +95,9 @@ async fn app_wait_does_not_trust_a_hub_that_may_be_behind() {
     let (first, second) = (apps("Healthy", "Progressing").await, apps("Healthy", "Healthy").await);
     second.set_behind(true);
     let line = "app wait a b --health --timeout 5";
-    let ended = outlive(first, &second, line, B, async |_| pending().await).await;
+    let ended = run_with_failover(first, &second, line, B, async |_| pending().await).await;
     assert!(ended.code == 1 && ended.error.contains("timed out after 5 s"), "{ended:?}");
-    assert_eq!(ended.data, "", "states from before the failover must not be printed as current");
+    assert_eq!(ended.stdout, "", "states from before the failover must not be printed as current");
 }
 
 fn rollout(phase: &str) -> Value {
@@ -113,8 +119,8 @@ async fn rollouts(phase: &str) -> Hub {
 #[tokio::test]
 async fn rollout_watch_continues_with_the_next_hub() {
     let (first, second) = (rollouts("Progressing").await, rollouts("Succeeded").await);
-    let ended = outlive(first, &second, "rollout watch shop", "Progressing", async |_| pending().await).await;
-    assert!(ended.code == 0 && ended.data.contains("argocd/r1 Succeeded"), "{ended:?}");
+    let ended = run_with_failover(first, &second, "rollout watch shop", "Progressing", async |_| pending().await).await;
+    assert!(ended.code == 0 && ended.stdout.contains("argocd/r1 Succeeded"), "{ended:?}");
 }
 
 #[tokio::test]
@@ -128,6 +134,6 @@ async fn rollout_list_watch_continues_with_the_next_hub() {
             tokio::task::yield_now().await;
         }
     };
-    let ended = outlive(first, &second, "rollout list -w", "Progressing", finished).await;
-    assert_eq!(ended.data.lines().filter(|line| line.contains("argocd/r1")).count(), 2, "{}", ended.data);
+    let ended = run_with_failover(first, &second, "rollout list -w", "Progressing", finished).await;
+    assert_eq!(ended.stdout.lines().filter(|line| line.contains("argocd/r1")).count(), 2, "{}", ended.stdout);
 }

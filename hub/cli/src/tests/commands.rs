@@ -16,14 +16,14 @@ const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
 /// The result of running a command: exit code, stdout (`data`), stderr (`talk`) and error message.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct CommandResult {
     pub(super) code: u8,
-    pub(super) data: String,
-    pub(super) talk: String,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
     pub(super) error: String,
 }
 
-pub(super) async fn run(hub: &Hub, line: &str) -> Ended {
+pub(super) async fn run(hub: &Hub, line: &str) -> CommandResult {
     run_words(words(hub, line)).await
 }
 
@@ -34,7 +34,7 @@ pub(super) fn words(hub: &Hub, line: &str) -> Vec<String> {
     std::iter::once("windlass").chain(line.split_whitespace()).map(str::to_owned).chain(server).collect()
 }
 
-pub(super) async fn run_words(words: Vec<String>) -> Ended {
+pub(super) async fn run_words(words: Vec<String>) -> CommandResult {
     windlass_transport::install_crypto_provider();
     let arguments = Arguments::try_parse_from(words).unwrap();
     let (mut output, data, talk): (_, Captured, Captured) = captured();
@@ -44,7 +44,7 @@ pub(super) async fn run_words(words: Vec<String>) -> Ended {
         Ok(()) => (0, String::new()),
         Err(error) => (failure::code(error).unwrap_or_default(), format!("{error:#}")),
     };
-    Ended { code, data: data.text(), talk: talk.text(), error }
+    CommandResult { code, stdout: data.text(), stderr: talk.text(), error }
 }
 
 pub(super) fn app(name: &str, sync: &str, health: &str) -> Value {
@@ -102,12 +102,12 @@ NAME      CLUSTER  NAMESPACE  PROJECT  STATUS     HEALTH    SYNCPOLICY  CONDITIO
 argocd/a  eu-1     web        shop     Synced     Healthy   Manual      <none>
 argocd/b  eu-1     web        shop     OutOfSync  Degraded  Manual      <none>
 ";
-    assert_eq!((ended.code, ended.data.as_str()), (0, expected), "{ended:?}");
-    assert_eq!(run(&hub, "app list -o name").await.data, "argocd/a\nargocd/b\n");
-    assert_eq!(run(&hub, "app list -o name --path b").await.data, "argocd/b\n");
-    assert_eq!(run(&hub, "app list -o name --project other").await.data, "");
-    assert!(run(&hub, "app list -o wide").await.data.contains("https://git/x  a     main    0123456\n"));
-    let list: Value = serde_json::from_str(&run(&hub, "app list -o json").await.data).unwrap();
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, expected), "{ended:?}");
+    assert_eq!(run(&hub, "app list -o name").await.stdout, "argocd/a\nargocd/b\n");
+    assert_eq!(run(&hub, "app list -o name --path b").await.stdout, "argocd/b\n");
+    assert_eq!(run(&hub, "app list -o name --project other").await.stdout, "");
+    assert!(run(&hub, "app list -o wide").await.stdout.contains("https://git/x  a     main    0123456\n"));
+    let list: Value = serde_json::from_str(&run(&hub, "app list -o json").await.stdout).unwrap();
     assert_eq!(list.as_array().map(Vec::len), Some(2));
 }
 
@@ -116,16 +116,16 @@ async fn a_selector_that_matches_no_application_is_named() {
     let empty = hub(idle, &[]).await;
     for line in ["app list -l team=shpo -o name", "app list -A -l team=shpo -o name"] {
         let ended = run(&empty, line).await;
-        assert_eq!((ended.code, ended.data.as_str()), (0, ""), "{line}: {ended:?}");
-        assert!(ended.talk.starts_with("Warning: ") && ended.talk.contains("team=shpo"), "{line}: {ended:?}");
+        assert_eq!((ended.code, ended.stdout.as_str()), (0, ""), "{line}: {ended:?}");
+        assert!(ended.stderr.starts_with("Warning: ") && ended.stderr.contains("team=shpo"), "{line}: {ended:?}");
     }
     for line in ["app sync -l team=shpo", "app wait -l team=shpo", "app delete -l team=shpo -y"] {
         let ended = run(&empty, line).await;
         assert!(ended.code == 1 && ended.error.contains("team=shpo"), "{line}: {ended:?}");
     }
     let filled = hub(idle, &[app("a", "Synced", "Healthy")]).await;
-    assert!(run(&filled, "app list --project other").await.talk.starts_with("Warning: "));
-    assert_eq!(run(&filled, "app list --project shop").await.talk, "");
+    assert!(run(&filled, "app list --project other").await.stderr.starts_with("Warning: "));
+    assert_eq!(run(&filled, "app list --project shop").await.stderr, "");
 }
 
 #[tokio::test]
@@ -133,8 +133,8 @@ async fn app_get_prints_a_summary_and_fails_for_a_missing_application() {
     let hub = hub(idle, &[app("a", "Synced", "Healthy")]).await;
     let ended = run(&hub, "app get argocd/a").await;
     assert_eq!(ended.code, 0);
-    assert!(ended.data.contains("Sync Status:        Synced to main (0123456)\n"), "{}", ended.data);
-    assert!(ended.data.ends_with("       Service  web        web   Synced\n"), "{}", ended.data);
+    assert!(ended.stdout.contains("Sync Status:        Synced to main (0123456)\n"), "{}", ended.stdout);
+    assert!(ended.stdout.ends_with("       Service  web        web   Synced\n"), "{}", ended.stdout);
     let ended = run(&hub, "app get b").await;
     assert_eq!(ended.code, 1);
     assert!(ended.error.contains("not found"), "{}", ended.error);
@@ -149,7 +149,7 @@ async fn app_get_refresh_waits_for_the_hub() {
     let hub = hub(refreshed, &[app("a", "Synced", "Healthy")]).await;
     let ended = run(&hub, "app get a --hard-refresh").await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    assert!(ended.data.contains("OutOfSync from main"), "{}", ended.data);
+    assert!(ended.stdout.contains("OutOfSync from main"), "{}", ended.stdout);
 }
 
 #[tokio::test]
@@ -157,9 +157,9 @@ async fn app_sync_exits_with_the_result_of_its_operation() {
     let good = hub(succeed, &[app("a", "OutOfSync", "Healthy"), app("b", "OutOfSync", "Healthy")]).await;
     let ended = run(&good, "app sync a b --prune").await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    assert_eq!(ended.data.matches("Phase:              Succeeded").count(), 2);
-    assert!(ended.talk.starts_with("TIMESTAMP "), "{}", ended.talk);
-    assert!(ended.data.contains("       Service  web        old   Pruned"), "{}", ended.data);
+    assert_eq!(ended.stdout.matches("Phase:              Succeeded").count(), 2);
+    assert!(ended.stderr.starts_with("TIMESTAMP "), "{}", ended.stderr);
+    assert!(ended.stdout.contains("       Service  web        old   Pruned"), "{}", ended.stdout);
     let bad = hub(fail, &[app("a", "OutOfSync", "Healthy")]).await;
     let ended = run(&bad, "app sync a").await;
     assert_eq!(ended.code, 1);
@@ -174,7 +174,7 @@ async fn app_sync_turns_its_flags_into_an_operation() {
     let hub = hub(idle, &[app("a", "OutOfSync", "Healthy")]).await;
     let line = "app sync a --async --prune --dry-run --force --revision v2 --resource :Service:web --server-side";
     let ended = run(&hub, line).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, ""), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, ""), "{ended:?}");
     let operation = hub.object(&format!("{APPS}/a")).unwrap()["operation"].clone();
     let sync = json!({
         "prune": true, "dryRun": true, "revision": "v2", "syncOptions": ["ServerSideApply=true"],
@@ -196,7 +196,7 @@ async fn app_wait_ends_when_the_watch_reports_the_state() {
     };
     let (ended, ()) = tokio::join!(run(&hub, "app wait a --sync --health --timeout 60"), change);
     assert_eq!(ended.code, 0, "{ended:?}");
-    assert!(ended.data.contains("Health Status:      Healthy"), "{}", ended.data);
+    assert!(ended.stdout.contains("Health Status:      Healthy"), "{}", ended.stdout);
 }
 
 #[tokio::test]
@@ -221,9 +221,9 @@ async fn app_wait_and_app_get_name_a_cluster_that_no_agent_has_joined() {
         let waited = run(&hub, "app wait a --health --timeout 2").await;
         assert_eq!(waited.code, 1, "{waited:?}");
         assert_eq!(names_cause(&waited.error), is_expected, "{waited:?}");
-        assert_eq!(names_cause(&waited.talk), is_expected, "the cause is printed before the timeout: {waited:?}");
+        assert_eq!(names_cause(&waited.stderr), is_expected, "the cause is printed before the timeout: {waited:?}");
         let shown = run(&hub, "app get a").await;
-        assert_eq!((shown.code, names_cause(&shown.talk)), (0, is_expected), "{shown:?}");
+        assert_eq!((shown.code, names_cause(&shown.stderr)), (0, is_expected), "{shown:?}");
     }
 }
 
@@ -245,7 +245,7 @@ async fn app_delete_sets_the_finalizer_and_needs_a_yes() {
     assert_eq!(ended.code, 2, "{ended:?}");
     assert!(hub.writes().is_empty());
     let ended = run(&hub, "app delete a --yes --cascade=background --wait").await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, "application 'argocd/a' deleted\n"), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "application 'argocd/a' deleted\n"), "{ended:?}");
     assert_eq!(hub.writes(), [format!("PATCH {APPS}/a"), format!("DELETE {APPS}/a")]);
     hub.put(&format!("{APPS}/b"), app("b", "Synced", "Healthy"));
     assert_eq!(run(&hub, "app delete b -y --cascade=false").await.code, 0);
@@ -258,11 +258,11 @@ async fn app_delete_warns_about_resources_on_a_disconnected_cluster() {
     let silence = "no word from the agent of cluster north since 2026-01-01T00:00:00Z";
     json::set(&mut silent, &["status", "health", "message"], json!(silence));
     let hub = hub(idle, &[silent.clone(), app("b", "Synced", "Healthy")]).await;
-    let talk = run(&hub, "app delete a b -y").await.talk;
+    let talk = run(&hub, "app delete a b -y").await.stderr;
     assert!(talk.starts_with("argocd/a: ") && talk.contains(silence), "{talk}");
     assert_eq!(talk.lines().count(), 1, "the cluster of argocd/b is reachable: {talk}");
     hub.put(&format!("{APPS}/a"), silent);
-    assert_eq!(run(&hub, "app delete a -y --cascade=false").await.talk, "", "no resources are to be deleted");
+    assert_eq!(run(&hub, "app delete a -y --cascade=false").await.stderr, "", "no resources are to be deleted");
 }
 
 #[tokio::test]
@@ -284,9 +284,9 @@ async fn cluster_add_prints_a_command_a_manifest_or_json() {
     let ended = run(&hub, "cluster add eu-1 --label region=eu --server-url https://eu:6443").await;
     assert_eq!(ended.code, 0, "{ended:?}");
     assert!(
-        ended.data.starts_with("windlass-agent --hub hub:7443 --root-pin sha256:aa --token wj.1 "),
+        ended.stdout.starts_with("windlass-agent --hub hub:7443 --root-pin sha256:aa --token wj.1 "),
         "{}",
-        ended.data
+        ended.stdout
     );
     let cluster = hub.object(&format!("{CLUSTERS}/eu-1")).unwrap();
     assert_eq!(cluster["metadata"]["labels"], json!({"region": "eu"}));
@@ -295,12 +295,12 @@ async fn cluster_add_prints_a_command_a_manifest_or_json() {
     assert_eq!(ended.code, 1);
     assert!(ended.error.contains("--upsert"), "{}", ended.error);
     let ended = run(&hub, "cluster add eu-1 --upsert --expires 2h -o json").await;
-    let token: Value = serde_json::from_str(&ended.data).unwrap();
+    let token: Value = serde_json::from_str(&ended.stdout).unwrap();
     assert_eq!(token["status"]["asked"], json!(7200));
     let ended = run(&hub, "cluster add eu-1 --upsert --manifest --hub other:7443 --image x/y:1").await;
-    assert!(ended.data.contains("kind: Deployment") && ended.data.contains("other:7443"), "{}", ended.data);
+    assert!(ended.stdout.contains("kind: Deployment") && ended.stdout.contains("other:7443"), "{}", ended.stdout);
     assert_eq!(run(&hub, "cluster rm eu-1").await.code, 2);
-    assert_eq!(run(&hub, "cluster rm eu-1 --yes").await.data, "cluster 'eu-1' removed\n");
+    assert_eq!(run(&hub, "cluster rm eu-1 --yes").await.stdout, "cluster 'eu-1' removed\n");
 }
 
 #[tokio::test]
@@ -316,15 +316,15 @@ async fn apply_reports_created_configured_and_unchanged() {
     };
     let apply = format!("apply -f {}", folder.path().display());
     std::fs::write(&file, text("main", ", path: x")).unwrap();
-    assert_eq!(run(&hub, &format!("{apply} --dry-run")).await.data, "application.argoproj.io/a created (dry run)\n");
-    assert_eq!(run(&hub, &apply).await.data, "application.argoproj.io/a created\n");
-    assert_eq!(run(&hub, &apply).await.data, "application.argoproj.io/a unchanged\n");
+    assert_eq!(run(&hub, &format!("{apply} --dry-run")).await.stdout, "application.argoproj.io/a created (dry run)\n");
+    assert_eq!(run(&hub, &apply).await.stdout, "application.argoproj.io/a created\n");
+    assert_eq!(run(&hub, &apply).await.stdout, "application.argoproj.io/a unchanged\n");
     let place = format!("{APPS}/a");
     let mut theirs = hub.object(&place).unwrap();
     json::set(&mut theirs, &["spec", "revisionHistoryLimit"], json!(3));
     hub.put(&place, theirs);
     std::fs::write(&file, text("v2", "")).unwrap();
-    assert_eq!(run(&hub, &apply).await.data, "application.argoproj.io/a configured\n");
+    assert_eq!(run(&hub, &apply).await.stdout, "application.argoproj.io/a configured\n");
     let spec = hub.object(&place).unwrap()["spec"].clone();
     let source = json!({"repoURL": "r", "targetRevision": "v2"});
     assert_eq!(spec, json!({"project": "default", "source": source, "revisionHistoryLimit": 3}));
@@ -336,7 +336,7 @@ async fn apply_reports_created_configured_and_unchanged() {
     for target in ["v2", "v3"] {
         std::fs::write(&file, text(target, "")).unwrap();
         let ended = run(&hub, &apply).await;
-        assert_eq!((ended.code, ended.data.as_str()), (1, ""), "{ended:?}");
+        assert_eq!((ended.code, ended.stdout.as_str()), (1, ""), "{ended:?}");
         assert!(ended.error.contains("application/a is being deleted"), "{}", ended.error);
     }
 }
@@ -350,7 +350,7 @@ async fn apply_continues_after_an_unsupported_kind() {
     std::fs::write(folder.path().join("all.yaml"), text).unwrap();
     let ended = run(&hub, &format!("apply -f {}", folder.path().display())).await;
     assert_eq!(ended.code, 1);
-    assert_eq!(ended.data, "namespace/ns created\nappproject.argoproj.io/p created\n");
+    assert_eq!(ended.stdout, "namespace/ns created\nappproject.argoproj.io/p created\n");
     assert!(["all.yaml:1", "Deployment", "apps/v1"].iter().all(|fact| ended.error.contains(fact)), "{}", ended.error);
 }
 
@@ -364,10 +364,10 @@ async fn login_writes_a_context_that_works() {
     assert_eq!(bad.code, 1);
     assert!(bad.error.contains(&hub.url) && bad.error.contains("administrator"), "{}", bad.error);
     let ended = run_words(line(&["windlass", "login", &hub.url, "--token", TOKEN])).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, "windlass\n"), "{ended:?}");
-    assert!(ended.talk.contains("(v9.9.9)"), "{}", ended.talk);
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "windlass\n"), "{ended:?}");
+    assert!(ended.stderr.contains("(v9.9.9)"), "{}", ended.stderr);
     let ended = run_words(line(&["windlass", "app", "list", "-o", "name"])).await;
-    assert_eq!(ended.data, "argocd/a\n", "{ended:?}");
+    assert_eq!(ended.stdout, "argocd/a\n", "{ended:?}");
 }
 
 #[tokio::test]
@@ -381,11 +381,11 @@ async fn hub_status_without_a_leader_is_a_failure() {
     let ended = run(&hub, "hub status").await;
     assert_eq!(ended.code, 0, "{ended:?}");
     assert!(
-        ended.data.ends_with(
+        ended.stdout.ends_with(
             "NODE  NAME  KIND   UP   LEADER  APPLIED  SESSIONS  ADDRESS\n1     n1    voter  yes  yes     7                  a:1\n"
         ),
         "{}",
-        ended.data
+        ended.stdout
     );
     hub.put(place, json!({"status": {"node": 1, "leader": null}}));
     assert_eq!(run(&hub, "hub status").await.code, 1);
@@ -404,11 +404,11 @@ async fn appset_create_changes_only_with_upsert() {
     };
     std::fs::write(&file, text(1)).unwrap();
     let create = format!("appset create -f {}", file.display());
-    assert_eq!(run(&hub, &create).await.data, "ApplicationSet 'argocd/s' created\n");
-    assert_eq!(run(&hub, &create).await.data, "ApplicationSet 'argocd/s' unchanged\n");
+    assert_eq!(run(&hub, &create).await.stdout, "ApplicationSet 'argocd/s' created\n");
+    assert_eq!(run(&hub, &create).await.stdout, "ApplicationSet 'argocd/s' unchanged\n");
     std::fs::write(&file, text(2)).unwrap();
     assert_eq!(run(&hub, &create).await.code, 1);
-    assert_eq!(run(&hub, &format!("{create} --upsert")).await.data, "ApplicationSet 'argocd/s' updated\n");
+    assert_eq!(run(&hub, &format!("{create} --upsert")).await.stdout, "ApplicationSet 'argocd/s' updated\n");
     let ended = run(&hub, &format!("appset generate -f {} -o json", file.display())).await;
-    assert!(ended.data.contains("\"generated\""), "{ended:?}");
+    assert!(ended.stdout.contains("\"generated\""), "{ended:?}");
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     api::Hub,
-    commands::{APPS, Ended, app, idle, run, run_words},
+    commands::{APPS, CommandResult, app, idle, run, run_words},
     render::{files, text},
 };
 
@@ -16,7 +16,7 @@ const MAP: &str =
 const PRINTED: &str = "---\n# Source: shop/templates/a.yaml\nkind: Secret\nnamespace: default\n\n---\n\
                        # Source: shop/templates/a.yaml\nkind: ConfigMap\nname: web\n";
 
-async fn template(words: &[&str]) -> Ended {
+async fn template(words: &[&str]) -> CommandResult {
     let fixed = ["windlass", "--kubeconfig=/nonexistent/config", "helm", "template"];
     run_words(fixed.iter().chain(words).map(|word| (*word).to_owned()).collect()).await
 }
@@ -36,12 +36,12 @@ async fn flags_that_do_not_affect_a_local_chart_are_accepted() {
     ] {
         let words: Vec<&str> = ["web", chart].into_iter().chain(options.split(' ')).collect();
         let ended = template(&words).await;
-        assert_eq!((ended.code, ended.data.as_str(), ended.talk.as_str()), (0, PRINTED, ""), "{options}");
+        assert_eq!((ended.code, ended.stdout.as_str(), ended.stderr.as_str()), (0, PRINTED, ""), "{options}");
     }
     // Scripts pass empty values when their variables are unset.
     let empty = ["-f", "", "--name-template", "", "--output-dir", "", "--repo", "", "--post-renderer", "", "--set", ""];
     let ended = template(&[&["web", chart][..], &empty].concat()).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, PRINTED), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, PRINTED), "{ended:?}");
 }
 
 #[tokio::test]
@@ -60,8 +60,8 @@ async fn unsupported_flags_are_rejected_with_an_alternative() {
     ] {
         let words: Vec<&str> = ["web", text(&root)].into_iter().chain(options.split(' ')).collect();
         let ended = template(&words).await;
-        assert_eq!((ended.code, ended.data.as_str()), (1, ""), "{options}: {ended:?}");
-        assert!(ended.talk.starts_with("Error: ") && ended.talk.contains(expected), "{options}: {}", ended.talk);
+        assert_eq!((ended.code, ended.stdout.as_str()), (1, ""), "{options}: {ended:?}");
+        assert!(ended.stderr.starts_with("Error: ") && ended.stderr.contains(expected), "{options}: {}", ended.stderr);
     }
 }
 
@@ -76,7 +76,7 @@ async fn output_files_are_overwritten_and_can_be_nested_by_release() {
             words.extend(below.contains("web").then_some("--release-name"));
             let ended = template(&words).await;
             let line = format!("wrote {}\n", file.display());
-            assert_eq!((ended.code, ended.data, ended.talk), (0, format!("{line}{line}\n"), String::new()));
+            assert_eq!((ended.code, ended.stdout, ended.stderr), (0, format!("{line}{line}\n"), String::new()));
             assert_eq!(fs::read_to_string(&file).unwrap(), format!("{PRINTED}\n"));
         }
     }
@@ -91,8 +91,8 @@ async fn a_warning_explains_why_a_subchart_is_enabled() {
         ("charts/db/templates/a.yaml", "kind: Pod\n"),
     ]);
     let ended = template(&["web", text(&root), "--set-string", "db.on=false"]).await;
-    assert!(ended.data.contains("kind: Pod"), "{ended:?}");
-    assert_eq!(ended.talk, "Warning: returned non-bool value path=db.on chart=db\n");
+    assert!(ended.stdout.contains("kind: Pod"), "{ended:?}");
+    assert_eq!(ended.stderr, "Warning: returned non-bool value path=db.on chart=db\n");
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ async fn values_files_are_found_from_the_root_of_the_repository() {
     let line = format!("app manifests web -o json --local {}", root.join("charts/shop").display());
     let name = async |line: &str| {
         let ended = run(&hub, line).await;
-        let list: Value = serde_json::from_str(&ended.data).unwrap_or_else(|_| panic!("{ended:?}"));
+        let list: Value = serde_json::from_str(&ended.stdout).unwrap_or_else(|_| panic!("{ended:?}"));
         list["items"][0]["metadata"]["name"].as_str().unwrap().to_owned()
     };
     assert_eq!(name(&format!("{line} --local-repo-root {}", root.display())).await, "common");

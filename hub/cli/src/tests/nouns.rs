@@ -23,7 +23,7 @@ fn spec(hub: &Hub, name: &str) -> Value {
 async fn good(hub: &Hub, line: &str) -> String {
     let ended = run(hub, line).await;
     assert_eq!(ended.code, 0, "{line}: {ended:?}");
-    ended.data
+    ended.stdout
 }
 
 /// Runs a command line that must fail, and returns its exit code and error message.
@@ -271,20 +271,20 @@ async fn contexts_are_listed_switched_logged_out_and_deleted() {
         "CURRENT  NAME          SERVER\n*        windlass      {}\n         windlass-two  {}\n",
         one.url, two.url
     );
-    assert_eq!(on("context").await.data, listed);
-    assert_eq!(on("context windlass-two").await.data, "Switched to context 'windlass-two'\n");
-    assert_eq!(on("context windlass-two").await.data, "Already at context 'windlass-two'\n");
-    assert_eq!(on("context list -o name").await.data, "windlass\nwindlass-two\n");
-    assert_eq!(on("logout").await.data, "Logged out from 'windlass-two'\n");
+    assert_eq!(on("context").await.stdout, listed);
+    assert_eq!(on("context windlass-two").await.stdout, "Switched to context 'windlass-two'\n");
+    assert_eq!(on("context windlass-two").await.stdout, "Already at context 'windlass-two'\n");
+    assert_eq!(on("context list -o name").await.stdout, "windlass\nwindlass-two\n");
+    assert_eq!(on("logout").await.stdout, "Logged out from 'windlass-two'\n");
     assert_eq!(on("app list").await.code, 1);
     let ended = on(&format!("relogin --token {TOKEN}")).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, "windlass-two\n"), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "windlass-two\n"), "{ended:?}");
     assert_eq!(on("app list -o name").await.code, 0);
     assert_eq!(on("relogin --token bad").await.code, 1);
     assert_eq!(on("app list -o name").await.code, 0, "the good token is kept");
-    assert_eq!(on("context windlass-two --delete").await.data, "Context 'windlass-two' deleted\n");
+    assert_eq!(on("context windlass-two --delete").await.stdout, "Context 'windlass-two' deleted\n");
     assert_eq!(on("context nobody").await.code, 2);
-    assert_eq!(on("context list -o name").await.data, "windlass\n");
+    assert_eq!(on("context list -o name").await.stdout, "windlass\n");
 }
 
 #[tokio::test]
@@ -310,7 +310,7 @@ async fn deleting_the_only_copy_of_a_token_needs_confirmation() {
         assert!(ended.error.contains("may be its only copy") && ended.error.contains("--yes"), "{}", ended.error);
         assert!(std::fs::read_to_string(&file).unwrap().contains(TOKEN), "{line}");
     }
-    assert_eq!(on("logout --yes").await.data, "Logged out from 'windlass'\n");
+    assert_eq!(on("logout --yes").await.stdout, "Logged out from 'windlass'\n");
     assert!(!std::fs::read_to_string(&file).unwrap().contains(TOKEN));
     assert_eq!(on("logout").await.code, 0, "no confirmation is needed when no token is left");
 }
@@ -354,7 +354,7 @@ async fn appset_commands_warn_about_a_selector_that_matches_no_cluster() {
     for is_unmatched in [true, false] {
         for line in lines.iter().map(String::as_str).chain(["appset get shop"]) {
             let ended = run(&hub, line).await;
-            let has_warned = ended.talk.contains("spec.generators[0].clusters.selector");
+            let has_warned = ended.stderr.contains("spec.generators[0].clusters.selector");
             assert_eq!((ended.code, has_warned), (0, is_unmatched), "{line}: {ended:?}");
         }
         good(&hub, "cluster set eu-1 --label env=prod").await;

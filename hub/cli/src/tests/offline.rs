@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, fs, path::Path};
 use serde_json::Value;
 use windlass_protocol::yaml;
 
-use super::commands::{Ended, run_words};
+use super::commands::{CommandResult, run_words};
 
-async fn generate(arguments: &str) -> Ended {
+async fn generate(arguments: &str) -> CommandResult {
     let words = "windlass appset generate".split_whitespace().chain(arguments.split_whitespace());
     run_words(words.map(str::to_owned).collect()).await
 }
@@ -43,13 +43,13 @@ async fn a_set_is_generated_from_files() {
 
     let ended = generate(&format!("-f {set} --clusters {clusters} --repo {} -o json", repo.display())).await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    let made: Value = serde_json::from_str(&ended.data).unwrap();
+    let made: Value = serde_json::from_str(&ended.stdout).unwrap();
     assert_eq!(made.as_array().map(Vec::len), Some(1), "{made:#}");
     assert_eq!(made[0]["metadata"]["name"], "a-east-1");
     assert_eq!(made[0]["spec"]["destination"]["name"], "East_1");
     assert_eq!(made[0]["spec"]["source"]["path"], "envs");
     let note = format!("/nowhere/fleet.git at HEAD from {}", repo.display());
-    assert!(ended.talk.contains(&note), "{}", ended.talk);
+    assert!(ended.stderr.contains(&note), "{}", ended.stderr);
 
     let ended = generate(&format!("{set} --clusters {clusters}")).await;
     assert_eq!(ended.code, 1);
@@ -72,15 +72,15 @@ async fn generated_applications_are_printed_under_the_right_columns() {
     let squeezed = |text: &str| -> Vec<Vec<String>> {
         text.lines().map(|line| line.split_whitespace().map(str::to_owned).collect()).collect()
     };
-    assert_eq!((squeezed(&ended.data), ended.talk.as_str()), (squeezed(table), ""), "{ended:?}");
+    assert_eq!((squeezed(&ended.stdout), ended.stderr.as_str()), (squeezed(table), ""), "{ended:?}");
 
     // A file that contains no clusters.
     fs::write(&clusters, "kind: ConfigMap\nmetadata: {name: east}\n").unwrap();
     let ended = generate(&line).await;
-    let first = ended.talk.lines().next().unwrap_or_default();
+    let first = ended.stderr.lines().next().unwrap_or_default();
     assert!(first.starts_with(&clusters.display().to_string()) && first.contains("in-cluster"), "{ended:?}");
     assert_eq!(ended.code, 0);
-    assert!(ended.talk.contains("spec.generators[0].clusters.selector"), "the selector matches nothing: {ended:?}");
+    assert!(ended.stderr.contains("spec.generators[0].clusters.selector"), "the selector matches nothing: {ended:?}");
 }
 
 #[tokio::test]
@@ -92,8 +92,8 @@ async fn an_empty_result_causes_a_warning_but_no_failure() {
                 spec: {project: p, source: {repoURL: r, path: d}, destination: {name: c, namespace: x}}\n";
     fs::write(&set, text).unwrap();
     let ended = generate(&format!("{} --repo {} -o name", set.display(), folder.path().display())).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, ""), "{ended:?}");
-    assert!(ended.talk.contains("Warning: ApplicationSet shop "), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, ""), "{ended:?}");
+    assert!(ended.stderr.contains("Warning: ApplicationSet shop "), "{ended:?}");
 }
 
 /// Parses a YAML stream of Applications into a map from name to spec. `name` is the JSON pointer of the name.
@@ -132,7 +132,7 @@ async fn still_wrong(folder: &Path) -> Option<String> {
     let mut expected = specs(&expected, "/name");
     // Names with capital letters are valid generator output, but the hub's API rejects them.
     expected.retain(|name, _| !name.contains(|letter: char| letter.is_uppercase()));
-    let made = specs(&ended.data, "/metadata/name");
+    let made = specs(&ended.stdout, "/metadata/name");
     (made != expected).then(|| format!("made {made:?}, not {expected:?}"))
 }
 
@@ -167,7 +167,7 @@ async fn decision_resources_of_other_kinds_are_read_from_the_clusters_file() {
                    metadata: {name: east}\n";
     let ended = generate(&format!("{set} --clusters {} -o yaml", write("objects.yaml", objects))).await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    let made = specs(&ended.data, "/metadata/name");
+    let made = specs(&ended.stdout, "/metadata/name");
     assert_eq!(made.keys().collect::<Vec<_>>(), ["east"]);
     assert_eq!(made["east"]["source"]["path"], "z1");
 
@@ -208,7 +208,7 @@ async fn plugins_and_scm_providers_are_queried_locally() {
     let objects = write("objects.yaml", objects);
     let ended = generate(&format!("-f {plugin} --clusters {objects} -o json")).await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    let made: Value = serde_json::from_str(&ended.data).unwrap();
+    let made: Value = serde_json::from_str(&ended.stdout).unwrap();
     assert_eq!(made[0]["metadata"]["name"], "a-opened");
 
     let forge = "{pullRequest: {github: {owner: a, repo: b, tokenRef: {secretName: scm, key: token}}}}";

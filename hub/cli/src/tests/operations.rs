@@ -49,7 +49,7 @@ async fn started_syncs_are_reported_when_another_is_rejected() {
     let hub = hub(idle, &[app("a", "OutOfSync", "Healthy"), app("b", "OutOfSync", "Healthy")]).await;
     hub.put_after_read(&format!("{APPS}/b"), taken("b"));
     let ended = run(&hub, "app sync a b --async").await;
-    assert_eq!((ended.code, ended.talk.as_str()), (1, "argocd/a: sync requested\n"), "{ended:?}");
+    assert_eq!((ended.code, ended.stderr.as_str()), (1, "argocd/a: sync requested\n"), "{ended:?}");
     assert!(ended.error.contains("app wait --operation argocd/b"), "{}", ended.error);
 }
 
@@ -66,7 +66,7 @@ async fn a_selector_skips_applications_that_are_being_deleted() {
         hub.put(&format!("{APPS}/b"), app("b", "OutOfSync", "Healthy"));
         let ended = run(&hub, line).await;
         assert_eq!(ended.code, 0, "{line}: {ended:?}");
-        let (warning, rest) = ended.talk.split_once('\n').unwrap();
+        let (warning, rest) = ended.stderr.split_once('\n').unwrap();
         assert!(
             warning.starts_with("Warning: ") && warning.contains("app delete argocd/a --cascade=false"),
             "{line}: {warning}"
@@ -75,7 +75,10 @@ async fn a_selector_skips_applications_that_are_being_deleted() {
     }
     hub.put(&format!("{APPS}/b"), leaving("b", HELD_FINALIZER));
     let ended = run(&hub, "app sync -l team=t --async").await;
-    assert!(ended.talk.lines().any(|line| line.contains("argocd/b") && line.contains("appset undelete")), "{ended:?}");
+    assert!(
+        ended.stderr.lines().any(|line| line.contains("argocd/b") && line.contains("appset undelete")),
+        "{ended:?}"
+    );
     assert_eq!(ended.code, 1, "nothing is left to sync");
     let ended = run(&hub, "app sync b --async").await;
     assert_eq!(
@@ -161,7 +164,7 @@ async fn app_sync_waits_for_the_sync_status_to_catch_up() {
     hub.put_after_patch(&format!("{APPS}/a"), after);
     let ended = run(&hub, "app sync a --prune").await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    assert!(ended.data.contains("Synced to"), "{}", ended.data);
+    assert!(ended.stdout.contains("Synced to"), "{}", ended.stdout);
 }
 
 #[tokio::test]

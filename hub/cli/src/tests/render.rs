@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use super::commands::{Ended, run_words};
+use super::commands::{CommandResult, run_words};
 
 const CONFIG_MAP: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: a\n";
 
@@ -22,7 +22,7 @@ pub(super) fn files(files: &[(&str, &str)]) -> (tempfile::TempDir, PathBuf) {
     (folder, root)
 }
 
-async fn render(arguments: &[&str]) -> Ended {
+async fn render(arguments: &[&str]) -> CommandResult {
     run_words(["windlass", "render"].iter().chain(arguments).map(|word| (*word).to_owned()).collect()).await
 }
 
@@ -39,7 +39,7 @@ async fn a_directory_is_built() {
     ]);
     let ended = render(&[text(&root.join("over"))]).await;
     assert_eq!(
-        (ended.code, ended.data.as_str()),
+        (ended.code, ended.stdout.as_str()),
         (0, "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: x-a\n"),
         "{ended:?}"
     );
@@ -65,14 +65,14 @@ async fn kustomize_flags_are_accepted_or_rejected() {
         "--stack-trace",
     ];
     let ended = render(&[&[root][..], &harmless].concat()).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, CONFIG_MAP), "{ended:?}");
-    assert!(ended.talk.contains("--reorder has been deprecated"), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, CONFIG_MAP), "{ended:?}");
+    assert!(ended.stderr.contains("--reorder has been deprecated"), "{ended:?}");
     for flag in ["--enable-alpha-plugins", "--enable-exec=true"] {
         let ended = render(&[root, flag]).await;
         assert!(ended.code == 1 && ended.error.starts_with(flag.trim_end_matches("=true")), "{ended:?}");
     }
     let ended = render(&[root, "--enable-managedby-label"]).await;
-    assert!(ended.data.contains("app.kubernetes.io/managed-by: kustomize-v5"), "{ended:?}");
+    assert!(ended.stdout.contains("app.kubernetes.io/managed-by: kustomize-v5"), "{ended:?}");
 }
 
 #[tokio::test]
@@ -95,10 +95,10 @@ async fn charts_of_the_directory_are_rendered() {
     let expected =
         "apiVersion: v1\ndata:\n  drawn: \"5\"\n  has: \"true\"\nkind: ConfigMap\nmetadata:\n  name: shop-31\n";
     let ended = render(&[&[text(&root)][..], &flags].concat()).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, expected), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, expected), "{ended:?}");
     let file = root.join("application.yaml");
     let ended = render(&[&["--app", text(&file), "--repo", text(&root)][..], &flags].concat()).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, expected), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, expected), "{ended:?}");
     // Charts from remote repositories are not downloaded.
     let ended = render(&[text(&root.join("remote")), "--enable-helm"]).await;
     assert!(ended.code == 1 && ended.error.contains("`helm pull web --repo https://charts.example"), "{ended:?}");
@@ -111,7 +111,7 @@ async fn an_output_directory_gets_one_file_for_each_manifest() {
         files(&[("kustomization.yaml", "resources: [all.yaml]\n"), ("all.yaml", all), ("out/keep", "")]);
     let out = root.join("out");
     let ended = render(&[text(&root), "-o", text(&out)]).await;
-    assert_eq!((ended.code, ended.data.as_str()), (0, ""), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, ""), "{ended:?}");
     let mut names: Vec<String> =
         fs::read_dir(&out).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
@@ -133,7 +133,7 @@ async fn an_application_is_rendered_as_the_hub_would() {
     let (file, repository) = (root.join("application.yaml"), root.join("repository"));
     let ended = render(&["--app", text(&file), "--repo", text(&repository)]).await;
     let expected = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  labels:\n    app: shop\n  name: p-a-z\n";
-    assert_eq!((ended.code, ended.data.as_str()), (0, expected), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, expected), "{ended:?}");
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn remote_repositories_and_files_are_fetched() {
     let repository = format!("file://{}", root.display());
     let ended = render(&[&format!("{repository}?ref=v1")]).await;
     assert_eq!(
-        (ended.code, ended.data.as_str()),
+        (ended.code, ended.stdout.as_str()),
         (0, "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: r-a\n"),
         "{ended:?}"
     );
@@ -166,7 +166,7 @@ async fn remote_repositories_and_files_are_fetched() {
     let kustomization = format!("resources: ['{repository}//base?ref=main', '{server}/moved.yaml']\n");
     let (_folder, root) = files(&[("kustomization.yaml", &kustomization)]);
     let ended = render(&[text(&root)]).await;
-    assert_eq!((ended.code, ended.data.matches("name: ").count()), (0, 2), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.matches("name: ").count()), (0, 2), "{ended:?}");
     fs::write(root.join("kustomization.yaml"), format!("resources: ['{server}/absent.yaml']\n")).unwrap();
     let ended = render(&[text(&root)]).await;
     assert!(ended.code == 1 && ended.error.contains("404"), "{ended:?}");
@@ -186,8 +186,8 @@ async fn helm_template_prints_output_and_errors_like_helm() {
     };
     let ended = template(&["--set", "kind=Pod"]).await;
     let expected = "---\n# Source: shop/templates/a.yaml\nkind: Pod\nname: web\n";
-    assert_eq!((ended.code, ended.data.as_str()), (0, expected), "{ended:?}");
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, expected), "{ended:?}");
     let refused = template(&[]).await;
-    assert_eq!((refused.code, refused.data.as_str()), (1, ""), "{refused:?}");
-    assert!(refused.talk.starts_with("Error: execution error at (shop/templates/a.yaml:1:"), "{refused:?}");
+    assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{refused:?}");
+    assert!(refused.stderr.starts_with("Error: execution error at (shop/templates/a.yaml:1:"), "{refused:?}");
 }

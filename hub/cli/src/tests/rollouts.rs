@@ -70,14 +70,14 @@ async fn an_explanation_includes_the_command_that_unblocks_the_rollout() {
     assert_eq!(ended.code, 0, "{ended:?}");
     let start = "argocd/r2 of ApplicationSet/argocd/shop (commit 0123456789ab) is Paused\nstep fleet waits for an approval\n    \
                  windlass rollout approve argocd/r2\n";
-    assert!(ended.data.starts_with(start), "{}", ended.data);
+    assert!(ended.stdout.starts_with(start), "{}", ended.stdout);
     let failed =
         "\nFailed, step fleet: argocd/z on east\n    Degraded: no image\n        windlass rollout approve argocd/r2\n";
-    assert!(ended.data.contains(failed), "{}", ended.data);
+    assert!(ended.stdout.contains(failed), "{}", ended.stdout);
     // A reason that applies to the whole rollout is printed only once.
-    assert!(ended.data.ends_with("argocd/b4 on east and 3 more (--all)\n"), "{}", ended.data);
+    assert!(ended.stdout.ends_with("argocd/b4 on east and 3 more (--all)\n"), "{}", ended.stdout);
     let all = run(&hub, "rollout explain argocd/r2 --all").await;
-    assert!(all.data.contains("argocd/b7 on east") && !all.data.contains("more"), "{}", all.data);
+    assert!(all.stdout.contains("argocd/b7 on east") && !all.stdout.contains("more"), "{}", all.stdout);
 }
 
 #[tokio::test]
@@ -104,7 +104,10 @@ async fn an_application_name_finds_the_rollout_of_its_set_or_project() {
     hub.put(&format!("{ROLLOUTS}/r3"), shared);
     for (name, expected) in [("a", "argocd/r2"), ("shop", "argocd/r2"), ("web", "argocd/r3"), ("books", "argocd/r3")] {
         let ended = run(&hub, &format!("rollout get {name}")).await;
-        assert!(ended.code == 0 && ended.data.lines().next().is_some_and(|line| line.ends_with(expected)), "{ended:?}");
+        assert!(
+            ended.code == 0 && ended.stdout.lines().next().is_some_and(|line| line.ends_with(expected)),
+            "{ended:?}"
+        );
     }
     let lonely = run(&hub, "rollout get lonely").await;
     assert!(
@@ -125,7 +128,7 @@ async fn an_application_name_finds_the_rollout_of_its_set_or_project() {
         let app = json!({"metadata": {"name": "lonely", "namespace": "argocd"}, "spec": {"project": "books"}, "status": status});
         hub.put(&format!("{APPLICATIONS}/lonely"), app);
         let found = run(&hub, "rollout get lonely").await;
-        let first = found.data.lines().next().and_then(|line| line.split_whitespace().last());
+        let first = found.stdout.lines().next().and_then(|line| line.split_whitespace().last());
         assert_eq!(first, expected, "{found:?}");
     }
 }
@@ -139,7 +142,7 @@ async fn explain_shows_why_an_application_has_no_rollout() {
     hub.put("/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/web", app);
     let ended = run(&hub, "rollout explain web").await;
     assert!(
-        ended.data.contains("argocd/web: commit abc is held: RolloutPolicy argocd/careful is not there"),
+        ended.stdout.contains("argocd/web: commit abc is held: RolloutPolicy argocd/careful is not there"),
         "{ended:?}"
     );
     let nobody = run(&hub, "rollout explain nobody").await;
@@ -156,7 +159,7 @@ async fn watching_ends_with_the_rollout() {
             "argocd/r2 {phase}, step fleet, 1 of 10 proven, argocd/z failed: step fleet waits for an approval: windlass rollout approve \
              argocd/r2\n"
         );
-        assert_eq!((ended.code, ended.data), (code, line));
+        assert_eq!((ended.code, ended.stdout), (code, line));
     }
     hub.put(&format!("{ROLLOUTS}/r2/explanation"), explanation("Paused"));
     let ended = run(&hub, "rollout watch shop --timeout 1").await;
@@ -182,7 +185,7 @@ async fn watching_fails_when_a_newer_commit_is_blocked() {
                    mends it";
         assert_eq!(ended.code, 1);
         assert!(ended.error.contains(&format!("argocd/r2 is {phase}")) && ended.error.ends_with(why), "{ended:?}");
-        assert_eq!(ended.data, format!("argocd/r2 {phase}, 0 of 0 proven: {why}\n"));
+        assert_eq!(ended.stdout, format!("argocd/r2 {phase}, 0 of 0 proven: {why}\n"));
     }
     // If the user names the Rollout itself, newer commits are ignored.
     hub.put(&format!("{ROLLOUTS}/r2/explanation"), held("Succeeded"));
@@ -227,7 +230,7 @@ async fn get_commands_show_why_the_first_rollout_has_not_started() {
     let get = run(&hub, "rollout get shop").await;
     assert!(get.code == 1 && get.error.contains(&format!("has no rollout yet: argocd/web: {why}")), "{get:?}");
     let set = run(&hub, "appset get shop").await;
-    assert!(set.data.contains(&format!("none yet: argocd/web: {why}")), "{set:?}");
+    assert!(set.stdout.contains(&format!("none yet: argocd/web: {why}")), "{set:?}");
 }
 
 #[tokio::test]
@@ -235,7 +238,7 @@ async fn history_shows_the_user_of_each_decision() {
     let ended = run(&hub().await, "rollout history shop").await;
     let expected = "FINISHED              NAME       CAUSE   REVISION      PHASE       DECIDED BY     WHY\n2026-01-01T01:00:00Z  argocd/r1  \
                     Commit  0123456789ab  RolledBack  ann (approve)  went back to what ran before: step canary failed\n";
-    assert_eq!(ended.data, expected);
+    assert_eq!(ended.stdout, expected);
 }
 
 /// Returns a hash-chained list of two decisions about r1. `change` can tamper with the records.
@@ -263,25 +266,25 @@ async fn decisions_are_listed_and_verified() {
     hub.put(DECISIONS, decisions(|_| ()));
     let history = run(&hub, "rollout history shop").await;
     let newest = "NUMBER  AT                    ROLLOUT    DECISION  BY   WHY\n2       1970-01-01T00:00:01Z  argocd/r1  approve   ann  why\n";
-    assert!(history.data.contains(newest), "{}", history.data);
+    assert!(history.stdout.contains(newest), "{}", history.stdout);
     const RECORDS: &str = "/apis/windlass.io/v1alpha1/auditrecords";
     hub.put(RECORDS, decisions(|_| ()));
     let whole = run(&hub, "audit verify").await;
-    assert!(whole.code == 0 && whole.data.starts_with("records 1 to 2 are intact\n2:"), "{whole:?}");
-    let noted = whole.data.lines().last().unwrap();
+    assert!(whole.code == 0 && whole.stdout.starts_with("records 1 to 2 are intact\n2:"), "{whole:?}");
+    let noted = whole.stdout.lines().last().unwrap();
     assert_eq!(run(&hub, &format!("audit verify --noted {noted}")).await.code, 0);
 
     hub.put(RECORDS, decisions(|links| links[1].decision.by = "bob".to_owned()));
     let changed = run(&hub, "audit verify").await;
-    assert_eq!((changed.code, changed.data.as_str()), (1, ""));
+    assert_eq!((changed.code, changed.stdout.as_str()), (1, ""));
     assert!(changed.error.contains("record 2 ") && changed.error.contains("hash"), "{changed:?}");
 }
 
 #[tokio::test]
 async fn steps_have_the_names_of_their_policy() {
     let ended = run(&hub().await, "rollout get shop").await;
-    assert!(ended.data.contains("Step:               fleet (1 of 1)\n"), "{}", ended.data);
-    assert!(ended.data.contains("\nfleet  argocd/a"), "{}", ended.data);
+    assert!(ended.stdout.contains("Step:               fleet (1 of 1)\n"), "{}", ended.stdout);
+    assert!(ended.stdout.contains("\nfleet  argocd/a"), "{}", ended.stdout);
 }
 
 #[tokio::test]

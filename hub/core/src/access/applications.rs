@@ -12,19 +12,19 @@ use windlass_protocol::{
 
 use super::{
     need::{Need, Permission, Resource},
-    objects::{Guarded, Verb, items, qualified},
+    objects::{Authorizer, Verb, items, qualified},
 };
 use crate::{
     ObjectKey, ObjectRecord,
     changes::{
         FieldChange,
-        sync_request::{given, is_rollback, names_revision},
+        sync_request::{is_rollback, names_revision, non_empty_field},
     },
-    gating::Governed,
-    planner::syncs_itself,
+    gating::PolicyIndex,
+    planner::has_automated_sync,
 };
 
-impl Guarded<'_> {
+impl Authorizer<'_> {
     /// Returns the permission to update or delete one of an Application's live resources.
     #[must_use]
     pub fn on_deployed(&self, verb: Verb, application: &NamespacedName, object: &ResourceKey) -> Permission {
@@ -49,7 +49,7 @@ impl Guarded<'_> {
     /// Returns the permission to roll back an Application to a history entry. Without an existing Application, it is
     /// the permission to roll back at least one in `namespace`.
     #[must_use]
-    pub fn on_going_back(&self, application: Option<&NamespacedName>, namespace: Option<&str>) -> Permission {
+    pub fn on_rollback(&self, application: Option<&NamespacedName>, namespace: Option<&str>) -> Permission {
         let some = |action| Permission::Somewhere(Resource::Applications, action, namespace.map(str::to_owned));
         match application.and_then(|name| Some((name, self.state.object(&ObjectKey::application(name))?))) {
             Some((name, record)) => self.policy.on_rollback(&qualified(record.project(), name)),
@@ -61,8 +61,8 @@ impl Guarded<'_> {
     /// Returns the extra permission for any request to an Application's agent. Only administrators may make one if the
     /// project no longer permits the destination.
     #[must_use]
-    pub fn on_its_cluster(&self, application: &NamespacedName) -> Permission {
-        if crate::rules::endings::is_expelled(self.state, &ObjectKey::application(application)) {
+    pub fn on_agent_request(&self, application: &NamespacedName) -> Permission {
+        if crate::rules::endings::is_at_forbidden_destination(self.state, &ObjectKey::application(application)) {
             return Permission::administrators()
                 .because("the Application runs at a destination that its project does not permit");
         }
@@ -101,13 +101,14 @@ impl Guarded<'_> {
         if is_rollback(old, sync) {
             return self.policy.on_rollback(&need("rollback").object);
         }
-        let is_other =
-            |field: &str| given(sync, field).is_some_and(|asked| Some(asked) != json::at(after, &["spec", field]));
+        let is_other = |field: &str| {
+            non_empty_field(sync, field).is_some_and(|asked| Some(asked) != json::at(after, &["spec", field]))
+        };
         let why = if ["source", "sources", "manifests"].into_iter().any(is_other) {
             "the sync uses a different source than the Application".to_owned()
         } else if sync.get("dryRun") == Some(&Value::Bool(true)) {
             return to("sync");
-        } else if names_revision(old, sync) && (self.policy.switches.revisions_override || syncs_itself(old)) {
+        } else if names_revision(old, sync) && (self.policy.switches.revisions_override || has_automated_sync(old)) {
             "the sync uses a different revision than the Application".to_owned()
         } else if let Some(policy) = self.rollout_policy(key, after) {
             format!("a manual sync bypasses RolloutPolicy {policy}")
@@ -120,7 +121,7 @@ impl Guarded<'_> {
     fn rollout_policy(&self, key: &ObjectKey, application: &Value) -> Option<NamespacedName> {
         let owners = self.state.object(key).map(|record| record.owners.clone()).unwrap_or_default();
         let record = ObjectRecord { owners, ..ObjectRecord::unstored(application) };
-        Governed::of(self.state).follows(key, &record, "")?.1
+        PolicyIndex::of(self.state).follows(key, &record, "")?.1
     }
 }
 

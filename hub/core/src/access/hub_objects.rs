@@ -10,7 +10,9 @@ use windlass_protocol::{
 
 use super::sets;
 use crate::{
-    app_of_apps::{CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, child_projects, listed, patterns, tracker},
+    app_of_apps::{
+        CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, annotation_patterns, child_projects, patterns, tracker,
+    },
     state::{ObjectKey, State},
 };
 
@@ -31,7 +33,7 @@ const CREDENTIALS: [&str; 2] = ["windlass-session-", "windlass-tokens-"];
 /// The reason why an app-of-apps parent may not write an object in the hub's API. The sync engine checks kinds and
 /// namespaces separately.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotAllowed {
+pub enum HubObjectDenied {
     /// The Application would be its own child or descendant.
     #[error("application {0} cannot contain itself")]
     Itself(NamespacedName),
@@ -90,8 +92,13 @@ pub enum NotAllowed {
 /// checked as well as the desired one, so that no Application can be taken from another project.
 ///
 /// # Errors
-/// Returns [`NotAllowed`] for the first rule that denies the write.
-pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted: &Value) -> Result<(), NotAllowed> {
+/// Returns [`HubObjectDenied`] for the first rule that denies the write.
+pub fn authorize(
+    state: &State,
+    parent: &NamespacedName,
+    key: &ObjectKey,
+    wanted: &Value,
+) -> Result<(), HubObjectDenied> {
     let parent_key = ObjectKey::application(parent);
     let Some(record) = state.object(&parent_key) else { return Ok(()) };
     let ours = application::project(&record.value()).to_owned();
@@ -125,7 +132,7 @@ pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted
             }
             None => return Ok(()),
         };
-        let listed = listed(state, &ours, HUB_OBJECTS);
+        let listed = annotation_patterns(state, &ours, HUB_OBJECTS);
         let is_listed = listed.iter().any(|pattern| glob::matches(pattern, &key.name.name, Dialect::Text));
         let refused = || NotAllowed::Setting { object: key.clone(), why, project: ours };
         return is_listed.then_some(()).ok_or_else(refused);
@@ -143,13 +150,15 @@ pub fn authorize(state: &State, parent: &NamespacedName, key: &ObjectKey, wanted
         let lack = sets::beyond_tenant(state, &parent.namespace, &key.name, (&live.unwrap_or_default(), wanted));
         return lack.map_or(Ok(()), |lack| Err(NotAllowed::Reach(key.clone(), lack)));
     }
-    if key.kind == Kind::AppProject { hands_on(state, ours, key, wanted) } else { Ok(()) }
+    if key.kind == Kind::AppProject { check_no_escalation(state, ours, key, wanted) } else { Ok(()) }
 }
 
 /// Checks that an AppProject gains no privilege, through its annotations, that the parent's project lacks.
-fn hands_on(state: &State, ours: String, key: &ObjectKey, wanted: &Value) -> Result<(), NotAllowed> {
+fn check_no_escalation(state: &State, ours: String, key: &ObjectKey, wanted: &Value) -> Result<(), HubObjectDenied> {
     for annotation in [CHILD_PROJECTS, HUB_OBJECTS] {
-        let held = [listed(state, &ours, annotation), listed(state, &key.name.name, annotation)].concat();
+        let held =
+            [annotation_patterns(state, &ours, annotation), annotation_patterns(state, &key.name.name, annotation)]
+                .concat();
         let is_held =
             |pattern: &String| held.iter().any(|own| own == pattern || glob::matches(own, pattern, Dialect::Text));
         if let Some(pattern) = patterns(wanted, annotation).into_iter().find(|pattern| !is_held(pattern)) {
@@ -167,7 +176,7 @@ pub fn managed_settings(state: &State) -> Vec<(ObjectKey, NamespacedName)> {
     let keys = kinds.flat_map(|kind| HUB_SETTINGS.map(|name| ObjectKey::new(kind, CONTROL_NAMESPACE, name)));
     let managed = keys.filter_map(|key| {
         let by = tracker(&state.object(&key)?.value())?;
-        let listed = listed(state, &project_named(state, &by)?, HUB_OBJECTS);
+        let listed = annotation_patterns(state, &project_named(state, &by)?, HUB_OBJECTS);
         let is_listed = listed.iter().any(|pattern| glob::matches(pattern, &key.name.name, Dialect::Text));
         (!is_listed).then_some((key, by))
     });
@@ -193,8 +202,8 @@ fn project_named(state: &State, application: &NamespacedName) -> Option<String> 
 /// Checks that an Application may see an existing object of the hub's own API: the object must be one that it could take over.
 ///
 /// # Errors
-/// [`NotAllowed`] if the object belongs to another project or is a setting of the hub.
-pub fn check_hub_object(state: &State, parent: &NamespacedName, key: &ObjectKey) -> Result<(), NotAllowed> {
+/// [`HubObjectDenied`] if the object belongs to another project or is a setting of the hub.
+pub fn check_hub_object(state: &State, parent: &NamespacedName, key: &ObjectKey) -> Result<(), HubObjectDenied> {
     let Some(record) = state.object(key).filter(|_| *key != ObjectKey::application(parent)) else { return Ok(()) };
     match authorize(state, parent, key, &record.value()) {
         // These two limit what a manifest may contain, and are checked after the object's project.

@@ -20,7 +20,7 @@ pub(super) enum Effect {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Rule {
+pub(super) struct PolicyRule {
     pub(super) resources: Vec<Resource>,
     pub(super) action: Pattern,
     pub(super) object: Pattern,
@@ -29,12 +29,12 @@ pub(super) struct Rule {
 
 /// Parsed policy lines: the rules and the roles of each subject.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
-    pub(super) rules: BTreeMap<String, Vec<Arc<Rule>>>,
+pub(super) struct PolicyLines {
+    pub(super) rules: BTreeMap<String, Vec<Arc<PolicyRule>>>,
     pub(super) roles: BTreeMap<String, Vec<String>>,
 }
 
-impl Lines {
+impl PolicyLines {
     /// Adds one line of the global policy, or of the project role `role`. Returns a warning if the line is invalid or
     /// has no effect.
     pub(super) fn read(&mut self, line: &str, mode: MatchMode, role: Option<&str>) -> Option<String> {
@@ -58,12 +58,12 @@ impl Lines {
         let meant = words().take(2).chain(bare.split(',').take(2).map(str::trim)).chain(quoted).chain(later);
         for subject in role.map_or_else(|| meant.collect(), |role| vec![role]) {
             let (action, object) = (Pattern::anything(), Pattern::anything());
-            self.add(subject, Rule { resources: Resource::ALL.to_vec(), action, object, effect: Effect::Deny });
+            self.add(subject, PolicyRule { resources: Resource::ALL.to_vec(), action, object, effect: Effect::Deny });
         }
         Some(format!("{problem}: the line's subject is denied everything until the line is fixed"))
     }
 
-    pub(super) fn add(&mut self, subject: &str, rule: Rule) {
+    pub(super) fn add(&mut self, subject: &str, rule: PolicyRule) {
         self.rules.entry(subject.to_owned()).or_default().push(Arc::new(rule));
     }
 
@@ -77,7 +77,7 @@ impl Lines {
         let is_role = |name: &&String| name.starts_with("role:");
         let given: BTreeSet<&String> = self.roles.values().flatten().chain([default]).filter(is_role).collect();
         let empty = given.iter().filter(|role| !self.rules.contains_key(**role) && !self.roles.contains_key(**role));
-        let denies = |rule: &Arc<Rule>| rule.effect == Effect::Deny;
+        let denies = |rule: &Arc<PolicyRule>| rule.effect == Effect::Deny;
         let unused = self
             .rules
             .iter()
@@ -104,8 +104,8 @@ impl Lines {
             }
             (["p", subject, ..], Some(role)) if *subject != role => Err(format!("the subject must be {role}")),
             (["p", subject, resource, action, object, effect], _) => {
-                let rule = Rule::new([resource, action, object, effect], mode)?;
-                let doubt = rule.doubt(resource, mode);
+                let rule = PolicyRule::new([resource, action, object, effect], mode)?;
+                let doubt = rule.never_matches_warning(resource, mode);
                 self.add(subject, rule);
                 Ok(doubt)
             }
@@ -115,7 +115,7 @@ impl Lines {
     }
 }
 
-impl Rule {
+impl PolicyRule {
     fn new([resource, action, object, effect]: [&str; 4], mode: MatchMode) -> Result<Self, String> {
         let effect = match effect {
             "allow" => Effect::Allow,
@@ -139,7 +139,7 @@ impl Rule {
     }
 
     /// Returns a warning if the rule can never match.
-    fn doubt(&self, resource: &str, mode: MatchMode) -> Option<String> {
+    fn never_matches_warning(&self, resource: &str, mode: MatchMode) -> Option<String> {
         let (action, object) = (&self.action.text, &self.object.text);
         let mut actions = self.resources.iter().flat_map(|resource| resource.actions());
         let is_word = |text: &str| mode == MatchMode::Glob && !text.contains(['/', '*', '?', '[', '{']);

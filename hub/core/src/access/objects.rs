@@ -44,20 +44,20 @@ impl Verb {
 
 /// The context for computing which permissions a request on the hub's objects requires.
 #[derive(Clone, Copy)]
-pub struct Guarded<'a> {
+pub struct Authorizer<'a> {
     pub state: &'a State,
     pub policy: &'a Policy,
     /// Decrypts a Secret and returns it with `stringData`. The Secret's project and URL are among the encrypted fields.
     pub unseal: &'a dyn Fn(&ObjectRecord) -> Value,
 }
 
-impl std::fmt::Debug for Guarded<'_> {
+impl std::fmt::Debug for Authorizer<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Guarded").finish_non_exhaustive()
     }
 }
 
-impl Guarded<'_> {
+impl Authorizer<'_> {
     /// Returns whether a caller with these rights may see an object in a list.
     #[must_use]
     pub fn is_shown(&self, rights: &Rights, key: &ObjectKey, record: &ObjectRecord) -> bool {

@@ -19,7 +19,7 @@ pub(super) enum MatchMode {
 
 /// How many objects of a group a pattern or rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Extent {
+pub(super) enum MatchExtent {
     None,
     /// Some objects may match, so each must be checked.
     Some,
@@ -101,7 +101,7 @@ impl Pattern {
     }
 
     /// Returns whether the pattern matches all, some or none of the strings that start with `prefix`.
-    pub(super) fn covers(&self, prefix: &str) -> Extent {
+    pub(super) fn covers(&self, prefix: &str) -> MatchExtent {
         match (prefix.strip_prefix(&self.start), &self.rest) {
             (Some(_), Rest::Anything) => Extent::All,
             (Some(rest), Rest::Path) if rest.contains('/') => Extent::All,

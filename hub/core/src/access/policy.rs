@@ -12,7 +12,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    lines::{Effect, Lines, Rule},
+    lines::{Effect, PolicyLines, PolicyRule},
     need::Resource,
     pattern::{MatchMode, Pattern},
 };
@@ -20,7 +20,7 @@ use crate::{ObjectKey, State, audit::POLICY_CONFIG_MAP, projects::is_app_namespa
 
 #[derive(Debug, Default)]
 pub struct Policy {
-    pub(super) common: Lines,
+    pub(super) common: PolicyLines,
     /// The role that every authenticated user has (`policy.default`).
     pub(super) default_role: String,
     pub(super) projects: BTreeMap<String, Project>,
@@ -33,7 +33,7 @@ pub struct Policy {
 pub(super) struct Project {
     pub(super) spec: AppProjectSpec,
     /// The lines of the project's roles, which apply only to objects in this project.
-    pub(super) lines: Lines,
+    pub(super) lines: PolicyLines,
 }
 
 #[derive(Debug, Default)]
@@ -145,7 +145,7 @@ impl Policy {
     fn add_project(&mut self, project: &Value, mode: MatchMode) {
         let name = manifest::name(project);
         let spec = project.get("spec").and_then(|spec| AppProjectSpec::deserialize(spec).ok()).unwrap_or_default();
-        let mut lines = Lines::default();
+        let mut lines = PolicyLines::default();
         for (place, role) in spec.roles.iter().enumerate() {
             let subject = format!("proj:{name}:{}", json::text(role, &["name"]));
             let texts = |field| {
@@ -169,15 +169,15 @@ fn config_map(name: &str) -> ObjectKey {
     ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, name)
 }
 
-fn allow(resources: Vec<Resource>, action: Pattern) -> Rule {
-    Rule { resources, action, object: Pattern::anything(), effect: Effect::Allow }
+fn allow(resources: Vec<Resource>, action: Pattern) -> PolicyRule {
+    PolicyRule { resources, action, object: Pattern::anything(), effect: Effect::Allow }
 }
 
 /// Returns the built-in roles `role:readonly` and `role:admin`, which do not depend on `policy.matchMode`.
-fn built_in() -> Lines {
+fn built_in() -> PolicyLines {
     let hidden = [Resource::Audit, Resource::Exec, Resource::Extensions, Resource::Namespaces];
     let shown = Resource::ALL.into_iter().filter(|resource| !hidden.contains(resource));
-    let mut lines = Lines::default();
+    let mut lines = PolicyLines::default();
     lines.add("role:readonly", allow(shown.collect(), Pattern::word("get")));
     lines.add("role:admin", allow(Resource::ALL.to_vec(), Pattern::anything()));
     lines.join("role:admin", "role:readonly");

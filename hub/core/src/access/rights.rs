@@ -13,12 +13,12 @@ use windlass_protocol::ids::NamespacedName;
 
 use super::{
     identity::{ADMIN_ACCOUNT, Identity, Origin},
-    lines::{Effect, Lines, Rule},
+    lines::{Effect, PolicyLines, PolicyRule},
     need::{Need, Permission, Resource},
     objects::qualified,
-    pattern::Extent,
+    pattern::MatchExtent,
     policy::Policy,
-    sieve::Sieve,
+    sieve::ApplicationFilter,
 };
 
 /// The maximum depth of role inheritance, as in Casbin.
@@ -27,14 +27,14 @@ const CHAIN_MAX: usize = 10;
 #[derive(Debug)]
 pub struct Rights {
     policy: Arc<Policy>,
-    given: Given,
+    given: IdentityGrants,
     /// A cache for list requests: each project's `applications, get` rules, sorted by the [`fingerprint`] of the
     /// project's name.
-    lists: OnceLock<Vec<(u64, Box<str>, Sieve)>>,
+    lists: OnceLock<Vec<(u64, Box<str>, ApplicationFilter)>>,
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Given {
+struct IdentityGrants {
     is_admin: bool,
     by_default: Grant,
     common: Vec<Grant>,
@@ -46,13 +46,16 @@ struct Given {
 
 /// The rules of one subject or group, including those of its roles.
 #[derive(Debug, Default, PartialEq)]
-struct Grant(Vec<Arc<Rule>>);
+struct Grant(Vec<Arc<PolicyRule>>);
 
 impl Rights {
     #[must_use]
     pub fn new(policy: Arc<Policy>, who: &Identity) -> Self {
-        let given =
-            if who.is_admin() { Given { is_admin: true, ..Given::default() } } else { Given::new(&policy, who) };
+        let given = if who.is_admin() {
+            IdentityGrants { is_admin: true, ..IdentityGrants::default() }
+        } else {
+            IdentityGrants::new(&policy, who)
+        };
         Self { policy, given, lists: OnceLock::new() }
     }
 
@@ -96,7 +99,7 @@ impl Rights {
     /// Answers a `can-i` query. Unlike [`Self::allow`], it considers that `sync` can imply `rollback`, and that most
     /// actions on an Application also need `get`.
     #[must_use]
-    pub fn suffice(&self, need: &Need) -> bool {
+    pub fn can_perform(&self, need: &Need) -> bool {
         let to = |action: &str| self.allow(&Need::new(Resource::Applications, action, need.object.as_str()));
         match (need.resource, need.action.split_once('/')) {
             (Resource::Applications, Some((verb @ ("update" | "delete"), _))) => {
@@ -116,9 +119,9 @@ impl Rights {
         self.given.is_admin
             || match permission {
                 Permission::Need(need) => self.allow(need),
-                Permission::NotDenied(need) => {
-                    !self.grants(need.resource.project_of(&need.object)).any(|grant| grant.says(Effect::Deny, need))
-                }
+                Permission::NotDenied(need) => !self
+                    .grants(need.resource.project_of(&need.object))
+                    .any(|grant| grant.has_matching_rule(Effect::Deny, need)),
                 Permission::Somewhere(resource, action, namespace) => {
                     self.somewhere(*resource, action, namespace.as_deref())
                 }
@@ -131,7 +134,7 @@ impl Rights {
 
     /// Describes the missing permission in policy syntax, or returns `None` if the permission is granted.
     #[must_use]
-    pub fn lack(&self, permission: &Permission) -> Option<String> {
+    pub fn missing_permission(&self, permission: &Permission) -> Option<String> {
         if self.have(permission) {
             return None;
         }
@@ -141,10 +144,12 @@ impl Rights {
             Permission::Somewhere(resource, action, _) => format!("{}, {action}", resource.name()),
             Permission::Everywhere(resource, action) => format!("{}, {action}, *", resource.name()),
             Permission::All(parts) | Permission::Any(parts) => {
-                parts.iter().find_map(|one| self.lack(one)).unwrap_or_default()
+                parts.iter().find_map(|one| self.missing_permission(one)).unwrap_or_default()
             }
             Permission::Concealed(_, why) => why.clone(),
-            Permission::Because(inner, why) => format!("{} ({why})", self.lack(inner).unwrap_or_default()),
+            Permission::Because(inner, why) => {
+                format!("{} ({why})", self.missing_permission(inner).unwrap_or_default())
+            }
         })
     }
 
@@ -165,10 +170,10 @@ impl Rights {
         }
     }
 
-    fn by_project(&self) -> Vec<(u64, Box<str>, Sieve)> {
+    fn by_project(&self) -> Vec<(u64, Box<str>, ApplicationFilter)> {
         let of = |project: &String| {
             let grants = self.grants(Some(project)).map(|grant| grant.about(Resource::Applications, "get"));
-            (fingerprint(project), project.as_str().into(), Sieve::new(project, grants))
+            (fingerprint(project), project.as_str().into(), ApplicationFilter::new(project, grants))
         };
         let mut sieves: Vec<_> = self.policy.projects.keys().map(of).collect();
         sieves.sort_by_key(|(key, ..)| *key);
@@ -196,7 +201,7 @@ impl Rights {
     }
 
     /// Returns, for each project in which the identity has a role, on how many of its objects the action is allowed.
-    fn in_roles(&self, resource: Resource, action: &str) -> impl Iterator<Item = Extent> {
+    fn in_roles(&self, resource: Resource, action: &str) -> impl Iterator<Item = MatchExtent> {
         self.given.in_projects.keys().map(move |project| {
             if resource == Resource::Projects {
                 return if self.allow(&Need::new(resource, action, project.clone())) {
@@ -210,12 +215,12 @@ impl Rights {
         })
     }
 
-    fn extent(&self, project: Option<&str>, resource: Resource, action: &str, prefix: &str) -> Extent {
+    fn extent(&self, project: Option<&str>, resource: Resource, action: &str, prefix: &str) -> MatchExtent {
         self.grants(project).map(|grant| grant.extent(resource, action, prefix)).max().unwrap_or(Extent::None)
     }
 
     fn grants(&self, project: Option<&str>) -> impl Iterator<Item = &Grant> {
-        let Given { by_default, common, in_projects, confined_to, .. } = &self.given;
+        let IdentityGrants { by_default, common, in_projects, confined_to, .. } = &self.given;
         let own: &[Grant] = match (project, confined_to) {
             (Some(project), Some(own)) if project != own && self.policy.projects.contains_key(project) => &[],
             _ => project.and_then(|project| in_projects.get(project)).unwrap_or(common),
@@ -224,7 +229,7 @@ impl Rights {
     }
 }
 
-impl Given {
+impl IdentityGrants {
     fn new(policy: &Policy, who: &Identity) -> Self {
         // SSO providers and CAs choose names freely, so a name that looks like a role must not grant that role.
         let is_role = |name: &str| name.starts_with("role:") || name.starts_with("proj:");
@@ -232,7 +237,7 @@ impl Given {
         let subject = Some(who.subject.as_str()).filter(|subject| is_ours || !is_role(subject));
         let groups = || who.groups.iter().map(String::as_str).filter(|group| !is_role(group));
         let default_role = policy.default_role.as_str();
-        let grants = |lines: &[&Lines], more: Option<&str>| -> Vec<Grant> {
+        let grants = |lines: &[&PolicyLines], more: Option<&str>| -> Vec<Grant> {
             // Argo CD considers only groups that appear in a `g` line.
             let groups = groups().filter(|group| lines.iter().any(|lines| lines.roles.contains_key(*group)));
             let grants = subject.into_iter().chain(groups).map(|name| Grant::of(name, lines));
@@ -261,7 +266,7 @@ impl Given {
 }
 
 impl Grant {
-    fn of(name: &str, lines: &[&Lines]) -> Self {
+    fn of(name: &str, lines: &[&PolicyLines]) -> Self {
         let names = with_roles(name, lines).into_iter();
         Self(
             names
@@ -272,21 +277,21 @@ impl Grant {
         )
     }
 
-    fn about(&self, resource: Resource, action: &str) -> impl Iterator<Item = &Arc<Rule>> {
+    fn about(&self, resource: Resource, action: &str) -> impl Iterator<Item = &Arc<PolicyRule>> {
         self.0.iter().filter(move |rule| rule.resources.contains(&resource) && rule.action.matches(action))
     }
 
-    fn says(&self, effect: Effect, need: &Need) -> bool {
+    fn has_matching_rule(&self, effect: Effect, need: &Need) -> bool {
         self.about(need.resource, &need.action).any(|rule| rule.effect == effect && rule.object.matches(&need.object))
     }
 
     fn allows(&self, need: &Need) -> bool {
-        self.says(Effect::Allow, need) && !self.says(Effect::Deny, need)
+        self.has_matching_rule(Effect::Allow, need) && !self.has_matching_rule(Effect::Deny, need)
     }
 
     /// Returns whether the action is allowed on all, some or none of the objects whose names start with `prefix`.
-    fn extent(&self, resource: Resource, action: &str, prefix: &str) -> Extent {
-        let covers = |rule: &Arc<Rule>| {
+    fn extent(&self, resource: Resource, action: &str, prefix: &str) -> MatchExtent {
+        let covers = |rule: &Arc<PolicyRule>| {
             if resource.is_always_in_project() && rule.object.covers_paths() {
                 Extent::All
             } else {
@@ -311,7 +316,7 @@ fn fingerprint(project: &str) -> u64 {
 }
 
 /// Returns `name` with all its direct and inherited roles. An empty name yields nothing.
-fn with_roles<'a>(name: &'a str, lines: &[&'a Lines]) -> BTreeSet<&'a str> {
+fn with_roles<'a>(name: &'a str, lines: &[&'a PolicyLines]) -> BTreeSet<&'a str> {
     let mut newest: Vec<&str> = Some(name).filter(|name| !name.is_empty()).into_iter().collect();
     let mut all: BTreeSet<&str> = newest.iter().copied().collect();
     for _ in 0..CHAIN_MAX {

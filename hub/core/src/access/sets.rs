@@ -12,7 +12,7 @@ use windlass_protocol::{
 use super::{
     Identity, Policy, Rights,
     need::{Permission, Resource},
-    objects::{Guarded, Verb, items},
+    objects::{Authorizer, Verb, items},
 };
 use crate::{
     ObjectKey, ObjectRecord, State,
@@ -84,11 +84,11 @@ pub(crate) fn beyond_tenant(
 ) -> Option<String> {
     let config = json!({"data": {"policy.csv": format!("p, tenant, namespaces, get, {namespace}, allow")}});
     let policy = Policy::new(&config, []);
-    let permission = Guarded { state, policy: &policy, unseal: &ObjectRecord::value }.on_generators(name, old, new);
-    Rights::new(policy.into(), &Identity::account("tenant")).lack(&permission)
+    let permission = Authorizer { state, policy: &policy, unseal: &ObjectRecord::value }.on_generators(name, old, new);
+    Rights::new(policy.into(), &Identity::account("tenant")).missing_permission(&permission)
 }
 
-impl Guarded<'_> {
+impl Authorizer<'_> {
     pub(super) fn on_generators(&self, name: &NamespacedName, old: &Value, new: &Value) -> Permission {
         if old.get("spec") == new.get("spec") && marks(old) == marks(new) {
             return Permission::NONE;

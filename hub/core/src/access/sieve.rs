@@ -6,15 +6,15 @@ use std::sync::Arc;
 use windlass_protocol::{ids::NamespacedName, resource::CONTROL_NAMESPACE};
 
 use super::{
-    lines::{Effect, Rule},
+    lines::{Effect, PolicyRule},
     objects::qualified,
-    pattern::Extent,
+    pattern::MatchExtent,
 };
 
 /// The `applications, get` rules of one identity for one project. An Application is visible if the default role, the
 /// subject or a group allows it and does not deny it.
 #[derive(Debug)]
-pub(super) struct Sieve(Vec<Grant>);
+pub(super) struct ApplicationFilter(Vec<Grant>);
 
 #[derive(Debug)]
 struct Grant {
@@ -29,13 +29,16 @@ enum Names {
     /// The rule must be evaluated for names that begin with `start` after the project prefix.
     Some {
         start: Box<str>,
-        rule: Arc<Rule>,
+        rule: Arc<PolicyRule>,
     },
 }
 
-impl Sieve {
+impl ApplicationFilter {
     /// Builds the filter for a project. `grants` must contain only `applications, get` rules.
-    pub(super) fn new<'a>(project: &str, grants: impl Iterator<Item = impl Iterator<Item = &'a Arc<Rule>>>) -> Self {
+    pub(super) fn new<'a>(
+        project: &str,
+        grants: impl Iterator<Item = impl Iterator<Item = &'a Arc<PolicyRule>>>,
+    ) -> Self {
         let prefix = format!("{project}/");
         let narrowed = grants.map(|rules| {
             let mut grant = Grant { allows: Vec::new(), denies: Vec::new() };

@@ -14,7 +14,7 @@ use windlass_protocol::{
 
 use super::{
     need::{Permission, Resource},
-    objects::{Guarded, Verb, items, scoped, servers},
+    objects::{Authorizer, Verb, items, scoped, servers},
     sets,
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
     projects::{self, ResolvedDestination},
 };
 
-impl Guarded<'_> {
+impl Authorizer<'_> {
     #[must_use]
     pub fn on_write(&self, write: &Write) -> Permission {
         let known = self.state.object(write.key());

@@ -16,13 +16,13 @@ use crate::{
 };
 
 /// The maximum number of audit records that one tick deletes, which matters after the retention is lowered sharply.
-const FORGOTTEN_MAX: usize = 20_000;
+const EXPIRED_PER_TICK_MAX: usize = 20_000;
 /// The actor that is recorded for automatic decisions.
 const HUB: &str = "hub";
 
 impl Transaction {
     /// Writes an audit record if a Rollout has entered another stage.
-    pub(super) fn note_turn(&mut self, name: &NamespacedName, before: Option<Stage>, gates: &GatesRecord) {
+    pub(super) fn audit_stage_change(&mut self, name: &NamespacedName, before: Option<Stage>, gates: &GatesRecord) {
         if before == Some(gates.stage) {
             return;
         }
@@ -46,7 +46,13 @@ impl Transaction {
     }
 
     /// Writes an audit record for the completion of the step `before`.
-    pub(super) fn note_step(&mut self, name: &NamespacedName, gates: &GatesRecord, before: &str, next: &str) {
+    pub(super) fn audit_step_completion(
+        &mut self,
+        name: &NamespacedName,
+        gates: &GatesRecord,
+        before: &str,
+        next: &str,
+    ) {
         self.record(name, gates, ("StepDone", HUB), format!("step {before} is over, step {next} is next"));
     }
 
@@ -72,9 +78,11 @@ impl Transaction {
 
     /// Writes the audit records for a command. They are part of the same log entry, so a change cannot be committed
     /// without its record.
-    pub(super) fn record_deeds(&mut self, envelope: &Envelope) {
+    pub(super) fn audit_command(&mut self, envelope: &Envelope) {
         if self.state.has(Feature::Audit) {
-            audit::deeds(&self.state, envelope).into_iter().for_each(|deed| self.append(deed.at(self.wall)));
+            audit::audit_events(&self.state, envelope)
+                .into_iter()
+                .for_each(|deed| self.append(deed.into_record(self.wall)));
         }
     }
 
@@ -84,7 +92,7 @@ impl Transaction {
     }
 
     pub(super) fn forget_records(&mut self) {
-        for _ in 0..self.state.audit.size().saturating_sub(audit::retention(&self.state)).min(FORGOTTEN_MAX) {
+        for _ in 0..self.state.audit.size().saturating_sub(audit::retention(&self.state)).min(EXPIRED_PER_TICK_MAX) {
             let Some(oldest) = self.state.audit.first().map(|(number, _)| *number) else { return };
             self.state.audit.remove_mut(&oldest);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use windlass_protocol::time::Millis;
 
-use super::applications::sets::beside;
+use super::applications::sets::application_key_in;
 use crate::{
     command::{Command, Envelope, REQUEST_MEMORY, REQUESTS_MAX, Rejection, Reply},
     feature::Feature,
@@ -13,7 +13,7 @@ use crate::{
 
 impl State {
     /// Returns the original response if this request has been applied before.
-    pub(super) fn answered(&self, envelope: &Envelope) -> Option<Result<Reply, Rejection>> {
+    pub(super) fn remembered_result(&self, envelope: &Envelope) -> Option<Result<Reply, Rejection>> {
         let known = self.requests.get(&envelope.request)?;
         Some(known.result.clone().map(|reply| match reply.bodies.is_empty() {
             true => Reply { bodies: self.bodies(&envelope.command), ..reply },
@@ -28,7 +28,7 @@ impl State {
         match command {
             Command::Write { writes } => writes.iter().map(|write| body(write.key())).collect(),
             Command::Undelete { set, applications, .. } => {
-                applications.iter().map(|one| body(&beside(set, &one.name))).collect()
+                applications.iter().map(|one| body(&application_key_in(set, &one.name))).collect()
             }
             Command::Bootstrap { .. }
             | Command::Tick { .. }
@@ -73,7 +73,7 @@ impl State {
         }
     }
 
-    pub(super) fn remember(&mut self, envelope: &Envelope, result: &Result<Reply, Rejection>) {
+    pub(super) fn remember_result(&mut self, envelope: &Envelope, result: &Result<Reply, Rejection>) {
         let at = self.meta.now;
         let result = match result {
             // Drop the bodies: ten minutes of writes could use more memory than the objects themselves.

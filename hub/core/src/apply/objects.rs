@@ -16,7 +16,7 @@ use crate::{
     feature::Feature,
     gating::Rolling,
     planner::owners::ORPHAN_FINALIZER,
-    state::{ClusterRecord, Known, ObjectKey, ObjectRecord, Stage},
+    state::{ClusterRecord, ObjectKey, ObjectRecord, ParsedFields, Stage},
 };
 
 /// Metadata fields that clients cannot set.
@@ -47,7 +47,7 @@ impl Transaction {
         if self.state.object(key).is_some() {
             return Err(Rejection::AlreadyExists { kind: plural(key.kind), name: key.name.name.clone() });
         }
-        self.namespace_takes(key)?;
+        self.check_namespace(key)?;
         let mut value = json_of(key, body)?;
         self.check_cluster_servers(key, &value)?;
         if key.kind.info().status {
@@ -88,8 +88,8 @@ impl Transaction {
                     // The previous project's users must not be able to take over the cluster with an unused join token.
                     self.forget_tokens(|token| token.cluster == record.uid && token.redeemed_by.is_none());
                 }
-                carry_own(&old, &mut new, key.kind.info().status);
-                is_taken_back = self.take_back_operation(key, &old, &mut new);
+                keep_server_fields(&old, &mut new, key.kind.info().status);
+                is_taken_back = self.cancel_pending_operation(key, &old, &mut new);
                 if main_part(&old) != main_part(&new) {
                     let generation = json::at(&old, &["metadata", "generation"]).and_then(Value::as_u64).unwrap_or(1);
                     json::set(&mut new, &["metadata", "generation"], json!(generation.saturating_add(1)));
@@ -101,7 +101,7 @@ impl Transaction {
             }
         }
         let deleted = record.deleting && manifest::finalizers(&new).is_empty();
-        if deleted && !self.holds_content(key) {
+        if deleted && !self.is_nonempty_namespace(key) {
             self.remove(key);
         } else {
             self.put(key, new, sealed.or_else(|| record.sealed.clone()));
@@ -127,7 +127,7 @@ impl Transaction {
                 manifest::finalizers(&value).into_iter().chain([RESOURCES_FINALIZER]).map(str::to_owned).collect();
             manifest::set_finalizers(&mut value, list);
         }
-        if manifest::finalizers(&value).is_empty() && !self.holds_content(key) {
+        if manifest::finalizers(&value).is_empty() && !self.is_nonempty_namespace(key) {
             self.remove(key);
         } else if !record.deleting {
             json::set(&mut value, &["metadata", "deletionTimestamp"], json!(self.wall.rfc3339()));
@@ -139,9 +139,9 @@ impl Transaction {
             }
             self.put(key, value, record.sealed.clone());
             self.leave_when_deleted(key);
-        } else if !self.guarded && self.is_held(&value) {
+        } else if !self.is_hub_write && self.is_held(&value) {
             // An explicit deletion by a user ends the undelete period.
-            self.let_go(key, &record);
+            self.end_undelete_period(key, &record);
         }
         self.after_write(key, &record.uid);
         Ok(())
@@ -151,7 +151,7 @@ impl Transaction {
     fn check_rollout(&self, key: &ObjectKey, old: &Value, new: &Value) -> Result<(), Rejection> {
         if key.kind != Kind::Rollout
             || !self.state.has(Feature::FixedRollouts)
-            || says_same(
+            || is_equal_ignoring_nulls(
                 json::at(old, &["spec"]).unwrap_or(&Value::Null),
                 json::at(new, &["spec"]).unwrap_or(&Value::Null),
             )
@@ -166,7 +166,8 @@ impl Transaction {
     /// Rejects a user's deletion of a gated Rollout that is in progress, because nothing would complete it or roll it
     /// back.
     fn check_running(&self, key: &ObjectKey) -> Result<(), Rejection> {
-        let is_running = key.kind == Kind::Rollout && self.state.gates(&key.name).is_some_and(|gates| !gates.is_over());
+        let is_running =
+            key.kind == Kind::Rollout && self.state.gates(&key.name).is_some_and(|gates| !gates.is_finished());
         if !is_running || !self.subject.starts_with("user:") {
             return Ok(());
         }
@@ -194,7 +195,7 @@ impl Transaction {
         }
     }
 
-    fn namespace_takes(&self, key: &ObjectKey) -> Result<(), Rejection> {
+    fn check_namespace(&self, key: &ObjectKey) -> Result<(), Rejection> {
         if !key.kind.info().namespaced {
             return Ok(());
         }
@@ -211,7 +212,7 @@ impl Transaction {
     }
 
     /// Returns whether `key` is a Namespace that still contains objects.
-    fn holds_content(&self, key: &ObjectKey) -> bool {
+    fn is_nonempty_namespace(&self, key: &ObjectKey) -> bool {
         key.kind == Kind::Namespace
             && self.state.objects.iter().any(|(inside, _)| inside.name.namespace == key.name.name)
     }
@@ -308,7 +309,7 @@ impl Transaction {
                 self.disown(key);
             }
             Kind::Rollout if !exists => {
-                self.leave(&key.name, Stage::Superseded);
+                self.end_rollout_early(&key.name, Stage::Superseded);
                 self.state.gates.remove_mut(&key.name);
                 self.state.rollouts.remove_mut(&key.name);
             }
@@ -354,7 +355,7 @@ pub(super) fn json_of(key: &ObjectKey, body: &str) -> Result<Value, Rejection> {
 }
 
 /// Copies the metadata that clients cannot set from `old` to `new`, and also the status if `status` is true.
-fn carry_own(old: &Value, new: &mut Value, status: bool) {
+fn keep_server_fields(old: &Value, new: &mut Value, status: bool) {
     for field in OWN_METADATA {
         match json::at(old, &["metadata", field]) {
             Some(value) => json::set(new, &["metadata", field], value.clone()),
@@ -394,19 +395,18 @@ fn record(value: &Value, revision: windlass_protocol::ids::StateRevision, sealed
         deleting: json::at(value, &["metadata", "deletionTimestamp"]).is_some(),
         body,
         sealed,
-        known: Known::default(),
+        known: ParsedFields::default(),
     }
 }
 
 /// Returns whether two JSON values are equal when a null field is treated as absent, because clients omit null fields.
-fn says_same(old: &Value, new: &Value) -> bool {
+fn is_equal_ignoring_nulls(old: &Value, new: &Value) -> bool {
     match (old, new) {
-        (Value::Object(old), Value::Object(new)) => old
-            .keys()
-            .chain(new.keys())
-            .all(|key| says_same(old.get(key).unwrap_or(&Value::Null), new.get(key).unwrap_or(&Value::Null))),
+        (Value::Object(old), Value::Object(new)) => old.keys().chain(new.keys()).all(|key| {
+            is_equal_ignoring_nulls(old.get(key).unwrap_or(&Value::Null), new.get(key).unwrap_or(&Value::Null))
+        }),
         (Value::Array(old), Value::Array(new)) => {
-            old.len() == new.len() && old.iter().zip(new).all(|(old, new)| says_same(old, new))
+            old.len() == new.len() && old.iter().zip(new).all(|(old, new)| is_equal_ignoring_nulls(old, new))
         }
         (old, new) => old == new,
     }

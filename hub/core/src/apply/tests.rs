@@ -29,7 +29,7 @@ use windlass_protocol::{
 
 use crate::{
     Command, Effect, Envelope, ObjectKey, Precondition, Rejection, Reply, State,
-    command::{Part, Planned, SessionChange, Silence, TargetChange, Write},
+    command::{Part, PlannedChange, ReachabilityChange, SessionChange, TargetChange, Write},
     desired, snapshot,
     windows::tests::Hours,
 };
@@ -129,11 +129,11 @@ impl Hub {
     }
 
     /// Wraps a change as if it had been planned against the current state.
-    fn planned(&self, change: TargetChange) -> Planned {
+    fn planned(&self, change: TargetChange) -> PlannedChange {
         let key = ObjectKey::application(&change.application);
         let target = self.state.assignment(&change.application).and_then(|record| record.target.as_ref());
         let generation = self.state.object(&key).map(|record| record.generation).unwrap_or_default();
-        Planned { generation, replaces: target.map(|bundle| bundle.digest), change }
+        PlannedChange { generation, replaces: target.map(|bundle| bundle.digest), change }
     }
 
     fn receipt(&mut self, seq: u64, name: &str, content: &str, health: HealthStatus) -> Result<Reply, Rejection> {
@@ -332,7 +332,9 @@ fn an_agent_that_lost_its_disk_gets_the_assignment_that_it_must_delete() {
     hub.target("web", "u1", "v2", true).unwrap();
     hub.delete("web");
     let epoch = hub.state.meta().epoch;
-    let told = |hub: &Hub, generation| desired::recalling(&hub.state, CLUSTER, epoch, generation).remove(0).assignments;
+    let told = |hub: &Hub, generation| {
+        desired::delta_with_deletions(&hub.state, CLUSTER, epoch, generation).remove(0).assignments
+    };
     let assignment = told(&hub, Generation::ZERO).remove(0);
     let released = assignment.released.map(|bundle| bundle.digest);
     assert_eq!(

@@ -6,7 +6,7 @@ use windlass_protocol::{
     json,
 };
 
-pub(crate) fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
+pub(crate) fn non_empty_field<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
     object
         .get(field)
         .filter(|value| !value.is_null() && **value != "" && value.as_array().is_none_or(|list| !list.is_empty()))
@@ -16,14 +16,15 @@ pub(crate) fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
 /// selected resources or extra options is not, because it could delete arbitrary resources.
 pub(crate) fn is_rollback(application: &Value, sync: &Value) -> bool {
     let is_it = |entry: &Value| {
-        ["revision", "revisions"].into_iter().all(|field| given(sync, field) == given(entry, field))
+        ["revision", "revisions"].into_iter().all(|field| non_empty_field(sync, field) == non_empty_field(entry, field))
             && ["source", "sources", "manifests"]
                 .into_iter()
-                .all(|field| given(sync, field).is_none_or(|asked| Some(asked) == entry.get(field)))
+                .all(|field| non_empty_field(sync, field).is_none_or(|asked| Some(asked) == entry.get(field)))
     };
-    let is_whole = given(sync, "source").or_else(|| given(sync, "sources")).is_some();
+    let is_whole = non_empty_field(sync, "source").or_else(|| non_empty_field(sync, "sources")).is_some();
     let is_own = |option: &Value| items(application.pointer("/spec/syncPolicy/syncOptions")).any(|own| own == option);
-    let is_plain = !is_forced(sync) && given(sync, "resources").is_none() && items(sync.get("syncOptions")).all(is_own);
+    let is_plain =
+        !is_forced(sync) && non_empty_field(sync, "resources").is_none() && items(sync.get("syncOptions")).all(is_own);
     is_plain
         && (is_whole || names_revision(application, sync))
         && ApplicationStatus::of(application).history().iter().any(is_it)
@@ -38,13 +39,13 @@ fn is_forced(sync: &Value) -> bool {
 /// Returns whether a sync request names a revision other than `targetRevision` or the commit that it resolves to.
 pub(crate) fn names_revision(application: &Value, sync: &Value) -> bool {
     let is_other = |asked: &Value, source: &str, known: Option<&Value>| {
-        let target = application.pointer(source).and_then(|source| given(source, "targetRevision")?.as_str());
+        let target = application.pointer(source).and_then(|source| non_empty_field(source, "targetRevision")?.as_str());
         asked != "" && asked != target.unwrap_or("HEAD") && Some(asked) != known
     };
     let compared = ApplicationStatus::of(application).sync();
     let revision = json::at(application, application_status::path::SYNC_REVISION);
     let mut several = items(sync.get("revisions")).enumerate();
-    given(sync, "revision").is_some_and(|asked| is_other(asked, "/spec/source", revision))
+    non_empty_field(sync, "revision").is_some_and(|asked| is_other(asked, "/spec/source", revision))
         || several
             .any(|(place, asked)| is_other(asked, &format!("/spec/sources/{place}"), compared.revisions().get(place)))
 }

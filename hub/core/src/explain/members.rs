@@ -8,15 +8,15 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{Explainer, Place};
+use super::{Explainer, MemberProgress};
 use crate::{
-    state::{AssignmentRecord, MemberState, ObjectKey, OpenMember, Stage, Wait, awaits_consent, complaint},
+    state::{AssignmentRecord, MemberState, ObjectKey, OpenMember, Stage, Wait, awaits_consent, failure_message},
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
 
 impl Explainer<'_> {
     /// Returns the state of a member and, unless it is verified, the reason.
-    pub(super) fn place(&self, step: usize, member: &RolloutMember) -> (Place, Wait) {
+    pub(super) fn place(&self, step: usize, member: &RolloutMember) -> (MemberProgress, Wait) {
         let application = &member.application;
         let record = self.state.assignment(application).filter(|record| record.cluster == member.cluster);
         let Some(record) = record else { return (Place::Superseded, Wait::default()) };
@@ -25,7 +25,7 @@ impl Explainer<'_> {
         let is_ahead = step > self.rollout.step;
         let stands = self.rollout.done.get(application).filter(|stands| *stands != MemberState::Gone || !is_ahead);
         if self.state.is_overridden(self.name, member) {
-            let how = self.state.standing(application, &record.uid).health();
+            let how = self.state.status_inputs(application, &record.uid).health();
             return (
                 Place::Superseded,
                 look(Wait::new(format!("a user has manually synced the change anyway; the Application is {how}"))),
@@ -35,14 +35,14 @@ impl Explainer<'_> {
         if let Some(words) = self.gates.and_then(|gates| gates.failed.get(application)) {
             let open = self.gates.and_then(|gates| gates.open.get(application)).filter(|_| self.goes_back());
             let back = match open {
-                Some(_) => format!("; rolling back: {}", self.on_way(step, record, member, None).why),
+                Some(_) => format!("; rolling back: {}", self.in_progress_reason(step, record, member, None).why),
                 None if is_back => "; rolled back to the previous revision".to_owned(),
                 None => String::new(),
             };
             return (Place::Failed, look(Wait::new(format!("{words}{back}"))));
         }
         if let Some(open) = self.gates.and_then(|gates| gates.open.get(application)) {
-            return (Place::Progressing, self.on_way(step, record, member, Some(open)));
+            return (Place::Progressing, self.in_progress_reason(step, record, member, Some(open)));
         }
         if let Some(commit) = self.state.unproven_commit(member).filter(|_| self.goes_back()) {
             let wait = Wait::new(format!("not updated; it keeps commit {commit}, whose rollout never completed"));
@@ -52,7 +52,7 @@ impl Explainer<'_> {
         match stands {
             None if keeps_it && self.rollout.phase == RolloutPhase::Aborted => (
                 Place::Progressing,
-                look(Wait::new(format!("keeps the change after the abort: {}", self.words(member, record)))),
+                look(Wait::new(format!("keeps the change after the abort: {}", self.reported_message(member, record)))),
             ),
             Some(MemberState::Proven) if is_back => (Place::Returned, Wait::default()),
             Some(MemberState::Proven) if self.lacks_answers(application) => {
@@ -64,17 +64,17 @@ impl Explainer<'_> {
                 let wait = Wait::new("waiting for a manual sync").or(format!("windlass app sync {application}"), "");
                 (Place::Waiting, wait)
             }
-            Some(MemberState::Failed) => (Place::Failed, look(Wait::new(self.words(member, record)))),
+            Some(MemberState::Failed) => (Place::Failed, look(Wait::new(self.reported_message(member, record)))),
             Some(MemberState::Unreached) => (Place::Unreachable, self.unreached(member, record, keeps_it)),
             Some(MemberState::Skipped) => {
                 let why = if keeps_it {
-                    self.words(member, record)
+                    self.reported_message(member, record)
                 } else {
                     "it will be updated by the next rollout".to_owned()
                 };
                 (Place::Skipped, Wait::new(format!("skipped by a user; {why}")))
             }
-            None if self.gates.is_none() => (Place::Progressing, self.on_way(step, record, member, None)),
+            None if self.gates.is_none() => (Place::Progressing, self.in_progress_reason(step, record, member, None)),
             None => match self.unreleased(step, application) {
                 Some(wait) => (Place::Waiting, wait),
                 None => (Place::Superseded, Wait::default()),
@@ -84,7 +84,7 @@ impl Explainer<'_> {
 
     /// Returns the message for a member that was skipped because its cluster is unreachable.
     fn unreached(&self, member: &RolloutMember, record: &AssignmentRecord, keeps_it: bool) -> Wait {
-        let silence = self.silence(member).unwrap_or_else(|| "its agent could not be reached".to_owned());
+        let silence = self.disconnection_message(member).unwrap_or_else(|| "its agent could not be reached".to_owned());
         let has_it = record.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(member.digest));
         let what = match (keeps_it, self.goes_back()) {
             (_, true) if self.state.may_have_change(self.rollout, member) => {
@@ -136,7 +136,7 @@ impl Explainer<'_> {
     }
 
     /// Returns why an updated member is not verified yet.
-    fn on_way(
+    fn in_progress_reason(
         &self,
         step: usize,
         record: &AssignmentRecord,
@@ -146,11 +146,11 @@ impl Explainer<'_> {
         let is_paused = self.gates.is_some_and(|gates| !gates.paused_by.is_empty());
         let patience = open.zip(self.rules(step)).filter(|_| !is_paused).map(|(open, rules)| {
             let meta = self.state.meta();
-            let ends = open.patience_ends(rules.deadline, meta).min(open.fails_at().unwrap_or(Millis(u64::MAX)));
+            let ends = open.deadline_at(rules.deadline, meta).min(open.fails_at().unwrap_or(Millis(u64::MAX)));
             format!("; it fails at {} unless it is healthy by then", meta.wall.plus(ends.since(meta.now)).rfc3339())
         });
         let patience = patience.unwrap_or_default();
-        if let Some(silence) = self.silence(member) {
+        if let Some(silence) = self.disconnection_message(member) {
             return Wait::new(silence).and(&self.exits);
         }
         if let Some(closed) = self.closed(&member.application) {
@@ -159,7 +159,10 @@ impl Explainer<'_> {
                 .or(format!("windlass proj windows list {}", self.project(&member.application)), "shows the windows");
         }
         if awaits_consent(record) {
-            let wait = Wait::new(format!("{}; the step's deadline is suspended meanwhile", self.words(member, record)));
+            let wait = Wait::new(format!(
+                "{}; the step's deadline is suspended meanwhile",
+                self.reported_message(member, record)
+            ));
             return wait
                 .or(format!("windlass app confirm-deletion {}", member.application), "confirms the pruning")
                 .and(&self.exits);
@@ -175,7 +178,7 @@ impl Explainer<'_> {
                 if receipt.applied == released
                     || receipt.health == HealthStatus::Healthy && !receipt.message.is_empty() =>
             {
-                self.words(member, record)
+                self.reported_message(member, record)
             }
             _ => "its agent has not started the sync".to_owned(),
         };
@@ -183,14 +186,14 @@ impl Explainer<'_> {
     }
 
     /// Returns the sync or health message from a member's last status report.
-    fn words(&self, member: &RolloutMember, record: &AssignmentRecord) -> String {
+    fn reported_message(&self, member: &RolloutMember, record: &AssignmentRecord) -> String {
         let Some(receipt) = &record.receipt else { return "its agent has not reported its status yet".to_owned() };
-        let charged = self.gates.map(|gates| gates.charged(&member.application, receipt));
-        complaint(charged.as_deref().unwrap_or(receipt), record.released.as_ref().map(|bundle| bundle.digest))
+        let charged = self.gates.map(|gates| gates.without_preexisting_failures(&member.application, receipt));
+        failure_message(charged.as_deref().unwrap_or(receipt), record.released.as_ref().map(|bundle| bundle.digest))
     }
 
     /// Returns a message if a member's cluster is disconnected.
-    fn silence(&self, member: &RolloutMember) -> Option<String> {
+    fn disconnection_message(&self, member: &RolloutMember) -> Option<String> {
         let cluster = self.state.cluster(&member.cluster)?;
         if let Some(silence) = self.state.silent(&member.cluster) {
             return Some(format!(
@@ -200,7 +203,7 @@ impl Explainer<'_> {
             ));
         }
         self.state
-            .is_unheard(&member.cluster)
+            .has_no_session(&member.cluster)
             .then(|| format!("the agent of cluster {} is not connected", cluster.name))
     }
 
@@ -213,7 +216,7 @@ impl Explainer<'_> {
         }
         let Moment { calendar, now } = self.moment;
         let table = windows.timetable(calendar, now, now.plus(HORIZON), CHANGES_MAX);
-        table.at(now).map(|_| table.sentence(now))
+        table.at(now).map(|_| table.blocked_message(now))
     }
 
     fn project(&self, application: &NamespacedName) -> String {

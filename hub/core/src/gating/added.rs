@@ -3,13 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use super::{Member, Policy, StepRules};
+use super::{Policy, StepCandidate, StepRules};
 
 impl Policy {
     /// Adds this policy's gates to each step in `cohorts` that contains an Application that refers to it. `named` are
     /// the indices of those Applications in `members`.
-    pub(crate) fn add_to(&self, cohorts: &mut [(StepRules, Vec<usize>)], members: &[Member<'_>], named: &[usize]) {
-        let own: Vec<Member<'_>> = named.iter().filter_map(|index| members.get(*index).copied()).collect();
+    pub(crate) fn add_to(
+        &self,
+        cohorts: &mut [(StepRules, Vec<usize>)],
+        members: &[StepCandidate<'_>],
+        named: &[usize],
+    ) {
+        let own: Vec<StepCandidate<'_>> = named.iter().filter_map(|index| members.get(*index).copied()).collect();
         for (gates, taken) in self.cohorts(&own, |_| true) {
             let taken: BTreeSet<&usize> = taken.iter().filter_map(|index| named.get(*index)).collect();
             let shared = cohorts.iter_mut().filter(|(_, step)| step.iter().any(|index| taken.contains(index)));

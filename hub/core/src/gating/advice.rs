@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use windlass_protocol::{checks::CHECK_INTERVAL, resource::FieldError};
 
-use super::{Policy, Step, window};
+use super::{ParsedStep, Policy, window};
 use crate::{brake::Budget, explain};
 
 /// The number of check results that are typically missed while a metrics endpoint restarts.
@@ -84,7 +84,7 @@ fn same_name(name: &str, first: usize, index: usize, written: usize) -> String {
     format!("{name:?} is the name of both step {} and {other}, so messages cannot distinguish them", first + 1)
 }
 
-impl Step {
+impl ParsedStep {
     /// Returns the reason why this step can never have members after the `earlier` steps, if that is the case.
     pub(super) fn why_empty(&self, earlier: &[Self]) -> Option<String> {
         if self.take.is_some_and(|share| share.of(u64::MAX) == 0) {
@@ -109,7 +109,7 @@ impl Step {
 }
 
 /// Returns a warning if the soak outlasts the step's window, which restricts only the start of the step.
-fn short_window(step: &Step) -> Option<String> {
+fn short_window(step: &ParsedStep) -> Option<String> {
     let (soak, open) = (step.rules.soak, window::duration(step.rules.window.as_ref()?)?);
     (soak > open).then(|| {
         let [open, soak] = [open, soak].map(explain::duration);
@@ -121,7 +121,7 @@ fn short_window(step: &Step) -> Option<String> {
 }
 
 /// Returns a warning if a few missed check results would exceed the step's deadline.
-fn short_deadline(step: &Step) -> Option<String> {
+fn short_deadline(step: &ParsedStep) -> Option<String> {
     let deadline = step.rules.deadline;
     (!step.rules.checks.is_empty() && deadline.0 <= CHECK_INTERVAL.0.saturating_mul(MISSED)).then(|| {
         let [deadline, interval] = [deadline, CHECK_INTERVAL].map(explain::duration);
@@ -133,12 +133,12 @@ fn short_deadline(step: &Step) -> Option<String> {
 }
 
 /// Returns a warning about a percentage in the last step, which is usually meant to take all remaining Applications.
-fn last_take(step: &Step, earlier: &[Step]) -> Option<String> {
+fn last_take(step: &ParsedStep, earlier: &[ParsedStep]) -> Option<String> {
     let Some(Budget::Percent(share)) = step.take else { return None };
     if share == 100 {
         return Some("is redundant: the step takes all remaining Applications without `take` too".to_owned());
     }
-    if step.selects() || earlier.iter().any(Step::selects) {
+    if step.selects() || earlier.iter().any(ParsedStep::selects) {
         return None;
     }
     let taken = earlier.iter().map(|step| if let Some(Budget::Percent(share)) = step.take { share } else { 0 });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{
-    checks::{CheckAnswer, PROMETHEUS, Question},
+    checks::{CheckDefinition, CheckResult, PROMETHEUS},
     resource::{FieldError, NoData, PolicyCheck},
 };
 
@@ -21,7 +21,7 @@ const TEXT_MAX: usize = 2_048;
 /// One check of a rollout step, copied from the policy when the Rollout is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckRules {
-    pub question: Question,
+    pub question: CheckDefinition,
     /// The inclusive lower limit for the query's values, as written in the policy.
     pub min: Option<String>,
     /// The inclusive upper limit for the query's values, as written in the policy.
@@ -32,7 +32,7 @@ pub struct CheckRules {
 
 /// The outcome of evaluating one check result against its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum CheckOutcome {
     Within,
     Outside,
     /// The result is inconclusive: the request failed or returned no usable value.
@@ -83,7 +83,7 @@ impl CheckRules {
                 if !has_limit {
                     refuse("max", "Required value: a query needs min, max or both");
                 }
-                if let Some(mistake) = promql::mistake(query) {
+                if let Some(mistake) = promql::syntax_error(query) {
                     refuse("query", &format!("Invalid value: {mistake}"));
                 }
             }
@@ -103,14 +103,18 @@ impl CheckRules {
             refuse("min", "Invalid value: is above max");
         }
         let endpoint = if endpoint.is_empty() { PROMETHEUS } else { endpoint };
-        let question =
-            Question { name: name.clone(), endpoint: endpoint.to_owned(), query: query.clone(), path: asked.clone() };
+        let question = CheckDefinition {
+            name: name.clone(),
+            endpoint: endpoint.to_owned(),
+            query: query.clone(),
+            path: asked.clone(),
+        };
         Self { question, min: least, max: most, passes_without_data: *no_data == Some(NoData::Pass) }
     }
 
     /// Evaluates an agent's result against the check's limits.
     #[must_use]
-    pub fn judge(&self, answer: &CheckAnswer) -> Verdict {
+    pub fn evaluate(&self, answer: &CheckResult) -> CheckOutcome {
         match answer {
             CheckAnswer::Values { lowest, highest } => {
                 let Some((lowest, highest)) = number(Some(lowest)).zip(number(Some(highest))) else {
@@ -176,7 +180,7 @@ mod tests {
     fn values_are_compared_with_limits() {
         let judge = |check: Value, lowest: &str, highest: &str| {
             let answer = CheckAnswer::Values { lowest: lowest.to_owned(), highest: highest.to_owned() };
-            read(json!([check])).unwrap()[0].judge(&answer)
+            read(json!([check])).unwrap()[0].evaluate(&answer)
         };
         let errors = json!({"name": "errors", "query": "errors", "max": 0.01});
         assert_eq!(judge(errors.clone(), "0", "0.01"), Verdict::Within);
@@ -193,11 +197,11 @@ mod tests {
         let waits = read(json!([{"name": "a", "query": "a", "max": 1}])).unwrap();
         let passes = read(json!([{"name": "a", "query": "a", "max": 1, "noData": "pass"}])).unwrap();
         assert_eq!(
-            (waits[0].judge(&CheckAnswer::NoData), passes[0].judge(&CheckAnswer::NoData)),
+            (waits[0].evaluate(&CheckAnswer::NoData), passes[0].evaluate(&CheckAnswer::NoData)),
             (Verdict::Open, Verdict::Within)
         );
         assert_eq!(
-            passes[0].judge(&CheckAnswer::unanswered("refused")),
+            passes[0].evaluate(&CheckResult::unanswered("refused")),
             Verdict::Open,
             "a failed request is not the same as no data"
         );
@@ -207,7 +211,7 @@ mod tests {
     fn an_http_check_needs_a_2xx_status() {
         let check = &read(json!([{"name": "smoke", "endpoint": "shop", "path": "/healthz?full=1"}])).unwrap()[0];
         assert_eq!(
-            [204, 302, 503].map(|status| check.judge(&CheckAnswer::Status(status))),
+            [204, 302, 503].map(|status| check.evaluate(&CheckAnswer::Status(status))),
             [Verdict::Within, Verdict::Outside, Verdict::Outside]
         );
     }

@@ -15,7 +15,7 @@ use crate::state::{ObjectKey, ObjectRecord, Origin, Owner, State, Wait, is_share
 /// An index of the policies that ApplicationSets and projects refer to. Build it once and reuse it for many
 /// Applications.
 #[derive(Clone, Debug, Default)]
-pub struct Governed {
+pub struct PolicyIndex {
     /// The ApplicationSets, keyed by UID.
     sets: BTreeMap<String, Set>,
     /// The RolloutPolicy of each project that refers to one.
@@ -30,7 +30,7 @@ struct Set {
     is_rolling: bool,
 }
 
-impl Governed {
+impl PolicyIndex {
     #[must_use]
     pub fn of(state: &State) -> Self {
         let projects = state.objects(Kind::AppProject, Some(CONTROL_NAMESPACE));
@@ -109,7 +109,7 @@ impl Governed {
         }
         let read = |(name, (place, members)): (NamespacedName, (ObjectKey, Vec<usize>))| {
             if state.object(&ObjectKey { kind: Kind::RolloutPolicy, name: name.clone() }).is_none() {
-                return Err(mended_in(missing(&name), &place));
+                return Err(blocked_until_edited(missing(&name), &place));
             }
             Ok((policy_of(state, &owner.key, Some(&name), || place)?, members))
         };
@@ -166,7 +166,7 @@ fn policy_of(
     name: Option<&NamespacedName>,
     named_in: impl FnOnce() -> ObjectKey,
 ) -> Result<Policy, Wait> {
-    let of_owner = |error: FieldError| mended_in(format!("{owner}: {error}"), owner);
+    let of_owner = |error: FieldError| blocked_until_edited(format!("{owner}: {error}"), owner);
     let strategy = state.object(owner).map_or(Ok(None), |set| Rolling::of(set)).map_err(of_owner)?;
     let no_steps = || of_owner(FieldError::new(STEPS, "Required value: without a step nobody is synced"));
     let lacks_steps = strategy.as_ref().is_some_and(|rolling| !rolling.has_steps());
@@ -183,7 +183,7 @@ fn policy_of(
         let place = named_in();
         if state.object(&place).is_some_and(|record| named_by(&place, record).is_none()) {
             // The annotation is in the ApplicationSet's template.
-            return Err(mended_in(missing(name), &place));
+            return Err(blocked_until_edited(missing(name), &place));
         }
         let ObjectKey { kind, name: NamespacedName { namespace, name: object } } = place;
         let kind = kind.info().singular;
@@ -196,13 +196,13 @@ fn policy_of(
     let read = match rolling {
         Some(_) if has_own => {
             let why = format!("{owner} has steps in {STEPS}, RolloutPolicy {name} in spec.steps: only one of them may");
-            return Err(mended_in(why, owner));
+            return Err(blocked_until_edited(why, owner));
         }
         Some(rolling) => rolling.policy(Some(spec)),
         None if lacks_steps && !has_own => return Err(no_steps()),
         None => Policy::read(spec),
     };
-    read.map_err(|error| mended_in(format!("RolloutPolicy {name}: {error}"), &key))
+    read.map_err(|error| blocked_until_edited(format!("RolloutPolicy {name}: {error}"), &key))
 }
 
 fn missing(name: &NamespacedName) -> String {
@@ -210,7 +210,7 @@ fn missing(name: &NamespacedName) -> String {
 }
 
 /// Returns a blocking reason whose suggested fix is to edit the given object.
-fn mended_in(why: String, ObjectKey { kind, name }: &ObjectKey) -> Wait {
+fn blocked_until_edited(why: String, ObjectKey { kind, name }: &ObjectKey) -> Wait {
     let NamespacedName { namespace, name } = name;
     Wait::new(why).or(format!("kubectl edit {} {name} -n {namespace}", kind.info().singular), "mends it")
 }

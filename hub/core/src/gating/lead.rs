@@ -1,10 +1,10 @@
 //! Adds a single-member canary step for a revision that still contains part of a rolled-back change.
 
-use super::{Member, Role, StepRules};
+use super::{MemberRole, StepCandidate, StepRules};
 
 /// Splits one Application, preferably a healthy one, out of the first step, so that it verifies the change before the
 /// others get it.
-pub fn lead(cohorts: &mut Vec<(StepRules, Vec<usize>)>, members: &[Member<'_>]) {
+pub fn lead(cohorts: &mut Vec<(StepRules, Vec<usize>)>, members: &[StepCandidate<'_>]) {
     let member = |index: &usize| members.get(*index);
     let changes = |index: &usize| member(index).is_some_and(|member| member.role == Role::Changes);
     let Some(place) = cohorts.iter().position(|(_, taken)| taken.iter().any(changes)) else { return };
@@ -41,12 +41,12 @@ mod tests {
     #[test]
     fn one_member_goes_before_the_others_of_the_first_step() {
         let labels = BTreeMap::new();
-        let member = |role, is_healthy| Member { cluster: &labels, application: &labels, is_healthy, role };
+        let member = |role, is_healthy| StepCandidate { cluster: &labels, application: &labels, is_healthy, role };
         let members = [
             member(Role::Changes, false),
             member(Role::Changes, true),
             member(Role::Changes, true),
-            member(Role::Doubtful, false),
+            member(Role::MustRecover, false),
         ];
         let steps = |policy: serde_json::Value| -> Vec<(String, bool, Vec<usize>)> {
             let mut cohorts = Policy::read(&policy).unwrap().cohorts(&members, |_| true);

@@ -7,7 +7,7 @@ use std::{iter::Peekable, str::Chars};
 const TEMPLATE: &str = "{{";
 
 /// Returns a description of an obvious syntax error in `query`, if it has one.
-pub(super) fn mistake(query: &str) -> Option<String> {
+pub(super) fn syntax_error(query: &str) -> Option<String> {
     if query.contains(TEMPLATE) {
         return Some(format!("nobody fills in the template that begins with {TEMPLATE}"));
     }
@@ -72,7 +72,7 @@ const fn closing(opened: char) -> char {
 
 #[cfg(test)]
 mod tests {
-    use super::mistake;
+    use super::syntax_error;
 
     #[test]
     fn valid_queries_are_accepted() {
@@ -89,7 +89,7 @@ mod tests {
             // Loki
             r#"sum(count_over_time({app="shop"} |= "error" [5m]))"#,
         ] {
-            assert_eq!(mistake(query), None, "{query}");
+            assert_eq!(syntax_error(query), None, "{query}");
         }
     }
 
@@ -107,7 +107,7 @@ mod tests {
             ("errors / ", "nothing comes after / at its end"),
             ("# errors", "it has nothing but comments"),
         ] {
-            assert_eq!(mistake(query).as_deref(), Some(expected), "{query}");
+            assert_eq!(syntax_error(query).as_deref(), Some(expected), "{query}");
         }
     }
 }

@@ -6,12 +6,12 @@
 
 use std::{fmt, iter::Sum};
 
-use super::{Member, Policy, Step, StepRules};
+use super::{ParsedStep, Policy, StepCandidate, StepRules};
 use crate::brake::Budget;
 
 /// A number of Applications. If the fleet is unknown, it is a sum of a count and percentages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Extent {
+pub struct FleetShare {
     members: u64,
     /// A percentage of all Applications in the rollout.
     percent: u64,
@@ -21,21 +21,21 @@ pub struct Extent {
 
 /// The worst-case blast radius of a bad commit that first fails in one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reach {
+pub struct BlastRadius {
     /// The name of the step.
     pub step: String,
-    pub members: Extent,
+    pub members: FleetShare,
     /// The Applications that get a commit with which no member of this step becomes healthy.
-    pub never_healthy: Extent,
+    pub never_healthy: FleetShare,
     /// The Applications, from this step onwards, that get a commit that is healthy at first and fails soon after.
-    pub healthy_at_first: Extent,
+    pub healthy_at_first: FleetShare,
 }
 
 /// A step with its size, as input for the blast radius.
-struct Sized {
+struct SizedStep {
     name: String,
-    members: Extent,
-    never_healthy: Extent,
+    members: FleetShare,
+    never_healthy: FleetShare,
     /// Whether a soak or a check stops a commit that fails soon after becoming healthy.
     holds: bool,
     /// Whether a user must start the step.
@@ -45,7 +45,7 @@ struct Sized {
 impl Policy {
     /// Returns each step's blast radius for an unknown fleet, in the counts and percentages that the policy uses.
     #[must_use]
-    pub fn reach(&self) -> Vec<Reach> {
+    pub fn reach(&self) -> Vec<BlastRadius> {
         let steps = self.steps.iter().enumerate();
         let steps = steps.map(|(index, step)| (self.steps.get(..index).unwrap_or_default(), step));
         let sized = steps.filter(|(earlier, step)| step.why_empty(earlier).is_none()).map(|(earlier, step)| {
@@ -55,14 +55,20 @@ impl Policy {
                 Some(most) => members.part(most, &step.rules),
             };
             let is_manual = step.rules.approval || step.max_update.is_some_and(is_nothing);
-            Sized { name: step.rules.name.clone(), members, never_healthy, holds: step.rules.holds(), is_manual }
+            SizedStep {
+                name: step.rules.name.clone(),
+                members,
+                never_healthy,
+                holds: step.rules.detects_late_failures(),
+                is_manual,
+            }
         });
         reach(sized.collect())
     }
 
     /// Returns each step's blast radius as exact counts for these members.
     #[must_use]
-    pub fn reach_among(&self, members: &[Member<'_>]) -> Vec<Reach> {
+    pub fn reach_among(&self, members: &[StepCandidate<'_>]) -> Vec<BlastRadius> {
         let sized = self.cohorts(members, |_| true).into_iter().filter(|(_, taken)| !taken.is_empty());
         let sized = sized.map(|(rules, taken)| {
             let size = taken.len();
@@ -71,10 +77,10 @@ impl Policy {
                 Some(most) => size.min(most.saturating_add(rules.max_failures)),
                 None => size,
             };
-            Sized {
-                members: Extent::members(size),
-                never_healthy: Extent::members(reached),
-                holds: rules.holds(),
+            SizedStep {
+                members: FleetShare::members(size),
+                never_healthy: FleetShare::members(reached),
+                holds: rules.detects_late_failures(),
                 is_manual: rules.approval || rules.max_update == Some(0),
                 name: rules.name,
             }
@@ -96,49 +102,49 @@ impl Policy {
 }
 
 /// Computes the blast radius of each step, including the later steps that a commit reaches if it passes this one.
-fn reach(steps: Vec<Sized>) -> Vec<Reach> {
-    let (mut found, mut later, mut is_held) = (Vec::new(), Extent::default(), true);
+fn reach(steps: Vec<SizedStep>) -> Vec<BlastRadius> {
+    let (mut found, mut later, mut is_held) = (Vec::new(), FleetShare::default(), true);
     for step in steps.into_iter().rev() {
-        let Sized { name, members, never_healthy, holds, is_manual } = step;
-        let next = if holds || is_held { Extent::default() } else { later };
+        let SizedStep { name, members, never_healthy, holds, is_manual } = step;
+        let next = if holds || is_held { FleetShare::default() } else { later };
         // With `maxUpdate: 0`, no member gets the commit automatically.
-        let own = if never_healthy == Extent::default() { Extent::default() } else { members.clone() };
-        let healthy_at_first: Extent = [own, next].into_iter().sum();
+        let own = if never_healthy == FleetShare::default() { FleetShare::default() } else { members.clone() };
+        let healthy_at_first: FleetShare = [own, next].into_iter().sum();
         later = healthy_at_first.clone();
         is_held = is_manual;
-        found.push(Reach { step: name, members, never_healthy, healthy_at_first });
+        found.push(BlastRadius { step: name, members, never_healthy, healthy_at_first });
     }
     found.reverse();
     found
 }
 
 impl StepRules {
-    fn holds(&self) -> bool {
+    fn detects_late_failures(&self) -> bool {
         self.soak.0 > 0 || !self.checks.is_empty()
     }
 }
 
-impl Step {
+impl ParsedStep {
     /// Returns the size of this step as far as the policy alone determines it.
-    fn extent(&self, earlier: &[Self]) -> Extent {
+    fn extent(&self, earlier: &[Self]) -> FleetShare {
         let name = &self.rules.name;
         match self.take {
-            Some(Budget::Count(members)) => return Extent { members, ..Extent::default() },
-            Some(Budget::Percent(percent)) if percent < 100 => return Extent { percent, ..Extent::default() },
+            Some(Budget::Count(members)) => return FleetShare { members, ..FleetShare::default() },
+            Some(Budget::Percent(percent)) if percent < 100 => return FleetShare { percent, ..FleetShare::default() },
             _ => {}
         }
-        if !self.group_by.is_empty() && (self.rules.holds() || self.rules.approval) {
-            return Extent::all_of(format!("one {} of step {name}", self.group_by));
+        if !self.group_by.is_empty() && (self.rules.detects_late_failures() || self.rules.approval) {
+            return FleetShare::all_of(format!("one {} of step {name}", self.group_by));
         }
         if self.selects() || earlier.iter().any(Self::selects) {
-            return Extent::all_of(format!("step {name}"));
+            return FleetShare::all_of(format!("step {name}"));
         }
         let taken = earlier.iter().map(|step| if let Some(Budget::Percent(share)) = step.take { share } else { 0 });
-        Extent { percent: 100_u64.saturating_sub(taken.sum()), ..Extent::default() }
+        FleetShare { percent: 100_u64.saturating_sub(taken.sum()), ..FleetShare::default() }
     }
 }
 
-impl Extent {
+impl FleetShare {
     fn members(count: usize) -> Self {
         Self { members: u64::try_from(count).unwrap_or(u64::MAX), ..Self::default() }
     }
@@ -173,7 +179,7 @@ fn is_nothing(share: Budget) -> bool {
     share.of(u64::MAX) == 0
 }
 
-impl Sum for Extent {
+impl Sum for FleetShare {
     fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
         parts.fold(Self::default(), |sum, part| Self {
             members: sum.members.saturating_add(part.members),
@@ -183,7 +189,7 @@ impl Sum for Extent {
     }
 }
 
-impl fmt::Display for Extent {
+impl fmt::Display for FleetShare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.percent >= 100 {
             return f.write_str("100 %");

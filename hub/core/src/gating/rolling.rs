@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use windlass_protocol::resource::{ApplicationSetStrategy, FieldError, LabelSelector, PolicyStep, parse};
 
-use super::{Failure, Policy, STEPS_MAX, Step};
+use super::{FailureAction, ParsedStep, Policy, STEPS_MAX};
 use crate::{
     brake::Budget,
     feature::Feature,
@@ -74,7 +74,7 @@ impl Rolling {
             let selector = LabelSelector { match_expressions: step.match_expressions, ..LabelSelector::default() };
             let step =
                 PolicyStep { applications: Some(selector), max_update: step.max_update, ..PolicyStep::default() };
-            Step::read(&format!("{STEPS}[{index}]"), index, step.clone(), &Step::plain(), &mut problems);
+            ParsedStep::read(&format!("{STEPS}[{index}]"), index, step.clone(), &ParsedStep::plain(), &mut problems);
             steps.push(step);
         }
         if let Some(problem) = problems.into_iter().next() {
@@ -111,10 +111,10 @@ impl Rolling {
     /// Returns the first invalid field of `gates`.
     pub fn policy(&self, gates: Option<&Value>) -> Result<Policy, FieldError> {
         let mut problems = Vec::new();
-        let defaults = gates.map_or_else(Step::plain, |spec| Policy::split(spec, &mut problems).0);
+        let defaults = gates.map_or_else(ParsedStep::plain, |spec| Policy::split(spec, &mut problems).0);
         let mut steps = Vec::new();
         for (index, step) in self.steps.iter().enumerate() {
-            let mut step = Step::read("spec", index, step.clone(), &defaults, &mut problems);
+            let mut step = ParsedStep::read("spec", index, step.clone(), &defaults, &mut problems);
             if gates.is_none() {
                 (step.rules.max_failures, step.rules.failure) = (usize::MAX, Failure::Wait);
             }

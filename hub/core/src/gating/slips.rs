@@ -4,7 +4,7 @@ use serde_json::Value;
 use windlass_protocol::{json, resource::ROLLOUT_POLICY_ANNOTATION};
 
 /// Returns a warning for each ineffective rollout setting of an Application, ApplicationSet or AppProject.
-pub(crate) fn sentences(object: &Value) -> Vec<String> {
+pub(crate) fn misconfiguration_warnings(object: &Value) -> Vec<String> {
     let mut said = Vec::new();
     for metadata in [&["metadata"][..], &["spec", "template", "metadata"]] {
         for field in ["annotations", "labels"] {

@@ -9,7 +9,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{CheckRules, DEADLINE, Failure, Opening, Policy, STEPS_MAX, Step, StepRules, window};
+use super::{CheckRules, DEADLINE, FailureAction, Opening, ParsedStep, Policy, STEPS_MAX, StepRules, window};
 use crate::{brake::Budget, windows::Calendar};
 
 /// The maximum number of errors that are reported for one policy.
@@ -52,16 +52,16 @@ impl Policy {
             let path = format!("spec.steps[{index}]");
             let step = strict(&path, step, problems);
             selects(&path, &step, problems);
-            steps.push(Step::read(&path, index, step, &defaults, problems));
+            steps.push(ParsedStep::read(&path, index, step, &defaults, problems));
         }
         // Applications that no step selects are updated last.
         let name = if steps.is_empty() { ALL } else { REST };
-        steps.push(Step { rules: StepRules { name: name.to_owned(), ..defaults.rules }, ..defaults });
+        steps.push(ParsedStep { rules: StepRules { name: name.to_owned(), ..defaults.rules }, ..defaults });
         Self { steps, is_rolling: false }
     }
 
     /// Splits `spec` into the defaults for all steps and the list of unparsed steps.
-    pub(super) fn split(spec: &Value, problems: &mut Vec<FieldError>) -> (Step, Vec<Value>) {
+    pub(super) fn split(spec: &Value, problems: &mut Vec<FieldError>) -> (ParsedStep, Vec<Value>) {
         let mut top = spec.as_object().cloned().unwrap_or_default();
         let steps = match top.remove("steps") {
             None | Some(Value::Null) => Vec::new(),
@@ -98,7 +98,7 @@ impl Policy {
             take: Value::Null,
             ..defaults
         };
-        (Step::read("spec", 0, defaults, &Step::plain(), problems), steps)
+        (ParsedStep::read("spec", 0, defaults, &ParsedStep::plain(), problems), steps)
     }
 
     /// Returns an error for each window in `spec` whose schedule or time zone is invalid or that never opens. Such a
@@ -120,7 +120,7 @@ impl Policy {
     }
 }
 
-impl Step {
+impl ParsedStep {
     /// Returns a step with the default settings.
     pub(super) const fn plain() -> Self {
         Self::of_all(StepRules {

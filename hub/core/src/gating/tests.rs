@@ -11,8 +11,8 @@ fn labels(region: &str, ring: &str) -> Labels {
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-fn changes<'a>(cluster: &'a Labels, application: &'a Labels, is_healthy: bool) -> Member<'a> {
-    Member { cluster, application, is_healthy, role: Role::Changes }
+fn changes<'a>(cluster: &'a Labels, application: &'a Labels, is_healthy: bool) -> StepCandidate<'a> {
+    StepCandidate { cluster, application, is_healthy, role: Role::Changes }
 }
 
 /// Returns the name and the members of each step for a fleet.
@@ -209,8 +209,8 @@ fn misleading_settings_get_a_warning() {
 }
 
 /// Formats each step's name, size and blast radius for both kinds of bad commit.
-fn reached(steps: Vec<Reach>) -> Vec<String> {
-    let line = |Reach { step, members, never_healthy, healthy_at_first }| {
+fn reached(steps: Vec<BlastRadius>) -> Vec<String> {
+    let line = |BlastRadius { step, members, never_healthy, healthy_at_first }| {
         format!("{step}: {members}, {never_healthy}, {healthy_at_first}")
     };
     steps.into_iter().map(line).collect()

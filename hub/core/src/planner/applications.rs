@@ -24,8 +24,8 @@ use windlass_protocol::{
 };
 
 use crate::{
-    app_of_apps::{self, Shares},
-    command::{Planned, TargetChange},
+    app_of_apps::{self, ApplyTargets},
+    command::{PlannedChange, TargetChange},
     feature::Feature,
     gating::Rolling,
     projects::{self, ClusterEntry, DestinationError, Destinations, ResolvedDestination, SourceRules},
@@ -55,16 +55,16 @@ pub struct Applications {
 
 /// The result of checking an Application before it is rendered.
 #[derive(Clone, Debug)]
-pub enum Prepared {
+pub enum PreparedApplication {
     /// The Application cannot be rendered. The change's conditions give the reasons.
     Blocked(Box<TargetChange>),
-    /// The caller should resolve and render the sources, then call [`ToRender::finish`].
-    Render(Box<ToRender>),
+    /// The caller should resolve and render the sources, then call [`RenderableApplication::finish`].
+    Render(Box<RenderableApplication>),
 }
 
 /// An Application that has passed the project and destination checks and is ready to be rendered.
 #[derive(Clone, Debug)]
-pub struct ToRender {
+pub struct RenderableApplication {
     /// The Application's sources; never empty.
     pub sources: Vec<ApplicationSource>,
     /// The name of the Application's project.
@@ -95,7 +95,7 @@ struct InCluster {
 
 /// The result of successfully rendering an Application's sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Observed {
+pub struct RenderedSources {
     /// The rendered manifests, already stored as blobs.
     pub bundle: BundleRef,
     /// The source type, such as `Directory` or `Kustomize`. The types of multiple sources are joined with commas.
@@ -105,7 +105,7 @@ pub struct Observed {
     /// The group, kind and namespace of each manifest.
     pub kinds: Vec<(String, String, String)>,
     /// Whether the hub or the agent applies the manifests, if the destination is `in-cluster`.
-    pub shares: Shares,
+    pub shares: ApplyTargets,
     /// Problems that did not prevent rendering. They become `SourceWarning` conditions.
     pub warnings: Vec<String>,
 }
@@ -163,7 +163,7 @@ impl Applications {
 
     /// Checks an Application's spec, project and destination before its sources are fetched.
     #[must_use]
-    pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> Prepared {
+    pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {
         let value = record.value();
         let mut change = unplanned(name, record, &value);
         let spec = value.get("spec").cloned().unwrap_or_default();
@@ -172,10 +172,10 @@ impl Applications {
             Err(error) => return blocked(change, vec![invalid(error.to_string())]),
         };
         if record.owners.iter().any(|owner| self.rolling.contains(owner)) {
-            heal_what_steps_release(&mut spec);
+            enable_automation_for_steps(&mut spec);
         }
         let mut problems = Vec::new();
-        let (destination, unresolved, no_agent) = self.place(&spec.destination);
+        let (destination, unresolved, no_agent) = self.resolve_destination(&spec.destination);
         let shares = destination.is_in_cluster();
         let project_name = spec.project_name();
         let project = match self.projects.get(project_name) {
@@ -213,7 +213,7 @@ impl Applications {
         let in_cluster = shares.then(|| InCluster { no_agent, parameters: source_parameters(&sources, children) });
         let Some(rules) = self.rules.get(project_name).cloned() else { return blocked(change, problems) };
         let (project, build_options) = (project_name.to_owned(), Arc::clone(&self.build_options));
-        let mut render = ToRender {
+        let mut render = RenderableApplication {
             sources,
             project,
             build_options,
@@ -233,7 +233,10 @@ impl Applications {
 
     /// Resolves a destination. Also returns an error that blocks the Application, or one that applies only if it needs
     /// an agent.
-    fn place(&self, written: &Destination) -> (ResolvedDestination, Option<DestinationError>, Option<String>) {
+    fn resolve_destination(
+        &self,
+        written: &Destination,
+    ) -> (ResolvedDestination, Option<DestinationError>, Option<String>) {
         let error = match self.destinations.resolve(written) {
             Ok(destination) => return (destination, None, None),
             Err(error) => error,
@@ -275,7 +278,7 @@ impl Applications {
     }
 }
 
-impl ToRender {
+impl RenderableApplication {
     /// Returns the Application's namespace and name.
     #[must_use]
     pub const fn application(&self) -> &NamespacedName {
@@ -307,7 +310,7 @@ impl ToRender {
     /// Builds the change to propose from the rendering result. Errors become `ComparisonError` conditions, and the
     /// current target is kept.
     #[must_use]
-    pub fn finish(mut self, outcome: Result<Observed, Vec<String>>) -> TargetChange {
+    pub fn finish(mut self, outcome: Result<RenderedSources, Vec<String>>) -> TargetChange {
         if outcome.as_ref().is_ok_and(|observed| observed.shares.hub) {
             self.by_hub();
         }
@@ -361,7 +364,7 @@ pub fn build_options(state: &State) -> String {
 /// Returns a change that initializes the status of an Application with `skip-reconcile`, or `None` if it already has a
 /// status.
 #[must_use]
-pub fn left_alone(name: &NamespacedName, record: &ObjectRecord) -> Option<TargetChange> {
+pub fn initial_skipped_status(name: &NamespacedName, record: &ObjectRecord) -> Option<TargetChange> {
     let value = record.value();
     has_no_status(value.get("status")).then(|| unplanned(name, record, &value))
 }
@@ -409,22 +412,22 @@ pub fn with_sources(record: &ObjectRecord, sync: &SyncOperation) -> Option<Objec
 /// Wraps a change for proposal, or returns `None` if the state already reflects it. Unchanged Applications therefore
 /// cause no Raft entries.
 #[must_use]
-pub fn news(state: &State, record: &ObjectRecord, mut change: TargetChange) -> Option<Planned> {
+pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: TargetChange) -> Option<PlannedChange> {
     let was_manual = || state.assignment(&change.application).is_some_and(|known| known.policy.automated.is_none());
     if change.target.is_none()
         && change.policy.automated.is_some()
         && was_manual()
-        && SourceRules::named(state, json::text(&record.value(), &["spec", "project"])).has_demands()
+        && SourceRules::named(state, json::text(&record.value(), &["spec", "project"])).requires_signatures()
     {
         // Enabling automated sync would deploy the existing target, which may predate the project's signature keys.
         change.policy.automated = None;
     }
     let target = state.assignment(&change.application).and_then(|assignment| assignment.target.as_ref());
     let (generation, replaces) = (record.generation, target.map(|bundle| bundle.digest));
-    is_news(state, &change).then_some(Planned { generation, replaces, change })
+    differs_from_state(state, &change).then_some(PlannedChange { generation, replaces, change })
 }
 
-fn is_news(state: &State, change: &TargetChange) -> bool {
+fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     let key = ObjectKey::application(&change.application);
     let Some(record) = state.object(&key).filter(|record| record.uid == change.uid && !record.deleting) else {
         return false;
@@ -464,14 +467,14 @@ fn is_news(state: &State, change: &TargetChange) -> bool {
 
 /// Re-enables the automated sync policy of a RollingSync Application for planning. Its spec shows `enabled: false`, but
 /// the revision that a step rolls out is still pruned and self-healed as the template specifies.
-fn heal_what_steps_release(spec: &mut ApplicationSpec) {
+fn enable_automation_for_steps(spec: &mut ApplicationSpec) {
     let automated = spec.sync_policy.as_mut().and_then(|policy| policy.automated.as_mut());
     if let Some(automated) = automated.filter(|it| it.prune || it.self_heal || it.allow_empty) {
         automated.enabled = None;
     }
 }
 
-fn blocked(mut change: TargetChange, problems: Vec<Condition>) -> Prepared {
+fn blocked(mut change: TargetChange, problems: Vec<Condition>) -> PreparedApplication {
     change.conditions = problems;
     Prepared::Blocked(Box::new(change))
 }

@@ -14,7 +14,7 @@ use crate::{
 const LOOK_AHEAD: Millis = Millis::from_secs(60);
 
 /// Returns the next command with schedule information that a Rollout needs, if any.
-pub(super) fn tell(state: &State, calendar: &dyn Calendar) -> Option<Command> {
+pub(super) fn next_schedule_command(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     opening(state, calendar).or_else(|| closures(state, calendar))
 }
 
@@ -33,12 +33,12 @@ fn closures(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     }
     let mut running = state.gated().filter(|(_, gates, _)| gates.paused_by.is_empty());
     running.find_map(|(name, gates, rollout)| {
-        let members = held(state, gates, rollout, calendar);
+        let members = blocked_members(state, gates, rollout, calendar);
         (!members.is_empty()).then(|| Command::Closed { rollout: name.clone(), members })
     })
 }
 
-fn held(
+fn blocked_members(
     state: &State,
     gates: &GatesRecord,
     rollout: &RolloutRecord,
@@ -46,7 +46,7 @@ fn held(
 ) -> Vec<(NamespacedName, Millis)> {
     let Some(rules) = gates.rule(rollout.step) else { return Vec::new() };
     let is_near =
-        |open: &OpenMember| open.patience_ends(rules.deadline, state.meta()) <= state.meta().now.plus(LOOK_AHEAD);
+        |open: &OpenMember| open.deadline_at(rules.deadline, state.meta()) <= state.meta().now.plus(LOOK_AHEAD);
     let near = gates.open.iter().filter(|(_, open)| is_near(open));
     let news = near.filter_map(|(application, open)| {
         let until = closed_until(state, application, open, calendar)?;

@@ -8,7 +8,7 @@ use windlass_protocol::{
 
 use super::repeats::{Repetition, failed_in_sync, repeats};
 use crate::{
-    command::{Compared, ENVELOPE_OBJECTS_MAX},
+    command::{ENVELOPE_OBJECTS_MAX, RepetitionResult},
     state::State,
 };
 
@@ -38,12 +38,12 @@ impl Comparison {
     /// Compares the `contents` of [`Self::bundles`]. If they could not be loaded, pass an empty slice; the result is
     /// then a partial repetition.
     #[must_use]
-    pub fn answer(self, contents: &[&[ResourceRef]]) -> Compared {
+    pub fn answer(self, contents: &[&[ResourceRef]]) -> RepetitionResult {
         let repetition = match contents {
             [new, failed] => repeats(&[], failed, new, self.failed_in_sync),
             [new, failed, good] => repeats(good, failed, new, self.failed_in_sync),
             _ => Repetition::Part,
         };
-        Compared { application: self.application, candidate: self.candidate, repetition }
+        RepetitionResult { application: self.application, candidate: self.candidate, repetition }
     }
 }

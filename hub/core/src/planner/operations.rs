@@ -25,7 +25,7 @@ const TERMINATING: &str = "\"phase\":\"Terminating\"";
 
 /// A pending user request on an Application.
 #[derive(Clone, Debug)]
-pub enum Asked {
+pub enum PendingRequest {
     Operation {
         application: NamespacedName,
         record: Arc<ObjectRecord>,
@@ -45,20 +45,21 @@ pub enum Asked {
 
 /// Returns the pending requests of all Applications.
 #[must_use]
-pub fn asked(state: &State) -> Vec<Asked> {
-    let applications = state.objects(Kind::Application, None).filter(|(_, record)| may_ask(record));
-    applications.flat_map(|(key, record)| asked_of(state, &key.name, record)).collect()
+pub fn pending_requests(state: &State) -> Vec<PendingRequest> {
+    let applications = state.objects(Kind::Application, None).filter(|(_, record)| may_have_request(record));
+    applications.flat_map(|(key, record)| pending_requests_of(state, &key.name, record)).collect()
 }
 
 /// Returns whether an Application may have a pending request. Substring searches avoid parsing most objects.
 #[must_use]
-pub fn may_ask(record: &ObjectRecord) -> bool {
-    !record.deleting && (asks_operation(record) || asks_refresh(record) || record.body.contains(TERMINATING))
+pub fn may_have_request(record: &ObjectRecord) -> bool {
+    !record.deleting
+        && (has_operation_request(record) || has_refresh_request(record) || record.body.contains(TERMINATING))
 }
 
 /// Returns whether an Application has a top-level `operation` field. The status has a field of the same name, so a
 /// substring match is not enough.
-fn asks_operation(record: &ObjectRecord) -> bool {
+fn has_operation_request(record: &ObjectRecord) -> bool {
     #[derive(Deserialize)]
     struct Asking {
         operation: Option<IgnoredAny>,
@@ -70,26 +71,27 @@ fn asks_operation(record: &ObjectRecord) -> bool {
 /// Returns whether an automated Application has a pending request for a full sync to another revision. That is a
 /// rollback, so the newest revision must not be deployed in the meantime.
 #[must_use]
-pub fn asks_to_go_back(record: &ObjectRecord) -> bool {
-    if !asks_operation(record) {
+pub fn has_rollback_request(record: &ObjectRecord) -> bool {
+    if !has_operation_request(record) {
         return false;
     }
     let value = record.value();
     let sync = |field: &str| json::at(&value, &["operation", "sync", field]);
     let own = sources::of_application(&value);
     let revisions = sync("revisions").and_then(|list| Vec::<String>::deserialize(list).ok()).unwrap_or_default();
-    let asked = sources::asked(own.len(), json::text(&value, &["operation", "sync", "revision"]), &revisions);
+    let asked =
+        sources::requested_revisions(own.len(), json::text(&value, &["operation", "sync", "revision"]), &revisions);
     let is_other =
         |(asked, source): (&str, &Value)| !asked.is_empty() && asked != json::text(source, &["targetRevision"]);
     // An earlier deployment may have had a different number of sources.
     let names_other = asked.map_or(true, |asked| asked.into_iter().zip(own).any(is_other));
     let is_part = sync("resources").and_then(Value::as_array).is_some_and(|resources| !resources.is_empty());
     let is_dry = sync("dryRun") == Some(&Value::Bool(true));
-    syncs_itself(&value) && !is_part && !is_dry && names_other
+    has_automated_sync(&value) && !is_part && !is_dry && names_other
 }
 
 /// Returns whether an Application's spec enables automated sync.
-pub(crate) fn syncs_itself(application: &Value) -> bool {
+pub(crate) fn has_automated_sync(application: &Value) -> bool {
     let automated = json::at(application, &["spec", "syncPolicy", "automated"]).filter(|it| it.is_object());
     automated.is_some_and(|automated| automated.get("enabled") != Some(&Value::Bool(false)))
 }
@@ -97,14 +99,18 @@ pub(crate) fn syncs_itself(application: &Value) -> bool {
 /// Returns whether an Application has the refresh annotation. A substring match is not enough, because the name stays
 /// in `managedFields`.
 #[must_use]
-pub fn asks_refresh(record: &ObjectRecord) -> bool {
+pub fn has_refresh_request(record: &ObjectRecord) -> bool {
     record.body.contains(REFRESH_ANNOTATION)
         && !json::text(&record.value(), &["metadata", "annotations", REFRESH_ANNOTATION]).is_empty()
 }
 
 /// Returns the pending requests of one Application.
 #[must_use]
-pub fn asked_of(state: &State, application: &NamespacedName, record: &Arc<ObjectRecord>) -> Vec<Asked> {
+pub fn pending_requests_of(
+    state: &State,
+    application: &NamespacedName,
+    record: &Arc<ObjectRecord>,
+) -> Vec<PendingRequest> {
     let mut found = Vec::new();
     let value = record.value();
     if let Some(operation) = value.get("operation").filter(|operation| operation.is_object()) {

@@ -31,7 +31,7 @@ const FIRST: [Kind; 3] = [Kind::ApplicationSet, Kind::Application, Kind::Rollout
 
 /// One garbage collection step: writes to propose together, with their preconditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct CollectionStep {
     /// Preconditions that require the object to be unchanged.
     pub preconditions: Vec<Precondition>,
     pub writes: Vec<Write>,
@@ -49,7 +49,7 @@ type Object<'a> = (&'a ObjectKey, &'a ObjectRecord);
 
 /// Returns the next garbage collection steps, at most [`ENVELOPE_OBJECTS_MAX`]. Each may be proposed separately.
 #[must_use]
-pub fn collect(state: &State) -> Vec<Step> {
+pub fn collect(state: &State) -> Vec<CollectionStep> {
     let graph = Graph::of(state);
     let mut steps = Vec::new();
     for object in &graph.owned {
@@ -59,7 +59,7 @@ pub fn collect(state: &State) -> Vec<Step> {
         }
     }
     for object in &graph.deleting {
-        steps.extend(graph.ending(state, *object));
+        steps.extend(graph.deletion_steps(state, *object));
         if steps.len() >= ENVELOPE_OBJECTS_MAX {
             steps.truncate(ENVELOPE_OBJECTS_MAX);
             return steps;
@@ -91,7 +91,7 @@ struct Graph<'a> {
 
 /// The state of an owner, as seen by one of its dependents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Owner {
+enum OwnerState {
     /// The owner exists and is not waiting for its dependents, or its existence cannot be checked.
     Solid,
     /// The owner is in foreground deletion and waits for its dependents to be deleted.
@@ -130,7 +130,7 @@ impl<'a> Graph<'a> {
     }
 
     /// Returns a step that deletes an object whose owners are all gone, or removes its references to those that are.
-    fn dependent(&self, (key, record): Object<'a>) -> Option<Step> {
+    fn dependent(&self, (key, record): Object<'a>) -> Option<CollectionStep> {
         if record.deleting {
             return None;
         }
@@ -140,8 +140,8 @@ impl<'a> Graph<'a> {
         }
         let value = record.value();
         let references = value.pointer("/metadata/ownerReferences").and_then(Value::as_array)?;
-        let standing: Vec<Owner> = references.iter().map(|reference| self.standing(key, reference)).collect();
-        let count = |owner: Owner| standing.iter().filter(|one| **one == owner).count();
+        let standing: Vec<OwnerState> = references.iter().map(|reference| self.owner_state(key, reference)).collect();
+        let count = |owner: OwnerState| standing.iter().filter(|one| **one == owner).count();
         let (solid, waiting) = (count(Owner::Solid), count(Owner::Waiting));
         if solid == standing.len() {
             return None;
@@ -166,7 +166,7 @@ impl<'a> Graph<'a> {
             .is_some_and(|(owner, record)| !record.deleting && owner.name.namespace == key.name.namespace)
     }
 
-    fn standing(&self, key: &ObjectKey, reference: &Value) -> Owner {
+    fn owner_state(&self, key: &ObjectKey, reference: &Value) -> OwnerState {
         let uid = json::text(reference, &["uid"]);
         let Some((owner, record)) = self.owners.get(uid) else {
             return if uid.is_empty() || !is_known(reference) { Owner::Solid } else { Owner::Absent };
@@ -187,7 +187,7 @@ impl<'a> Graph<'a> {
     }
 
     /// Returns the steps that advance the deletion of an object that has a deletion timestamp.
-    fn ending(&self, state: &State, (key, record): Object<'a>) -> Vec<Step> {
+    fn deletion_steps(&self, state: &State, (key, record): Object<'a>) -> Vec<CollectionStep> {
         if key.kind == Kind::Namespace {
             return namespace(state, key, record);
         }
@@ -228,7 +228,7 @@ fn last_step<'a>(rolling: &Rolling, dependents: &[Object<'a>]) -> Vec<Object<'a>
 
 /// Returns the deletion steps for an ApplicationSet with Argo CD's finalizer. Its Applications are orphaned if its
 /// policy forbids deletion, or deleted step by step with reverse deletion order.
-fn set_with_finalizer((key, record): Object<'_>, value: &Value, dependents: &[Object<'_>]) -> Vec<Step> {
+fn set_with_finalizer((key, record): Object<'_>, value: &Value, dependents: &[Object<'_>]) -> Vec<CollectionStep> {
     let policy = json::text(value, &["spec", "syncPolicy", "applicationsSync"]);
     if matches!(policy, "create-only" | "create-update") && !dependents.is_empty() {
         let let_go =
@@ -245,7 +245,7 @@ fn set_with_finalizer((key, record): Object<'_>, value: &Value, dependents: &[Ob
 
 /// Returns the steps that empty and then delete a Namespace. The kinds in `FIRST` are deleted first, because their
 /// deletion may need the other objects.
-fn namespace(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Vec<Step> {
+fn namespace(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Vec<CollectionStep> {
     let name = key.name.name.as_str();
     let inside = |kind: Kind| state.objects(kind, Some(name));
     let kinds = || {
@@ -269,9 +269,9 @@ fn namespace(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Vec<Step>
     if empty { vec![step(key, record, vec![Write::Delete { key: key.clone() }])] } else { Vec::new() }
 }
 
-fn step(key: &ObjectKey, record: &ObjectRecord, writes: Vec<Write>) -> Step {
+fn step(key: &ObjectKey, record: &ObjectRecord, writes: Vec<Write>) -> CollectionStep {
     let (uid, revision) = (record.uid.clone(), Some(record.revision));
-    Step { preconditions: vec![Precondition::Object { key: key.clone(), uid, revision }], writes }
+    CollectionStep { preconditions: vec![Precondition::Object { key: key.clone(), uid, revision }], writes }
 }
 
 fn replace(key: &ObjectKey, value: &Value) -> Write {

@@ -11,9 +11,9 @@ use windlass_protocol::{
 use super::calendar;
 use crate::{
     apply::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
-    command::{Command, Planned, TargetChange},
+    command::{Command, PlannedChange, TargetChange},
     feature::Feature,
-    gating::Governed,
+    gating::PolicyIndex,
     state::{ObjectKey, ObjectRecord, Owner, State},
     windows::Calendar,
 };
@@ -52,10 +52,10 @@ struct Plan {
     uid: String,
     parts: u32,
     planned: usize,
-    changes: Vec<Planned>,
+    changes: Vec<PlannedChange>,
     bytes: usize,
     /// Whether any Application in the plan is deployed for the first time.
-    has_newcomer: bool,
+    has_new_application: bool,
 }
 
 impl Plans {
@@ -70,7 +70,7 @@ impl Plans {
     pub fn add(
         &mut self,
         record: &ObjectRecord,
-        planned: Planned,
+        planned: PlannedChange,
         name: impl FnOnce(&ObjectKey) -> (NamespacedName, String),
     ) -> Option<Command> {
         let cluster = planned.change.cluster.as_deref().unwrap_or_default();
@@ -91,9 +91,9 @@ impl Plans {
         }
         let plan = self.open.entry(owner).or_insert_with_key(|owner| {
             let (rollout, uid) = name(&owner.key);
-            Plan { rollout, uid, parts: 0, planned: 0, changes: Vec::new(), bytes: 0, has_newcomer: false }
+            Plan { rollout, uid, parts: 0, planned: 0, changes: Vec::new(), bytes: 0, has_new_application: false }
         });
-        plan.has_newcomer |= planned.replaces.is_none();
+        plan.has_new_application |= planned.replaces.is_none();
         plan.planned += 1;
         plan.bytes += size;
         plan.changes.push(planned);
@@ -108,7 +108,7 @@ impl Plans {
     #[must_use]
     pub fn finish(mut self) -> Vec<Command> {
         let mut open: Vec<Owner> = self.open.keys().cloned().collect();
-        open.sort_by_key(|owner| self.open.get(owner).is_none_or(|plan| !plan.has_newcomer));
+        open.sort_by_key(|owner| self.open.get(owner).is_none_or(|plan| !plan.has_new_application));
         open.iter().for_each(|owner| self.close(owner));
         self.whole
     }
@@ -126,13 +126,13 @@ struct Owners {
     /// The ApplicationSets, keyed by UID.
     sets: BTreeMap<String, ObjectKey>,
     /// The rollout policies in effect. It is empty until every hub supports policies.
-    governed: Governed,
+    governed: PolicyIndex,
 }
 
 impl Owners {
     fn of(state: &State) -> Self {
         let sets = state.objects(Kind::ApplicationSet, None);
-        let governed = if state.has(Feature::Policies) { Governed::of(state) } else { Governed::default() };
+        let governed = if state.has(Feature::Policies) { PolicyIndex::of(state) } else { PolicyIndex::default() };
         Self { sets: sets.map(|(key, record)| (record.uid.clone(), key.clone())).collect(), governed }
     }
 
@@ -187,12 +187,12 @@ pub fn groups(
 pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     let mut begun = state.plans().filter_map(|(uid, record)| Some((uid, record.next?)));
     let part = begun.next().map(|(uid, part)| Command::Proceed { plan: uid.clone(), part });
-    part.or_else(|| advance(state)).or_else(|| calendar::tell(state, calendar))
+    part.or_else(|| advance(state)).or_else(|| calendar::next_schedule_command(state, calendar))
 }
 
 /// Returns a command that moves a gated Rollout on to its next members, if one has room for more.
 fn advance(state: &State) -> Option<Command> {
-    let mut open = state.gated().filter(|(_, gates, rollout)| gates.room(rollout) > 0);
+    let mut open = state.gated().filter(|(_, gates, rollout)| gates.available_slots(rollout) > 0);
     let (name, gates, rollout) = open.next()?;
     let number = |place: usize| u32::try_from(place).ok();
     Some(Command::Advance { rollout: name.clone(), step: number(rollout.step)?, next: number(gates.next)? })
@@ -213,7 +213,7 @@ pub fn begin(
         unplanned.is_empty() || !state.members_of(owner).iter().any(|application| unplanned.contains(application))
     };
     let owners: BTreeSet<&Owner> = state.candidates().map(|(_, owner)| owner).collect();
-    let governed = (!owners.is_empty()).then(|| Governed::of(state))?;
+    let governed = (!owners.is_empty()).then(|| PolicyIndex::of(state))?;
     let startable = owners.into_iter().map(|owner| (owner, state.startable(owner)));
     let (owner, startable) = startable.into_iter().find(|(owner, startable)| {
         let first = startable.applications.first();

@@ -10,7 +10,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::applications::ToRender;
+use super::applications::RenderableApplication;
 use crate::state::{Rerendered, State};
 
 /// A target that was rendered at an earlier state version and has not been rendered again since.
@@ -28,7 +28,7 @@ pub struct OutdatedTarget {
 impl OutdatedTarget {
     /// Returns the outdated target of an Application that is about to be rendered, if it has one.
     #[must_use]
-    pub fn of(state: &State, render: &ToRender) -> Option<Self> {
+    pub fn of(state: &State, render: &RenderableApplication) -> Option<Self> {
         let change = render.change();
         let (application, uid, version) = (&change.application, &change.uid, render.state_version);
         let record = state.rendering(application, uid).filter(|record| record.version < version)?;

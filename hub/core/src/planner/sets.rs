@@ -14,14 +14,14 @@ use std::{
 };
 
 use serde_json::Value;
-use windlass_generate::{GenerateError, Generated, GeneratorRun};
+use windlass_generate::{GenerateError, GeneratedApplication, GeneratorRun};
 use windlass_protocol::{
     ids::Digest,
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
     time::Millis,
 };
 
-use self::{content::Content, report::Report, withdrawals::Withdrawals};
+use self::{content::ApplicationBuilder, report::SetReport, withdrawals::Withdrawals};
 use crate::{
     brake,
     command::{Command, Part, Undeletion, Withdrawal, Write},
@@ -63,7 +63,7 @@ pub fn plan(
     new_uid: impl FnMut() -> String,
 ) -> SetPlan {
     let GeneratorRun { result, counts, .. } = run;
-    let mut report = Report::new(key, set, wall);
+    let mut report = SetReport::new(key, set, wall);
     let Ok(generated) = result else { return SetPlan { report: report.writes(run), ..SetPlan::default() } };
     let difference = Difference::of(state, (key, set), spec, (generated, run), new_uid);
     let withdrawals = Withdrawals::new(state, key, set, difference.withdrawn, report.emptied(counts));
@@ -74,11 +74,11 @@ pub fn plan(
         report.problems.push(format!("and {more} more"));
     }
     let mut plan = SetPlan { settled: difference.settled, ..SetPlan::default() };
-    if !difference.made_again.is_empty() {
+    if !difference.regenerated.is_empty() {
         plan.first.push(Command::Undelete {
             set: key.clone(),
             set_uid: set.uid.clone(),
-            applications: difference.made_again,
+            applications: difference.regenerated,
             rollout: key.name.clone(),
             rollout_uid: String::new(),
         });
@@ -87,7 +87,7 @@ pub fn plan(
     plan.taken = difference.taken;
     let made = difference.writes.iter().filter(|write| matches!(write, Write::Create { .. })).count();
     if let Some(why) = withdrawals.objection(made) {
-        report.withhold(why, withdrawals.approval());
+        report.require_approval(why, withdrawals.approval());
     } else {
         let first = withdrawals.proposals();
         report.accept(counts, first.is_empty());
@@ -104,7 +104,7 @@ struct Difference {
     writes: Vec<Write>,
     withdrawn: Vec<Withdrawal>,
     /// The Applications that are in their undelete hold and that this run generates again.
-    made_again: Vec<Undeletion>,
+    regenerated: Vec<Undeletion>,
     problems: Vec<String>,
     taken: Vec<ObjectKey>,
     settled: BTreeMap<Digest, String>,
@@ -116,11 +116,11 @@ impl Difference {
         state: &State,
         (key, set): (&ObjectKey, &ObjectRecord),
         spec: &ApplicationSetSpec,
-        (generated, run): (&[Generated], &GeneratorRun),
+        (generated, run): (&[GeneratedApplication], &GeneratorRun),
         mut new_uid: impl FnMut() -> String,
     ) -> Self {
         let sync = spec.sync_policy.as_ref().and_then(|policy| policy.applications_sync).unwrap_or_default();
-        let content = Content::new(state, key, set, spec);
+        let content = ApplicationBuilder::new(state, key, set, spec);
         let mut difference = Self { settled: run.unchanged.clone(), ..Self::default() };
         for one in generated {
             let app = ObjectKey::new(Kind::Application, one.namespace.as_str(), one.name.as_str());
@@ -130,8 +130,8 @@ impl Difference {
                     difference.writes.push(Write::Create { key: app, uid: new_uid(), body, sealed: None });
                     difference.written.insert(one.name.clone(), one.made_of);
                 }
-                Some(record) if is_left(state, &app, record, &content, one) => {
-                    difference.made_again.push(Undeletion { name: app.name.name, uid: String::new() });
+                Some(record) if can_be_adopted(state, &app, record, &content, one) => {
+                    difference.regenerated.push(Undeletion { name: app.name.name, uid: String::new() });
                 }
                 Some(record) if !record.owners.contains(&set.uid) => {
                     let problem =
@@ -140,8 +140,8 @@ impl Difference {
                     difference.taken.push(app);
                 }
                 Some(record) if record.deleting => {
-                    if is_held(state, &app, record) {
-                        difference.made_again.push(Undeletion { name: app.name.name, uid: String::new() });
+                    if is_in_undelete_hold(state, &app, record) {
+                        difference.regenerated.push(Undeletion { name: app.name.name, uid: String::new() });
                     }
                 }
                 Some(record) if may_update(sync) => {
@@ -175,7 +175,7 @@ impl Difference {
         if body == record.body {
             return false;
         }
-        if brake::moves(&record.value(), new) {
+        if brake::changes_placement(&record.value(), new) {
             self.withdrawn.push(Withdrawal { name: key.name.name, uid: record.uid.clone(), body: Some(body) });
         } else {
             self.writes.push(Write::Replace { key, part: Part::Main, body, sealed: None });
@@ -185,17 +185,23 @@ impl Difference {
 }
 
 /// Returns whether an Application is in its undelete hold, during which the deletion can be cancelled.
-fn is_held(state: &State, key: &ObjectKey, record: &ObjectRecord) -> bool {
+fn is_in_undelete_hold(state: &State, key: &ObjectKey, record: &ObjectRecord) -> bool {
     let held = state.withdrawn(&key.name).filter(|held| held.uid == record.uid);
     record.deleting && held.is_some_and(|held| held.held_until.is_some())
 }
 
 /// Returns whether an Application in its undelete hold can be adopted with the same destination and project, so that
 /// none of its resources are deleted.
-fn is_left(state: &State, key: &ObjectKey, record: &ObjectRecord, content: &Content<'_>, wanted: &Generated) -> bool {
+fn can_be_adopted(
+    state: &State,
+    key: &ObjectKey,
+    record: &ObjectRecord,
+    content: &ApplicationBuilder<'_>,
+    wanted: &GeneratedApplication,
+) -> bool {
     state.has(Feature::MovesBetweenSets)
-        && is_held(state, key, record)
-        && !brake::moves(&record.value(), &content.application(wanted, None))
+        && is_in_undelete_hold(state, key, record)
+        && !brake::changes_placement(&record.value(), &content.application(wanted, None))
 }
 
 const fn may_update(sync: ApplicationsSync) -> bool {

@@ -7,73 +7,73 @@ use windlass_protocol::{json, resource::Kind, time::Millis};
 
 use crate::{
     app_of_apps,
-    command::{Command, Silence},
+    command::{Command, ReachabilityChange},
     state::{ClusterRecord, ObjectKey, State},
 };
 
 /// How long it takes the hub to notice that a dead agent's session has ended.
-const NOTICED_AFTER: Millis = Millis::from_secs(16);
+const DISCONNECT_DETECTION_TIME: Millis = Millis::from_secs(16);
 /// How long a reconnected agent is given to send its queued status reports.
-const TOLD_AFTER: Millis = Millis::from_secs(1);
+const REPORT_GRACE_PERIOD: Millis = Millis::from_secs(1);
 /// The maximum number of Application statuses that one log entry updates, so that it does not delay other entries.
 const APPLICATIONS_MAX: usize = 1_000;
 
 /// A monitor on the leader that detects when clusters become unreachable and when they recover.
 #[derive(Clone, Debug)]
-pub struct Listener {
+pub struct ReachabilityMonitor {
     /// How long a cluster may be without a session before it is marked as unreachable.
     limit: Millis,
     /// The time since which each cluster, by UID, has had no session.
-    away: BTreeMap<String, Millis>,
+    disconnected_since: BTreeMap<String, Millis>,
     /// The time at which each unreachable cluster, by UID, reconnected.
-    back: BTreeMap<String, Millis>,
+    reconnected_at: BTreeMap<String, Millis>,
 }
 
-impl Listener {
+impl ReachabilityMonitor {
     /// Creates a monitor that marks an agent as unreachable after `limit` without contact.
     #[must_use]
     pub fn new(limit: Millis) -> Self {
         // Even with a short limit, agents get some time to reconnect.
-        let limit = Millis(limit.0.saturating_sub(NOTICED_AFTER.0).max(limit.0 / 2));
-        Self { limit, away: BTreeMap::new(), back: BTreeMap::new() }
+        let limit = Millis(limit.0.saturating_sub(DISCONNECT_DETECTION_TIME.0).max(limit.0 / 2));
+        Self { limit, disconnected_since: BTreeMap::new(), reconnected_at: BTreeMap::new() }
     }
 
     /// Returns the commands for clusters whose reachability has changed. `now` is the leader's monotonic time.
-    pub fn look(&mut self, state: &State, now: Millis) -> Vec<Command> {
+    pub fn poll(&mut self, state: &State, now: Millis) -> Vec<Command> {
         let (mut away, mut back, mut changes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let agents = state.clusters().filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
         for (uid, record) in agents {
             match (record.session, state.silent(uid)) {
                 (None, None) => {
-                    let began = self.away.get(uid).copied().unwrap_or(now);
+                    let began = self.disconnected_since.get(uid).copied().unwrap_or(now);
                     away.insert(uid.clone(), began);
                     if now.since(began) >= self.limit {
-                        changes.push(Silence::Begins { cluster: uid.clone(), since: last_word(state, record) });
+                        changes.push(Silence::Begins { cluster: uid.clone(), since: last_contact(state, record) });
                     }
                 }
                 (Some(_), Some(_)) => {
-                    let began = self.back.get(uid).copied().unwrap_or(now);
+                    let began = self.reconnected_at.get(uid).copied().unwrap_or(now);
                     back.insert(uid.clone(), began);
-                    if now.since(began) >= TOLD_AFTER {
+                    if now.since(began) >= REPORT_GRACE_PERIOD {
                         changes.push(Silence::Ends { cluster: uid.clone() });
                     }
                 }
                 (Some(_), None) | (None, Some(_)) => {}
             }
         }
-        (self.away, self.back) = (away, back);
+        (self.disconnected_since, self.reconnected_at) = (away, back);
         commands(state, changes)
     }
 }
 
 /// Returns the wall-clock time at which a cluster's session ended.
-fn last_word(state: &State, record: &ClusterRecord) -> Millis {
+fn last_contact(state: &State, record: &ClusterRecord) -> Millis {
     let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str())).map(|object| object.value());
     let ended = object.as_ref().map(|object| json::text(object, &["status", "lastTransitionTime"]));
     ended.and_then(Millis::parse_rfc3339).unwrap_or_else(|| state.meta().wall)
 }
 
-fn commands(state: &State, changes: Vec<Silence>) -> Vec<Command> {
+fn commands(state: &State, changes: Vec<ReachabilityChange>) -> Vec<Command> {
     let (mut commands, mut open, mut applications) = (Vec::new(), Vec::new(), 0);
     for change in changes {
         let (Silence::Begins { cluster, .. } | Silence::Ends { cluster }) = &change;

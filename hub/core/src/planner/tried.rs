@@ -10,7 +10,7 @@ use crate::{
 
 /// The result of resolving an Application's source to a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum SourceResolution {
     /// The source resolved to this revision, and rendering has either succeeded or failed.
     Commit(String),
     /// There is definitely no revision to render, because of the spec, the project or the repository's contents.
@@ -22,7 +22,7 @@ pub enum Found {
 /// Returns the record to store after planning an Application, or `None` if the target or the stored record already
 /// describes the result.
 #[must_use]
-pub fn tried(state: &State, change: &TargetChange, found: &Found) -> Option<TriedRecord> {
+pub fn tried(state: &State, change: &TargetChange, found: &SourceResolution) -> Option<TriedRecord> {
     let assignment = state.assignment(&change.application).filter(|record| record.uid == change.uid);
     let known = state.tried(&change.application).filter(|record| record.uid == change.uid);
     let target = assignment.and_then(|record| record.target.as_ref());
@@ -51,8 +51,13 @@ pub fn tried(state: &State, change: &TargetChange, found: &Found) -> Option<Trie
 /// Returns a record that makes the status show `revision`, after a refresh found that it renders to the current target.
 /// Returns `None` if no update is needed.
 #[must_use]
-pub fn looked_at(state: &State, application: &NamespacedName, uid: &str, revision: &str) -> Option<TriedRecord> {
-    let standing = state.standing(application, uid);
+pub fn refreshed_revision(
+    state: &State,
+    application: &NamespacedName,
+    uid: &str,
+    revision: &str,
+) -> Option<TriedRecord> {
+    let standing = state.status_inputs(application, uid);
     let has_target = standing.assignment.is_some_and(|record| record.target.is_some());
     let is_news = has_target && !standing.is_failing() && standing.revision() != Some(revision);
     is_news.then(|| TriedRecord { uid: uid.to_owned(), revision: revision.to_owned(), outcome: TriedOutcome::Same })

@@ -24,7 +24,7 @@ pub struct SourceRules {
 
 /// The signature requirements for one repository.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Demand {
+pub struct SignatureRequirement {
     /// Whether the commit's history must be signed too (`mode: strict`).
     pub is_strict: bool,
     /// The accepted keys, normalized by [`key_id`].
@@ -118,7 +118,7 @@ impl SourceRules {
 
     /// Returns whether the project may require signatures for any repository.
     #[must_use]
-    pub fn has_demands(&self) -> bool {
+    pub fn requires_signatures(&self) -> bool {
         !self.policies.as_ref().is_ok_and(Vec::is_empty)
     }
 
@@ -126,7 +126,7 @@ impl SourceRules {
     ///
     /// # Errors
     /// Fails if the project's policies are invalid or ambiguous.
-    pub fn demand(&self, url: &str) -> Result<Option<Demand>, IntegrityError> {
+    pub fn signature_requirement(&self, url: &str) -> Result<Option<SignatureRequirement>, IntegrityError> {
         let mut fitting = Vec::new();
         for policy in self.policies.as_ref().map_err(Clone::clone)? {
             fitting.extend(policy.fits(url)?.then_some(&policy.gpg));
@@ -135,7 +135,10 @@ impl SourceRules {
             [] | [Gpg { mode: Mode::None, .. }] => Ok(None),
             [Gpg { mode, keys }] => {
                 let keys = keys.iter().map(|key| key_id(key).ok_or_else(|| IntegrityError::Key(key.clone())));
-                Ok(Some(Demand { is_strict: *mode == Mode::Strict, keys: keys.collect::<Result<_, _>>()? }))
+                Ok(Some(SignatureRequirement {
+                    is_strict: *mode == Mode::Strict,
+                    keys: keys.collect::<Result<_, _>>()?,
+                }))
             }
             several => Err(IntegrityError::Several(several.len())),
         }

@@ -31,7 +31,7 @@ pub(super) fn problems(all: &[ApplicationSource]) -> Vec<String> {
         if !source.reference.is_empty() && !sources::is_ref_name(&source.reference) {
             say("ref", format!("{:?} may contain only letters, digits, `_` and `-`", source.reference));
         }
-        for (name, path) in files(source).filter_map(sources::referred) {
+        for (name, path) in files(source).filter_map(sources::split_source_ref) {
             // An unknown name would expand to an empty variable, and `ignoreMissingValueFiles` would then deploy the
             // chart's defaults.
             if !name.starts_with("ARGOCD_") && !all.iter().any(|other| other.reference == name) {

@@ -11,7 +11,7 @@ use windlass_protocol::{
     message::Permitted,
     permitted::NotPermitted,
     resource::{AppProjectSpec, CONTROL_NAMESPACE, ClusterSpec, Destination, IN_CLUSTER_NAME, Kind},
-    rules::ActsAs,
+    rules::SyncIdentity,
     secrets,
 };
 
@@ -27,7 +27,7 @@ use crate::{
 pub struct ProjectAccess {
     /// The kinds and namespaces that may be read or changed.
     pub permitted: Permitted,
-    acts_as: Option<ActsAs>,
+    acts_as: Option<SyncIdentity>,
     has_custom_actions: bool,
 }
 

@@ -6,7 +6,7 @@ use windlass_protocol::{
     glob::{self, Dialect},
     json,
     resource::{CONTROL_NAMESPACE, Kind},
-    rules::ActsAs,
+    rules::SyncIdentity,
 };
 
 use crate::state::{ObjectKey, State};
@@ -26,7 +26,7 @@ pub(super) fn is_on(state: &State) -> bool {
 
 /// Returns the service account from the first entry that matches the Application's destination. `names` are the
 /// cluster's URLs and name.
-pub(super) fn of(state: &State, application: &Value, names: &[String]) -> ActsAs {
+pub(super) fn of(state: &State, application: &Value, names: &[String]) -> SyncIdentity {
     let spec = |path: &[&str]| json::text(application, &[&["spec"], path].concat()).to_owned();
     let project = windlass_protocol::application::project(application).to_owned();
     let namespace = match spec(&["destination", "namespace"]).as_str() {

@@ -9,7 +9,7 @@ use crate::state::ObjectRecord;
 
 /// Sets each Application's `unread_beside` to another Application of the same repository whose desired state is
 /// unknown. One that fails to render is preferred over one with `skip-reconcile`, which may stay that way.
-pub(super) fn note(applications: &mut [(String, &Arc<ObjectRecord>, ApplicationRules)]) {
+pub(super) fn link_unreadable_applications(applications: &mut [(String, &Arc<ObjectRecord>, ApplicationRules)]) {
     let mut unsure: Vec<_> = applications
         .iter()
         .filter(|(.., said)| said.unread || said.skip_reconcile)

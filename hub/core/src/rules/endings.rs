@@ -16,11 +16,11 @@ use crate::{
 };
 
 /// The maximum number of incoming Applications to list, which is as many as an agent can run.
-const NEWCOMERS_MAX: usize = 1_000;
+const INCOMING_MAX: usize = 1_000;
 
 /// Returns an Application's project and what it currently permits on a cluster, or `None` if the cluster is unknown.
 pub(super) fn permitted(state: &State, cluster: &str, application: &ObjectRecord) -> Option<(String, Permitted)> {
-    let (name, project, destination) = placed(state, cluster, application)?;
+    let (name, project, destination) = project_and_destination(state, cluster, application)?;
     let mut permitted = projects::permitted(&name, &project, &destination);
     if permitted.namespaces.is_empty() {
         // The project has lost the whole cluster, and deleting a Namespace would delete everything in it.
@@ -30,17 +30,17 @@ pub(super) fn permitted(state: &State, cluster: &str, application: &ObjectRecord
 }
 
 /// Returns whether an Application is deployed to a destination that its project no longer permits.
-pub(crate) fn is_expelled(state: &State, key: &ObjectKey) -> bool {
+pub(crate) fn is_at_forbidden_destination(state: &State, key: &ObjectKey) -> bool {
     state.on_agent(&key.name).zip(state.object(key)).is_some_and(|(runs, record)| {
         // Without an error condition, the Application has passed the planner's project check.
         record.body.contains("Error\"")
-            && placed(state, &runs.cluster, record).is_some_and(|(name, project, destination)| {
+            && project_and_destination(state, &runs.cluster, record).is_some_and(|(name, project, destination)| {
                 !projects::is_destination_permitted(&name, &project, &destination, &runs.namespace)
             })
     })
 }
 
-fn placed(
+fn project_and_destination(
     state: &State,
     cluster: &str,
     application: &ObjectRecord,
@@ -66,7 +66,7 @@ fn placed(
 /// agent has not reported on yet.
 ///
 /// Applications that fail to render are included, so that a rename in a broken commit does not delete resources.
-pub(super) fn newcomers(state: &State, cluster: &str) -> BTreeMap<String, String> {
+pub(super) fn incoming_applications(state: &State, cluster: &str) -> BTreeMap<String, String> {
     if state.cluster(cluster).is_none_or(|record| record.tombstones.is_empty()) {
         return BTreeMap::new();
     }
@@ -83,5 +83,5 @@ pub(super) fn newcomers(state: &State, cluster: &str) -> BTreeMap<String, String
         let is_its = names.iter().any(|name| *name == to("name") || *name == to("server"));
         is_its.then(|| (key.name.to_string(), to("namespace")))
     });
-    coming.take(NEWCOMERS_MAX).collect()
+    coming.take(INCOMING_MAX).collect()
 }

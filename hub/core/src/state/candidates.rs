@@ -16,7 +16,7 @@ use super::{
     TriedOutcome, Wait,
 };
 use crate::{
-    gating::{Governed, Rolling},
+    gating::{PolicyIndex, Rolling},
     rules,
 };
 
@@ -87,13 +87,13 @@ impl State {
         let busy = own.iter().filter(|application| in_way(application));
         let awaited: BTreeSet<&str> = busy.filter_map(|application| self.revision(application)).collect();
         let is_ahead = |application: &NamespacedName| self.revision(application).is_some_and(|it| awaited.contains(it));
-        let condemned = self.condemned(owner);
+        let condemned = self.rolled_back_bundles(owner);
         let applications: Vec<_> = own
             .iter()
             .copied()
             .filter(|application| !is_held && !in_way(application) && !is_ahead(application))
             .filter(|application| !self.is_lost(application) && self.has_step(rolling.as_ref(), application))
-            .filter(|application| self.condemnation(&condemned, application).is_none())
+            .filter(|application| self.matching_quarantine(&condemned, application).is_none())
             .collect();
         let followers = self.followers(owner, &applications);
         let applications: Vec<_> = applications.into_iter().filter(|it| !followers.contains(*it)).collect();
@@ -167,7 +167,7 @@ impl State {
                 let has_target = self.assignment(name).is_some_and(|record| record.target.is_some());
                 // An Application that cannot be rendered has an error condition.
                 let is_read = has_target || self.tried(name).is_some();
-                !is_read && object.is_some_and(|it| !says_error(it) && !rules::is_skipped(it))
+                !is_read && object.is_some_and(|it| !has_error_condition(it) && !rules::is_skipped(it))
             })
     }
 
@@ -191,7 +191,7 @@ impl State {
             };
             return format!("waits for its step in rollout {name}{}", self.hint(name, application));
         }
-        let governed = Governed::of(self);
+        let governed = PolicyIndex::of(self);
         let owner = governed.of_application(self, application).map(|(owner, _)| owner);
         let rolling = owner.as_ref().and_then(|owner| self.rolling(&owner.key));
         if !self.has_step(rolling.as_ref(), application) {
@@ -200,9 +200,9 @@ impl State {
                  Application: run `windlass app sync {application}` to deploy it"
             );
         }
-        let condemned = owner.map(|owner| self.condemned(&owner)).unwrap_or_default();
+        let condemned = owner.map(|owner| self.rolled_back_bundles(&owner)).unwrap_or_default();
         if let Some(held @ QuarantineRecord { revision, is_left_out, repeats, .. }) =
-            self.condemnation(&condemned, application)
+            self.matching_quarantine(&condemned, application)
         {
             let what =
                 if *is_left_out { "a user aborted the rollout of" } else { "other Applications were rolled back from" };
@@ -242,9 +242,11 @@ impl State {
 
     /// Returns why no Rollout can start for an Application, if the cause is its project, its policy, or a pause on a
     /// finished Rollout.
-    pub(super) fn obstacle(&self, governed: &Governed, application: &NamespacedName) -> Option<Wait> {
+    pub(super) fn obstacle(&self, governed: &PolicyIndex, application: &NamespacedName) -> Option<Wait> {
         let owner = self.candidates.get(application);
-        if let Some((name, gates)) = owner.and_then(|owner| self.pause_of(owner)).filter(|(_, gates)| gates.is_over()) {
+        if let Some((name, gates)) =
+            owner.and_then(|owner| self.pause_of(owner)).filter(|(_, gates)| gates.is_finished())
+        {
             let wait = Wait::new(format!("{} has paused its rollouts", gates.paused_by));
             return Some(wait.offer(self, name, Decision::Resume, ""));
         }
@@ -324,7 +326,7 @@ impl State {
 
     /// Returns the bundles that an owner's Rollouts rolled back, or did not deploy everywhere because they were
     /// aborted.
-    fn condemned(&self, owner: &Owner) -> Vec<(Digest, &QuarantineRecord)> {
+    fn rolled_back_bundles(&self, owner: &Owner) -> Vec<(Digest, &QuarantineRecord)> {
         let held = self.quarantined.iter().filter(|(_, record)| !record.is_partial);
         let by_rollout = held.filter(|(_, record)| record.by.starts_with(BY_ROLLOUT));
         // A failed bundle that is no longer the Application's target does not block other Applications.
@@ -340,7 +342,7 @@ impl State {
 
     /// Returns the quarantine record of another Application if this one would get the same bundle or commit. That
     /// affects Applications that are new or were unreachable.
-    fn condemnation<'a>(
+    fn matching_quarantine<'a>(
         &self,
         condemned: &[(Digest, &'a QuarantineRecord)],
         application: &NamespacedName,
@@ -354,7 +356,11 @@ impl State {
 
     /// Returns the owner's Applications that get no new bundle but still affect whether the `changing` ones may be
     /// updated.
-    pub(crate) fn witnesses(&self, owner: &Owner, changing: &[NamespacedName]) -> Vec<(NamespacedName, Testimony)> {
+    pub(crate) fn relevant_unchanged_members(
+        &self,
+        owner: &Owner,
+        changing: &[NamespacedName],
+    ) -> Vec<(NamespacedName, UnchangedMemberEffect)> {
         let revision = changing.iter().find_map(|name| Some(self.assignment(name)?.target.as_ref()?.revision.clone()));
         let members = self.members_of(owner);
         let members = match changing.first().filter(|_| owner.key.kind == Kind::AppProject) {
@@ -363,11 +369,17 @@ impl State {
         };
         let changing: BTreeSet<&NamespacedName> = changing.iter().collect();
         let others = members.into_iter().filter(|application| !changing.contains(application));
-        others.filter_map(|name| Some((name.clone(), self.testimony(name, revision.as_deref())?))).collect()
+        others
+            .filter_map(|name| Some((name.clone(), self.unchanged_member_effect(name, revision.as_deref())?)))
+            .collect()
     }
 
     /// Returns how an Application without a new bundle affects the rollout of `revision`, or `None` if it does not.
-    fn testimony(&self, application: &NamespacedName, revision: Option<&str>) -> Option<Testimony> {
+    fn unchanged_member_effect(
+        &self,
+        application: &NamespacedName,
+        revision: Option<&str>,
+    ) -> Option<UnchangedMemberEffect> {
         let key = ObjectKey::application(application);
         let object = self.object(&key).filter(|object| !object.deleting && !rules::is_skipped(object))?;
         let tried = self.tried(application).filter(|tried| tried.uid == object.uid);
@@ -402,13 +414,14 @@ impl State {
             .receipt
             .as_ref()
             .is_some_and(|receipt| receipt.applied == Some(target.digest) && receipt.health == HealthStatus::Healthy);
-        (is_doubtful && !is_healthy && !self.was_sick_anyway(application, record)).then_some(Testimony::Doubtful)
+        (is_doubtful && !is_healthy && !self.succeeded_with_preexisting_failures(application, record))
+            .then_some(Testimony::Doubtful)
     }
 }
 
 /// The way in which an Application without a new bundle affects a new Rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Testimony {
+pub(crate) enum UnchangedMemberEffect {
     /// The Application has failed on its current bundle, or has not been verified on it.
     Doubtful,
     /// The Application's newest commit is quarantined. The string is the message for users.
@@ -422,7 +435,7 @@ const LOST: Millis = Millis::from_secs(86_400);
 pub(crate) const BY_ROLLOUT: &str = "rollout ";
 
 /// Returns whether an Application has an error condition. As in Argo CD, the type of such a condition ends in `Error`.
-fn says_error(application: &ObjectRecord) -> bool {
+fn has_error_condition(application: &ObjectRecord) -> bool {
     let value = application.value();
     ApplicationStatus::of(&value).conditions().any(|condition| condition.kind().ends_with("Error"))
 }

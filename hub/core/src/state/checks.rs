@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
-    checks::{Asked, CHECK_INTERVAL, CheckAnswer, Question},
+    checks::{AssignedChecks, CHECK_INTERVAL, CheckDefinition, CheckResult},
     ids::{Digest, NamespacedName},
     json,
     resource::Kind,
@@ -10,7 +10,7 @@ use windlass_protocol::{
 };
 
 use super::{ObjectKey, State};
-use crate::gating::{CheckRules, Verdict};
+use crate::gating::{CheckOutcome, CheckRules};
 
 /// The age at which a check result is stale. By then, three newer results should have arrived.
 const ANSWER_AGE_MAX: Millis = Millis(4 * CHECK_INTERVAL.0);
@@ -23,15 +23,15 @@ const ENDPOINTS_FACT: &str = "endpoints";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedRecord {
     /// One entry for each check, in the order of the step's rules.
-    pub checks: Vec<Checked>,
+    pub checks: Vec<CheckProgress>,
 }
 
 /// The latest result and the history of one check for one Application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checked {
+pub struct CheckProgress {
     /// The latest result, or `None` before the first.
-    pub answer: Option<CheckAnswer>,
-    pub verdict: Verdict,
+    pub answer: Option<CheckResult>,
+    pub verdict: CheckOutcome,
     /// `state.now` when the latest result arrived.
     pub at: Millis,
     /// `state.now` when the check last passed, or when it was started if it has never passed.
@@ -40,15 +40,15 @@ pub struct Checked {
     pub outside: u32,
 }
 
-impl Checked {
+impl CheckProgress {
     /// Returns the record of a check that starts at `now`.
     #[must_use]
-    pub const fn asked(now: Millis) -> Self {
+    pub const fn started_at(now: Millis) -> Self {
         Self { answer: None, verdict: Verdict::Open, at: now, good_at: now, outside: 0 }
     }
 
     /// Records a new result.
-    pub fn learn(&mut self, answer: &CheckAnswer, verdict: Verdict, now: Millis) {
+    pub fn record_result(&mut self, answer: &CheckResult, verdict: CheckOutcome, now: Millis) {
         (self.answer, self.verdict, self.at) = (Some(answer.clone()), verdict, now);
         match verdict {
             Verdict::Within => (self.good_at, self.outside) = (now, 0),
@@ -78,7 +78,7 @@ impl Checked {
 
     /// Returns a message that describes the latest result and, if it is outside the limits, those limits.
     #[must_use]
-    pub fn words(&self, rules: &CheckRules, now: Millis) -> String {
+    pub fn message(&self, rules: &CheckRules, now: Millis) -> String {
         let name = &rules.question.name;
         match &self.answer {
             None => format!("check {name} has no answer yet"),
@@ -104,7 +104,7 @@ impl CheckedRecord {
 
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.checks.iter().any(Checked::has_failed)
+        self.checks.iter().any(CheckProgress::has_failed)
     }
 }
 
@@ -121,15 +121,15 @@ impl State {
 
     /// Returns the checks that an Application's agent must currently run, and an identifier for this set of checks.
     #[must_use]
-    pub fn asked(&self, application: &NamespacedName) -> Option<(Asked, Vec<Question>)> {
+    pub fn requested_checks(&self, application: &NamespacedName) -> Option<(AssignedChecks, Vec<CheckDefinition>)> {
         let record = self.assignment(application)?;
         let name = record.rollout.as_ref()?;
         self.checked.get(&(name.clone(), application.clone()))?;
         let rules = self.gates(name)?.rule(self.rollout(name)?.step)?;
-        let questions: Vec<Question> = rules.checks.iter().map(|check| check.question.clone()).collect();
+        let questions: Vec<CheckDefinition> = rules.checks.iter().map(|check| check.question.clone()).collect();
         // The checks contain only strings, so serialization cannot fail.
         let digest = Digest::of(&serde_json::to_vec(&questions).unwrap_or_default());
-        Some((Asked { questions: digest.short(), ordinal: record.ordinal }, questions))
+        Some((AssignedChecks { questions: digest.short(), ordinal: record.ordinal }, questions))
     }
 
     /// Returns a message if the soak is blocked because a check has no recent passing result.
@@ -140,8 +140,9 @@ impl State {
         let (application, record) = lacking.next()?;
         let mut pairs = record.checks.iter().zip(rules);
         let (check, rules) = pairs.find(|(check, _)| !check.is_good(now))?;
-        let words = format!("{application}: {}", check.words(rules, now));
-        let words = if check.answer.is_none() { format!("{words}{}", self.why_unasked(application)) } else { words };
+        let words = format!("{application}: {}", check.message(rules, now));
+        let words =
+            if check.answer.is_none() { format!("{words}{}", self.outdated_agent_hint(application)) } else { words };
         Some(match lacking.count() {
             0 => words,
             more => format!("{words}, and {more} more"),
@@ -150,7 +151,7 @@ impl State {
 
     /// Returns a hint to append to a message if the Application's agent is too old to run checks, or else an empty
     /// string.
-    fn why_unasked(&self, application: &NamespacedName) -> String {
+    fn outdated_agent_hint(&self, application: &NamespacedName) -> String {
         let cluster = self.assignment(application).and_then(|record| self.cluster(&record.cluster));
         let Some(cluster) = cluster else { return String::new() };
         let object = self.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())).map(|it| it.value());

@@ -6,7 +6,7 @@ use super::State;
 
 /// The drift after which a hub reports its clock again. Drift occurs when the clock is set, or when the replicated
 /// clock stops for lack of a quorum.
-const TOLD_AGAIN: Millis = Millis::from_secs(20);
+const CLOCK_REPORT_DRIFT: Millis = Millis::from_secs(20);
 /// The maximum difference at which two clocks are considered to agree.
 pub const CLOCKS_DIFFER_MAX: Millis = Millis::from_secs(300);
 
@@ -19,8 +19,8 @@ impl State {
 
     /// Returns whether the recorded clock of a hub is close enough to `own` that the hub need not report it again.
     #[must_use]
-    pub fn has_heard(&self, node: u64, own: Millis) -> bool {
-        self.clock(node).is_some_and(|told| apart(told, own) <= TOLD_AGAIN)
+    pub fn is_clock_current(&self, node: u64, own: Millis) -> bool {
+        self.clock(node).is_some_and(|told| apart(told, own) <= CLOCK_REPORT_DRIFT)
     }
 
     /// Returns the median of the hubs' clocks, or `None` if no hub has reported its clock.

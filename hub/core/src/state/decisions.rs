@@ -38,8 +38,8 @@ impl State {
             }
             // No new Rollout could start, and the retry would end this one, which could then no longer roll back.
             Decision::Retry
-                if !gates.is_over()
-                    && rollout.members().all(|it| !self.awaits_again(it) || self.is_away(&it.application)) =>
+                if !gates.is_finished()
+                    && rollout.members().all(|it| !self.awaits_again(it) || self.is_unreachable(&it.application)) =>
             {
                 "only members that cannot be reached are left to release it to"
             }
@@ -50,8 +50,8 @@ impl State {
             Decision::Pause if !paused_by.is_empty() => return Some(format!("{paused_by} has paused it already")),
             Decision::Resume if paused_by.is_empty() => "nobody has paused it",
             Decision::Resume => return None,
-            Decision::Pause if gates.is_over() && self.is_newest(name, gates, rollout) => return None,
-            _ if gates.is_over() => "it is over",
+            Decision::Pause if gates.is_finished() && self.is_newest(name, gates, rollout) => return None,
+            _ if gates.is_finished() => "it is over",
             Decision::Promote | Decision::Emergency | Decision::Skip if !paused_by.is_empty() => {
                 return Some(format!("{paused_by} has paused it: resume it first"));
             }
@@ -74,7 +74,7 @@ impl State {
 
     /// Returns whether a decision is accepted and would have its intended effect. A rollback of a first install is
     /// accepted but only halts it.
-    pub(crate) fn is_of_use(&self, name: &NamespacedName, decision: Decision) -> bool {
+    pub(crate) fn is_effective(&self, name: &NamespacedName, decision: Decision) -> bool {
         let has_past = || self.rollout(name).is_some_and(|rollout| !rollout.is_first_install());
         self.refusal(name, decision).is_none() && (decision != Decision::Rollback || has_past())
     }
@@ -104,7 +104,7 @@ impl State {
             let owner = ObjectKey::application(&member.application);
             self.quarantine(&owner, &member.digest).is_some() || self.repetition(member).is_some()
         };
-        self.awaits_again(member) && (!gates.is_over() || is_held())
+        self.awaits_again(member) && (!gates.is_finished() || is_held())
     }
 
     fn may_skip(&self, name: &NamespacedName, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
@@ -126,7 +126,7 @@ impl State {
             let stands = rollout.done.get(&member.application);
             let is_left = waits_for_people && *index >= gates.next && stands.is_none();
             // The last report from a disconnected cluster does not show its current health.
-            let is_silent = stands == Some(MemberState::Proven) && self.is_away(&member.application);
+            let is_silent = stands == Some(MemberState::Proven) && self.is_unreachable(&member.application);
             is_left || is_silent || stands == Some(MemberState::Unreached) || self.is_gone(member)
         };
         let failed = rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed);
@@ -141,14 +141,14 @@ impl State {
     }
 
     /// Returns whether an Application's cluster is disconnected or has exceeded its heartbeat timeout.
-    pub(crate) fn is_away(&self, application: &NamespacedName) -> bool {
+    pub(crate) fn is_unreachable(&self, application: &NamespacedName) -> bool {
         let cluster = self.assignment(application).map(|record| record.cluster.as_str());
-        cluster.is_some_and(|cluster| self.is_unheard(cluster) || self.silent(cluster).is_some())
+        cluster.is_some_and(|cluster| self.has_no_session(cluster) || self.silent(cluster).is_some())
     }
 
     /// Returns whether a cluster's agent has no session. Always false for the hub's own app-of-apps destination, which
     /// has no agent.
-    pub(crate) fn is_unheard(&self, cluster: &str) -> bool {
+    pub(crate) fn has_no_session(&self, cluster: &str) -> bool {
         cluster != crate::app_of_apps::CLUSTER && self.cluster(cluster).is_some_and(|cluster| cluster.session.is_none())
     }
 
@@ -166,7 +166,7 @@ impl Wait {
     /// Adds the `windlass rollout` command for a decision, if the decision would currently have its intended effect.
     #[must_use]
     pub(crate) fn offer(self, state: &State, name: &NamespacedName, decision: Decision, effect: &'static str) -> Self {
-        if !state.is_of_use(name, decision) {
+        if !state.is_effective(name, decision) {
             return self;
         }
         self.or(format!("windlass rollout {} {name}", decision.as_str()), effect)

@@ -9,13 +9,13 @@ use super::{AssignmentRecord, GatesRecord, Stage, State};
 impl GatesRecord {
     /// Returns the status report with only the health problems that this Rollout is responsible for. During a rollback,
     /// resources that were already unhealthy are ignored.
-    pub(crate) fn charged<'a>(
+    pub(crate) fn without_preexisting_failures<'a>(
         &self,
         application: &NamespacedName,
         receipt: &'a AssignmentReceipt,
     ) -> Cow<'a, AssignmentReceipt> {
         let Some(release) = self.excused.get(application) else { return Cow::Borrowed(receipt) };
-        let health = if self.is_returning() { release.new_health } else { release.health };
+        let health = if self.is_rolling_back() { release.new_health } else { release.health };
         let message = if health == HealthStatus::Healthy { String::new() } else { release.message.clone() };
         Cow::Owned(AssignmentReceipt { health, worst_health: release.worst_health, message, ..receipt.clone() })
     }
@@ -27,21 +27,25 @@ impl GatesRecord {
     }
 
     /// Returns whether all unhealthy resources of an Application were already unhealthy before the change.
-    pub(crate) fn is_as_before(&self, application: &NamespacedName) -> bool {
+    pub(crate) fn has_only_preexisting_failures(&self, application: &NamespacedName) -> bool {
         self.excused.get(application).is_some_and(|release| release.new_health == HealthStatus::Healthy)
     }
 }
 
 impl State {
     /// Returns whether an Application's last Rollout succeeded and left it with only pre-existing failures.
-    pub(crate) fn was_sick_anyway(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
+    pub(crate) fn succeeded_with_preexisting_failures(
+        &self,
+        application: &NamespacedName,
+        record: &AssignmentRecord,
+    ) -> bool {
         let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
-        gates.is_some_and(|gates| gates.stage == Stage::Succeeded && gates.is_as_before(application))
+        gates.is_some_and(|gates| gates.stage == Stage::Succeeded && gates.has_only_preexisting_failures(application))
     }
 
     /// Returns whether the agent's last report attributes none of an Application's health problems to its current
     /// bundle.
-    pub(crate) fn is_blameless(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
+    pub(crate) fn has_no_attributed_failure(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
         let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
         let release = gates.and_then(|gates| gates.excused.get(application));
         release.is_some_and(|release| release.health == HealthStatus::Healthy)

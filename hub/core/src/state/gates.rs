@@ -13,7 +13,7 @@ use windlass_protocol::{
 };
 
 use super::{MemberState, Meta, Owner, RolloutRecord, State};
-use crate::gating::{Failure, Opening, StepRules};
+use crate::gating::{FailureAction, Opening, StepRules};
 
 /// The progress of one gated Rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub struct GatesRecord {
     /// The failure message of each failed member, kept even after its rollback. At most [`FAILED_MAX`] are stored.
     pub failed: RedBlackTreeMapSync<NamespacedName, String>,
     /// The decisions of users, oldest first. At most [`DECISIONS_MAX`] are stored.
-    pub decisions: Vec<Decided>,
+    pub decisions: Vec<DecisionRecord>,
     /// The digests of the bundles that the Rollout may still deploy. They are shared, because the record is cloned for
     /// each status report.
     pub frozen: Arc<[Digest]>,
@@ -72,7 +72,7 @@ pub const DECISIONS_MAX: usize = 20;
 
 /// A decision that a user made about a Rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decided {
+pub struct DecisionRecord {
     pub decision: Decision,
     pub by: String,
     /// The wall-clock time of the decision.
@@ -133,7 +133,7 @@ impl OpenMember {
 
     /// Returns the `state.now` at which the member's deadline for becoming healthy expires.
     #[must_use]
-    pub fn patience_ends(&self, deadline: Millis, meta: &Meta) -> Millis {
+    pub fn deadline_at(&self, deadline: Millis, meta: &Meta) -> Millis {
         let opened = |until: Millis| Millis(meta.now.plus(until).0.saturating_sub(meta.wall.0));
         self.closed_until.map_or(self.since, |until| self.since.max(opened(until))).plus(deadline)
     }
@@ -159,14 +159,14 @@ impl GatesRecord {
 
     /// Returns whether the Rollout has finished.
     #[must_use]
-    pub const fn is_over(&self) -> bool {
+    pub const fn is_finished(&self) -> bool {
         matches!(self.stage, Stage::Succeeded | Stage::RolledBack | Stage::Superseded | Stage::Aborted)
     }
 
     /// Returns whether a rollback is in progress or has failed. In these stages, members are verified at their previous
     /// revision.
     #[must_use]
-    pub const fn is_returning(&self) -> bool {
+    pub const fn is_rolling_back(&self) -> bool {
         matches!(self.stage, Stage::Returning | Stage::Stranded)
     }
 
@@ -210,7 +210,7 @@ impl GatesRecord {
 
     /// Returns how many members may be updated or rolled back now.
     #[must_use]
-    pub fn room(&self, rollout: &RolloutRecord) -> usize {
+    pub fn available_slots(&self, rollout: &RolloutRecord) -> usize {
         if !self.paused_by.is_empty() {
             return 0;
         }
@@ -308,7 +308,7 @@ impl State {
 
     /// Returns the gated Rollouts that have not finished.
     pub fn gated(&self) -> impl Iterator<Item = (&NamespacedName, &GatesRecord, &RolloutRecord)> {
-        let known = self.gates.iter().filter(|(_, gates)| !gates.is_over());
+        let known = self.gates.iter().filter(|(_, gates)| !gates.is_finished());
         known.filter_map(|(name, gates)| Some((name, &**gates, &**self.rollouts.get(name)?)))
     }
 }

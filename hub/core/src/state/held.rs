@@ -13,11 +13,11 @@ use windlass_protocol::{
 };
 
 use super::{GatesRecord, ObjectKey, Owner, RolloutRecord, State, Wait};
-use crate::gating::Governed;
+use crate::gating::PolicyIndex;
 
 /// A commit for which no Rollout can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct BlockedCommit {
     /// The commit of one waiting Application. Other Applications of the same owner may be waiting for a different one.
     pub revision: String,
     /// The message that names the commit and the cause, with the commands that unblock it.
@@ -31,9 +31,9 @@ type Age = (bool, Millis, Option<StateRevision>);
 impl State {
     /// Returns the blocked commits, keyed by the Rollout on which each is reported.
     #[must_use]
-    pub fn held(&self) -> BTreeMap<NamespacedName, Held> {
-        let mut all = self.held_by_policies();
-        all.extend(self.come_again());
+    pub fn blocked_commits(&self) -> BTreeMap<NamespacedName, BlockedCommit> {
+        let mut all = self.blocked_by_policies();
+        all.extend(self.restored_failures());
         for (_, held) in self.quarantined.iter().filter(|(_, held)| held.repeats.is_some() && !held.is_partial) {
             let (Some(rollout), revision) = (held.rollout(), &held.revision) else { continue };
             all.entry(rollout).or_insert_with(|| {
@@ -41,14 +41,14 @@ impl State {
                     "commit {revision} is blocked, because it still contains the changes that this rollout rolled \
                      back"
                 );
-                Held { revision: revision.clone(), wait: Wait::new(why) }
+                BlockedCommit { revision: revision.clone(), wait: Wait::new(why) }
             });
         }
         all
     }
 
     /// Returns the blocked commits that restore a change which an earlier Rollout rolled back.
-    fn come_again(&self) -> BTreeMap<NamespacedName, Held> {
+    fn restored_failures(&self) -> BTreeMap<NamespacedName, BlockedCommit> {
         let again = self.candidates().filter_map(|(application, owner)| {
             let target = self.assignment(application)?.target.as_ref()?;
             let held = self.quarantine(&ObjectKey::application(application), &target.digest)?;
@@ -64,12 +64,12 @@ impl State {
                 "commit {revision} is blocked, because rollout {failed} rolled back the same change"
             ));
             let wait = wait.offer(self, &failed, Decision::Retry, "tries it again");
-            Some((newest.get(owner)?.1.clone(), Held { revision: revision.clone(), wait }))
+            Some((newest.get(owner)?.1.clone(), BlockedCommit { revision: revision.clone(), wait }))
         });
         held.collect()
     }
 
-    fn held_by_policies(&self) -> BTreeMap<NamespacedName, Held> {
+    fn blocked_by_policies(&self) -> BTreeMap<NamespacedName, BlockedCommit> {
         let mut waiting: BTreeMap<&Owner, Vec<NamespacedName>> = BTreeMap::new();
         for (application, owner) in self.candidates().filter(|(application, _)| self.is_waiting(application)) {
             waiting.entry(owner).or_default().push(application.clone());
@@ -77,7 +77,7 @@ impl State {
         if waiting.is_empty() {
             return BTreeMap::new();
         }
-        let governed = Governed::of(self);
+        let governed = PolicyIndex::of(self);
         let waiting = waiting.iter().filter_map(|(owner, all)| {
             // The Applications of one owner share a policy, and each may add a policy of its own.
             let first = all.first()?;
@@ -91,7 +91,7 @@ impl State {
             let revision = self.assignment(application)?.target.as_ref()?.revision.clone();
             let Wait { why, ways, until } = obstacle;
             let why = format!("commit {revision} is blocked: {why}");
-            Some((rollout, Held { revision, wait: Wait { why, ways, until } }))
+            Some((rollout, BlockedCommit { revision, wait: Wait { why, ways, until } }))
         });
         held.collect()
     }

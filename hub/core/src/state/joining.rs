@@ -19,16 +19,16 @@ use super::{MemberState, ObjectKey, Owner, RolloutRecord, State};
 use crate::{
     app_of_apps,
     feature::Feature,
-    gating::{Governed, Rolling},
+    gating::{PolicyIndex, Rolling},
     rules,
 };
 
 /// The maximum number of a Rollout's verified members that are searched for one with the same sources.
-const WITNESSES_MAX: usize = 100;
+const SEARCHED_MEMBERS_MAX: usize = 100;
 
 /// A new Application that can get an already verified commit while the newest commit is in progress or blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Newcomer {
+pub struct NewApplication {
     pub application: NamespacedName,
     /// The last commit that the other Applications were rolled out to successfully.
     pub revision: String,
@@ -37,11 +37,11 @@ pub struct Newcomer {
 }
 
 /// The repository, chart, path and target revision of each source of an Application.
-type Place = Vec<[String; 4]>;
+type SourceLocations = Vec<[String; 4]>;
 
 /// The RollingSync steps of an ApplicationSet and its successful Rollouts, newest first.
 #[derive(Default)]
-struct Completed<'a> {
+struct CompletedRollouts<'a> {
     rolling: Option<Rolling>,
     rollouts: Vec<(&'a NamespacedName, &'a RolloutRecord)>,
 }
@@ -49,7 +49,7 @@ struct Completed<'a> {
 impl State {
     /// Returns those of `applications` that have nothing deployed and can get a commit which their ApplicationSet has
     /// already verified.
-    pub fn newcomers<'a>(&self, applications: impl Iterator<Item = &'a NamespacedName>) -> Vec<Newcomer> {
+    pub fn newcomers<'a>(&self, applications: impl Iterator<Item = &'a NamespacedName>) -> Vec<NewApplication> {
         let has_nothing = |name: &&NamespacedName| {
             self.assignment(name).is_some_and(|record| {
                 record.released.is_none() && record.target.is_some() && record.cluster != app_of_apps::CLUSTER
@@ -59,8 +59,8 @@ impl State {
         if new.peek().is_none() || !self.has(Feature::Newcomers) {
             return Vec::new();
         }
-        let governed = Governed::of(self);
-        let mut sets: BTreeMap<ObjectKey, Completed<'_>> = BTreeMap::new();
+        let governed = PolicyIndex::of(self);
+        let mut sets: BTreeMap<ObjectKey, CompletedRollouts<'_>> = BTreeMap::new();
         let newcomer = |name: &NamespacedName| {
             let object = self.object(&ObjectKey::application(name)).filter(|it| !it.deleting && !rules::is_skipped(it));
             let (owner, _) = governed.of_application(self, name).filter(|_| object.is_some())?;
@@ -70,21 +70,26 @@ impl State {
             if completed.rollouts.is_empty() || !self.has_step(completed.rolling.as_ref(), name) {
                 return None;
             }
-            let place = self.place_in_git(name)?;
+            let place = self.source_locations(name)?;
             let mut found =
                 completed.rollouts.iter().filter_map(|(of, rollout)| Some((of, self.proven_at(rollout, &place)?)));
             let (rollout, revision) = found.next()?;
-            Some(Newcomer { application: name.clone(), revision, rollout: (*rollout).clone() })
+            Some(NewApplication { application: name.clone(), revision, rollout: (*rollout).clone() })
         };
         new.filter_map(newcomer).collect()
     }
 
     /// Returns the successful Rollouts of an ApplicationSet, or `None` if it is paused, is being deleted or only
     /// deploys manually.
-    fn completed(&self, governed: &Governed, owner: &Owner, member: &NamespacedName) -> Option<Completed<'_>> {
+    fn completed(
+        &self,
+        governed: &PolicyIndex,
+        owner: &Owner,
+        member: &NamespacedName,
+    ) -> Option<CompletedRollouts<'_>> {
         let set = self.object(&owner.key).filter(|set| owner.key.kind == Kind::ApplicationSet && !set.deleting)?;
         // An invalid policy blocks changes, but deploying what the other Applications already run is not a change.
-        let releases = governed.policy_for(self, member).ok().is_none_or(|policy| policy.releases_by_itself());
+        let releases = governed.policy_for(self, member).ok().is_none_or(|policy| policy.updates_automatically());
         if self.pause_of(owner).is_some() || !releases {
             return None;
         }
@@ -94,16 +99,16 @@ impl State {
         let rollouts = self.rollouts().map(|(name, rollout)| (name, &**rollout));
         let mut rollouts: Vec<_> = rollouts.filter(is_completed).collect();
         rollouts.sort_by_key(|(_, rollout)| Reverse(rollout.created_at));
-        Some(Completed { rolling: Rolling::of(set).ok().flatten().filter(Rolling::has_steps), rollouts })
+        Some(CompletedRollouts { rolling: Rolling::of(set).ok().flatten().filter(Rolling::has_steps), rollouts })
     }
 
     /// Returns the commit that a Rollout verified on a member with the sources `place`.
-    fn proven_at(&self, rollout: &RolloutRecord, place: &Place) -> Option<String> {
+    fn proven_at(&self, rollout: &RolloutRecord, place: &SourceLocations) -> Option<String> {
         let proven =
             rollout.members().filter(|member| rollout.done.get(&member.application) == Some(MemberState::Proven));
-        let mut alike = proven.take(WITNESSES_MAX).filter_map(|member| {
+        let mut alike = proven.take(SEARCHED_MEMBERS_MAX).filter_map(|member| {
             let good = self.assignment(&member.application)?.last_good.as_ref()?;
-            let is_good = good.digest == member.digest && self.place_in_git(&member.application)? == *place;
+            let is_good = good.digest == member.digest && self.source_locations(&member.application)? == *place;
             is_good.then(|| good.revision.clone())
         });
         alike.next()
@@ -127,8 +132,8 @@ impl State {
             let receipt = self.assignment(name).and_then(|record| record.receipt.as_ref());
             receipt.is_some_and(|receipt| receipt.health == HealthStatus::Healthy)
         });
-        let known: BTreeSet<Place> = healthy.filter_map(|name| self.place_in_git(name)).collect();
-        applications.iter().all(|name| self.place_in_git(name).is_some_and(|place| known.contains(&place)))
+        let known: BTreeSet<SourceLocations> = healthy.filter_map(|name| self.source_locations(name)).collect();
+        applications.iter().all(|name| self.source_locations(name).is_some_and(|place| known.contains(&place)))
     }
 
     /// Returns the new Applications that must not start a Rollout of their own, because existing Applications with the
@@ -146,9 +151,10 @@ impl State {
             record.is_some_and(|record| self.silent(&record.cluster).is_none()) && !self.runs_its_target(name)
         };
         let members = self.members_of(owner);
-        let unproven: BTreeSet<Place> =
-            members.iter().filter(is_busy).filter_map(|name| self.place_in_git(name)).collect();
-        let follows = |name: &&&NamespacedName| self.place_in_git(name).is_some_and(|place| unproven.contains(&place));
+        let unproven: BTreeSet<SourceLocations> =
+            members.iter().filter(is_busy).filter_map(|name| self.source_locations(name)).collect();
+        let follows =
+            |name: &&&NamespacedName| self.source_locations(name).is_some_and(|place| unproven.contains(&place));
         applications.iter().filter(follows).map(|name| (*name).clone()).collect()
     }
 
@@ -158,7 +164,7 @@ impl State {
             .is_some_and(|record| record.target.is_some() && digest(&record.target) == digest(&record.released))
     }
 
-    fn place_in_git(&self, application: &NamespacedName) -> Option<Place> {
+    fn source_locations(&self, application: &NamespacedName) -> Option<SourceLocations> {
         let value = self.object(&ObjectKey::application(application))?.value();
         let place = |source| {
             ["repoURL", "chart", "path", "targetRevision"].map(|field| json::text(source, &[field]).to_owned())

@@ -10,7 +10,7 @@ use crate::summary;
 
 /// The cached values of one object. They are not replicated, and a clone starts empty because its JSON may be replaced.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct ParsedFields {
     project: OnceLock<Box<str>>,
     summary: OnceLock<Option<Box<str>>>,
 }
@@ -40,16 +40,16 @@ impl ObjectRecord {
     }
 }
 
-impl Clone for Known {
+impl Clone for ParsedFields {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl PartialEq for Known {
+impl PartialEq for ParsedFields {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Known {}
+impl Eq for ParsedFields {}

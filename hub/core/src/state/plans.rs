@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use windlass_protocol::{ids::NamespacedName, time::Millis};
 
 use super::{MemberState, State};
-use crate::command::Planned;
+use crate::command::PlannedChange;
 
 /// A plan that is staged in parts and then carried out one part at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ impl State {
 
     /// Returns one part of a plan, if it has not been carried out yet.
     #[must_use]
-    pub fn staged(&self, plan: &str, part: u32) -> Option<&[Planned]> {
+    pub fn staged(&self, plan: &str, part: u32) -> Option<&[PlannedChange]> {
         self.staged.get(&(plan.to_owned(), part)).map(|changes| changes.as_slice())
     }
 }

@@ -24,14 +24,14 @@ pub(crate) const SYNC_FAILED: &str = "its sync failed";
 pub struct Wait {
     pub why: String,
     /// The commands that a user can run to proceed. Empty if no action is needed or possible.
-    pub ways: Vec<Way>,
+    pub ways: Vec<SuggestedCommand>,
     /// The time, in RFC 3339, at which the wait ends automatically. Empty if unknown.
     pub until: String,
 }
 
 /// A command that a message suggests to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Way {
+pub struct SuggestedCommand {
     pub command: String,
     /// A description of what the command does. Empty if that is obvious.
     pub effect: &'static str,
@@ -54,7 +54,7 @@ impl Wait {
     pub fn and(mut self, other: &Self) -> Self {
         let between = if self.why.is_empty() || other.why.is_empty() { "" } else { "; " };
         self.why = format!("{}{between}{}", self.why, other.why);
-        let new: Vec<Way> = other.ways.iter().filter(|way| !self.ways.contains(way)).cloned().collect();
+        let new: Vec<SuggestedCommand> = other.ways.iter().filter(|way| !self.ways.contains(way)).cloned().collect();
         self.ways.extend(new);
         self
     }
@@ -62,7 +62,7 @@ impl Wait {
     /// Adds a suggested command.
     #[must_use]
     pub(crate) fn or(mut self, command: String, effect: &'static str) -> Self {
-        self.ways.push(Way { command, effect });
+        self.ways.push(SuggestedCommand { command, effect });
         self
     }
 }
@@ -70,7 +70,7 @@ impl Wait {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.why)?;
-        for (index, Way { command, effect }) in self.ways.iter().enumerate() {
+        for (index, SuggestedCommand { command, effect }) in self.ways.iter().enumerate() {
             let (before, between) = (if index == 0 { ": " } else { ", " }, if effect.is_empty() { "" } else { " " });
             write!(f, "{before}{command}{between}{effect}")?;
         }
@@ -87,7 +87,7 @@ impl State {
         let paused = |why: &str| {
             Wait::new(format!("paused by {}{why}", gates.paused_by)).offer(self, name, Decision::Resume, "")
         };
-        match (gates.paused_by.is_empty(), gates.is_over()) {
+        match (gates.paused_by.is_empty(), gates.is_finished()) {
             (true, _) => self.wait_of_stage(name, gates, rollout),
             (false, true) => self.wait_of_stage(name, gates, rollout).and(&paused(", so no other one begins")),
             (false, false) => paused(&self.yet_to_apply(gates)),
@@ -211,7 +211,7 @@ impl State {
                 .or(format!("windlass app sync {next}"), "releases a member");
             return offer(wait, Decision::Skip, "goes on without the others");
         }
-        if gates.room(rollout) > 0 {
+        if gates.available_slots(rollout) > 0 {
             return Wait::new(format!("{step} is being released"));
         }
         if let Some(members) = gates.unhealthy() {
@@ -285,7 +285,7 @@ fn opens(opening: &Opening) -> String {
 
 /// Returns why an Application is not verified: the state of its sync if that has failed or is unfinished, or else its
 /// health.
-pub(crate) fn complaint(receipt: &AssignmentReceipt, released: Option<Digest>) -> String {
+pub(crate) fn failure_message(receipt: &AssignmentReceipt, released: Option<Digest>) -> String {
     let operation = receipt.operation.as_ref().filter(|_| has_sync_failed(receipt, released));
     if let Some(operation) = operation {
         return format!("{SYNC_FAILED}: {}", operation.message);

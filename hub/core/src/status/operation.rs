@@ -19,17 +19,17 @@ use windlass_protocol::{
 use self::times::OperationTimes;
 pub use self::times::reported_start;
 use super::sources;
-use crate::{feature::Feature, standing::Standing};
+use crate::{feature::Feature, standing::StatusInputs};
 
 /// The default for `revisionHistoryLimit`.
 const HISTORY_DEFAULT: u64 = 10;
 /// The assumed maximum clock skew. An automated sync is treated as later than a requested one only if it started at
 /// least this much later.
-const CLOCKS_DIFFER: Millis = Millis::from_secs(60);
+const CLOCK_SKEW_MAX: Millis = Millis::from_secs(60);
 
 /// A new operation report from an agent, with the context that is needed to show it.
 #[derive(Clone, Debug)]
-pub(crate) struct Reported {
+pub(crate) struct OperationUpdate {
     pub(crate) report: OperationReport,
     /// The bundle that was fully applied as of the agent's previous report.
     pub(crate) applied: Option<Digest>,
@@ -45,7 +45,7 @@ pub(crate) struct Reported {
 pub(crate) const TERMINATED: &str = "Operation terminated";
 
 /// The initial state of a requested operation.
-pub(crate) enum Begun<'a> {
+pub(crate) enum OperationStart<'a> {
     /// The operation is waiting for an agent, with this message.
     Waits(&'a str),
     /// The operation was rejected, with this message.
@@ -60,13 +60,13 @@ pub(crate) fn number(status: &Value) -> Option<u64> {
 }
 
 /// Returns whether the operation in `status` has been requested but no agent has reported on it yet.
-pub(crate) fn is_unheard(status: &Value) -> bool {
+pub(crate) fn awaits_first_report(status: &Value) -> bool {
     let state = ApplicationStatus::new(status).operation_state();
     state.is_in_progress() && !state.sync_result().exists()
 }
 
 /// Writes a newly requested operation to `status.operationState`.
-pub(crate) fn ask(status: &mut Value, asked: Value, id: OperationId, begun: &Begun<'_>, now: &str) {
+pub(crate) fn record_request(status: &mut Value, asked: Value, id: OperationId, begun: &OperationStart<'_>, now: &str) {
     let mut operation = if asked.is_object() { asked } else { json!({}) };
     let theirs = json::at(&operation, &["info"]).and_then(Value::as_array).cloned().unwrap_or_default();
     let mut infos = vec![json!({"name": OPERATION_INFO, "value": id.0.to_string()})];
@@ -87,7 +87,13 @@ pub(crate) fn ask(status: &mut Value, asked: Value, id: OperationId, begun: &Beg
 }
 
 /// Updates `status.operationState` and `status.history` from an agent's operation report.
-pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, reported: &Reported, now: &str) {
+pub(crate) fn record_report(
+    status: &mut Value,
+    value: &Value,
+    standing: &StatusInputs<'_>,
+    reported: &OperationUpdate,
+    now: &str,
+) {
     let report = &reported.report;
     let is_stamped = Feature::StampedOperations.is_in(standing.version);
     let known =
@@ -107,14 +113,14 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
     let listed = sources::listed(operation.get("sync"), standing.version).or_else(own);
     let mut result = json!({"revision": revision, "source": source.or_else(|| value.pointer("/spec/source"))});
     sources::list(&mut result, listed);
-    if report.phase == OperationPhase::Succeeded && !revision.is_empty() && is_whole(&operation, reported) {
+    if report.phase == OperationPhase::Succeeded && !revision.is_empty() && is_full_sync(&operation, reported) {
         let mut entry = result.clone();
         json::set(&mut entry, &["deployStartedAt"], json!(times.started_at.rfc3339()));
         json::set(&mut entry, &["initiatedBy"], operation.get("initiatedBy").cloned().unwrap_or_default());
-        remember(status, value, entry, now);
+        append_history(status, value, entry, now);
     }
     // Use the earlier time, because a report that an older agent kept while offline is stamped too late.
-    if is_overtaken(status, report, times.started_at.min(report.started_at)) {
+    if is_outdated(status, report, times.started_at.min(report.started_at)) {
         return;
     }
     let ending = OperationState::new(&known).phase() == Some(OperationPhase::Terminating);
@@ -142,7 +148,7 @@ pub(crate) fn tell(status: &mut Value, value: &Value, standing: &Standing<'_>, r
 
 /// Returns the value for `operationState.operation`: the original request if it is known, or else one reconstructed
 /// from the report.
-fn operation(known: &Value, standing: &Standing<'_>, report: &OperationReport) -> Value {
+fn operation(known: &Value, standing: &StatusInputs<'_>, report: &OperationReport) -> Value {
     let revision = standing.revision_of(&report.bundle).unwrap_or_default();
     if let Some(operation) = known.get("operation") {
         return operation.clone();
@@ -167,7 +173,7 @@ fn operation(known: &Value, standing: &Standing<'_>, report: &OperationReport) -
 }
 
 /// Returns whether a report is about the operation that `status` shows.
-fn is_same(status: &Value, reported: &Reported, is_stamped: bool) -> bool {
+fn is_same(status: &Value, reported: &OperationUpdate, is_stamped: bool) -> bool {
     let report = &reported.report;
     match report.id {
         Some(id) => number(status) == Some(id.0),
@@ -181,19 +187,19 @@ fn is_same(status: &Value, reported: &Reported, is_stamped: bool) -> bool {
 }
 
 /// Returns whether a report is about an older operation than the one that `status` shows.
-fn is_overtaken(status: &Value, report: &OperationReport, started_at: Millis) -> bool {
+fn is_outdated(status: &Value, report: &OperationReport, started_at: Millis) -> bool {
     let Some(shown) = number(status) else { return false };
     match report.id {
         Some(id) => id.0 < shown,
         None => {
             let asked = Millis::parse_rfc3339(ApplicationStatus::new(status).operation_state().started_at());
-            is_unheard(status) && asked.is_some_and(|asked| started_at < asked.plus(CLOCKS_DIFFER))
+            awaits_first_report(status) && asked.is_some_and(|asked| started_at < asked.plus(CLOCK_SKEW_MAX))
         }
     }
 }
 
 /// Returns whether an operation deployed a whole revision. Dry runs, partial syncs and self-heal do not.
-fn is_whole(operation: &Value, reported: &Reported) -> bool {
+fn is_full_sync(operation: &Value, reported: &OperationUpdate) -> bool {
     if reported.report.id.is_none() {
         return reported.applied != Some(reported.report.bundle);
     }
@@ -205,7 +211,7 @@ fn is_whole(operation: &Value, reported: &Reported) -> bool {
 /// Appends a deployment to `status.history` unless it is already the last entry, and applies `revisionHistoryLimit`.
 ///
 /// All state versions use this function. Before changing it, keep a copy for the earlier versions.
-pub(super) fn remember(status: &mut Value, value: &Value, mut entry: Value, now: &str) {
+pub(super) fn append_history(status: &mut Value, value: &Value, mut entry: Value, now: &str) {
     let mut list = ApplicationStatus::new(status).history().to_vec();
     let source = if entry.get("sources").is_some() { "sources" } else { "source" };
     let same =

@@ -14,7 +14,7 @@ use windlass_protocol::{
 };
 
 use crate::{
-    gating::{Governed, Rolling},
+    gating::{PolicyIndex, Rolling},
     state::{AssignmentRecord, GatesRecord, ObjectKey, ObjectRecord, RolloutRecord, State, Wait},
 };
 
@@ -79,7 +79,7 @@ impl<'a> RollingView<'a> {
         let behind = own.iter().filter(|(key, record)| has_step(record) && is_behind(&key.name)).count();
         let (problem, policy) = match own.first() {
             Some((first, _)) => {
-                let governed = Governed::of(state);
+                let governed = PolicyIndex::of(state);
                 let policy = governed.of_application(state, &first.name).and_then(|(_, policy)| policy);
                 (governed.policy_for(state, &first.name).err().map(|why| why.to_string()), policy)
             }
@@ -96,7 +96,7 @@ impl<'a> RollingView<'a> {
     /// Returns the `status.applicationStatus` entry for one Application.
     pub(super) fn application(&self, name: &NamespacedName, record: &Arc<ObjectRecord>) -> Value {
         let step = self.rolling.as_ref().and_then(|rolling| rolling.step(&record.labels));
-        let standing = self.state.standing(name, &record.uid);
+        let standing = self.state.status_inputs(name, &record.uid);
         // If the ApplicationSet has no steps, the steps of its RolloutPolicy cover all Applications.
         let has_step = step.is_some() || !self.rolling.as_ref().is_some_and(Rolling::has_steps);
         let (progress, message) = match standing.assignment {
@@ -111,17 +111,17 @@ impl<'a> RollingView<'a> {
             "status": progress.as_str(),
             "message": message,
             "targetRevisions": revisions,
-            "lastTransitionTime": Told::by(record).since(progress),
+            "lastTransitionTime": StoredTimes::by(record).since(progress),
         })
     }
 
     fn progress(&self, name: &NamespacedName, record: &AssignmentRecord, has_step: bool) -> (Progress, String) {
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
         let (target, released) = (digest(&record.target), digest(&record.released));
-        let standing = self.state.standing(name, &record.uid);
+        let standing = self.state.status_inputs(name, &record.uid);
         if target != released {
             let rollout = self.running.iter().find(|(_, _, rollout)| rollout.has(name));
-            let message = match (standing.left_commit(), &self.problem, rollout) {
+            let message = match (standing.rolled_back_revision(), &self.problem, rollout) {
                 (Some(commit), ..) => format!("Revision {commit} was rolled back"),
                 _ if self.state.has_held_target(name) => {
                     "A Windlass upgrade changed the manifests; the Application waits for a manual sync or a commit"
@@ -177,7 +177,8 @@ impl<'a> RollingView<'a> {
         let object = |name: &NamespacedName| self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
         let running = self.running.first();
         // Use the stored message, because a recomputed one would contain a different time on every read.
-        let told = running.and_then(|(name, ..)| object(name)).map(|rollout| Told::by(rollout)).unwrap_or_default();
+        let told =
+            running.and_then(|(name, ..)| object(name)).map(|rollout| StoredTimes::by(rollout)).unwrap_or_default();
         let mut condition = match (&self.problem, running) {
             (_, Some((_, gates, rollout))) => {
                 let step = gates.rule(rollout.step).map(|rules| rules.name.as_str()).unwrap_or_default();
@@ -219,8 +220,8 @@ fn invalid(why: &str, since: String) -> ApplicationSetCondition {
 /// old.
 pub(super) fn written_at(state: &State, set: &ObjectRecord, policy: Option<&NamespacedName>) -> String {
     let key = policy.map(|name| ObjectKey { kind: Kind::RolloutPolicy, name: name.clone() });
-    let policy = key.and_then(|key| state.object(&key)).map(|record| Told::by(record).written_at());
-    Told::by(set).written_at().max(policy.unwrap_or_default())
+    let policy = key.and_then(|key| state.object(&key)).map(|record| StoredTimes::by(record).written_at());
+    StoredTimes::by(set).written_at().max(policy.unwrap_or_default())
 }
 
 /// Adds rollout conditions to an ApplicationSet, replacing any that are stored.
@@ -236,7 +237,7 @@ fn add(value: &mut Value, new: impl Iterator<Item = ApplicationSetCondition>) {
 /// strings.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Told {
+struct StoredTimes {
     metadata: Metadata,
     status: Status,
 }
@@ -245,12 +246,12 @@ struct Told {
 #[serde(default, rename_all = "camelCase")]
 struct Metadata {
     creation_timestamp: String,
-    managed_fields: Vec<Written>,
+    managed_fields: Vec<ManagedFieldsEntry>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct ManagedFieldsEntry {
     time: String,
     subresource: String,
 }
@@ -277,7 +278,7 @@ struct Operation {
     finished_at: String,
 }
 
-impl Told {
+impl StoredTimes {
     fn by(record: &ObjectRecord) -> Self {
         serde_json::from_str(&record.body).unwrap_or_default()
     }

@@ -10,7 +10,7 @@ use windlass_protocol::{
     status::OperationPhase,
 };
 
-use super::operation::remember;
+use super::operation::append_history;
 use crate::state::AssignmentRecord;
 
 pub(super) fn operation(
@@ -70,6 +70,6 @@ pub(super) fn operation(
             "deployStartedAt": report.started_at.rfc3339(),
             "initiatedBy": initiated_by,
         });
-        remember(status, value, entry, now);
+        append_history(status, value, entry, now);
     }
 }

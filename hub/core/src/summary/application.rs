@@ -37,7 +37,7 @@ struct Application<'a> {
 }
 
 #[derive(Deserialize)]
-struct Named<'a> {
+struct MetadataOnly<'a> {
     #[serde(borrow)]
     metadata: Metadata<'a>,
 }
@@ -81,8 +81,8 @@ struct Destination<'a> {
 #[serde(rename_all = "camelCase")]
 struct Status<'a> {
     #[serde(borrow)]
-    health: Option<Standing<'a>>,
-    sync: Option<Standing<'a>>,
+    health: Option<StatusSummary<'a>>,
+    sync: Option<StatusSummary<'a>>,
     operation_state: Option<OperationState<'a>>,
     conditions: Option<Vec<Condition<'a>>>,
 }
@@ -94,7 +94,7 @@ struct Condition<'a> {
 }
 
 #[derive(Default, Deserialize)]
-struct Standing<'a> {
+struct StatusSummary<'a> {
     #[serde(borrow)]
     status: Cell<'a>,
     revision: Cell<'a>,
@@ -125,7 +125,7 @@ struct SyncOperation<'a> {
 
 /// Returns the Application's row as a JSON array, with null for absent fields.
 pub(super) fn cells(object: &str) -> Option<String> {
-    let misshapen = |Named { metadata }| Application { metadata, spec: None, status: None };
+    let misshapen = |MetadataOnly { metadata }| Application { metadata, spec: None, status: None };
     let read = serde_json::from_str(object).or_else(|_| serde_json::from_str(object).map(misshapen));
     let Application { metadata, spec, status } = read.ok()?;
     let (spec, status) = (spec.unwrap_or_default(), status.unwrap_or_default());

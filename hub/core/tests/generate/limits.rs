@@ -4,7 +4,7 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use serde_json::{Map, Value, json};
 use windlass_generate::{
-    GenerateCause, GenerateLimits, Generated, GeneratorRun, Interruption, Selection, SizeLimit, SourceFile,
+    GenerateCause, GenerateLimits, GeneratedApplication, GeneratorRun, Interruption, Selection, SizeLimit, SourceFile,
     SourceUnavailable, Sources, conditions, generate_again,
 };
 use windlass_hub_core::planner::sets::capacity;
@@ -200,7 +200,7 @@ fn a_cancelled_run_stops_at_once() {
 fn unchanged_applications_and_other_sets_use_up_the_limits() {
     let spec = |count| set(&rows("a", count, 0), &"x".repeat(9_000));
     let first = run(&spec(10), &Observer::default(), &limits(), &BTreeMap::new()).result.unwrap();
-    let stored = |name: &str| first.iter().find(|one| one.name == name).map(Generated::stored_bytes);
+    let stored = |name: &str| first.iter().find(|one| one.name == name).map(GeneratedApplication::stored_bytes);
     let settled = first.iter().map(|one| (one.made_of, one.name.clone())).collect();
     let check = |count, settled: &BTreeMap<Digest, String>, total| {
         let mut run = run(&spec(count), &Observer::default(), &limits(), settled);

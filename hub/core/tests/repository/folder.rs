@@ -8,7 +8,9 @@ use std::{
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use windlass_generate::{GenerateLimits, Generated, Selection, SourceFile, SourceUnavailable, Sources, generate};
+use windlass_generate::{
+    GenerateLimits, GeneratedApplication, Selection, SourceFile, SourceUnavailable, Sources, generate,
+};
 use windlass_hub_core::{
     ObjectKey,
     projects::{ResolvedDestination, check_application},
@@ -40,7 +42,7 @@ impl Folder {
     }
 
     /// Generates the Applications of the ApplicationSet in a file, and asserts that there are no warnings.
-    pub(crate) fn generate(&self, file: &str) -> Vec<Generated> {
+    pub(crate) fn generate(&self, file: &str) -> Vec<GeneratedApplication> {
         let name = json::text(&self.object(file), &["metadata", "name"]).to_owned();
         let set: ApplicationSetSpec = self.spec(file);
         let made = generate(&NamespacedName::new("argocd", name), &set, &[], self, &GenerateLimits::default()).unwrap();

@@ -1,7 +1,7 @@
 //! The reference guide's ApplicationSets and projects, read from `../shared/showcase` beside the checkout.
 
 use serde_json::Value;
-use windlass_generate::Generated;
+use windlass_generate::GeneratedApplication;
 use windlass_hub_core::projects::{ResolvedDestination, permitted};
 use windlass_protocol::{
     manifest::{self, Scope},
@@ -16,7 +16,7 @@ fn showcase() -> Option<Folder> {
     skip::shared("showcase").map(Folder)
 }
 
-fn limits_of(one: &Generated) -> Value {
+fn limits_of(one: &GeneratedApplication) -> Value {
     let patch = one.spec["source"]["kustomize"]["patches"][0]["patch"].as_str().unwrap();
     assert!(!patch.contains("{{"), "{patch}");
     let patch = yaml::value(patch).unwrap();

@@ -6,9 +6,9 @@ use serde::Deserialize;
 use windlass_protocol::resource::{CONTROL_NAMESPACE, SecretRef};
 
 use super::{
-    Chosen, Objects, ProviderError, Question,
+    Objects, ProviderError, ProviderQuery, SecretChooser,
     call::{Authorization, Call, Calls, Method, Reads, Response},
-    service::{Forge, Service, segment},
+    service::{ScmProviderKind, Service, segment},
 };
 
 /// The credentials of a GitHub App, from an Argo CD repository credentials Secret.
@@ -28,16 +28,16 @@ impl fmt::Debug for GithubApp {
 /// The state machine that obtains a GitHub App installation token before the actual query runs.
 #[derive(Debug)]
 pub(super) struct Login {
-    question: Question,
+    question: ProviderQuery,
     service: Service,
     app: GithubApp,
     /// The organization or user name, percent-encoded for use in a URL path.
     owner: String,
-    calls: Calls<Step>,
+    calls: Calls<LoginStep>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum LoginStep {
     OrganizationInstallation,
     UserInstallation,
     Token,
@@ -55,7 +55,7 @@ struct Token {
 
 impl Login {
     /// Reads the GitHub App credentials from the Secret named `secret`, and prepares the first request.
-    pub(super) fn new(mut question: Question, secret: &str, objects: &dyn Objects) -> Result<Self, ProviderError> {
+    pub(super) fn new(mut question: ProviderQuery, secret: &str, objects: &dyn Objects) -> Result<Self, ProviderError> {
         let entry = |key: &str| {
             let reference = SecretRef { secret_name: secret.to_owned(), key: key.to_owned() };
             let value = objects.secret(Chosen::ByAdministrator, CONTROL_NAMESPACE, &reference)?;
@@ -80,7 +80,7 @@ impl Login {
         let find = format!("orgs/{owner}/installation");
         let mut new = Self { question, service, app, owner, calls: Calls::new() };
         match entry("githubAppInstallationID")? {
-            Some(installation) => new.ask_token(&segment("githubAppInstallationID", &installation)?)?,
+            Some(installation) => new.request_token(&segment("githubAppInstallationID", &installation)?)?,
             None => new.push(Method::Get, &find, Step::OrganizationInstallation)?,
         }
         Ok(new)
@@ -95,7 +95,7 @@ impl Login {
         &mut self,
         id: usize,
         response: &Response,
-    ) -> Result<Option<(Question, String)>, ProviderError> {
+    ) -> Result<Option<(ProviderQuery, String)>, ProviderError> {
         match self.calls.take(id) {
             None => Ok(None),
             // The owner may be a user instead of an organization.
@@ -104,7 +104,7 @@ impl Login {
                 .map(|()| None),
             Some((call, Step::OrganizationInstallation | Step::UserInstallation)) => {
                 let installation: Installation = response.read(&call)?;
-                self.ask_token(&installation.id.to_string()).map(|()| None)
+                self.request_token(&installation.id.to_string()).map(|()| None)
             }
             Some((call, Step::Token)) => {
                 let token: Token = response.read(&call)?;
@@ -113,11 +113,11 @@ impl Login {
         }
     }
 
-    fn ask_token(&mut self, installation: &str) -> Result<(), ProviderError> {
+    fn request_token(&mut self, installation: &str) -> Result<(), ProviderError> {
         self.push(Method::Post, &format!("app/installations/{installation}/access_tokens"), Step::Token)
     }
 
-    fn push(&mut self, method: Method, path: &str, step: Step) -> Result<(), ProviderError> {
+    fn push(&mut self, method: Method, path: &str, step: LoginStep) -> Result<(), ProviderError> {
         let authorization = Some(Authorization::App(self.app.clone()));
         let call = Call { method, authorization, ..self.service.get(path, &[], Reads::Everything) };
         self.calls.push(call, step)

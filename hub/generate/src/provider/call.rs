@@ -8,7 +8,7 @@ use windlass_protocol::{json, time::Millis};
 
 use super::{
     GithubApp, ProviderError,
-    error::{Reset, Said},
+    error::{Reset, ServerMessage},
 };
 
 /// The response headers that the caller must include in a [`Response`]. It may drop all others.
@@ -25,7 +25,7 @@ pub const HEADERS: [&str; 7] = [
 /// The maximum number of HTTP requests per query. It fits 10,000 repositories with one branch and one path check each.
 const CALLS_MAX: usize = 25_000;
 /// The maximum number of characters quoted from a server's error message.
-const SAID_MAX: usize = 200;
+const MESSAGE_CHARS_MAX: usize = 200;
 /// The wait that GitHub recommends after a secondary rate limit without a reset time.
 const SECONDARY_WAIT: Millis = Millis::from_secs(60);
 
@@ -153,7 +153,7 @@ impl Response {
         if let Some(reset) = self.rate_limit() {
             return Err(ProviderError::RateLimited { call, reset });
         }
-        let message = self.said();
+        let message = self.server_message();
         Err(match status {
             401 => ProviderError::Unauthorized { call, message },
             403 => ProviderError::Forbidden { call, message },
@@ -171,7 +171,7 @@ impl Response {
         let exhausted = self.number("x-ratelimit-remaining") == Some(0) || self.header("retry-after").is_some();
         // A secondary limit may appear only in the message. Any `x-ratelimit-reset` header then refers to the primary
         // limit.
-        if !exhausted && matches!(self.status, 403 | 429) && self.said().0.contains("secondary rate limit") {
+        if !exhausted && matches!(self.status, 403 | 429) && self.server_message().0.contains("secondary rate limit") {
             return Some(Reset::After(SECONDARY_WAIT));
         }
         if self.status != 429 && !(self.status == 403 && exhausted) {
@@ -184,11 +184,11 @@ impl Response {
     }
 
     /// Returns the `message` or `error` field of a JSON body, truncated. No other part of a body is quoted in errors.
-    fn said(&self) -> Said {
+    fn server_message(&self) -> ServerMessage {
         let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
         let text = [json::text(&body, &["message"]), json::text(&body, &["error"])];
         let text = text.into_iter().find(|text| !text.is_empty()).unwrap_or_default();
-        Said(text.chars().filter(|c| !c.is_control()).take(SAID_MAX).collect())
+        ServerMessage(text.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect())
     }
 }
 

@@ -39,7 +39,7 @@ pub enum ProviderError {
         /// The method and URL of the request.
         call: String,
         /// The server's error message.
-        message: Said,
+        message: ServerMessage,
     },
     /// The server denied access for a reason other than a rate limit (HTTP 403).
     #[error("{call}: forbidden (403{message}): the token is missing or lacks the required permission")]
@@ -47,7 +47,7 @@ pub enum ProviderError {
         /// The method and URL of the request.
         call: String,
         /// The server's error message.
-        message: Said,
+        message: ServerMessage,
     },
     /// The resource does not exist or is hidden from this token (HTTP 404).
     #[error("{call}: not found (404{message}): check the name, and that the token has access")]
@@ -55,7 +55,7 @@ pub enum ProviderError {
         /// The method and URL of the request.
         call: String,
         /// The server's error message.
-        message: Said,
+        message: ServerMessage,
     },
     /// The server's rate limit has been reached.
     #[error("{call}: the rate limit is reached; {reset}")]
@@ -72,7 +72,7 @@ pub enum ProviderError {
         call: String,
         status: u16,
         /// The server's error message.
-        message: Said,
+        message: ServerMessage,
     },
     /// The server returned an unsuccessful status that no other variant covers.
     #[error("{call}: unexpected status {status}{message}")]
@@ -81,7 +81,7 @@ pub enum ProviderError {
         call: String,
         status: u16,
         /// The server's error message.
-        message: Said,
+        message: ServerMessage,
     },
     /// The request succeeded, but the body does not have the documented format.
     #[error("{call}: cannot parse the response: {message}")]
@@ -130,9 +130,9 @@ impl fmt::Display for Reset {
 /// An error message from a provider, which may be empty. It is truncated, because the ApplicationSet's author chooses
 /// the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Said(pub(super) String);
+pub struct ServerMessage(pub(super) String);
 
-impl fmt::Display for Said {
+impl fmt::Display for ServerMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() { Ok(()) } else { write!(f, ", {:?}", self.0) }
     }

@@ -1,8 +1,8 @@
 //! Determines which provider queries a webhook event affects.
 
-use super::Question;
+use super::ProviderQuery;
 
-impl Question {
+impl ProviderQuery {
     /// Returns whether a pull request event for `repository` (`owner/name`) or the GitLab project ID `project` may
     /// change this query's result.
     ///

@@ -14,7 +14,7 @@ fn compile(expression: Option<&String>, index: usize, name: &str) -> Result<Opti
     compiled.map_err(|error| ProviderError::field(format!("filters[{index}].{name}"), error.to_string()))
 }
 
-fn holds(expression: Option<&Regex>, text: &str) -> bool {
+fn matches_pattern(expression: Option<&Regex>, text: &str) -> bool {
     expression.is_none_or(|expression| expression.is_match(text))
 }
 
@@ -24,12 +24,12 @@ fn holds(expression: Option<&Regex>, text: &str) -> bool {
 /// any branches are fetched. If both types exist, one of each must match. Filters without conditions are ignored.
 #[derive(Debug)]
 pub(super) struct ScmFilters {
-    repositories: Vec<One>,
-    branches: Vec<One>,
+    repositories: Vec<CompiledFilter>,
+    branches: Vec<CompiledFilter>,
 }
 
 #[derive(Debug)]
-struct One {
+struct CompiledFilter {
     repository: Option<Regex>,
     label: Option<Regex>,
     branch: Option<Regex>,
@@ -39,11 +39,11 @@ struct One {
 
 /// The result of applying the SCM provider filters to a branch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum FilterResult {
     Kept,
     Dropped,
     /// The result depends on whether this path exists, which must be requested first.
-    Ask(String),
+    NeedsPath(String),
 }
 
 /// The data about a branch that the filters are evaluated against.
@@ -63,7 +63,7 @@ impl ScmFilters {
             paths.iter().flatten().map(|path| path.trim_end_matches('/').to_owned()).collect::<Vec<_>>()
         };
         for (index, filter) in filters.iter().enumerate() {
-            let one = One {
+            let one = CompiledFilter {
                 repository: compile(filter.repository_match.as_ref(), index, "repositoryMatch")?,
                 label: compile(filter.label_match.as_ref(), index, "labelMatch")?,
                 branch: compile(filter.branch_match.as_ref(), index, "branchMatch")?,
@@ -83,12 +83,12 @@ impl ScmFilters {
         self.repositories.is_empty() || self.repositories.iter().any(|one| one.fits(name, labels))
     }
 
-    pub(super) fn judge(&self, subject: Subject<'_>) -> Verdict {
+    pub(super) fn evaluate(&self, subject: Subject<'_>) -> FilterResult {
         if self.branches.is_empty() {
             return Verdict::Kept;
         }
         for one in &self.branches {
-            match one.judge(subject) {
+            match one.evaluate(subject) {
                 Verdict::Dropped => {}
                 decided => return decided,
             }
@@ -97,20 +97,20 @@ impl ScmFilters {
     }
 }
 
-impl One {
+impl CompiledFilter {
     fn fits(&self, repository: &str, labels: &[String]) -> bool {
         let label = |expression: &Regex| labels.iter().any(|label| expression.is_match(label));
-        holds(self.repository.as_ref(), repository) && self.label.as_ref().is_none_or(label)
+        matches_pattern(self.repository.as_ref(), repository) && self.label.as_ref().is_none_or(label)
     }
 
-    fn judge(&self, subject: Subject<'_>) -> Verdict {
-        if !self.fits(subject.repository, subject.labels) || !holds(self.branch.as_ref(), subject.branch) {
+    fn evaluate(&self, subject: Subject<'_>) -> FilterResult {
+        if !self.fits(subject.repository, subject.labels) || !matches_pattern(self.branch.as_ref(), subject.branch) {
             return Verdict::Dropped;
         }
         let wanted = self.paths_exist.iter().map(|path| (path, true));
         for (path, wanted) in wanted.chain(self.paths_do_not_exist.iter().map(|path| (path, false))) {
             match subject.paths.get(path) {
-                None => return Verdict::Ask(path.clone()),
+                None => return Verdict::NeedsPath(path.clone()),
                 Some(exists) if *exists != wanted => return Verdict::Dropped,
                 Some(_) => {}
             }
@@ -137,7 +137,9 @@ impl PullFilters {
 
     pub(super) fn wants(&self, branch: &str, target: &str, title: &str) -> bool {
         let fits = |[on_branch, on_target, on_title]: &[Option<Regex>; 3]| {
-            holds(on_branch.as_ref(), branch) && holds(on_target.as_ref(), target) && holds(on_title.as_ref(), title)
+            matches_pattern(on_branch.as_ref(), branch)
+                && matches_pattern(on_target.as_ref(), target)
+                && matches_pattern(on_title.as_ref(), title)
         };
         self.0.is_empty() || self.0.iter().any(fits)
     }

@@ -63,7 +63,7 @@ pub(super) struct Plugin {
 }
 
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct PluginResponse {
     output: Output,
 }
 
@@ -99,7 +99,7 @@ impl Plugin {
     /// as Argo CD does, would delete all Applications.
     pub(super) fn handle(&mut self, id: usize, response: &Response) -> Result<(), ProviderError> {
         if let Some((call, ())) = self.calls.take(id) {
-            self.parameters = response.read::<Answer>(&call)?.output.parameters;
+            self.parameters = response.read::<PluginResponse>(&call)?.output.parameters;
             if Size::of(&self.input).memory.saturating_mul(self.parameters.len()) > INPUT_COPIES_BYTES_MAX {
                 let name = "bytes for copying the plugin's input into every set of parameters";
                 return Err(ProviderError::Limit { name, limit: INPUT_COPIES_BYTES_MAX });

@@ -10,7 +10,7 @@ use super::{
     Access, ProviderError,
     call::{Call, Calls, Response},
     filter::PullFilters,
-    service::{Forge, Page, Service, segment},
+    service::{Page, ScmProviderKind, Service, segment},
     short,
     slug::slug,
 };

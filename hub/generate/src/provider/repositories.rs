@@ -10,8 +10,8 @@ use windlass_protocol::{percent, resource::ScmProviderGenerator};
 use super::{
     Access, ProviderError,
     call::{Call, Calls, Reads, Response},
-    filter::{ScmFilters, Subject, Verdict},
-    service::{Forge, Page, Service, escape_path, segment},
+    filter::{FilterResult, ScmFilters, Subject},
+    service::{Page, ScmProviderKind, Service, escape_path, segment},
     short,
 };
 use crate::normalize;
@@ -28,9 +28,9 @@ pub(super) struct Repositories {
     owner: String,
     scope: Scope,
     filters: ScmFilters,
-    found: Vec<Found>,
+    found: Vec<ListedRepository>,
     branches: Vec<Branch>,
-    calls: Calls<Step>,
+    calls: Calls<ListingStep>,
 }
 
 /// The options that select repositories and branches, and the clone protocol.
@@ -43,7 +43,7 @@ struct Scope {
 
 /// The purpose of an outstanding request, which determines how its response is handled.
 #[derive(Clone, Debug)]
-enum Step {
+enum ListingStep {
     Repositories(Page),
     /// Lists the labels of a Gitea repository, which the repository list omits.
     Labels(usize, Page),
@@ -56,7 +56,7 @@ enum Step {
 }
 
 #[derive(Debug)]
-struct Found {
+struct ListedRepository {
     organization: String,
     name: String,
     id: u64,
@@ -83,8 +83,8 @@ struct RepositoryBody {
     id: u64,
     name: Option<String>,
     path: Option<String>,
-    owner: Option<Named>,
-    namespace: Option<Named>,
+    owner: Option<NameFields>,
+    namespace: Option<NameFields>,
     default_branch: Option<String>,
     ssh_url: Option<String>,
     clone_url: Option<String>,
@@ -98,7 +98,7 @@ struct RepositoryBody {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct NameFields {
     login: Option<String>,
     full_path: Option<String>,
     name: Option<String>,
@@ -171,14 +171,14 @@ impl Repositories {
                 bodies.into_iter().try_for_each(|body| self.add_repository(body, &call))
             }
             Step::Labels(repository, page) => {
-                let labels: Vec<Named> = response.read(&call)?;
+                let labels: Vec<NameFields> = response.read(&call)?;
                 let next = page.after(response, labels.len())?;
                 if let Some(found) = self.found.get_mut(repository) {
                     found.labels.extend(labels.into_iter().filter_map(|label| label.name));
                 }
                 match next {
                     Some(page) => self.list_labels(repository, page),
-                    None => self.look_into(repository),
+                    None => self.request_branches(repository),
                 }
             }
             Step::Branch(repository) => {
@@ -201,7 +201,7 @@ impl Repositories {
                 bodies.into_iter().try_for_each(|body| self.add_branch(repository, body))
             }
             Step::File(branch, path) => match response.status {
-                404 if self.service.forge == Forge::Gitlab => self.ask_directory(branch, path),
+                404 if self.service.forge == Forge::Gitlab => self.request_directory(branch, path),
                 404 => self.learn(branch, path, false),
                 _ => response.check(&call).and_then(|()| self.learn(branch, path, true)),
             },
@@ -261,7 +261,7 @@ impl Repositories {
         }
         let over_https = self.scope.over_https;
         let found = match self.service.forge {
-            Forge::Github => Found {
+            Forge::Github => ListedRepository {
                 organization: body.owner.and_then(|owner| owner.login).unwrap_or_default(),
                 name: body.name.unwrap_or_default(),
                 url: if over_https { body.clone_url } else { body.ssh_url }.unwrap_or_default(),
@@ -269,7 +269,7 @@ impl Repositories {
                 id: body.id,
                 default_branch: body.default_branch.unwrap_or_default(),
             },
-            Forge::Gitlab => Found {
+            Forge::Gitlab => ListedRepository {
                 organization: body.namespace.and_then(|namespace| namespace.full_path).unwrap_or_default(),
                 name: body.path.unwrap_or_default(),
                 url: if over_https { body.http_url_to_repo } else { body.ssh_url_to_repo }.unwrap_or_default(),
@@ -278,7 +278,7 @@ impl Repositories {
                 id: body.id,
                 default_branch: body.default_branch.unwrap_or_default(),
             },
-            Forge::Gitea => Found {
+            Forge::Gitea => ListedRepository {
                 organization: self.owner.clone(),
                 name: body.name.unwrap_or_default(),
                 url: if over_https { body.html_url } else { body.ssh_url }.unwrap_or_default(),
@@ -295,7 +295,7 @@ impl Repositories {
         self.found.push(found);
         match self.service.forge {
             Forge::Gitea => self.list_labels(repository, Page::FIRST),
-            Forge::Github | Forge::Gitlab => self.look_into(repository),
+            Forge::Github | Forge::Gitlab => self.request_branches(repository),
         }
     }
 
@@ -316,7 +316,7 @@ impl Repositories {
     }
 
     /// Requests the default branch or all branches of a repository, unless the filters exclude the repository.
-    fn look_into(&mut self, repository: usize) -> Result<(), ProviderError> {
+    fn request_branches(&mut self, repository: usize) -> Result<(), ProviderError> {
         let Some(found) = self.found.get(repository) else { return Ok(()) };
         if !self.filters.wants_repository(&found.name, &found.labels) {
             return Ok(());
@@ -351,33 +351,33 @@ impl Repositories {
         // The pages of one repository are fetched in order, so the overall index also orders its branches.
         let (name, sha, paths) = (body.name, body.commit.sha, BTreeMap::new());
         self.branches.push(Branch { repository, index, name, sha, paths, kept: false });
-        self.judge(index)
+        self.apply_filters(index)
     }
 
     fn learn(&mut self, branch: usize, path: String, exists: bool) -> Result<(), ProviderError> {
         if let Some(branch) = self.branches.get_mut(branch) {
             branch.paths.insert(path, exists);
         }
-        self.judge(branch)
+        self.apply_filters(branch)
     }
 
     /// Applies the filters to a branch, and requests a path check if the result depends on one.
-    fn judge(&mut self, index: usize) -> Result<(), ProviderError> {
+    fn apply_filters(&mut self, index: usize) -> Result<(), ProviderError> {
         let Some(branch) = self.branches.get_mut(index) else { return Ok(()) };
         let Some(found) = self.found.get(branch.repository) else { return Ok(()) };
         let (repository, labels) = (found.name.as_str(), found.labels.as_slice());
         let subject = Subject { repository, labels, branch: &branch.name, paths: &branch.paths };
-        match self.filters.judge(subject) {
+        match self.filters.evaluate(subject) {
             Verdict::Dropped => Ok(()),
             Verdict::Kept => {
                 branch.kept = true;
                 Ok(())
             }
-            Verdict::Ask(path) => self.ask_file(index, path),
+            Verdict::NeedsPath(path) => self.request_file(index, path),
         }
     }
 
-    fn ask_file(&mut self, branch: usize, path: String) -> Result<(), ProviderError> {
+    fn request_file(&mut self, branch: usize, path: String) -> Result<(), ProviderError> {
         let Some(asked) = self.branches.get(branch) else { return Ok(()) };
         let repository = self.path(asked.repository);
         let place = match self.service.forge {
@@ -388,7 +388,7 @@ impl Repositories {
         self.calls.push(call, Step::File(branch, path))
     }
 
-    fn ask_directory(&mut self, branch: usize, path: String) -> Result<(), ProviderError> {
+    fn request_directory(&mut self, branch: usize, path: String) -> Result<(), ProviderError> {
         let Some(asked) = self.branches.get(branch) else { return Ok(()) };
         let place = format!("{}/repository/tree", self.path(asked.repository));
         let query = [("path", path.as_str()), ("ref", asked.name.as_str()), ("per_page", "1")];

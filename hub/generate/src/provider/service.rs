@@ -16,7 +16,7 @@ const EMPTY_PAGES_MAX: usize = 200;
 
 /// A supported SCM provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Forge {
+pub(super) enum ScmProviderKind {
     Github,
     Gitlab,
     Gitea,
@@ -25,7 +25,7 @@ pub(super) enum Forge {
 /// The API endpoint and token of one SCM provider.
 #[derive(Clone)]
 pub(super) struct Service {
-    pub(super) forge: Forge,
+    pub(super) forge: ScmProviderKind,
     /// The base URL of the API, which ends with a slash.
     base: String,
     token: Option<String>,
@@ -75,7 +75,12 @@ impl std::fmt::Debug for Service {
 impl Service {
     /// Builds the endpoint from the generator's `api` URL, which is empty for the public service. `field` is the name
     /// of that field, for errors.
-    pub(super) fn new(forge: Forge, api: &str, field: &str, token: Option<String>) -> Result<Self, ProviderError> {
+    pub(super) fn new(
+        forge: ScmProviderKind,
+        api: &str,
+        field: &str,
+        token: Option<String>,
+    ) -> Result<Self, ProviderError> {
         let api = match forge {
             Forge::Github if api.is_empty() => "https://api.github.com/",
             Forge::Gitlab if api.is_empty() => "https://gitlab.com/",

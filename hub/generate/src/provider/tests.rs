@@ -14,7 +14,12 @@ use super::{slug::slug, *};
 struct Stored(BTreeMap<&'static str, &'static str>);
 
 impl Objects for Stored {
-    fn secret(&self, _: Chosen, namespace: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError> {
+    fn secret(
+        &self,
+        _: SecretChooser,
+        namespace: &str,
+        reference: &SecretRef,
+    ) -> Result<Option<String>, ProviderError> {
         let name = format!("{namespace}/{}/{}", reference.secret_name, reference.key);
         Ok(self.0.get(name.as_str()).map(|value| (*value).to_owned()))
     }
@@ -75,7 +80,7 @@ fn status(status: u16) -> Response {
 /// Runs a query, and responds with 404 to unknown requests. The newest request is answered first, to show that order
 /// does not matter.
 fn run(request: &Request, server: &[(&str, Response)]) -> Result<Vec<Map<String, Value>>, ProviderError> {
-    let mut inquiry = Inquiry::new(request, &stored())?;
+    let mut inquiry = QueryRun::new(request, &stored())?;
     let mut open: Vec<Call> = Vec::new();
     loop {
         open.extend(std::iter::from_fn(|| inquiry.next_call()));
@@ -201,7 +206,7 @@ fn gitlab_projects_page_by_header_and_know_directories() {
     let request = scm(json!({"gitlab": gitlab, "filters": [{"pathsExist": ["k8s/prod"]}]}));
     let answer = run(&request, &server).unwrap();
     assert_eq!(column(&answer, &["organization", "repository", "labels"]), ["acme/web shop a", "acme/web ledger old"]);
-    let inquiry = Inquiry::new(&request, &stored()).unwrap();
+    let inquiry = QueryRun::new(&request, &stored()).unwrap();
     let expect = Connection {
         api: "https://git.acme.io/gitlab".to_owned(),
         roots: Some("PEM".to_owned()),
@@ -313,7 +318,7 @@ fn an_absent_repository_is_empty_only_on_request() {
 fn tokens_come_from_secrets_and_use_each_providers_header() {
     let token = json!({"secretName": "scm", "key": "token"});
     let check = |request: Request, expect: (&'static str, &str)| {
-        let mut inquiry = Inquiry::new(&request, &stored()).unwrap();
+        let mut inquiry = QueryRun::new(&request, &stored()).unwrap();
         let call = inquiry.next_call().unwrap();
         assert!(!format!("{call:?}{inquiry:?}").contains("s3cret"));
         assert_eq!(call.authorization, Some(Authorization::Header(expect.0, expect.1.to_owned())));
@@ -323,7 +328,7 @@ fn tokens_come_from_secrets_and_use_each_providers_header() {
     let gitea = json!({"owner": "a", "repo": "b", "api": "https://git", "tokenRef": token});
     check(pulls(json!({"gitea": gitea})), ("authorization", "token s3cret"));
     let absent = json!({"github": {"organization": "a", "tokenRef": {"secretName": "scm", "key": "other"}}});
-    let error = Inquiry::new(&scm(absent), &stored()).unwrap_err();
+    let error = QueryRun::new(&scm(absent), &stored()).unwrap_err();
     assert_eq!(error.to_string(), "Secret team/scm: has no key \"other\"");
 }
 
@@ -331,7 +336,7 @@ fn tokens_come_from_secrets_and_use_each_providers_header() {
 fn a_github_app_gets_its_token_first() {
     let check = |secret: &str, first: &[&str]| {
         let spec = json!({"github": {"owner": "acme", "repo": "shop", "appSecretName": secret}});
-        let mut inquiry = Inquiry::new(&pulls(spec), &stored()).unwrap();
+        let mut inquiry = QueryRun::new(&pulls(spec), &stored()).unwrap();
         for name in first {
             let call = inquiry.next_call().unwrap();
             assert_eq!(call.name(), format!("{name}"));
@@ -351,7 +356,7 @@ fn a_github_app_gets_its_token_first() {
     check("app", &[&token]);
     check("searching", &[&format!("GET {api}/orgs/acme/installation"), &token]);
     let spec = json!({"github": {"owner": "acme", "repo": "shop", "appSecretName": "none"}});
-    let error = Inquiry::new(&pulls(spec), &stored()).unwrap_err().to_string();
+    let error = QueryRun::new(&pulls(spec), &stored()).unwrap_err().to_string();
     assert!(error.contains("Secret none has no githubAppID"), "{error}");
 }
 
@@ -363,11 +368,11 @@ fn a_plugin_receives_its_input_and_each_result_includes_it() {
     let given = json!({"input": {"parameters": {"tier": "gold", "list": [1]}}});
     let expect = json!([{"name": "a", "nested": {"replicas": 3}, "generator": given}]);
     assert_eq!(json!(run(&plugin(spec.clone()), &server).unwrap()), expect);
-    let call = Inquiry::new(&plugin(spec), &stored()).unwrap().next_call().unwrap();
+    let call = QueryRun::new(&plugin(spec), &stored()).unwrap().next_call().unwrap();
     let body: Value = serde_json::from_str(call.body.as_deref().unwrap()).unwrap();
     assert_eq!(body, json!({"applicationSetName": "shop", "input": given["input"]}));
     assert_eq!(call.authorization, Some(Authorization::Header("authorization", "Bearer strong".to_owned())));
-    let mut elsewhere = Inquiry::new(&plugin(json!({"configMapRef": {"name": "elsewhere"}})), &stored()).unwrap();
+    let mut elsewhere = QueryRun::new(&plugin(json!({"configMapRef": {"name": "elsewhere"}})), &stored()).unwrap();
     assert_eq!(elsewhere.connection().timeout_seconds, 60);
     let expect = Authorization::Header("authorization", "Bearer stronger".to_owned());
     assert_eq!(elsewhere.next_call().unwrap().authorization, Some(expect));
@@ -408,7 +413,7 @@ fn http_errors_are_distinguished() {
 #[test]
 fn an_invalid_spec_names_its_field() {
     let check = |request: Request, expect: &str| {
-        let error = Inquiry::new(&request, &stored()).unwrap_err().to_string();
+        let error = QueryRun::new(&request, &stored()).unwrap_err().to_string();
         assert!(error.contains(expect), "{error}");
     };
     check(scm(json!({"bitbucketServer": {"project": "x"}})), "bitbucketServer is not supported yet");
@@ -431,7 +436,7 @@ fn an_invalid_spec_names_its_field() {
 fn endless_pagination_is_stopped() {
     // The server always returns the same page with a link to another one.
     let request = scm(json!({"github": {"organization": "acme"}}));
-    let mut inquiry = Inquiry::new(&request, &stored()).unwrap();
+    let mut inquiry = QueryRun::new(&request, &stored()).unwrap();
     let page = json!([github_repository(1, "shop", &[])]);
     let mut number = 1_u64;
     let error = loop {
@@ -519,14 +524,14 @@ fn an_empty_page_of_gitea_is_not_its_last() {
 #[test]
 fn gitlab_lists_archived_projects_in_addition_to_active_ones() {
     let request = scm(json!({"gitlab": {"group": "acme", "includeArchivedRepos": true}}));
-    let call = Inquiry::new(&request, &stored()).unwrap().next_call().unwrap();
+    let call = QueryRun::new(&request, &stored()).unwrap().next_call().unwrap();
     assert!(!call.url.contains("archived"), "{}", call.url);
 }
 
 #[test]
 fn a_github_app_may_be_installed_for_a_user() {
     let request = pulls(json!({"github": {"owner": "ada", "repo": "shop", "appSecretName": "searching"}}));
-    let mut inquiry = Inquiry::new(&request, &stored()).unwrap();
+    let mut inquiry = QueryRun::new(&request, &stored()).unwrap();
     for (path, response) in [
         ("orgs/ada/installation", status(404)),
         ("users/ada/installation", ok(&json!({"id": 5}))),

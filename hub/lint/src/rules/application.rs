@@ -77,7 +77,7 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
         let (app, spec) = (&application.name, &application.spec);
         check_application(name, Some(&project.spec), app, CONTROL_NAMESPACE, spec, &destination).is_empty()
     });
-    let fitting = super::some_of(fitting.map(|(name, _)| *name));
+    let fitting = super::summarize_names(fitting.map(|(name, _)| *name));
     let finding = if fitting.is_empty() {
         finding.help("add `project:` below `spec:`")
     } else {
@@ -89,13 +89,13 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
     let first = spec.value.entries().first().filter(|_| is_absent);
     let edits = first.map(|(key, _)| {
         let line = edit::comment_start(application.document.file, key.place.line);
-        vec![edit::insert_before(line, &[edit::beside(key, "project: default")])]
+        vec![edit::insert_before(line, &[edit::sibling_line(key, "project: default")])]
     });
     findings.push_for(application, finding.fix("add `project: default`", true, edits));
 }
 
 fn build_options(application: &Application<'_>, findings: &mut Findings) {
-    for (field, source) in application.written_sources() {
+    for (field, source) in application.declared_sources() {
         if source.kustomize.as_ref().is_none_or(|options| options.build_options.is_empty()) {
             continue;
         }
@@ -126,7 +126,7 @@ fn overlay(
         let both: Vec<&str> = both.map(String::as_str).collect();
         let Some(first) = both.first().filter(|_| !forced) else { continue };
         let place = application.at_source(source, &["kustomize", field, first]).place();
-        let (names, other) = (super::some_of(both.iter().copied()), &overlay.file.path);
+        let (names, other) = (super::summarize_names(both.iter().copied()), &overlay.file.path);
         let message = format!("{other} also sets {names} in `{field}`, and Argo CD refuses to override existing keys");
         let finding = Finding::new(&OVERLAY_CLASH, application.document.file, place, message);
         let finding = finding.help(format!("set it in one place only, or add `{force}: true`"));
@@ -134,7 +134,7 @@ fn overlay(
         let line = spot.key.and_then(|key| {
             let line = edit::comment_start(application.document.file, key.place.line);
             let is_block = edit::is_block(application.document.file, spot.value);
-            is_block.then(|| vec![edit::insert_before(line, &[edit::beside(key, &format!("{force}: true"))])])
+            is_block.then(|| vec![edit::insert_before(line, &[edit::sibling_line(key, &format!("{force}: true"))])])
         });
         findings.push(finding.fix(format!("add `{force}: true`, which matches the behavior of Windlass"), true, line));
     }
@@ -161,14 +161,14 @@ fn missing_paths(fleet: &Fleet<'_>, findings: &mut Findings) {
     // Assume that a `repoURL` refers to this repository if most of its paths exist here.
     let mut known: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for application in &fleet.applications {
-        for (_, source) in application.written_sources().filter(|(_, source)| has_path(source)) {
+        for (_, source) in application.declared_sources().filter(|(_, source)| has_path(source)) {
             let (here, all) = known.entry(&source.repo_url).or_default();
             *here += usize::from(is_here(application, &source.path));
             *all += 1;
         }
     }
     for application in &fleet.applications {
-        for (field, source) in application.written_sources().filter(|(_, source)| has_path(source)) {
+        for (field, source) in application.declared_sources().filter(|(_, source)| has_path(source)) {
             let is_this = known.get(source.repo_url.as_str()).is_some_and(|(here, all)| here * 2 > *all);
             if !is_this || is_here(application, &source.path) {
                 continue;

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use serde_json::Value;
-use windlass_protocol::{json, yaml::Place};
+use windlass_protocol::{json, yaml::SourceRange};
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
@@ -55,8 +55,8 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
             }
             if let Some(line) = healthy_in_loop(script) {
                 let line = spot.value.place.line.saturating_add(line).saturating_sub(1);
-                let place = Place { line, column: 1, end_line: line, end_column: 1 };
-                let place = Place { column: first_column(map.file.line(line)), ..place };
+                let place = SourceRange { line, column: 1, end_line: line, end_column: 1 };
+                let place = SourceRange { column: first_column(map.file.line(line)), ..place };
                 let message = "this health check returns Healthy without checking the remaining conditions";
                 let finding = Finding::new(&FIRST_CONDITION, map.file, place, message);
                 findings.push(

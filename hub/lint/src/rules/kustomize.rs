@@ -6,9 +6,10 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use windlass_protocol::{json, manifest, yaml::Place};
+use windlass_protocol::{json, manifest, yaml::SourceRange};
 use windlass_render::{
-    Chance, Circumstances, Entry, KustomizeFlags, KustomizeHelm, Problem, ProblemKind, Tree, TreeError, kustomize_build,
+    Entry, KustomizeFlags, KustomizeHelm, Problem, ProblemKind, Randomness, TimeAndSeed, Tree, TreeError,
+    kustomize_build,
 };
 
 use crate::{
@@ -55,7 +56,7 @@ pub(super) fn check(
     notes: &mut Vec<String>,
     findings: &mut Findings,
 ) {
-    let mut builder = Builder { tree: repository.tree, left: limits.probes, unchanged: None };
+    let mut builder = TrialBuilder { tree: repository.tree, left: limits.probes, unchanged: None };
     for file in repository.files.iter().filter(|file| is_kustomization(&file.path) && !file.skipped) {
         if let Some(document) = file.documents().next() {
             deprecated(&mut builder, document, findings);
@@ -93,7 +94,7 @@ pub(super) fn check(
 }
 
 /// A runner for trial Kustomize builds that stops when the build limit is reached.
-struct Builder<'t> {
+struct TrialBuilder<'t> {
     tree: &'t dyn Tree,
     left: usize,
     /// The path and result of the last build of an unmodified kustomization. It is cached because several rules need
@@ -101,7 +102,7 @@ struct Builder<'t> {
     unchanged: Option<(String, Option<Vec<Value>>)>,
 }
 
-impl Builder<'_> {
+impl TrialBuilder<'_> {
     /// Builds the kustomization file at `path` and returns its manifests, or `None` if the build fails.
     fn build(&mut self, path: &str) -> Option<Vec<Value>> {
         match &self.unchanged {
@@ -116,14 +117,14 @@ impl Builder<'_> {
 
     /// Builds the kustomization file at `path` as if its content were `text`.
     fn build_changed(&mut self, path: &str, text: &str) -> Option<Vec<Value>> {
-        self.run(&Changed { tree: self.tree, path, content: text.as_bytes().into() }, path)
+        self.run(&TreeWithEditedFile { tree: self.tree, path, content: text.as_bytes().into() }, path)
     }
 
     fn run(&mut self, tree: &dyn Tree, path: &str) -> Option<Vec<Value>> {
         self.left = self.left.checked_sub(1)?;
         let limits = windlass_render::Limits::default();
         // The output is never deployed, so a fixed time and seed are enough.
-        let chance = Chance::Fresh(Circumstances { now_millis: 0, seed: [0; 32] });
+        let chance = Chance::Fresh(TimeAndSeed { now_millis: 0, seed: [0; 32] });
         let helm = Some(KustomizeHelm { chance, ..KustomizeHelm::default() });
         let flags = KustomizeFlags { helm, ..KustomizeFlags::default() };
         kustomize_build(tree, parent(path), &flags, &limits).ok().map(|built| built.manifests)
@@ -131,13 +132,13 @@ impl Builder<'_> {
 }
 
 /// A view of a file tree in which the content of one file is replaced.
-struct Changed<'t> {
+struct TreeWithEditedFile<'t> {
     tree: &'t dyn Tree,
     path: &'t str,
     content: Arc<[u8]>,
 }
 
-impl Tree for Changed<'_> {
+impl Tree for TreeWithEditedFile<'_> {
     fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError> {
         if path == self.path { Ok(Some(Arc::clone(&self.content))) } else { self.tree.read(path) }
     }
@@ -155,10 +156,10 @@ impl Tree for Changed<'_> {
     }
 }
 
-fn deprecated(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut Findings) {
+fn deprecated(builder: &mut TrialBuilder<'_>, document: Document<'_>, findings: &mut Findings) {
     let file = document.file;
     for (key, _) in document.outline.entries() {
-        let Some(instead) = modernise::instead_of(key.text()) else { continue };
+        let Some(instead) = modernise::replacement_field(key.text()) else { continue };
         let message = format!("`{}` is deprecated: kustomize warns at every build", key.text());
         let finding = Finding::new(&DEPRECATED, file, key.place, message).help(format!("write `{instead}`"));
         let new = modernise::text(file, key.text()).filter(|new| {
@@ -173,7 +174,7 @@ fn deprecated(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut 
 
 /// Reports `images` entries that match no container. Each entry is given a unique tag, which must then appear in the
 /// build output.
-fn images(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut Findings) {
+fn images(builder: &mut TrialBuilder<'_>, document: Document<'_>, findings: &mut Findings) {
     let images = document.value.get("images").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let probe = |entry: &Value, index: usize| {
         let mut entry = entry.clone();
@@ -219,7 +220,7 @@ fn unmatched_image(document: Document<'_>, index: usize, entry: &Value, manifest
     let near =
         found.iter().find(|image| !new_name.is_empty() && image_name(image) == new_name || last(image) == last(name));
     let wanted = [text("newTag"), text("digest")].into_iter().find(|text| !text.is_empty()).unwrap_or("the change");
-    let deployed = near.map_or_else(|| super::some_of(found.iter().map(String::as_str)), Clone::clone);
+    let deployed = near.map_or_else(|| super::summarize_names(found.iter().map(String::as_str)), Clone::clone);
     let deployed = if deployed.is_empty() { "no images".to_owned() } else { format!("`{deployed}`") };
     let message =
         format!("no container uses the image `{name}`, so `{wanted}` is never applied; the build has {deployed}");
@@ -247,7 +248,7 @@ fn application_images(application: &Application<'_>, source: &Source, findings: 
             continue;
         }
         let place = application.at_source(source, &["kustomize", "images", &index.to_string()]).place();
-        let names = super::some_of(found.iter().map(String::as_str));
+        let names = super::summarize_names(found.iter().map(String::as_str));
         let message = format!(
             "{}: this `images` entry has no effect because no container uses the image (images in use: {names})",
             application.title()
@@ -283,7 +284,7 @@ fn container_images(manifests: &[Value]) -> BTreeSet<String> {
 }
 
 /// Reports the keys that a generator with `behavior: replace` drops, by comparing with a build that uses `merge`.
-fn lost_keys(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut Findings) {
+fn lost_keys(builder: &mut TrialBuilder<'_>, document: Document<'_>, findings: &mut Findings) {
     for (field, kind) in [("configMapGenerator", "ConfigMap"), ("secretGenerator", "Secret")] {
         let generators = document.value.get(field).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
         for (index, generator) in generators.iter().enumerate() {
@@ -304,8 +305,10 @@ fn lost_keys(builder: &mut Builder<'_>, document: Document<'_>, findings: &mut F
                 continue;
             }
             let place = document.at(&[field, &index.to_string(), "behavior"]).place();
-            let message =
-                format!("`behavior: replace` drops keys that the base defines in '{name}': {}", super::some_of(lost));
+            let message = format!(
+                "`behavior: replace` drops keys that the base defines in '{name}': {}",
+                super::summarize_names(lost)
+            );
             let finding = Finding::new(&LOST_KEYS, document.file, place, message);
             findings.push(finding.help("write `behavior: merge` to keep them"));
         }
@@ -335,7 +338,7 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
     let finding = match blamed {
         Some(file) => {
             let line = problem.line.unwrap_or(1);
-            Finding::new(rule, file, Place { line, column: 1, end_line: line, end_column: 1 }, message)
+            Finding::new(rule, file, SourceRange { line, column: 1, end_line: line, end_column: 1 }, message)
         }
         None => {
             let place = application.at_source(source, &["path"]).place();

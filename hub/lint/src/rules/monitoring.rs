@@ -41,7 +41,7 @@ const METRICS: [&str; 19] = [
     "argocd_cluster_labels",
 ];
 /// A metric that Windlass exports but Argo CD does not.
-const OURS: &str = "argocd_app_reconcile_timestamp";
+const WINDLASS_ONLY_METRIC: &str = "argocd_app_reconcile_timestamp";
 
 static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"\bargocd_(?:app|appset|cluster)_\w+").ok());
 
@@ -60,7 +60,7 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
                     if METRICS.contains(&plain) || METRICS.contains(&name) {
                         continue;
                     }
-                    let message = if name == OURS {
+                    let message = if name == WINDLASS_ONLY_METRIC {
                         format!("only Windlass exports the metric `{name}`, so this alert never fires with Argo CD")
                     } else {
                         format!("the metric `{name}` does not exist, so this alert never fires")

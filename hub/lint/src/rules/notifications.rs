@@ -154,7 +154,7 @@ impl<'r> Configuration<'r> {
                     findings.push(finding.help(format!("write `{rest}`")).fix(format!("write `{rest}`"), true, edits));
                     self.empty_requests(subscription, recipient, rest, findings);
                 } else {
-                    let known = super::some_of(self.services.keys().copied());
+                    let known = super::summarize_names(self.services.keys().copied());
                     let message = format!(
                         "the service `{service}` is not defined, so no notification is sent (defined services: \
                          {known})"
@@ -173,7 +173,7 @@ impl<'r> Configuration<'r> {
         let silent = templates.into_iter().filter(|template| {
             self.templates.get(template).is_some_and(|template| json::at(template, &["webhook", service]).is_none())
         });
-        let silent = super::some_of(silent);
+        let silent = super::summarize_names(silent);
         if !silent.is_empty() {
             let message =
                 format!("webhook '{service}' receives requests without a body from these templates: {silent}");
@@ -226,7 +226,7 @@ impl<'r> Configuration<'r> {
                     if without.is_empty() {
                         continue;
                     }
-                    let names = super::some_of(without);
+                    let names = super::summarize_names(without);
                     (
                         format!("the label `{label}` is missing on {names}, so the notification prints `<no value>`"),
                         format!("add the label, or write {{{{with .{field}}}}}…{{{{end}}}}"),
@@ -261,7 +261,7 @@ impl<'r> Configuration<'r> {
         if !left.is_empty() {
             let message = format!(
                 "no subscription selects these Applications, so their failures send no notification: {}",
-                super::some_of(left)
+                super::summarize_names(left)
             );
             findings.push(self.finding(&NOT_SELECTED, "subscriptions", "subscriptions", message));
         }

@@ -15,7 +15,7 @@ use crate::{
     edit,
     finding::{Finding, Findings, Rule, Severity},
     fleet::{Application, Fleet, Project},
-    repository::Spot,
+    repository::YamlEntry,
 };
 
 static UNKNOWN: Rule = Rule::new(
@@ -99,7 +99,7 @@ fn denials(
     let denials = check_application(name, spec, &application.name, CONTROL_NAMESPACE, &application.spec, &destination);
     for denial in denials {
         // The denial message identifies the source by index or by URL.
-        let mut sources = application.written_sources().enumerate();
+        let mut sources = application.declared_sources().enumerate();
         let meant = sources.find(|(index, (_, source))| {
             denial.message.starts_with(&format!("spec.sources[{index}]"))
                 || denial.message.split(' ').any(|word| word == source.repo_url)
@@ -241,7 +241,7 @@ fn read<'p>(project: &str, role: &str, line: &'p str) -> Result<Policy<'p>, Stri
 /// Returns a finding if the policy's action is unknown, with a fix if the action is `list`.
 fn action(
     project: &Project<'_>,
-    spot: &Spot<'_>,
+    spot: &YamlEntry<'_>,
     policy: &Policy<'_>,
     all: &[Result<Policy<'_>, String>],
 ) -> Option<Finding> {
@@ -300,7 +300,7 @@ fn no_effect(project: &Project<'_>, findings: &mut Findings) {
         let place = project.document.at(&["spec", "namespaceResourceBlacklist"]).place();
         let message = format!(
             "denying {} has no effect: `namespaceResourceWhitelist` already excludes each of these kinds",
-            super::some_of(idle)
+            super::summarize_names(idle)
         );
         findings.push(Finding::new(&NO_EFFECT, project.document.file, place, message));
     }

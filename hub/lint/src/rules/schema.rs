@@ -24,13 +24,13 @@ static INVALID: Rule = Rule::new(
     Severity::Error,
     "A required field is missing or a field has an invalid value, so the resource is rejected.",
 );
-static HELD: Rule = Rule::new(
+static BLOCKING_POLICY: Rule = Rule::new(
     "schema/held",
     Severity::Error,
     "A RolloutPolicy with unknown or inconsistent settings is still stored, but it blocks every change to the \
      Applications that use it.",
 );
-pub(super) static RULES: &[&Rule] = &[&UNKNOWN_FIELD, &INVALID, &HELD];
+pub(super) static RULES: &[&Rule] = &[&UNKNOWN_FIELD, &INVALID, &BLOCKING_POLICY];
 
 pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
     for document in repository.documents() {
@@ -56,7 +56,8 @@ fn object(document: Document<'_>, kind: Kind, findings: &mut Findings) {
     let policy = value.get("spec").filter(|_| kind == Kind::RolloutPolicy);
     let mut held = policy.map(Policy::problems).unwrap_or_default();
     held.retain(|problem| errors.iter().all(|error| error.path != problem.path));
-    let (invalid, held) = (errors.into_iter().map(|error| (&INVALID, error)), held.into_iter().map(|it| (&HELD, it)));
+    let (invalid, held) =
+        (errors.into_iter().map(|error| (&INVALID, error)), held.into_iter().map(|it| (&BLOCKING_POLICY, it)));
     for (rule, error) in invalid.chain(held) {
         let message = format!("`{}`: {}", error.path, wording::translate(&error.message));
         findings.push(Finding::new(rule, document.file, document.at_field(&error.path).place(), message));

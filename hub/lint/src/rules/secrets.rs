@@ -45,7 +45,7 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     unrendered_resources(repository, fleet, findings);
     fleet.applications.iter().for_each(|application| unrendered_charts(application, findings));
     for secret in repository.of_kind("", "Secret") {
-        if let Some((field, message)) = manifest::misshapen_values(secret.value) {
+        if let Some((field, message)) = manifest::malformed_secret_field(secret.value) {
             findings.push(Finding::new(&SHAPE, secret.file, secret.at(&[field]).place(), message));
         }
         let full = |field: &str| secret.value.get(field).and_then(Value::as_object).is_some_and(|map| !map.is_empty());
@@ -83,7 +83,7 @@ fn unrendered_resources(repository: &Repository<'_>, fleet: &Fleet<'_>, findings
 /// Reports unresolved secrets in the Helm options of sources from other repositories, by rendering the options with an
 /// empty chart.
 fn unrendered_charts(application: &Application<'_>, findings: &mut Findings) {
-    for (field, source) in application.written_sources() {
+    for (field, source) in application.declared_sources() {
         let is_rendered = application.sources.iter().any(|rendered| rendered.field == field);
         let Some(mut helm) = source.helm.clone().filter(|_| !is_rendered && !application.allows_unresolved_secrets)
         else {

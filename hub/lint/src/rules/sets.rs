@@ -147,7 +147,7 @@ fn walk(set: Document<'_>, file: &File, node: &Outline, findings: &mut Findings)
     node.entries().iter().for_each(|(_, value)| walk(set, file, value, findings));
     let text = node.text();
     let is_large = text.parse::<i64>().is_ok_and(|number| number.unsigned_abs() >= 1_000_000);
-    if is_large && !matches!(edit::first_letter(file, node), Some('"' | '\'')) {
+    if is_large && !matches!(edit::first_char(file, node), Some('"' | '\'')) {
         let message = format!(
             "Argo CD prints {text} in scientific notation in the Applications of ApplicationSet '{}'",
             set.name()

@@ -9,7 +9,7 @@ use super::sync;
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
     fleet::Fleet,
-    repository::{File, Repository, Spot},
+    repository::{File, Repository, YamlEntry},
 };
 
 static UNSUPPORTED: Rule = Rule::new(
@@ -43,7 +43,7 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
 }
 
-fn finding(warning: &SettingWarning, file: &File, spot: Spot<'_>) -> Finding {
+fn finding(warning: &SettingWarning, file: &File, spot: YamlEntry<'_>) -> Finding {
     let severity = match warning.kind {
         WarningKind::SyncOption => return sync::unknown_option(warning, file, spot),
         WarningKind::Unsupported => Severity::Warning,

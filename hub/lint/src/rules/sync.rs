@@ -12,7 +12,7 @@ use crate::{
     edit,
     finding::{Finding, Findings, Rule, Severity},
     fleet::{Application, Fleet},
-    repository::{File, Repository, Spot},
+    repository::{File, Repository, YamlEntry},
 };
 
 static UNKNOWN_OPTION: Rule = Rule::new(
@@ -79,7 +79,7 @@ fn options(application: &Application<'_>, findings: &mut Findings) {
 }
 
 /// Returns the finding for a sync option that has no effect. It has a fix if `spot` is the literal list entry of that option.
-pub(super) fn unknown_option(warning: &SettingWarning, file: &File, spot: Spot<'_>) -> Finding {
+pub(super) fn unknown_option(warning: &SettingWarning, file: &File, spot: YamlEntry<'_>) -> Finding {
     let finding = Finding::new(&UNKNOWN_OPTION, file, spot.place(), &warning.message);
     let Some(suggestion) = &warning.suggestion else { return finding };
     let written = spot.value.text();
@@ -124,7 +124,7 @@ fn waves(fleet: &Fleet<'_>, findings: &mut Findings) {
             let mut written = fleet.applications.iter().filter(|one| !one.generated && one.name.name == **name);
             let Some(child) = written.next() else { continue };
             let place = child.at(&["metadata", "annotations", WAVE]).place();
-            let before = super::some_of(before.iter().copied());
+            let before = super::summarize_names(before.iter().copied());
             let message = format!(
                 "in Argo CD, '{name}' (wave {wave}) starts as soon as {before} (wave {first}) exists, not when it is healthy"
             );

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_protocol::{json, manifest::ResourceKey, yaml::Place};
+use windlass_protocol::{json, manifest::ResourceKey, yaml::SourceRange};
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
@@ -57,9 +57,9 @@ fn pod_spec(object: &Value) -> Option<&Value> {
 }
 
 /// A reference to a ServiceAccount that no manifest defines, with the Applications that need it.
-struct Missing<'r> {
+struct MissingServiceAccount<'r> {
     file: &'r File,
-    place: Place,
+    place: SourceRange,
     users: BTreeSet<&'r str>,
 }
 
@@ -71,7 +71,7 @@ fn service_accounts(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
         }
     }
     // Many Applications can render the same file, so group them into one finding.
-    let mut missing: BTreeMap<(&str, u32, String), Missing<'_>> = BTreeMap::new();
+    let mut missing: BTreeMap<(&str, u32, String), MissingServiceAccount<'_>> = BTreeMap::new();
     for application in &fleet.applications {
         for (key, object, source) in application.objects() {
             let name = pod_spec(object).map_or("", |spec| json::text(spec, &["serviceAccountName"]));
@@ -84,12 +84,12 @@ fn service_accounts(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
             let (file, place) = origin(repository, source, &format!("serviceAccountName: {name}"))
                 .unwrap_or_else(|| (application.document.file, application.at_source(source, &["path"]).place()));
             let entry = missing.entry((&file.path, place.line, name.to_owned()));
-            let entry = entry.or_insert_with(|| Missing { file, place, users: BTreeSet::new() });
+            let entry = entry.or_insert_with(|| MissingServiceAccount { file, place, users: BTreeSet::new() });
             entry.users.insert(&application.name.name);
         }
     }
-    for ((.., name), Missing { file, place, users }) in missing {
-        let users = super::some_of(users);
+    for ((.., name), MissingServiceAccount { file, place, users }) in missing {
+        let users = super::summarize_names(users);
         let message =
             format!("no manifest defines the ServiceAccount '{name}', so pods cannot start (Applications: {users})");
         let finding = Finding::new(&SERVICE_ACCOUNT, file, place, message);
@@ -98,7 +98,7 @@ fn service_accounts(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
 }
 
 /// Returns the first occurrence of `text` in the files that `source` was rendered from.
-fn origin<'r>(repository: &'r Repository<'_>, source: &Source, text: &str) -> Option<(&'r File, Place)> {
+fn origin<'r>(repository: &'r Repository<'_>, source: &Source, text: &str) -> Option<(&'r File, SourceRange)> {
     let read = source.outcome.as_ref().ok()?.read.keys();
     let mut files = read.filter_map(|path| repository.file(path));
     let file = files.find(|file| file.text.contains(text))?;

@@ -1,6 +1,6 @@
 //! Rules for YAML syntax errors and duplicate keys.
 
-use windlass_protocol::yaml::{self, DuplicateKeys, ErrorKind, Outline, Place};
+use windlass_protocol::yaml::{self, DuplicateKeys, ErrorKind, Outline, SourceRange};
 
 use crate::{
     edit,
@@ -34,7 +34,7 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
 }
 
 fn syntax(file: &File, error: &yaml::Error) -> Finding {
-    let place = Place { line: error.line, column: error.column, end_line: error.line, end_column: error.column };
+    let place = SourceRange { line: error.line, column: error.column, end_line: error.line, end_column: error.column };
     let finding = Finding::new(&SYNTAX, file, place, format!("invalid YAML: {}", error.kind));
     let line = file.line(error.line);
     if matches!(error.kind, ErrorKind::Key(_) | ErrorKind::Syntax(_)) && line.contains("{{") {
@@ -63,7 +63,7 @@ fn duplicates(document: Document<'_>, node: &Outline, findings: &mut Findings) {
         };
         let severity = if merged { Severity::Warning } else { Severity::Error };
         // Offer no fix for a Secret, because the edit would expose its values in reports.
-        let edits = if document.is_kind("", "Secret") { None } else { edit::join_entry(file, first, key, value) };
+        let edits = if document.is_kind("", "Secret") { None } else { edit::merge_entry(file, first, key, value) };
         let edits = edits.filter(|edits| !merged || keeps_meaning(file, edits));
         let finding = Finding::new(&DUPLICATE_KEY, file, key.place, message).severity(severity);
         let finding = finding.help(format!("merge both values into one `{name}`"));

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     command::TargetChange,
-    planner::{self, Applications, Found, OutdatedTarget, Prepared, ToRender},
+    planner::{self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution},
     rules,
     state::Rerendered,
 };
@@ -26,10 +26,10 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Planner,
-    followed::{Place, RefSeen, Seen},
+    followed::{PlannedInputs, PlannedSource, RefSnapshot},
     proposals::{self, Proposals},
 };
-use crate::rendering::{self, Named, Opened, Renderer};
+use crate::rendering::{self, OpenedSource, Renderer, SourceRef};
 
 /// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
 /// workers, so that many bundles share one fsync.
@@ -41,13 +41,13 @@ const GROUP: usize = 1_000;
 /// The time within which all pollers of a repository are expected to have read a shared reference listing.
 const SHARED_WITHIN: Duration = Duration::from_millis(150);
 
-struct Planned {
+struct PlanResult {
     name: NamespacedName,
     record: Arc<ObjectRecord>,
     /// The inputs that the Application was planned with. `None` if planning is incomplete, so that the next pass
     /// retries it.
-    seen: Option<Seen>,
-    change: Option<(TargetChange, Found)>,
+    seen: Option<PlannedInputs>,
+    change: Option<(TargetChange, SourceResolution)>,
     lease: Option<BlobLease>,
     rerendered: Option<Rerendered>,
 }
@@ -55,12 +55,12 @@ struct Planned {
 impl Planner {
     pub(super) async fn plan_applications(&mut self, repositories: &Arc<Repositories>) {
         let state = self.replica.state();
-        let (applications, context) = self.known.applications(&state, repositories);
-        let mut wanted = self.wanted(&state, context);
-        wanted.extend(self.moved(repositories).await);
-        let mut unplanned = self.wait_for_newcomers(&state, &applications, &mut wanted, repositories).await;
-        unplanned.extend(self.wait_for_siblings(&mut wanted, repositories).await);
-        self.open.extend(unplanned.iter().cloned());
+        let (applications, context) = self.cluster_cache.applications(&state, repositories);
+        let mut wanted = self.applications_to_plan(&state, context);
+        wanted.extend(self.applications_with_new_commits(repositories).await);
+        let mut unplanned = self.defer_for_new_applications(&state, &applications, &mut wanted, repositories).await;
+        unplanned.extend(self.defer_for_stale_references(&mut wanted, repositories).await);
+        self.incomplete.extend(unplanned.iter().cloned());
         if wanted.is_empty() {
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
             return;
@@ -76,7 +76,7 @@ impl Planner {
             if has_newcomer {
                 // A new Application triggers a fresh poll, so other Applications may now be planned at an outdated
                 // commit.
-                unplanned.extend(self.outrun());
+                unplanned.extend(self.outdated_applications());
             }
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
         }
@@ -85,7 +85,7 @@ impl Planner {
 
     /// Removes from `wanted` and returns the existing Applications that use a repository for which a new Application
     /// still awaits a poll. If a commit moves resources to the new Application, the old one must not prune them first.
-    async fn wait_for_newcomers(
+    async fn defer_for_new_applications(
         &mut self,
         state: &State,
         applications: &Applications,
@@ -106,7 +106,7 @@ impl Planner {
             };
             let Prepared::Render(render) = applications.prepare(&name, record) else { continue };
             let since = *self.fresh.entry(name).or_insert_with(Instant::now);
-            for Named { repository, reference } in Named::followed(&render, repositories) {
+            for SourceRef { repository, reference } in SourceRef::followed(&render, repositories) {
                 if self.read_fresh(&repository, &reference, since).await.is_none() {
                     awaited.insert(repository.url);
                 }
@@ -121,12 +121,12 @@ impl Planner {
     /// Removes from `wanted` and returns the Applications that use a repository in which one reference has moved since
     /// another was last polled. If resources move from one branch to another, they must not be pruned before the other
     /// branch is planned.
-    async fn wait_for_siblings(
+    async fn defer_for_stale_references(
         &mut self,
         wanted: &mut BTreeSet<NamespacedName>,
         repositories: &Repositories,
     ) -> BTreeSet<NamespacedName> {
-        let followed = wanted.iter().filter_map(|name| self.seen.get(name)).flat_map(Seen::repositories);
+        let followed = wanted.iter().filter_map(|name| self.planned.get(name)).flat_map(PlannedInputs::repositories);
         let followed: BTreeSet<String> = followed.map(str::to_owned).collect();
         let mut early = BTreeSet::new();
         for url in followed {
@@ -148,17 +148,17 @@ impl Planner {
         if early.is_empty() {
             return BTreeSet::new();
         }
-        self.watches.look_again();
+        self.watches.schedule_pass();
         wanted.extract_if(.., |name| self.follows_any(name, &early)).collect()
     }
 
     fn follows_any(&self, name: &NamespacedName, urls: &BTreeSet<String>) -> bool {
-        self.seen.get(name).is_some_and(|seen| seen.repositories().any(|url| urls.contains(url)))
+        self.planned.get(name).is_some_and(|seen| seen.repositories().any(|url| urls.contains(url)))
     }
 
     /// Returns whether an Application was created or modified under this leader and has not been planned since.
     fn is_fresh(&self, name: &NamespacedName, record: &ObjectRecord) -> bool {
-        !self.seen.get(name).is_some_and(|seen| seen.is_of(record)) && self.is_recent(record)
+        !self.planned.get(name).is_some_and(|seen| seen.is_of(record)) && self.is_recent(record)
     }
 
     /// Renders a group of Applications and proposes the changes. Returns whether all changes were committed.
@@ -184,8 +184,8 @@ impl Planner {
                 let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
                 if rules::is_skipped(record) || applications.stays_paused(state, name, record) {
                     // Forget it, so that it is planned again when it is no longer skipped or paused.
-                    self.seen.remove(name);
-                    if let Some(change) = planner::left_alone(name, record) {
+                    self.planned.remove(name);
+                    if let Some(change) = planner::initial_skipped_status(name, record) {
                         proposals.add(record, change, &Found::Nothing, None).await;
                     }
                     continue;
@@ -196,7 +196,9 @@ impl Planner {
                 };
                 rendering.push(job.run(name.clone(), Arc::clone(record), self.renderer.clone()));
             }
-            let Some(Planned { name, record, seen, change, lease, rerendered }) = rendering.next().await else { break };
+            let Some(PlanResult { name, record, seen, change, lease, rerendered }) = rendering.next().await else {
+                break;
+            };
             proposals.add_rerendered(rerendered);
             if let Some((change, found)) = change {
                 let to = if change.target.is_some() { &mut proposals } else { &mut failures };
@@ -206,7 +208,7 @@ impl Planner {
                 self.fresh.remove(&name);
                 planned.push((name, seen));
             } else {
-                self.open.insert(name);
+                self.incomplete.insert(name);
             }
         }
         // Record Applications as planned only after their changes are committed.
@@ -216,32 +218,32 @@ impl Planner {
         };
         let is_committed = others.is_some();
         if let Some(others) = others {
-            self.seen.extend(planned);
-            self.open.extend(others);
+            self.planned.extend(planned);
+            self.incomplete.extend(others);
         } else {
-            self.open.extend(group.iter().cloned());
+            self.incomplete.extend(group.iter().cloned());
         }
         is_committed
     }
 
     /// Returns the Applications to plan: those that changed or whose planning is incomplete, or all of them if
     /// `context` changed.
-    fn wanted(&mut self, state: &State, context: Digest) -> BTreeSet<NamespacedName> {
-        let mut open = std::mem::take(&mut self.open);
-        let changed = self.noticed.take_changed();
+    fn applications_to_plan(&mut self, state: &State, context: Digest) -> BTreeSet<NamespacedName> {
+        let mut open = std::mem::take(&mut self.incomplete);
+        let changed = self.application_index.take_changed();
         let living = |record: &ObjectRecord| !record.deleting;
         if self.context.replace(context) != Some(context) {
             let all = state.objects(Kind::Application, None).filter(|(_, record)| living(record));
-            self.seen
+            self.planned
                 .retain(|name, _| state.object(&ObjectKey::application(name)).is_some_and(|record| living(record)));
             return all.map(|(key, _)| key.name.clone()).collect();
         }
         for name in changed {
             match state.object(&ObjectKey::application(&name)).filter(|record| living(record)) {
-                Some(record) if self.seen.get(&name).is_some_and(|seen| seen.is_of(record)) => {}
+                Some(record) if self.planned.get(&name).is_some_and(|seen| seen.is_of(record)) => {}
                 Some(_) => drop(open.insert(name)),
                 None => {
-                    self.seen.remove(&name);
+                    self.planned.remove(&name);
                     self.fresh.remove(&name);
                 }
             }
@@ -253,14 +255,14 @@ impl Planner {
         &mut self,
         name: &NamespacedName,
         record: &ObjectRecord,
-        render: Box<ToRender>,
+        render: Box<RenderableApplication>,
         repositories: &Arc<Repositories>,
     ) -> Job {
-        let named = Named::followed(&render, repositories);
+        let named = SourceRef::followed(&render, repositories);
         let since = self.is_fresh(name, record).then(|| *self.fresh.entry(name.clone()).or_insert_with(Instant::now));
         let mut states = Vec::new();
         // Start the polls of all sources before returning early for a pending one.
-        for Named { repository, reference } in &named {
+        for SourceRef { repository, reference } in &named {
             states.push(match since {
                 Some(since) => self.read_fresh(repository, reference, since).await,
                 None => Some(self.watches.watch_ref(repository, reference).await),
@@ -268,17 +270,17 @@ impl Planner {
         }
         let (mut places, mut commits) = (Vec::with_capacity(named.len()), Vec::new());
         let (mut errors, mut found) = (Vec::new(), Found::Unread);
-        for (one, state) in named.iter().zip(Named::agreed(&named, &states)) {
+        for (one, state) in named.iter().zip(SourceRef::unify(&named, &states)) {
             let Some(state) = state else { return Job::Pending };
-            places.push(self.shared.of(one.key(), RefSeen::of(&state)));
+            places.push(self.shared.of(one.key(), RefSnapshot::of(&state)));
             match (state.commit, state.error) {
                 (None, None) => return Job::Pending,
-                (_, Some(error)) if error.is_answer() => {
+                (_, Some(error)) if error.is_definitive() => {
                     found = Found::Nothing;
                     errors.push(error.to_string());
                 }
                 (commit, error) => {
-                    errors.extend(error.map(|error| unread(&error, commit.as_ref())));
+                    errors.extend(error.map(|error| unreadable_source_message(&error, commit.as_ref())));
                     commits.extend(commit);
                 }
             }
@@ -298,7 +300,7 @@ impl Planner {
 
 /// Returns the condition message for a source that cannot be read at the moment, naming the commit that is used
 /// meanwhile.
-fn unread(error: &SourceError, last: Option<&CommitId>) -> String {
+fn unreadable_source_message(error: &SourceError, last: Option<&CommitId>) -> String {
     let stays = match last {
         Some(commit) => format!("; until it succeeds, the hub keeps using the last fetched revision, {commit}"),
         None => String::new(),
@@ -309,7 +311,7 @@ fn unread(error: &SourceError, last: Option<&CommitId>) -> String {
 /// The remaining planning work for one Application.
 enum Job {
     /// The result is known without rendering.
-    Known(Box<(TargetChange, Found)>, Vec<Place>),
+    Known(Box<(TargetChange, SourceResolution)>, Vec<PlannedSource>),
     /// A source's revision has not been resolved yet.
     Pending,
     /// The Application must be rendered.
@@ -318,7 +320,7 @@ enum Job {
 
 /// The inputs for rendering one Application.
 struct RenderJob {
-    render: Box<ToRender>,
+    render: Box<RenderableApplication>,
     sources: Sources,
     repositories: Arc<Repositories>,
     /// The resolved commit of each source.
@@ -328,27 +330,27 @@ struct RenderJob {
     outdated: Option<OutdatedTarget>,
     /// The errors of sources whose last poll failed and that use their last good commit.
     errors: Vec<String>,
-    places: Vec<Place>,
+    places: Vec<PlannedSource>,
 }
 
 impl Job {
-    async fn run(self, name: NamespacedName, record: Arc<ObjectRecord>, renderer: Renderer) -> Planned {
+    async fn run(self, name: NamespacedName, record: Arc<ObjectRecord>, renderer: Renderer) -> PlanResult {
         let (change, seen) = match self {
-            Self::Known(change, places) => (Some(*change), Some(Seen::new(&record, places, None))),
+            Self::Known(change, places) => (Some(*change), Some(PlannedInputs::new(&record, places, None))),
             Self::Pending => (None, None),
             Self::Render(job) => return job.run(name, record, &renderer).await,
         };
-        Planned { name, seen, record, change, lease: None, rerendered: None }
+        PlanResult { name, seen, record, change, lease: None, rerendered: None }
     }
 }
 
 impl RenderJob {
-    async fn run(self, name: NamespacedName, record: Arc<ObjectRecord>, renderer: &Renderer) -> Planned {
+    async fn run(self, name: NamespacedName, record: Arc<ObjectRecord>, renderer: &Renderer) -> PlanResult {
         let reader = self.repositories.reader(&self.sources, &self.render.rules);
         let mut found = Found::Commit(rendering::revision(&self.commits));
-        let opened = match Opened::all(
+        let opened = match OpenedSource::all(
             &reader,
-            &Named::followed(&self.render, &self.repositories),
+            &SourceRef::followed(&self.render, &self.repositories),
             self.commits.clone(),
         )
         .await
@@ -356,13 +358,14 @@ impl RenderJob {
             Ok(opened) => opened,
             Err(error @ SourceError::Unverified { .. }) => {
                 let change = Some((self.render.finish(Err(vec![error.to_string()])), found));
-                let seen = Some(Seen::new(&record, self.places, None));
-                return Planned { name, record, seen, change, lease: None, rerendered: None };
+                let seen = Some(PlannedInputs::new(&record, self.places, None));
+                return PlanResult { name, record, seen, change, lease: None, rerendered: None };
             }
             // This error is transient. Do not record the Application as planned, so that the next pass retries.
             Err(error) => {
-                let change = Some((self.render.finish(Err(vec![unread(&error, None)])), Found::Unread));
-                return Planned { name, record, seen: None, change, lease: None, rerendered: None };
+                let change =
+                    Some((self.render.finish(Err(vec![unreadable_source_message(&error, None)])), Found::Unread));
+                return PlanResult { name, record, seen: None, change, lease: None, rerendered: None };
             }
         };
         let (outcome, lease, read) = match renderer.render(&self.render, &opened, &self.repositories).await {
@@ -385,13 +388,13 @@ impl RenderJob {
             Err(_) => None,
         };
         // If signatures are required, every new commit must be verified, whichever files it changes.
-        let read = read.filter(|_| !self.render.rules.has_demands());
+        let read = read.filter(|_| !self.render.rules.requires_signatures());
         let mut change = self.render.finish(outcome);
         change
             .conditions
             .extend(self.errors.into_iter().map(|error| Condition::new(conditions::COMPARISON_ERROR, error)));
-        let seen = (found != Found::Unread).then(|| Seen::new(&record, self.places, read.as_deref()));
-        Planned { name, record, seen, change: Some((change, found)), lease, rerendered }
+        let seen = (found != Found::Unread).then(|| PlannedInputs::new(&record, self.places, read.as_deref()));
+        PlanResult { name, record, seen, change: Some((change, found)), lease, rerendered }
     }
 
     /// Renders the same commits with the behaviour of the Windlass version that rendered the current target, to find
@@ -399,7 +402,7 @@ impl RenderJob {
     async fn compare_versions(
         &self,
         rendered: &BundleRef,
-        opened: &[Opened],
+        opened: &[OpenedSource],
         renderer: &Renderer,
     ) -> Option<Rerendered> {
         let outdated = self.outdated.clone()?;
@@ -430,14 +433,14 @@ impl RenderJob {
 /// Returns an error message if one of the unparsable `files` contained manifests at the deployed revision `last`.
 /// Skipping such a file would prune its resources.
 async fn damaged(sources: &Sources, repository: &Repository, last: &str, files: &[String]) -> Option<String> {
-    let last = sources.recall(repository, last).await.ok()?;
+    let last = sources.resolve_pinned(repository, last).await.ok()?;
     // If the old revision is not in this repository, there is nothing to compare with.
     let tree = sources.tree(repository, &last).await.ok()?;
     let files = files.to_vec();
     let looking = tokio::task::spawn_blocking(move || {
         files.into_iter().find(|file| {
             let content = tree.read(file).ok().flatten();
-            content.is_some_and(|content| windlass_render::holds_manifests(file, &content))
+            content.is_some_and(|content| windlass_render::contains_manifests(file, &content))
         })
     });
     let file = looking.await.ok()??;

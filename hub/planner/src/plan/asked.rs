@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State,
-    planner::{self, Asked, Prepared, ToRender},
+    planner::{self, PendingRequest, PreparedApplication, RenderableApplication},
     rules,
-    standing::Standing,
+    standing::StatusInputs,
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
 use windlass_hub_state::{calendar, repositories::Repositories};
@@ -26,12 +26,12 @@ use windlass_protocol::{
 use windlass_source::{CommitId, RefState, SourceError};
 
 use super::{Planner, proposals::note_tried};
-use crate::rendering::{self, Named, Opened};
+use crate::rendering::{self, OpenedSource, SourceRef};
 
 /// The sync and refresh requests that are waiting for a Git poll, each with the time at which it started waiting.
 #[derive(Debug)]
-pub(super) struct Waiting {
-    since: BTreeMap<(NamespacedName, What), Instant>,
+pub(super) struct WaitingRequests {
+    since: BTreeMap<(NamespacedName, RequestKind), Instant>,
     /// The longest wait for an unreachable repository (`git.wait_seconds`). The first fetch of a repository may take
     /// longer, because only the poll's own timeout applies to it.
     limit: Duration,
@@ -39,23 +39,23 @@ pub(super) struct Waiting {
 
 /// The start time and timeout of one request's wait for Git.
 #[derive(Clone, Copy, Debug)]
-struct Patience {
+struct GitWait {
     since: Instant,
     limit: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum What {
+enum RequestKind {
     Operation,
     Refresh,
 }
 
 /// How long a manual rollback waits for a poll of the newest commit. It is short because a Git outage must not block a
 /// rollback.
-const GOING_BACK: Duration = Duration::from_secs(5);
+const ROLLBACK_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of handling a sync or refresh request in this pass.
-enum Answer {
+enum RequestOutcome {
     /// The request has been handled.
     Done,
     /// The request is still waiting for Git. A later pass handles it.
@@ -63,14 +63,14 @@ enum Answer {
 }
 
 /// The result of resolving a requested sync to the manifests that it will apply.
-enum Resolved {
+enum ResolvedOperation {
     /// The sync can start. The commits are present if the sync used a fresh poll of the Application's own revisions.
     Begin(Box<Operation>, Option<Vec<CommitId>>),
     /// The sync must wait for a Git poll, or for its result to be planned.
     Later,
 }
 
-impl Waiting {
+impl WaitingRequests {
     pub(super) const fn new(limit: Duration) -> Self {
         Self { since: BTreeMap::new(), limit }
     }
@@ -87,7 +87,7 @@ impl Waiting {
     }
 }
 
-impl Patience {
+impl GitWait {
     fn is_over(self) -> bool {
         self.since.elapsed() >= self.limit
     }
@@ -98,14 +98,14 @@ impl Patience {
 }
 
 impl Planner {
-    pub(super) async fn answer_requests(&mut self, repositories: &Repositories) {
+    pub(super) async fn handle_requests(&mut self, repositories: &Repositories) {
         let state = self.replica.state();
         let mut waiting = std::mem::take(&mut self.waiting.since);
-        let asking = self.noticed.asking().into_iter();
-        let asked: Vec<Asked> = asking
+        let asking = self.application_index.asking().into_iter();
+        let asked: Vec<PendingRequest> = asking
             .filter_map(|name| {
                 let record = state.object(&ObjectKey::application(&name)).filter(|record| !record.deleting)?;
-                Some(planner::asked_of(&state, &name, record))
+                Some(planner::pending_requests_of(&state, &name, record))
             })
             .flatten()
             .collect();
@@ -122,7 +122,7 @@ impl Planner {
             };
             let key = (name, what);
             let since = waiting.remove(&key).unwrap_or_else(Instant::now);
-            let patience = Patience { since, limit: self.waiting.limit };
+            let patience = GitWait { since, limit: self.waiting.limit };
             let answer = match asked {
                 Asked::Operation { application, record, operation } => {
                     self.begin_operation(application, record, operation, patience, repositories).await
@@ -143,9 +143,9 @@ impl Planner {
         application: NamespacedName,
         record: Arc<ObjectRecord>,
         asked: Result<Box<ApplicationOperation>, String>,
-        patience: Patience,
+        patience: GitWait,
         repositories: &Repositories,
-    ) -> Answer {
+    ) -> RequestOutcome {
         let uid = record.uid.clone();
         let resolved = match asked {
             // Reject the sync now. Otherwise the agent would start it unexpectedly whenever the annotation is removed.
@@ -154,7 +154,7 @@ impl Planner {
                      annotation first"
             )),
             _ if let Some(message) = pause_message(&self.replica.state(), &application) => Err(message),
-            _ if let Some(message) = closed(&self.replica.state(), &application, &record) => Err(message),
+            _ if let Some(message) = sync_window_message(&self.replica.state(), &application, &record) => Err(message),
             Ok(mut asked) => {
                 asked.retry = asked.retry.or_else(|| own_retry(&record));
                 self.resolve(&application, &record, &asked, patience, repositories).await
@@ -162,7 +162,7 @@ impl Planner {
             Err(message) => Err(message),
         };
         let state = self.replica.state();
-        let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_ask(record);
+        let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_have_request(record);
         if !state.object(&ObjectKey::application(&application)).is_some_and(asks) {
             // The request was withdrawn in the meantime.
             return Answer::Done;
@@ -170,7 +170,7 @@ impl Planner {
         let command = match resolved {
             Ok(Resolved::Begin(operation, commits)) => {
                 if let Some(commits) = commits {
-                    self.look_at(&application, &uid, &commits).await;
+                    self.record_polled_revision(&application, &uid, &commits).await;
                 }
                 Command::Operate { application, uid, operation: *operation }
             }
@@ -187,9 +187,9 @@ impl Planner {
         application: &NamespacedName,
         record: &ObjectRecord,
         asked: &ApplicationOperation,
-        patience: Patience,
+        patience: GitWait,
         repositories: &Repositories,
-    ) -> Result<Resolved, String> {
+    ) -> Result<ResolvedOperation, String> {
         let sync = asked.sync.clone().unwrap_or_default();
         if !sync.manifests.is_empty() {
             return Err("syncing local manifests is not supported; commit them to Git instead".to_owned());
@@ -205,11 +205,12 @@ impl Planner {
         render.state_version = earlier_version.unwrap_or(render.state_version);
         let is_as_planned = other.is_none() && earlier_version.is_none();
         let begin = |bundle, commit| Ok(Resolved::Begin(Box::new(planner::operation(asked, bundle)), commit));
-        let standing = state.standing(application, &record.uid);
+        let standing = state.status_inputs(application, &record.uid);
         let target = standing.assignment.and_then(|assignment| assignment.target.as_ref());
-        let revisions = sources::asked(render.sources.len(), &sync.revision, &sync.revisions);
+        let revisions = sources::requested_revisions(render.sources.len(), &sync.revision, &sync.revisions);
         let revisions = revisions.map_err(|error| error.to_string())?;
-        let (own, named) = (Named::followed(&render, repositories), Named::asked(&render, &revisions, repositories));
+        let (own, named) =
+            (SourceRef::followed(&render, repositories), SourceRef::with_revisions(&render, &revisions, repositories));
         let revision = sources::join(named.iter().map(|named| named.reference.as_str()));
         let is_own = is_as_planned && named == own;
         let is_shown = is_as_planned && !standing.is_failing() && standing.revision() == Some(&revision);
@@ -218,16 +219,16 @@ impl Planner {
             let bundle = standing.assignment.and_then(|assignment| assignment.released.clone());
             return begin(bundle, None);
         }
-        let part = part_of_newest(&standing, &sync, record);
+        let part = bundle_for_partial_sync(&standing, &sync, record);
         if is_shown {
             self.still_signed(&render, &revision, repositories).await?;
             return begin(part?, None);
         }
         if !is_own {
-            if planner::asks_to_go_back(record) && patience.since.elapsed() < GOING_BACK {
+            if planner::has_rollback_request(record) && patience.since.elapsed() < ROLLBACK_POLL_TIMEOUT {
                 // Plan the newest commit first, so that the rollback quarantines it and it is not deployed afterwards.
                 if self.planned_since(application, record, &own, patience.since).await.is_none() {
-                    self.watches.look_again();
+                    self.watches.schedule_pass();
                     return Ok(Resolved::Later);
                 }
             }
@@ -252,13 +253,18 @@ impl Planner {
 
     /// Verifies the signatures of `revision` again, because the keys or the project may have changed since it was
     /// planned.
-    async fn still_signed(&self, render: &ToRender, revision: &str, repositories: &Repositories) -> Result<(), String> {
+    async fn still_signed(
+        &self,
+        render: &RenderableApplication,
+        revision: &str,
+        repositories: &Repositories,
+    ) -> Result<(), String> {
         let reader = repositories.reader(&self.sources, &render.rules);
-        for (Named { repository, reference }, commit) in
-            Named::followed(render, repositories).iter().zip(sources::split(revision))
+        for (SourceRef { repository, reference }, commit) in
+            SourceRef::followed(render, repositories).iter().zip(sources::split(revision))
         {
             if let Some(commit) =
-                CommitId::parse(commit).filter(|_| render.rules.has_demands() && repository.chart.is_none())
+                CommitId::parse(commit).filter(|_| render.rules.requires_signatures() && repository.chart.is_none())
             {
                 reader.tree(repository, reference, &commit).await.map_err(|error| error.to_string())?;
             }
@@ -267,10 +273,10 @@ impl Planner {
     }
 
     /// Resolves the revisions that a sync request specifies. Returns `None` while a poll is pending.
-    async fn commits(&mut self, named: &[Named], patience: Patience) -> Result<Option<Vec<CommitId>>, String> {
+    async fn commits(&mut self, named: &[SourceRef], patience: GitWait) -> Result<Option<Vec<CommitId>>, String> {
         let mut commits = Vec::new();
         for one in named {
-            commits.push(match self.sources.held(&one.repository, &one.reference).await {
+            commits.push(match self.sources.cached_revision(&one.repository, &one.reference).await {
                 // Use the cached commit, so that a hanging poll cannot block a rollback.
                 Some(commit) => Some(commit),
                 None => {
@@ -279,7 +285,7 @@ impl Planner {
                 }
             });
         }
-        Ok(Named::agreed(named, &commits).into_iter().collect())
+        Ok(SourceRef::unify(named, &commits).into_iter().collect())
     }
 
     /// Returns the state of each source from a poll that started at or after `since`. Returns `None` until those polls
@@ -288,36 +294,36 @@ impl Planner {
         &mut self,
         application: &NamespacedName,
         record: &ObjectRecord,
-        named: &[Named],
+        named: &[SourceRef],
         since: Instant,
     ) -> Option<Vec<RefState>> {
         let mut read = Vec::new();
-        for Named { repository, reference } in named {
+        for SourceRef { repository, reference } in named {
             read.push(self.watches.read_since(repository, reference, since).await);
         }
         let read: Vec<RefState> = read.into_iter().collect::<Option<_>>()?;
-        if self.seen.get(application).is_some_and(|planned| planned.is_of(record) && planned.is_at(&read)) {
+        if self.planned.get(application).is_some_and(|planned| planned.is_of(record) && planned.is_at(&read)) {
             return Some(read);
         }
-        self.watches.look_again();
+        self.watches.schedule_pass();
         None
     }
 
     /// Renders an Application at the given commits, one per source, and stores the bundle on a majority of hubs.
     pub(super) async fn bundle_at(
         &self,
-        render: &ToRender,
-        named: &[Named],
+        render: &RenderableApplication,
+        named: &[SourceRef],
         commits: Vec<CommitId>,
         repositories: &Repositories,
     ) -> Result<BundleRef, String> {
-        let opened = Opened::all(&repositories.reader(&self.sources, &render.rules), named, commits)
+        let opened = OpenedSource::all(&repositories.reader(&self.sources, &render.rules), named, commits)
             .await
             .map_err(|error| error.to_string())?;
         let rendered = self.renderer.render(render, &opened, repositories).await;
         let rendering = rendered.map_err(|refused| refused.problems.join("; "))?;
         // From here on, the bundle is protected from garbage collection for longer than the proposal takes.
-        self.renderer.secure(&rendering.lease).await.map_err(|error| error.to_string())?;
+        self.renderer.replicate(&rendering.lease).await.map_err(|error| error.to_string())?;
         Ok(rendering.observed.bundle)
     }
 
@@ -328,21 +334,21 @@ impl Planner {
         application: NamespacedName,
         record: &ObjectRecord,
         hard: bool,
-        patience: Patience,
+        patience: GitWait,
         repositories: &Repositories,
-    ) -> Answer {
+    ) -> RequestOutcome {
         let state = self.replica.state();
         if !rules::is_skipped(record)
             && pause_message(&state, &application).is_none()
             && let Prepared::Render(render) = repositories.applications(&state).prepare(&application, record)
         {
-            let named = Named::followed(&render, repositories);
+            let named = SourceRef::followed(&render, repositories);
             match self.planned_since(&application, record, &named, patience.since).await {
                 Some(read) => {
                     // Poll errors are reported in the Application's conditions.
                     let commits = read.into_iter().map(|read| read.commit.filter(|_| read.error.is_none()));
                     if let Some(commits) = commits.collect::<Option<Vec<_>>>() {
-                        self.look_at(&application, &record.uid, &commits).await;
+                        self.record_polled_revision(&application, &record.uid, &commits).await;
                     }
                 }
                 // After the timeout, complete the refresh with the last known state.
@@ -356,8 +362,9 @@ impl Planner {
     }
 
     /// Records the polled revision so that the Application's status shows it, even if it did not change the manifests.
-    async fn look_at(&self, application: &NamespacedName, uid: &str, commits: &[CommitId]) {
-        if let Some(tried) = planner::looked_at(&self.replica.state(), application, uid, &rendering::revision(commits))
+    async fn record_polled_revision(&self, application: &NamespacedName, uid: &str, commits: &[CommitId]) {
+        if let Some(tried) =
+            planner::refreshed_revision(&self.replica.state(), application, uid, &rendering::revision(commits))
         {
             note_tried(&self.replica, vec![(application.clone(), tried)]).await;
         }
@@ -367,12 +374,12 @@ impl Planner {
 /// Returns the newest bundle if this is a dry run or a selective sync and the newest commit was rolled back manually,
 /// because a full sync would deploy that bundle too. Otherwise returns `None`. Rejects the selective sync if self-heal
 /// would revert it.
-fn part_of_newest(
-    standing: &Standing<'_>,
+fn bundle_for_partial_sync(
+    standing: &StatusInputs<'_>,
     sync: &SyncOperation,
     record: &ObjectRecord,
 ) -> Result<Option<BundleRef>, String> {
-    let Some(left) = standing.left_commit().filter(|_| sync.dry_run || !sync.resources.is_empty()) else {
+    let Some(left) = standing.rolled_back_revision().filter(|_| sync.dry_run || !sync.resources.is_empty()) else {
         return Ok(None);
     };
     let heals = json::at(&record.value(), &["spec", "syncPolicy", "automated", "selfHeal"]) == Some(&true.into());
@@ -391,12 +398,12 @@ fn pause_message(state: &State, application: &NamespacedName) -> Option<String> 
 }
 
 /// Returns the message that rejects a manual sync if the project's sync windows currently forbid it.
-fn closed(state: &State, application: &NamespacedName, record: &ObjectRecord) -> Option<String> {
+fn sync_window_message(state: &State, application: &NamespacedName, record: &ObjectRecord) -> Option<String> {
     let Moment { calendar, now } = calendar::moment(state);
     let windows = windows::of_application(state, record, &application.name);
     let table = (!windows.is_empty()).then(|| windows.timetable(calendar, now, now.plus(HORIZON), CHANGES_MAX))?;
     let closed = table.at(now).filter(|closed| !closed.by_hand)?;
-    Some(format!("cannot sync: {}", table.sentence(now.max(closed.from))))
+    Some(format!("cannot sync: {}", table.blocked_message(now.max(closed.from))))
 }
 
 /// Returns the Application's `spec.syncPolicy.retry`, which applies to operations that have no retry strategy of their
@@ -408,12 +415,12 @@ fn own_retry(record: &ObjectRecord) -> Option<RetryStrategy> {
 
 /// Returns the commit for a sync request, `None` to keep waiting, or an error message. `read` is the result of a poll
 /// since the request, and `known` is the last known state.
-fn commit(read: Option<RefState>, known: Option<RefState>, patience: Patience) -> Result<Option<CommitId>, String> {
+fn commit(read: Option<RefState>, known: Option<RefState>, patience: GitWait) -> Result<Option<CommitId>, String> {
     match read {
         Some(RefState { error: None, commit, .. }) => Ok(commit),
         Some(RefState { error: Some(error), commit, .. }) => {
             let was_there = commit.is_some() || !matches!(error, SourceError::NotFound { .. });
-            match error.is_answer() || !error.is_transient() || !was_there {
+            match error.is_definitive() || !error.is_transient() || !was_there {
                 true => Err(error.to_string()),
                 false if patience.is_over() => Err(format!("{error}; {}", patience.waited())),
                 false => Ok(None),

@@ -23,14 +23,14 @@ const COMPARED_MIN: usize = 50;
 
 /// The inputs with which an Application was last planned.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct PlannedInputs {
     uid: String,
     generation: u64,
     /// Stored separately because it comes from an annotation, which does not change the generation.
     allows_unresolved_secrets: bool,
     /// The reference of each source and its state. It is empty if an invalid project or destination blocked the
     /// Application.
-    sources: Vec<Place>,
+    sources: Vec<PlannedSource>,
     /// The hashes of the paths that the render read, or `None` if the result depends on more than those paths. A hash
     /// collision only causes an extra render.
     read: Option<Box<[u64]>>,
@@ -38,29 +38,29 @@ pub(super) struct Seen {
 
 /// The reference of one source, and the state of that reference when the Application was planned.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct PlannedSource {
     source: Arc<RefKey>,
-    reference: Arc<RefSeen>,
+    reference: Arc<RefSnapshot>,
 }
 
 /// The parts of a [`RefState`] that affect planning: the commit and the error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum RefSeen {
+pub(super) enum RefSnapshot {
     Commit(CommitId, Option<String>),
     Failed(String),
     Pending,
 }
 
 /// A reference that at least one Application tracks.
-pub(super) struct Followed {
+pub(super) struct TrackedRef {
     /// The state of the reference that all its Applications were planned with. `None` if they differ.
-    reference: Option<Arc<RefSeen>>,
+    reference: Option<Arc<RefSnapshot>>,
     /// Keeps the commit's tree open for a widely used reference, so that comparing it with the next commit is fast.
     _tree: Option<Arc<dyn Tree>>,
 }
 
-impl Seen {
-    pub(super) fn new(record: &ObjectRecord, sources: Vec<Place>, read: Option<&[ReadPaths]>) -> Self {
+impl PlannedInputs {
+    pub(super) fn new(record: &ObjectRecord, sources: Vec<PlannedSource>, read: Option<&[ReadPaths]>) -> Self {
         let read = read.map(|read| {
             let paths = read.iter().flat_map(ReadPaths::keys).map(String::as_str);
             // `$values/a.yaml` appears as `a.yaml` in the changes of the referenced source.
@@ -80,7 +80,7 @@ impl Seen {
 
     /// Returns whether the Application was planned with these reference states, one per source.
     pub(super) fn is_at(&self, states: &[RefState]) -> bool {
-        self.sources.iter().map(|place| (*place.reference).clone()).eq(states.iter().map(RefSeen::of))
+        self.sources.iter().map(|place| (*place.reference).clone()).eq(states.iter().map(RefSnapshot::of))
     }
 
     /// Returns the URLs of the Application's Git repositories. Charts and artifacts are omitted, because resources do
@@ -94,7 +94,7 @@ impl Seen {
     }
 }
 
-impl RefSeen {
+impl RefSnapshot {
     pub(super) fn of(state: &RefState) -> Self {
         let error = state.error.as_ref().map(ToString::to_string);
         match (&state.commit, error) {
@@ -105,57 +105,61 @@ impl RefSeen {
     }
 }
 
-/// Interns reference keys and states, so that thousands of [`Seen`] values share one copy and compare by pointer.
+/// Interns reference keys and states, so that thousands of [`PlannedInputs`] values share one copy and compare by pointer.
 #[derive(Default)]
-pub(super) struct Shared(BTreeMap<Arc<RefKey>, Arc<RefSeen>>);
+pub(super) struct RefInterner(BTreeMap<Arc<RefKey>, Arc<RefSnapshot>>);
 
-impl Shared {
-    pub(super) fn of(&mut self, source: RefKey, reference: RefSeen) -> Place {
+impl RefInterner {
+    pub(super) fn of(&mut self, source: RefKey, reference: RefSnapshot) -> PlannedSource {
         let source = self.0.get_key_value(&source).map_or_else(|| Arc::new(source), |(known, _)| Arc::clone(known));
         let known = self.0.get(&source).filter(|known| ***known == reference).cloned();
         let reference = known.unwrap_or_else(|| Arc::new(reference));
         self.0.insert(Arc::clone(&source), Arc::clone(&reference));
-        Place { source, reference }
+        PlannedSource { source, reference }
     }
 }
 
 impl Planner {
     /// Returns the Applications whose reference has changed since they were planned, and whose manifests the change may
     /// affect.
-    pub(super) async fn moved(&mut self, repositories: &Repositories) -> Vec<NamespacedName> {
+    pub(super) async fn applications_with_new_commits(&mut self, repositories: &Repositories) -> Vec<NamespacedName> {
         let mut moved = Vec::new();
-        let sources: Vec<(Arc<RefKey>, Option<Arc<RefSeen>>)> =
+        let sources: Vec<(Arc<RefKey>, Option<Arc<RefSnapshot>>)> =
             self.followed.iter().map(|(source, followed)| (Arc::clone(source), followed.reference.clone())).collect();
         for (source, planned) in sources {
             self.watches.keep(&source);
-            let now = self.watches.state(&source).map_or(RefSeen::Pending, |state| RefSeen::of(&state));
+            let now = self.watches.state(&source).map_or(RefSeen::Pending, |state| RefSnapshot::of(&state));
             if planned.as_deref() == Some(&now) {
                 continue;
             }
-            let Place { source, reference: now } = self.shared.of((*source).clone(), now);
+            let PlannedSource { source, reference: now } = self.shared.of((*source).clone(), now);
             // Keep the tree open: it is compared now, rendered from, and later compared with the next commit.
             let tree = self.tree(&source, &now, repositories).await;
-            moved.extend(self.behind(&source, &now, repositories).await);
-            self.followed.insert(source, Followed { reference: Some(now), _tree: tree });
+            moved.extend(self.affected_applications(&source, &now, repositories).await);
+            self.followed.insert(source, TrackedRef { reference: Some(now), _tree: tree });
         }
         moved
     }
 
     /// Returns the Applications whose reference has changed since they were planned, without checking whether the
     /// change affects them.
-    pub(super) fn outrun(&self) -> Vec<NamespacedName> {
+    pub(super) fn outdated_applications(&self) -> Vec<NamespacedName> {
         let now =
-            |source: &Arc<RefKey>| self.watches.state(source).map_or(RefSeen::Pending, |state| RefSeen::of(&state));
+            |source: &Arc<RefKey>| self.watches.state(source).map_or(RefSeen::Pending, |state| RefSnapshot::of(&state));
         let moved = self.followed.iter().map(|(source, followed)| (source, now(source), &followed.reference));
-        let moved: BTreeMap<&Arc<RefKey>, RefSeen> = moved
+        let moved: BTreeMap<&Arc<RefKey>, RefSnapshot> = moved
             .filter(|(_, now, planned)| planned.as_deref() != Some(now))
             .map(|(source, now, _)| (source, now))
             .collect();
-        let is_outrun = |place: &Place| moved.get(&place.source).is_some_and(|now| *place.reference != *now);
+        let is_outrun = |place: &PlannedSource| moved.get(&place.source).is_some_and(|now| *place.reference != *now);
         if moved.is_empty() {
             return Vec::new();
         }
-        self.seen.iter().filter(|(_, seen)| seen.sources.iter().any(is_outrun)).map(|(name, _)| name.clone()).collect()
+        self.planned
+            .iter()
+            .filter(|(_, seen)| seen.sources.iter().any(is_outrun))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Returns the time at which a tracked reference of this repository last moved, and the tracked references that
@@ -174,14 +178,14 @@ impl Planner {
 
     /// Returns the Applications that must be planned again because `source` changed to `now`. Unaffected Applications
     /// are marked as up to date.
-    async fn behind(
+    async fn affected_applications(
         &mut self,
         source: &Arc<RefKey>,
-        now: &Arc<RefSeen>,
+        now: &Arc<RefSnapshot>,
         repositories: &Repositories,
     ) -> Vec<NamespacedName> {
         let mut commits: BTreeMap<CommitId, usize> = BTreeMap::new();
-        for place in self.seen.values().flat_map(|seen| &seen.sources).filter(|place| place.source == *source) {
+        for place in self.planned.values().flat_map(|seen| &seen.sources).filter(|place| place.source == *source) {
             if let RefSeen::Commit(old, None) = place.reference.as_ref() {
                 match commits.get_mut(old) {
                     Some(count) => *count += 1,
@@ -198,7 +202,7 @@ impl Planner {
             }
         }
         let mut behind = Vec::new();
-        for (name, seen) in &mut self.seen {
+        for (name, seen) in &mut self.planned {
             for place in seen.sources.iter_mut().filter(|place| place.source == *source && place.reference != *now) {
                 let changes = match place.reference.as_ref() {
                     RefSeen::Commit(old, None) => changes.get(old),
@@ -233,7 +237,7 @@ impl Planner {
         }
     }
 
-    async fn tree(&self, source: &RefKey, at: &RefSeen, repositories: &Repositories) -> Option<Arc<dyn Tree>> {
+    async fn tree(&self, source: &RefKey, at: &RefSnapshot, repositories: &Repositories) -> Option<Arc<dyn Tree>> {
         let RefSeen::Commit(commit, _) = at else { return None };
         let opened = self.sources.tree(&repositories.at(&source.0), commit).await;
         opened.ok().map(|tree| tree as Arc<dyn Tree>)
@@ -241,8 +245,8 @@ impl Planner {
 
     /// Rebuilds the table of tracked references after a pass has planned Applications.
     pub(super) async fn follow(&mut self, repositories: &Repositories) {
-        let mut followers: BTreeMap<Arc<RefKey>, (usize, Option<Arc<RefSeen>>)> = BTreeMap::new();
-        for place in self.seen.values().flat_map(|seen| &seen.sources) {
+        let mut followers: BTreeMap<Arc<RefKey>, (usize, Option<Arc<RefSnapshot>>)> = BTreeMap::new();
+        for place in self.planned.values().flat_map(|seen| &seen.sources) {
             let source = &place.source;
             match followers.get_mut(source) {
                 Some((count, reference)) => {
@@ -260,7 +264,7 @@ impl Planner {
                 Some(reference) => self.tree(&source, reference, repositories).await,
                 None => None,
             };
-            followed.insert(source, Followed { reference, _tree: tree });
+            followed.insert(source, TrackedRef { reference, _tree: tree });
         }
         self.shared.0.retain(|source, _| followed.contains_key(source));
         self.followed = followed;

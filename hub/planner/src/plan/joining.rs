@@ -4,16 +4,16 @@
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use windlass_hub_core::{
     Command, ObjectKey, State,
-    command::{ENVELOPE_OBJECTS_MAX, Joined},
-    notes::Note,
-    planner::{Applications, Prepared},
-    state::Newcomer,
+    command::{ENVELOPE_OBJECTS_MAX, InitialBundle},
+    notes::EventContent,
+    planner::{Applications, PreparedApplication},
+    state::NewApplication,
 };
 use windlass_hub_state::repositories::Repositories;
 use windlass_protocol::{ids::NamespacedName, message::BundleRef, sources};
 
 use super::{super::events, Planner};
-use crate::rendering::Named;
+use crate::rendering::SourceRef;
 
 impl Planner {
     /// Gives Applications that have no manifests yet the revision that the rest of their ApplicationSet has completed.
@@ -24,8 +24,8 @@ impl Planner {
             Some(names) => state.newcomers(names.iter()),
             None => state.newcomers(state.assignments().map(|(name, _)| name)),
         };
-        let is_new = |newcomer: &Newcomer| self.unrendered.get(&newcomer.application) != Some(&newcomer.revision);
-        let newcomers: Vec<Newcomer> = newcomers.into_iter().filter(is_new).take(ENVELOPE_OBJECTS_MAX).collect();
+        let is_new = |newcomer: &NewApplication| self.unrendered.get(&newcomer.application) != Some(&newcomer.revision);
+        let newcomers: Vec<NewApplication> = newcomers.into_iter().filter(is_new).take(ENVELOPE_OBJECTS_MAX).collect();
         if newcomers.is_empty() {
             return;
         }
@@ -34,9 +34,9 @@ impl Planner {
         let mut rendering: FuturesUnordered<_> = rendering.collect();
         let (mut joined, mut unrendered) = (Vec::new(), Vec::new());
         while let Some((newcomer, rendered)) = rendering.next().await {
-            let Newcomer { application, revision, .. } = newcomer;
+            let NewApplication { application, revision, .. } = newcomer;
             match rendered {
-                Ok((uid, bundle)) => joined.push(Joined { application: application.clone(), uid, bundle }),
+                Ok((uid, bundle)) => joined.push(InitialBundle { application: application.clone(), uid, bundle }),
                 Err(reason) => unrendered.push((application.clone(), revision.clone(), reason)),
             }
         }
@@ -46,7 +46,7 @@ impl Planner {
                 %application, revision, reason,
                 "failed to render the last rolled-out revision for a new Application; it waits for the newest commit"
             );
-            events::tell(&self.replica, &ObjectKey::application(&application), Note::left_behind(&revision, &reason))
+            events::write_event(&self.replica, &ObjectKey::application(&application), EventContent::earlier_revision_failed(&revision, &reason))
                 .await;
             self.unrendered.insert(application, revision);
         }
@@ -59,21 +59,21 @@ impl Planner {
         &self,
         state: &State,
         applications: &Applications,
-        newcomer: &'a Newcomer,
+        newcomer: &'a NewApplication,
         repositories: &Repositories,
-    ) -> (&'a Newcomer, Result<(String, BundleRef), String>) {
+    ) -> (&'a NewApplication, Result<(String, BundleRef), String>) {
         let rendered = async {
             let name = &newcomer.application;
             let record = state.object(&ObjectKey::application(name)).ok_or("the Application no longer exists")?;
             let Prepared::Render(render) = applications.prepare(name, record) else {
                 return Err("the Application's spec is invalid or not permitted by its project".to_owned());
             };
-            let revisions = sources::asked(render.sources.len(), &newcomer.revision, &[]);
+            let revisions = sources::requested_revisions(render.sources.len(), &newcomer.revision, &[]);
             let revisions = revisions.map_err(|_| "the revision does not match the Application's number of sources")?;
             let mut commits = Vec::new();
-            let named = Named::asked(&render, &revisions, repositories);
+            let named = SourceRef::with_revisions(&render, &revisions, repositories);
             for (one, revision) in named.iter().zip(revisions) {
-                let commit = self.sources.recall(&one.repository, revision).await;
+                let commit = self.sources.resolve_pinned(&one.repository, revision).await;
                 commits.push(commit.map_err(|error| error.to_string())?);
             }
             Ok((record.uid.clone(), self.bundle_at(&render, &named, commits, repositories).await?))

@@ -19,7 +19,7 @@ use windlass_protocol::{
 /// The planner's cache of clusters and projects. It is kept between passes, so that only changed objects are parsed
 /// again.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct ClusterCache {
     clusters: BTreeMap<String, Cluster>,
     /// The generator views of all clusters, built on first use.
     views: Option<Arc<Vec<ClusterView>>>,
@@ -38,7 +38,7 @@ struct Cluster {
     is_paused: bool,
 }
 
-impl Known {
+impl ClusterCache {
     /// Updates the cache from all Clusters in the state.
     pub(super) fn refresh(&mut self, state: &State) {
         let mut count = 0;
@@ -48,12 +48,12 @@ impl Known {
         }
         if self.clusters.len() > count {
             let names: Vec<String> = self.clusters.keys().cloned().collect();
-            names.iter().for_each(|name| self.look(state, name));
+            names.iter().for_each(|name| self.update_one(state, name));
         }
     }
 
     /// Updates the cache entry of one Cluster, or removes it if the Cluster was deleted.
-    pub(super) fn look(&mut self, state: &State, name: &str) {
+    pub(super) fn update_one(&mut self, state: &State, name: &str) {
         match state.object(&ObjectKey::new(Kind::Cluster, "", name)) {
             Some(record) => self.note(name, record),
             None => {

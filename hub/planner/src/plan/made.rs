@@ -6,23 +6,23 @@ use std::collections::BTreeMap;
 use windlass_hub_core::{ObjectKey, ObjectRecord, command::Write, planner::sets::SetPlan};
 use windlass_protocol::ids::{Digest, NamespacedName};
 
-use super::noticed::{self, Noticed};
+use super::noticed::{self, ApplicationIndex};
 
 /// The Applications that matched one generation of an ApplicationSet, each with its fingerprint at that time.
 #[derive(Debug, Default)]
-pub(super) struct Made {
+pub(super) struct GeneratedApplications {
     /// The UID and generation of the ApplicationSet.
     version: (String, u64),
     /// The name and fingerprint of each Application, keyed by the digest of the inputs that it was generated from.
     applications: BTreeMap<Digest, (NamespacedName, u64)>,
 }
 
-impl Made {
+impl GeneratedApplications {
     /// Records the Applications that `plan` found to be up to date. Call this before the plan's writes are proposed.
-    pub(super) fn of(noticed: &Noticed, key: &ObjectKey, set: &ObjectRecord, plan: &mut SetPlan) -> Self {
+    pub(super) fn of(noticed: &ApplicationIndex, key: &ObjectKey, set: &ObjectRecord, plan: &mut SetPlan) -> Self {
         let settled = std::mem::take(&mut plan.settled).into_iter().filter_map(|(made_of, name)| {
             let name = NamespacedName::new(key.name.namespace.as_str(), name);
-            let print = noticed.print(&name)?;
+            let print = noticed.fingerprint(&name)?;
             Some((made_of, (name, print)))
         });
         Self { version: (set.uid.clone(), set.generation), applications: settled.collect() }
@@ -30,29 +30,29 @@ impl Made {
 
     /// Removes all entries and returns the Applications that are still unchanged. Returns none if the ApplicationSet
     /// has changed.
-    pub(super) fn settled(&mut self, noticed: &Noticed, set: &ObjectRecord) -> BTreeMap<Digest, String> {
+    pub(super) fn settled(&mut self, noticed: &ApplicationIndex, set: &ObjectRecord) -> BTreeMap<Digest, String> {
         let made = std::mem::take(&mut self.applications);
         if self.version != (set.uid.clone(), set.generation) {
             return BTreeMap::new();
         }
-        let same = made.into_iter().filter(|(_, (name, print))| noticed.print(name) == Some(*print));
+        let same = made.into_iter().filter(|(_, (name, print))| noticed.fingerprint(name) == Some(*print));
         same.map(|(made_of, (name, _))| (made_of, name.name)).collect()
     }
 
     /// Records the result of a write, so that an ApplicationSet's own writes do not trigger another generation. Returns
-    /// the wrapping difference that the write makes to [`Noticed::owned`].
-    pub(super) fn wrote(
+    /// the wrapping difference that the write makes to [`ApplicationIndex::owned`].
+    pub(super) fn record_write(
         &mut self,
-        noticed: &Noticed,
+        noticed: &ApplicationIndex,
         written: &BTreeMap<String, Digest>,
         write: &Write,
         body: &str,
     ) -> u64 {
         let key = write.key();
-        let print = noticed::print(&key.name, body);
+        let print = noticed::fingerprint(&key.name, body);
         if let Some(made_of) = written.get(&key.name.name) {
             self.applications.insert(*made_of, (key.name.clone(), print));
         }
-        print.wrapping_sub(noticed.print(&key.name).unwrap_or_default())
+        print.wrapping_sub(noticed.fingerprint(&key.name).unwrap_or_default())
     }
 }

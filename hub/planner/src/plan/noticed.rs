@@ -21,7 +21,7 @@ use windlass_protocol::{
 
 /// The planner's index of Applications. It is kept between passes, so that only changed objects are parsed again.
 #[derive(Debug, Default)]
-pub(super) struct Noticed {
+pub(super) struct ApplicationIndex {
     applications: HashMap<NamespacedName, Application>,
     /// For each owner's UID, the wrapping sum of the fingerprints of its Applications.
     owned: HashMap<String, u64>,
@@ -64,7 +64,7 @@ struct Owner {
 struct Application {
     revision: StateRevision,
     owners: Vec<String>,
-    print: u64,
+    fingerprint: u64,
     /// The size of the spec, labels and annotations, in bytes of JSON.
     bytes: usize,
 }
@@ -75,7 +75,7 @@ impl Application {
     }
 }
 
-impl Noticed {
+impl ApplicationIndex {
     /// Updates the index from all Applications in the state.
     pub(super) fn refresh(&mut self, state: &State) {
         let mut count = 0;
@@ -85,12 +85,12 @@ impl Noticed {
         }
         if self.applications.len() > count {
             let names: Vec<NamespacedName> = self.applications.keys().cloned().collect();
-            names.iter().for_each(|name| self.look(state, name));
+            names.iter().for_each(|name| self.update_one(state, name));
         }
     }
 
     /// Updates the index entry of one Application, or removes it if the Application was deleted.
-    pub(super) fn look(&mut self, state: &State, name: &NamespacedName) {
+    pub(super) fn update_one(&mut self, state: &State, name: &NamespacedName) {
         match state.object(&ObjectKey::application(name)) {
             Some(record) => self.note(name, record),
             None => {
@@ -107,8 +107,8 @@ impl Noticed {
     }
 
     /// Returns the fingerprint of the fields that an ApplicationSet writes in one Application.
-    pub(super) fn print(&self, application: &NamespacedName) -> Option<u64> {
-        self.applications.get(application).map(|known| known.print)
+    pub(super) fn fingerprint(&self, application: &NamespacedName) -> Option<u64> {
+        self.applications.get(application).map(|known| known.fingerprint)
     }
 
     /// Returns the total size of all generated Applications, as counted for the hub-wide limit.
@@ -142,10 +142,10 @@ impl Noticed {
             let sum = self.owned.entry(owner.clone()).or_default();
             *sum = sum.wrapping_add(print);
         }
-        if planner::may_ask(record) {
+        if planner::may_have_request(record) {
             self.asking.insert(name.clone());
         }
-        let known = Application { revision: record.revision, owners: record.owners.clone(), print, bytes };
+        let known = Application { revision: record.revision, owners: record.owners.clone(), fingerprint: print, bytes };
         self.generated_bytes += known.generated_bytes();
         self.applications.insert(name.clone(), known);
     }
@@ -155,7 +155,7 @@ impl Noticed {
         let Some(known) = self.applications.remove(name) else { return };
         self.generated_bytes -= known.generated_bytes();
         for owner in known.owners {
-            let left = self.owned.get(&owner).map_or(0, |sum| sum.wrapping_sub(known.print));
+            let left = self.owned.get(&owner).map_or(0, |sum| sum.wrapping_sub(known.fingerprint));
             match left {
                 0 => drop(self.owned.remove(&owner)),
                 left => drop(self.owned.insert(owner, left)),
@@ -166,11 +166,11 @@ impl Noticed {
 
 /// Computes the fingerprint of the fields that an ApplicationSet writes in an Application. It is only valid within this
 /// process.
-pub(super) fn print(name: &NamespacedName, body: &str) -> u64 {
+pub(super) fn fingerprint(name: &NamespacedName, body: &str) -> u64 {
     measure(name, body).0
 }
 
-/// Returns an Application's fingerprint (see [`print()`]) and its size in bytes.
+/// Returns an Application's fingerprint (see [`fingerprint()`]) and its size in bytes.
 fn measure(name: &NamespacedName, body: &str) -> (u64, usize) {
     let Object { metadata, spec } = serde_json::from_str(body).unwrap_or_default();
     let strings = Size::of_strings(&metadata.labels) + Size::of_strings(&metadata.annotations);

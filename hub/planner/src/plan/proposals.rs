@@ -7,10 +7,10 @@ use tokio::task::JoinSet;
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State,
     command::{ENVELOPE_OBJECTS_MAX, TargetChange},
-    planner::{self, Found, PlanLimits, Plans},
+    planner::{self, PlanLimits, Plans, SourceResolution},
     state::{Rerendered, TriedRecord},
 };
-use windlass_hub_state::{calendar::Almanac, replica::Replica};
+use windlass_hub_state::{calendar::CronCalendar, replica::Replica};
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
     resource::RolloutCause,
@@ -60,13 +60,13 @@ impl Proposals {
         &mut self,
         record: &ObjectRecord,
         change: TargetChange,
-        found: &Found,
+        found: &SourceResolution,
         lease: Option<BlobLease>,
     ) {
         if let Some(tried) = planner::tried(&self.state, &change, found) {
             self.tried.push((change.application.clone(), tried));
         }
-        let Some(planned) = planner::news(&self.state, record, change) else { return };
+        let Some(planned) = planner::change_to_propose(&self.state, record, change) else { return };
         if let Some(target) = &planned.change.target {
             self.targets.push((planned.change.application.clone(), planned.replaces, target.digest));
         }
@@ -101,7 +101,7 @@ impl Proposals {
             }
         }
         for command in self.plans.finish() {
-            if !propose(&self.replica, "plan", command).await || !carry_out(&self.replica).await {
+            if !propose(&self.replica, "plan", command).await || !execute_plans(&self.replica).await {
                 self.failed = true;
             }
         }
@@ -139,8 +139,8 @@ pub(super) async fn note_tried(replica: &Replica, tried: Vec<(NamespacedName, Tr
 
 /// Executes the remaining parts of all activated plans, including those of a previous leader. Returns whether all are
 /// complete.
-pub(super) async fn carry_out(replica: &Replica) -> bool {
-    while let Some(command) = planner::proceed(&replica.state(), &Almanac) {
+pub(super) async fn execute_plans(replica: &Replica) -> bool {
+    while let Some(command) = planner::proceed(&replica.state(), &CronCalendar) {
         if !propose(replica, "plan", command).await {
             return false;
         }
@@ -162,14 +162,14 @@ pub(super) async fn release(replica: &Replica, renderer: &Renderer, unplanned: &
             Some(renderer.compare(comparisons).await)
         };
         let Some(command) = next else { return };
-        if !propose(replica, "plan", command).await || !carry_out(replica).await {
+        if !propose(replica, "plan", command).await || !execute_plans(replica).await {
             return;
         }
     }
 }
 
 async fn secure(renderer: &Renderer, leases: &[BlobLease]) -> bool {
-    let secured = renderer.secure(leases).await;
+    let secured = renderer.replicate(leases).await;
     if let Err(error) = &secured {
         tracing::warn!(%error, "failed to store rendered manifests on a majority of hubs; will retry");
     }

@@ -24,8 +24,8 @@ use windlass_protocol::{
     resource::{APPROVED_ANNOTATION, ApplicationSetSpec, Kind, WITHHELD_ANNOTATION, parse},
 };
 
-use super::{Planner, made::Made};
-use crate::generator_trees::{self, Asked, Reference, Trees};
+use super::{Planner, made::GeneratedApplications};
+use crate::generator_trees::{self, Reference, RequestedInputs, Trees};
 
 /// The maximum number of object writes in one Raft command.
 const WRITES_PER_COMMAND_MAX: usize = 100;
@@ -37,18 +37,18 @@ const REFRESH_POINTER: &str = "/metadata/annotations/argocd.argoproj.io~1applica
 
 /// The planner's cached state for one ApplicationSet, kept between passes.
 #[derive(Debug, Default)]
-pub(super) struct SetSeen {
+pub(super) struct SetCache {
     /// The digest of all inputs of the last generator run whose result was committed.
     fingerprint: Option<Digest>,
     /// The inputs that the last generator run requested.
-    asked: Asked,
+    requested: RequestedInputs,
     /// The shortest `requeueAfterSeconds` of the ApplicationSet's Git generators.
     pub(super) period: Option<Duration>,
     /// The time at which this ApplicationSet last triggered a poll of its repositories.
-    looked: Option<Instant>,
+    polled_at: Option<Instant>,
     /// The start of a pending refresh request, as monotonic time and as wall-clock milliseconds.
     refreshing: Option<(Instant, u64)>,
-    made: Made,
+    generated: GeneratedApplications,
     /// The ApplicationSet's `metadata.generation` in the last committed run.
     generation: Option<u64>,
     /// The time at which a new or modified ApplicationSet started waiting for a fresh Git poll.
@@ -73,17 +73,17 @@ impl Planner {
             return false;
         }
         let mut wrote = false;
-        self.generated_bytes = self.noticed.generated_bytes();
-        let (clusters, version) = self.known.views();
+        self.generated_bytes = self.application_index.generated_bytes();
+        let (clusters, version) = self.cluster_cache.views();
         let known: BTreeSet<&ObjectKey> = sets.iter().map(|(key, _)| key).collect();
         self.sets.retain(|key, _| known.contains(key));
         // Credentials and projects determine which submodules a generator can read.
         let access = format!("{} {}", repositories.version, versions(state, Kind::AppProject));
         for (key, record) in &sets {
             let mut seen = self.sets.remove(key).unwrap_or_default();
-            let owned = self.noticed.owned(&record.uid);
+            let owned = self.application_index.owned(&record.uid);
             let value = record.value();
-            let brake = brake_fingerprint(state, &value);
+            let brake = safeguard_fingerprint(state, &value);
             let own = access::sets::own_clusters(state, &value, &clusters);
             let names = own.as_ref().map(|own| own.iter().map(|cluster| &cluster.name).collect::<Vec<_>>());
             // A conflicting Application can be adopted while it is being deleted, or created once it is gone.
@@ -97,7 +97,7 @@ impl Planner {
             wrote |= self.plan_set(state, (key, record), (&clusters, &text, owned), &mut seen, repositories).await;
             self.sets.insert(key.clone(), seen);
         }
-        self.providers.retain(&self.sets.values().flat_map(|seen| seen.asked.questions.keys()).collect());
+        self.providers.retain(&self.sets.values().flat_map(|seen| seen.requested.queries.keys()).collect());
         wrote
     }
 
@@ -108,34 +108,34 @@ impl Planner {
         state: &Arc<State>,
         (key, record): (&ObjectKey, &Arc<ObjectRecord>),
         (clusters, text, owned): (&Arc<Vec<ClusterView>>, &str, u64),
-        seen: &mut SetSeen,
+        seen: &mut SetCache,
         repositories: &Repositories,
     ) -> bool {
         let Ok(mut trees) = Trees::new(Arc::clone(state), self.providers.clone()) else { return false };
         let value = record.value();
         let reader = repositories.reader_for_set(&self.sources, state, &value);
         let mut commits = String::new();
-        let references: Vec<Reference> = seen.asked.references.iter().cloned().collect();
-        self.look(key, record, seen, &reader).await;
+        let references: Vec<Reference> = seen.requested.references.iter().cloned().collect();
+        self.refresh_set_sources(key, record, seen, &reader).await;
         let is_new = seen.generation != Some(record.generation) && self.is_recent(record);
         let since = is_new.then(|| *seen.fresh.get_or_insert_with(Instant::now));
         if !self.add_trees(references, since, &mut trees, &mut commits, &reader).await {
             return false;
         }
-        self.providers.update(&mut seen.asked.questions);
-        let fingerprint = |commits: &str, asked: &Asked, owned: u64| {
+        self.providers.update(&mut seen.requested.queries);
+        let fingerprint = |commits: &str, asked: &RequestedInputs, owned: u64| {
             let kinds: Vec<String> = asked.kinds.iter().map(|kind| versions(state, *kind)).collect();
-            let answers: Vec<u64> = asked.questions.values().copied().collect();
+            let answers: Vec<u64> = asked.queries.values().copied().collect();
             Digest::of(format!("{text} {owned} {commits} {} {answers:?}", kinds.join(" ")).as_bytes())
         };
-        if seen.fingerprint == Some(fingerprint(&commits, &seen.asked, owned)) {
+        if seen.fingerprint == Some(fingerprint(&commits, &seen.requested, owned)) {
             return false;
         }
         let spec = parse::<ApplicationSetSpec>("spec", value.get("spec").unwrap_or(&serde_json::Value::Null));
         // Specs are validated on write, so only an older Windlass version could have stored an invalid one.
         let Ok(spec) = spec.map(|parsed| Arc::new(parsed.value)) else { return false };
         seen.period = windlass_generate::polling_seconds(&spec).map(Duration::from_secs);
-        let mut settled = seen.made.settled(&self.noticed, record);
+        let mut settled = seen.generated.settled(&self.application_index, record);
         for _ in 0..ROUNDS_MAX {
             let (name, shared, clusters) = (key.name.clone(), Arc::clone(&spec), Arc::clone(clusters));
             let limits = self.set_limits;
@@ -148,22 +148,22 @@ impl Planner {
                 return false;
             };
             (trees, settled) = (back, still);
-            seen.asked = trees.take_asked();
-            let missing = trees.missing(&seen.asked);
-            if missing.is_empty() && seen.asked.is_pending {
+            seen.requested = trees.take_requested();
+            let missing = trees.missing(&seen.requested);
+            if missing.is_empty() && seen.requested.is_pending {
                 return false;
             }
             if missing.is_empty() {
                 seen.awaited_bytes = self.reserve_room(key, &mut run);
                 let taken = self.propose_set(state, (key, record), &spec, run, &mut seen.taken).await;
                 seen.fingerprint =
-                    taken.as_ref().map(|(_, more)| fingerprint(&commits, &seen.asked, owned.wrapping_add(*more)));
+                    taken.as_ref().map(|(_, more)| fingerprint(&commits, &seen.requested, owned.wrapping_add(*more)));
                 seen.fingerprint.take_if(|_| reader.is_incomplete());
                 let wrote = !matches!(taken, Some((_, 0)));
                 if taken.is_some() {
                     (seen.generation, seen.fresh) = (Some(record.generation), None);
                 }
-                seen.made = taken.map(|(made, _)| made).unwrap_or_default();
+                seen.generated = taken.map(|(made, _)| made).unwrap_or_default();
                 return wrote;
             }
             if !self.add_trees(missing, since, &mut trees, &mut commits, &reader).await {
@@ -181,7 +181,8 @@ impl Planner {
     /// Marks a generator run as failed if its Applications would exceed the hub-wide size limit. In that case, returns
     /// the bytes that it needs, which other ApplicationSets could free.
     fn reserve_room(&mut self, set: &ObjectKey, run: &mut GeneratorRun) -> Option<usize> {
-        let stored = |name: &str| self.noticed.stored_bytes(&NamespacedName::new(set.name.namespace.as_str(), name));
+        let stored =
+            |name: &str| self.application_index.stored_bytes(&NamespacedName::new(set.name.namespace.as_str(), name));
         let growth = capacity::enforce(run, self.generated_bytes, stored, &self.set_limits);
         if run.result.is_err() {
             return Some(growth).filter(|growth| !self.has_room(*growth));
@@ -191,9 +192,9 @@ impl Planner {
     }
 
     /// Proposes the changes from a generator run. If all were committed, returns the up-to-date Applications and the
-    /// wrapping difference that the writes make to [`Noticed::owned`].
+    /// wrapping difference that the writes make to [`ApplicationIndex::owned`].
     ///
-    /// [`Noticed::owned`]: super::noticed::Noticed::owned
+    /// [`ApplicationIndex::owned`]: super::noticed::Noticed::owned
     async fn propose_set(
         &self,
         state: &Arc<State>,
@@ -201,7 +202,7 @@ impl Planner {
         spec: &Arc<ApplicationSetSpec>,
         run: GeneratorRun,
         taken_by_others: &mut Vec<ObjectKey>,
-    ) -> Option<(Made, u64)> {
+    ) -> Option<(GeneratedApplications, u64)> {
         let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
         let (name, replica) = (key.clone(), self.replica.clone());
         // Comparing thousands of Applications is slow, so keep it off the threads that serve the API.
@@ -211,7 +212,7 @@ impl Planner {
         });
         let mut plan = planning.await.ok()?;
         *taken_by_others = std::mem::take(&mut plan.taken);
-        let mut made = Made::of(&self.noticed, key, record, &mut plan);
+        let mut made = GeneratedApplications::of(&self.application_index, key, record, &mut plan);
         // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated
         // again.
         let (uid, revision) = (record.uid.clone(), Some(record.revision));
@@ -234,15 +235,15 @@ impl Planner {
     }
 
     /// Proposes Application writes in batches, each of which can fail separately. Clears `taken` on a failure, and adds
-    /// the change in [`Noticed::owned`] to `more`.
+    /// the change in [`ApplicationIndex::owned`] to `more`.
     ///
-    /// [`Noticed::owned`]: super::noticed::Noticed::owned
+    /// [`ApplicationIndex::owned`]: super::noticed::Noticed::owned
     async fn write_applications(
         &self,
         set: &ObjectKey,
         writes: Vec<Write>,
         written: &BTreeMap<String, Digest>,
-        made: &mut Made,
+        made: &mut GeneratedApplications,
         (taken, more): (&mut bool, &mut u64),
     ) {
         for writes in chunks(writes.into_iter()) {
@@ -250,7 +251,7 @@ impl Planner {
             match self.replica.propose("hub", "applicationset", Vec::new(), command).await {
                 Ok(reply) => {
                     for (write, body) in writes.iter().zip(&reply.bodies) {
-                        *more = more.wrapping_add(made.wrote(&self.noticed, written, write, body));
+                        *more = more.wrapping_add(made.record_write(&self.application_index, written, write, body));
                     }
                 }
                 Err(error) => {
@@ -309,16 +310,22 @@ impl Planner {
 
     /// Triggers a poll of an ApplicationSet's sources when `requeueAfterSeconds` has passed or a refresh is requested.
     /// Removes the refresh annotation once all sources have responded or the wait has timed out.
-    async fn look(&mut self, key: &ObjectKey, record: &ObjectRecord, seen: &mut SetSeen, reader: &Reader) {
+    async fn refresh_set_sources(
+        &mut self,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        seen: &mut SetCache,
+        reader: &Reader,
+    ) {
         let asked = record.value().pointer(REFRESH_POINTER).is_some();
-        let due = seen.period.is_some_and(|period| seen.looked.is_none_or(|looked| looked.elapsed() >= period));
+        let due = seen.period.is_some_and(|period| seen.polled_at.is_none_or(|looked| looked.elapsed() >= period));
         if due || asked && seen.refreshing.is_none() {
-            seen.looked = Some(Instant::now());
-            for (url, revision) in &seen.asked.references {
+            seen.polled_at = Some(Instant::now());
+            for (url, revision) in &seen.requested.references {
                 self.sources.refresh(url, Some(generator_trees::reference(revision))).await;
             }
             if asked {
-                self.providers.wake(seen.asked.questions.keys());
+                self.providers.wake(seen.requested.queries.keys());
             }
         }
         if !asked {
@@ -327,33 +334,37 @@ impl Planner {
         }
         let (since, began) = *seen.refreshing.get_or_insert_with(|| (Instant::now(), wall_clock().0));
         let mut answered = true;
-        for (url, revision) in &seen.asked.references {
+        for (url, revision) in &seen.requested.references {
             let reference = generator_trees::reference(revision);
             answered &= self.watches.read_since(&reader.repository(url), reference, since).await.is_some();
         }
-        answered &= seen.asked.questions.keys().all(|key| self.providers.is_answered_since(key, began));
+        answered &= seen.requested.queries.keys().all(|key| self.providers.has_completed_since(key, began));
         if answered || self.waiting.is_over(since) {
             let mut value = record.value();
             json::remove(&mut value, &["metadata", "annotations", access::sets::REFRESH_ANNOTATION]);
             let write = Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None };
             self.propose("refresh", Command::Write { writes: vec![write] }).await;
-            let (asked, generation) = (std::mem::take(&mut seen.asked), seen.generation);
-            *seen = SetSeen { asked, generation, ..SetSeen::default() };
+            let (asked, generation) = (std::mem::take(&mut seen.requested), seen.generation);
+            *seen = SetCache { requested: asked, generation, ..SetCache::default() };
         } else {
-            self.watches.look_again();
+            self.watches.schedule_pass();
         }
     }
 }
 
 /// Returns a fingerprint of the deletion safeguard's inputs. They can change while the ApplicationSet and its sources
 /// do not: through an approval, a new limit, or the next hour's budget.
-fn brake_fingerprint(state: &State, set: &serde_json::Value) -> String {
+fn safeguard_fingerprint(state: &State, set: &serde_json::Value) -> String {
     let annotation = |name: &str| json::text(set, &["metadata", "annotations", name]).to_owned();
     let withheld = annotation(WITHHELD_ANNOTATION);
     let hour = if withheld.is_empty() { 0 } else { state.meta().now.as_secs() / 3_600 };
     // A paused rollout blocks even approved moves, so resuming it must trigger another run.
     let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
-    format!("{:?} {withheld} {} {hour} {paused:?}", brake::Allowance::of(state, set), annotation(APPROVED_ANNOTATION))
+    format!(
+        "{:?} {withheld} {} {hour} {paused:?}",
+        brake::SafeguardSettings::of(state, set),
+        annotation(APPROVED_ANNOTATION)
+    )
 }
 
 /// Returns a string that changes whenever an object of this kind is created, changed or deleted.

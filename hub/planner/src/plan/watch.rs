@@ -14,7 +14,7 @@ use tokio::{
 use windlass_source::{CommitId, Origin, RefState, Repository, Sources};
 
 /// The delay before another pass while a request is waiting for a poll result.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const RECHECK_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a polled reference: the repository or chart, and its `targetRevision`.
 pub(super) type RefKey = (Origin, String);
@@ -22,13 +22,13 @@ pub(super) type RefKey = (Origin, String);
 #[derive(Debug)]
 pub(super) struct Watches {
     sources: Sources,
-    refs: BTreeMap<RefKey, Watched>,
+    refs: BTreeMap<RefKey, WatchedRef>,
     used: BTreeSet<RefKey>,
     changed: Arc<Notify>,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct WatchedRef {
     repository: Repository,
     state: watch::Receiver<RefState>,
     /// The time at which the planner last triggered a poll of this reference.
@@ -36,7 +36,7 @@ struct Watched {
     follower: tokio::task::AbortHandle,
 }
 
-impl Drop for Watched {
+impl Drop for WatchedRef {
     fn drop(&mut self) {
         self.follower.abort();
     }
@@ -53,10 +53,10 @@ impl Watches {
     }
 
     /// Schedules another pass after a short delay. Use this when the awaited result may not wake the planner.
-    pub(super) fn look_again(&self) {
+    pub(super) fn schedule_pass(&self) {
         let changed = Arc::clone(&self.changed);
         tokio::spawn(async move {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RECHECK_DELAY).await;
             changed.notify_one();
         });
     }
@@ -96,7 +96,8 @@ impl Watches {
             }
         });
         let now = state.borrow().clone();
-        let watched = Watched { repository: repository.clone(), state, asked: None, follower: follower.abort_handle() };
+        let watched =
+            WatchedRef { repository: repository.clone(), state, asked: None, follower: follower.abort_handle() };
         self.refs.insert(key, watched);
         now
     }

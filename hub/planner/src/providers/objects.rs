@@ -7,7 +7,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
-use windlass_generate::provider::{Chosen, Objects as Lookup, ProviderError};
+use windlass_generate::provider::{Objects as Lookup, ProviderError, SecretChooser};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_hub_state::sealing::Sealer;
 use windlass_protocol::{
@@ -16,40 +16,40 @@ use windlass_protocol::{
     resource::{Kind, SECRET_TYPE_LABEL, SecretRef},
 };
 
-use super::Now;
+use super::CurrentState;
 
 /// Gives provider queries access to the Secrets and ConfigMaps in the replicated state.
 #[derive(Debug)]
 pub(super) struct Objects {
-    pub(super) now: Now,
+    pub(super) now: CurrentState,
     pub(super) sealer: Arc<Sealer>,
     pub(super) labelled_only: bool,
 }
 
 /// The objects that a provider query read, each with its revision, or `None` if it did not exist.
-pub(super) type Seen = Vec<(ObjectKey, Option<StateRevision>)>;
+pub(super) type ObjectRevisions = Vec<(ObjectKey, Option<StateRevision>)>;
 
 impl Objects {
-    pub(super) fn read(&self) -> Reading<'_> {
-        Reading { objects: self, state: (self.now.0)(), seen: Mutex::default() }
+    pub(super) fn read(&self) -> ObjectReader<'_> {
+        ObjectReader { objects: self, state: (self.now.0)(), seen: Mutex::default() }
     }
 
     /// Returns whether any object in `seen` has been created, changed or deleted since it was read.
-    pub(super) fn differ(&self, seen: &Seen) -> bool {
+    pub(super) fn differ(&self, seen: &ObjectRevisions) -> bool {
         let state = (self.now.0)();
         seen.iter().any(|(key, revision)| state.object(key).map(|record| record.revision) != *revision)
     }
 }
 
 /// A snapshot of the state that records which objects are read from it.
-pub(super) struct Reading<'a> {
+pub(super) struct ObjectReader<'a> {
     objects: &'a Objects,
     state: Arc<State>,
-    seen: Mutex<Seen>,
+    seen: Mutex<ObjectRevisions>,
 }
 
-impl Reading<'_> {
-    pub(super) fn seen(self) -> Seen {
+impl ObjectReader<'_> {
+    pub(super) fn seen(self) -> ObjectRevisions {
         self.seen.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -62,8 +62,13 @@ impl Reading<'_> {
     }
 }
 
-impl Lookup for Reading<'_> {
-    fn secret(&self, chosen: Chosen, namespace: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError> {
+impl Lookup for ObjectReader<'_> {
+    fn secret(
+        &self,
+        chosen: SecretChooser,
+        namespace: &str,
+        reference: &SecretRef,
+    ) -> Result<Option<String>, ProviderError> {
         let name = &reference.secret_name;
         let problem = |message: &str| missing(Kind::Secret, namespace, name, message);
         let record = self.object(Kind::Secret, namespace, name)?;

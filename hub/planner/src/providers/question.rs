@@ -15,17 +15,17 @@ use tokio::{
 };
 use windlass_generate::{
     Size,
-    provider::{Answer, Inquiry, ProviderError, Request, Reset},
+    provider::{ProviderError, ProviderResponse, QueryRun, Request, Reset},
 };
 use windlass_hub_state::replica::wall_clock;
 
-use super::{Shared, objects::Seen};
+use super::{QueryContext, objects::ObjectRevisions};
 
 /// The minimum interval between two runs of a provider query, because webhook events come in bursts.
 const GAP_MIN: Duration = Duration::from_secs(1);
 /// The delay before a query that a webhook or refresh triggered is run once more. A provider's API can lag behind its
 /// webhooks.
-const SECOND_LOOK: Duration = Duration::from_secs(10);
+const RECHECK_DELAY: Duration = Duration::from_secs(10);
 /// The delay after the first failure of a query. It doubles with each failure, up to the query's poll interval.
 const RETRY: Duration = Duration::from_secs(15);
 /// The longest wait for a provider's rate limit to reset, whatever time the provider reports.
@@ -39,16 +39,16 @@ static VERSION: AtomicU64 = AtomicU64::new(1);
 
 /// A handle to a provider query that is polled in the background. Dropping it stops the polling.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct PolledQuery {
     pub(super) request: Request,
-    known: watch::Receiver<Known>,
+    known: watch::Receiver<VersionedResult>,
     signals: Arc<Signals>,
     task: AbortHandle,
     _memory: OwnedSemaphorePermit,
 }
 
 /// The version and the latest result of a provider query. The version is 0 before the first result.
-type Known = (u64, Result<Answer, ProviderError>);
+type VersionedResult = (u64, Result<ProviderResponse, ProviderError>);
 
 #[derive(Debug)]
 struct Signals {
@@ -57,21 +57,21 @@ struct Signals {
     answered_at: AtomicU64,
 }
 
-impl Drop for Question {
+impl Drop for PolledQuery {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Question {
-    pub(super) fn begin(shared: Arc<Shared>, request: Request, memory: OwnedSemaphorePermit) -> Self {
+impl PolledQuery {
+    pub(super) fn begin(shared: Arc<QueryContext>, request: Request, memory: OwnedSemaphorePermit) -> Self {
         let (known, last) = watch::channel((0, Err(ProviderError::Pending)));
         let signals = Arc::new(Signals { wake: Notify::new(), answered_at: AtomicU64::new(0) });
         let task = tokio::spawn(follow(shared, request.clone(), known, Arc::clone(&signals))).abort_handle();
         Self { request, known: last, signals, task, _memory: memory }
     }
 
-    pub(super) fn last(&self) -> Known {
+    pub(super) fn last(&self) -> VersionedResult {
         self.known.borrow().clone()
     }
 
@@ -85,11 +85,14 @@ impl Question {
     }
 }
 
-impl Shared {
+impl QueryContext {
     /// Runs a provider query once. Returns its result, and the Secrets and ConfigMaps that it read.
-    pub(super) async fn ask(&self, request: &Request) -> (Result<Answer, ProviderError>, Seen) {
+    pub(super) async fn run_query(
+        &self,
+        request: &Request,
+    ) -> (Result<ProviderResponse, ProviderError>, ObjectRevisions) {
         let reading = self.objects.read();
-        let inquiry = Inquiry::new(request, &reading);
+        let inquiry = QueryRun::new(request, &reading);
         let seen = reading.seen();
         let answer = match inquiry {
             Ok(inquiry) => self.client.inquire(inquiry).await,
@@ -99,16 +102,21 @@ impl Shared {
     }
 }
 
-async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Known>, signals: Arc<Signals>) {
+async fn follow(
+    shared: Arc<QueryContext>,
+    request: Request,
+    known: watch::Sender<VersionedResult>,
+    signals: Arc<Signals>,
+) {
     let (mut failures, mut entries, mut woken) = (0, 0, false);
     let mut memory = None;
     loop {
         let began = Instant::now();
-        let (mut answer, mut seen) = shared.ask(&request).await;
+        let (mut answer, mut seen) = shared.run_query(&request).await;
         // A pull request that closes during pagination can hide another entry. A missing entry deletes Applications, so
         // confirm a shorter result with a second query.
         if answer.as_ref().is_ok_and(|answer| answer.len() < entries) {
-            (answer, seen) = shared.ask(&request).await;
+            (answer, seen) = shared.run_query(&request).await;
         }
         // Free the previous result's memory reservation first.
         drop(memory.take());
@@ -125,7 +133,7 @@ async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Know
         }
         let mut pause = pause(&answer, failures, &request);
         if woken {
-            pause = pause.min(SECOND_LOOK);
+            pause = pause.min(RECHECK_DELAY);
         }
         let is_changed = known.send_if_modified(|known| {
             let is_changed = known.1 != answer;
@@ -148,7 +156,7 @@ async fn follow(shared: Arc<Shared>, request: Request, known: watch::Sender<Know
 }
 
 /// Waits until one of the objects in `seen` changes.
-async fn changed(shared: &Shared, seen: &Seen) {
+async fn changed(shared: &QueryContext, seen: &ObjectRevisions) {
     if seen.is_empty() {
         return std::future::pending().await;
     }
@@ -159,7 +167,7 @@ async fn changed(shared: &Shared, seen: &Seen) {
 
 /// Returns the delay before a query is repeated: its poll interval, the time until a rate limit resets, or a backoff
 /// after a failure.
-fn pause(answer: &Result<Answer, ProviderError>, failures: u32, request: &Request) -> Duration {
+fn pause(answer: &Result<ProviderResponse, ProviderError>, failures: u32, request: &Request) -> Duration {
     let period = Duration::from_secs(request.period_seconds);
     let milliseconds = |time: u64| Duration::from_millis(time).clamp(RETRY, RATE_LIMIT_MAX);
     let pause = match answer {

@@ -21,11 +21,11 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use self::forge::{Forge, PULLS};
+use self::forge::{FakeProvider, PULLS};
 use super::*;
 
 /// The timeout that turns a hanging test into a failure.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A replicated state that tests can write to.
 #[derive(Clone, Default)]
@@ -75,27 +75,27 @@ impl Store {
 
     fn providers(&self, settings: ProviderSettings) -> Providers {
         let store = self.clone();
-        let now = Now(Box::new(move || Arc::new(store.0.lock().unwrap().0.clone())));
+        let now = CurrentState(Box::new(move || Arc::new(store.0.lock().unwrap().0.clone())));
         Providers::new(now, Arc::new(Sealer::new(&[7; 32]).unwrap()), settings, Addresses::default())
     }
 }
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, what).await.expect("the operation finishes before the timeout")
+    tokio::time::timeout(TEST_TIMEOUT, what).await.expect("the operation finishes before the timeout")
 }
 
 /// Runs a query once, as a preview does.
-async fn ask(providers: &Providers, request: &Request) -> Result<Answer, ProviderError> {
+async fn ask(providers: &Providers, request: &Request) -> Result<ProviderResponse, ProviderError> {
     soon(providers.now(request)).await
 }
 
-fn numbers(answer: &Answer) -> Vec<&str> {
+fn numbers(answer: &ProviderResponse) -> Vec<&str> {
     answer.iter().map(|one| one["number"].as_str().unwrap()).collect()
 }
 
 #[tokio::test]
 async fn results_are_cached_and_refreshed_by_a_webhook() {
-    let forge = Forge::start().await;
+    let forge = FakeProvider::start().await;
     forge.pulls(&[1, 2]);
     let providers = Store::new().providers(ProviderSettings::default());
     let request = forge.request(None);
@@ -133,7 +133,7 @@ async fn results_are_cached_and_refreshed_by_a_webhook() {
 
 #[tokio::test]
 async fn a_new_secret_is_tried_at_once() {
-    let forge = Forge::start().await;
+    let forge = FakeProvider::start().await;
     forge.pulls(&[1]);
     let store = Store::new();
     let providers = store.providers(ProviderSettings::default());
@@ -151,7 +151,7 @@ async fn a_new_secret_is_tried_at_once() {
 
 #[tokio::test]
 async fn server_errors_are_retried_and_client_errors_are_not() {
-    let forge = Forge::start().await;
+    let forge = FakeProvider::start().await;
     let providers = Store::new().providers(ProviderSettings::default());
     for (status, times) in [(502, 3), (403, 1), (404, 1)] {
         forge.asked.lock().unwrap().clear();
@@ -164,7 +164,7 @@ async fn server_errors_are_retried_and_client_errors_are_not() {
 
 #[tokio::test]
 async fn malformed_and_oversized_responses_are_errors() {
-    let forge = Forge::start().await;
+    let forge = FakeProvider::start().await;
     let providers = Store::new().providers(ProviderSettings::default());
     forge.set(PULLS, || "<html>maintenance</html>".into_response());
     let error = ask(&providers, &forge.request(None)).await.unwrap_err();
@@ -179,7 +179,7 @@ async fn malformed_and_oversized_responses_are_errors() {
 
 #[tokio::test]
 async fn a_plugin_uses_the_timeout_from_its_config_map() {
-    let forge = Forge::start().await;
+    let forge = FakeProvider::start().await;
     let store = Store::new();
     store.secret("argocd", "argocd-secret", "strong");
     let url = format!("http://{}", forge.address);
@@ -206,7 +206,7 @@ async fn a_plugin_uses_the_timeout_from_its_config_map() {
 
 #[tokio::test]
 async fn tokens_are_not_sent_to_other_servers() {
-    let (forge, other) = (Forge::start().await, Forge::start().await);
+    let (forge, other) = (FakeProvider::start().await, FakeProvider::start().await);
     let store = Store::new();
     store.secret("default", "scm", "s3cret");
     let providers = store.providers(ProviderSettings::default());
@@ -225,7 +225,7 @@ async fn tokens_are_not_sent_to_other_servers() {
 
 #[tokio::test]
 async fn settings_restrict_providers_and_secrets() {
-    let forge = Forge::start().await;
+    let forge = FakeProvider::start().await;
     forge.pulls(&[1]);
     let store = Store::new();
     store.secret("default", "scm", "s3cret");

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use tokio::time::Instant;
-use windlass_hub_core::planner::ToRender;
+use windlass_hub_core::planner::RenderableApplication;
 use windlass_hub_state::repositories::Repositories;
-use windlass_render::{ChartDependency, ChartOrigin, Mounted};
+use windlass_render::{ChartDependency, ChartOrigin, MountedTree};
 use windlass_source::{FetchedChart, Origin};
 
 use super::{NotRendered, Renderer};
@@ -39,13 +39,13 @@ impl Renderer {
     /// continues in the background, and a later pass uses its result.
     pub(super) async fn fetch(
         &self,
-        application: &ToRender,
+        application: &RenderableApplication,
         urls: &[String],
         repositories: &Repositories,
-        mounted: &mut Mounted,
+        mounted: &mut MountedTree,
     ) -> Result<(), NotRendered> {
         let repository = |url: &str| repositories.repository(url, &application.rules);
-        let until = Instant::now() + self.patience.whole();
+        let until = Instant::now() + self.timeouts.whole();
         for url in urls {
             let fetched = tokio::time::timeout_at(until, self.remotes.mount(url, &repository, mounted)).await;
             let (reason, is_transient) = match fetched {
@@ -63,13 +63,13 @@ impl Renderer {
 
     /// Fetches charts and mounts them where the parent chart or kustomization expects them, like `helm dependency
     /// build` and `helm pull`.
-    pub(super) async fn bring(
+    pub(super) async fn fetch_charts(
         &self,
-        application: &ToRender,
+        application: &RenderableApplication,
         wanted: Vec<ChartDependency>,
         repositories: &Repositories,
         charts: &mut FetchedCharts,
-        mounted: &mut Mounted,
+        mounted: &mut MountedTree,
     ) -> Result<(), NotRendered> {
         if let Some(other) = wanted.iter().find(|wanted| charts.known.contains(*wanted)) {
             return Err(vec![format!(
@@ -81,7 +81,7 @@ impl Renderer {
         if charts.known.len() + wanted.len() > CHARTS_MAX {
             return Err(vec![format!("rendering would have to fetch more than {CHARTS_MAX} charts")].into());
         }
-        let until = Instant::now() + self.patience.whole();
+        let until = Instant::now() + self.timeouts.whole();
         for chart in wanted {
             let place = |name: &str| match chart.directory.as_str() {
                 "" => name.to_owned(),
@@ -110,7 +110,7 @@ impl Renderer {
 
     async fn chart(
         &self,
-        application: &ToRender,
+        application: &RenderableApplication,
         chart: &ChartDependency,
         written: &str,
         version: &str,

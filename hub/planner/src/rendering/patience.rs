@@ -16,15 +16,15 @@ use windlass_render::{Entry, Remote, Tree, TreeError};
 
 /// The number of Applications in a project that may time out at the full timeout. After that, the project's timeout
 /// halves with each further one.
-const WHOLE: u32 = 2;
+const FULL_TIMEOUTS_ALLOWED: u32 = 2;
 /// The shortest render timeout. It is enough for almost every render.
 const SHORTEST: Duration = Duration::from_millis(100);
 /// The time without a timed-out render after which a project gets its full timeout back.
-const FORGIVEN: Duration = Duration::from_secs(600);
+const RESET_AFTER: Duration = Duration::from_secs(600);
 /// The factor by which the timeout grows when a render that hit a reduced timeout is retried.
-const MORE: u32 = 4;
+const RETRY_TIMEOUT_FACTOR: u32 = 4;
 /// The delay before the first retry of a render that hit a reduced timeout. It doubles with each retry.
-const AGAIN: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The pause in a project's retries after a retry times out, as a multiple of that retry's timeout. It keeps workers
 /// free for other projects.
 const REST: u32 = 5;
@@ -33,7 +33,7 @@ const NAMED_MAX: usize = 3;
 
 /// Computes render timeouts from each project's recent history of timed-out renders.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct RenderTimeouts {
     whole: Duration,
     projects: Mutex<BTreeMap<String, Overruns>>,
 }
@@ -46,13 +46,13 @@ struct Overruns {
     slow: BTreeSet<String>,
     last: Instant,
     /// The renders that hit a reduced timeout and are waiting for a retry.
-    cut: BTreeMap<Digest, Cut>,
+    cut: BTreeMap<Digest, PendingRetry>,
     /// The earliest time at which any of this project's timed-out renders may be retried.
     rested: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Cut {
+struct PendingRetry {
     attempts: u32,
     had: Duration,
     again: Instant,
@@ -66,20 +66,20 @@ impl Overruns {
         u32::try_from(self.by.len()).unwrap_or(u32::MAX).saturating_add(own.saturating_sub(1))
     }
 
-    fn put_off(&self, until: Instant) -> PutOff {
-        PutOff { slow: self.slow.iter().take(NAMED_MAX).cloned().collect(), wait: until - Instant::now() }
+    fn put_off(&self, until: Instant) -> Postponement {
+        Postponement { slow: self.slow.iter().take(NAMED_MAX).cloned().collect(), wait: until - Instant::now() }
     }
 }
 
 /// A render that is postponed because other renders in its project were too slow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PutOff {
+pub(super) struct Postponement {
     /// The names of some of the Applications that exceeded the full timeout.
     pub(super) slow: Vec<String>,
     pub(super) wait: Duration,
 }
 
-impl Patience {
+impl RenderTimeouts {
     pub(super) fn new(whole: Duration) -> Self {
         Self { whole, projects: Mutex::default() }
     }
@@ -91,12 +91,12 @@ impl Patience {
     /// Returns the timeout for a render that starts now.
     ///
     /// # Errors
-    /// Returns [`PutOff`] if this render hit a reduced timeout earlier and its retry is not due yet.
-    pub(super) fn of(&self, project: &str, application: &str, rendering: &Digest) -> Result<Duration, PutOff> {
+    /// Returns [`Postponement`] if this render hit a reduced timeout earlier and its retry is not due yet.
+    pub(super) fn of(&self, project: &str, application: &str, rendering: &Digest) -> Result<Duration, Postponement> {
         let mut projects = self.projects();
-        projects.retain(|_, overruns| overruns.last.elapsed() < FORGIVEN);
+        projects.retain(|_, overruns| overruns.last.elapsed() < RESET_AFTER);
         let Some(overruns) = projects.get(project) else { return Ok(self.whole) };
-        let halvings = overruns.count(application).saturating_sub(WHOLE.saturating_sub(1)).min(31);
+        let halvings = overruns.count(application).saturating_sub(FULL_TIMEOUTS_ALLOWED.saturating_sub(1)).min(31);
         let short = self.whole.checked_div(1 << halvings).unwrap_or_default();
         let short = short.max(SHORTEST).min(self.whole);
         let Some(cut) = overruns.cut.get(rendering) else { return Ok(short) };
@@ -104,12 +104,18 @@ impl Patience {
         if until > Instant::now() {
             return Err(overruns.put_off(until));
         }
-        Ok(cut.had.saturating_mul(MORE).max(short).min(self.whole))
+        Ok(cut.had.saturating_mul(RETRY_TIMEOUT_FACTOR).max(short).min(self.whole))
     }
 
     /// Records that a render exceeded its timeout `had`. Returns when it will be retried, or `None` if `had` was the
     /// full timeout.
-    pub(super) fn overran(&self, project: &str, application: &str, rendering: Digest, had: Duration) -> Option<PutOff> {
+    pub(super) fn overran(
+        &self,
+        project: &str,
+        application: &str,
+        rendering: Digest,
+        had: Duration,
+    ) -> Option<Postponement> {
         let (mut projects, now) = (self.projects(), Instant::now());
         let begun =
             || Overruns { by: BTreeMap::new(), slow: BTreeSet::new(), last: now, cut: BTreeMap::new(), rested: now };
@@ -126,8 +132,8 @@ impl Patience {
             overruns.cut.remove(&rendering);
             return None;
         }
-        let again = now + AGAIN * (1 << attempts.min(6));
-        overruns.cut.insert(rendering, Cut { attempts: attempts + 1, had, again });
+        let again = now + RETRY_DELAY * (1 << attempts.min(6));
+        overruns.cut.insert(rendering, PendingRetry { attempts: attempts + 1, had, again });
         Some(overruns.put_off(again))
     }
 
@@ -148,12 +154,12 @@ impl Patience {
 }
 
 /// A tree that carries a cancellation flag, so that a render stops soon after its caller stops waiting.
-pub(super) struct Awaited {
+pub(super) struct CancellableTree {
     pub(super) tree: Arc<dyn Tree>,
     pub(super) given_up: Arc<AtomicBool>,
 }
 
-impl Tree for Awaited {
+impl Tree for CancellableTree {
     fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError> {
         self.tree.read(path)
     }
@@ -180,9 +186,9 @@ impl Tree for Awaited {
 }
 
 /// A guard that sets a render's cancellation flag when it is dropped.
-pub(super) struct Waiter(pub(super) Arc<AtomicBool>);
+pub(super) struct CancelOnDrop(pub(super) Arc<AtomicBool>);
 
-impl Drop for Waiter {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -199,7 +205,7 @@ mod tests {
     }
 
     /// Simulates `count` Applications whose renders never finish. Returns the total worker time that they used.
-    fn waste(patience: &Patience, count: u32) -> Duration {
+    fn waste(patience: &RenderTimeouts, count: u32) -> Duration {
         let mut waited = Duration::ZERO;
         for index in 0..count {
             let name = format!("slow-{index:03}");
@@ -212,12 +218,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_project_of_slow_renders_delays_others_for_about_a_minute() {
-        let patience = Patience::new(WHOLE_TIME);
+        let patience = RenderTimeouts::new(WHOLE_TIME);
         let first = waste(&patience, 300);
         assert!(first < Duration::from_secs(70), "{first:?}");
         assert_eq!(patience.of("other", "1", &rendering(1)), Ok(WHOLE_TIME));
-        let PutOff { slow, wait } = patience.of("shop", "slow-299", &rendering(299)).unwrap_err();
-        assert_eq!((slow, wait), (vec!["slow-000".to_owned(), "slow-001".to_owned()], AGAIN));
+        let Postponement { slow, wait } = patience.of("shop", "slow-299", &rendering(299)).unwrap_err();
+        assert_eq!((slow, wait), (vec!["slow-000".to_owned(), "slow-001".to_owned()], RETRY_DELAY));
         // Their retries also use only a small part of the workers' time.
         let mut later = Duration::ZERO;
         for _ in 0..600 {
@@ -225,19 +231,19 @@ mod tests {
             later += waste(&patience, 300);
         }
         assert!(later < Duration::from_secs(150), "{later:?}");
-        tokio::time::advance(FORGIVEN).await;
+        tokio::time::advance(RESET_AFTER).await;
         assert_eq!(patience.of("shop", "slow-299", &rendering(299)), Ok(WHOLE_TIME));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_large_chart_among_slow_ones_soon_gets_enough_time() {
-        let patience = Patience::new(WHOLE_TIME);
+        let patience = RenderTimeouts::new(WHOLE_TIME);
         waste(&patience, 8);
         let needs = Duration::from_secs(2);
         let begun = Instant::now();
         loop {
             match patience.of("shop", "large", &rendering(100)) {
-                Err(PutOff { wait, .. }) => tokio::time::advance(wait).await,
+                Err(Postponement { wait, .. }) => tokio::time::advance(wait).await,
                 Ok(had) if had >= needs => break,
                 Ok(had) => assert!(patience.overran("shop", "large", rendering(100), had).is_some()),
             }
@@ -248,7 +254,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_slow_application_does_not_reduce_the_timeout_of_others() {
-        let patience = Patience::new(WHOLE_TIME);
+        let patience = RenderTimeouts::new(WHOLE_TIME);
         for commit in 0..20_u32 {
             let had = patience.of("shop", "slow", &rendering(commit)).unwrap();
             patience.overran("shop", "slow", rendering(commit), had);

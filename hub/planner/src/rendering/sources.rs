@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use windlass_hub_core::planner::ToRender;
+use windlass_hub_core::planner::RenderableApplication;
 use windlass_hub_state::repositories::{Reader, Repositories};
 use windlass_protocol::{resource::ApplicationSource, sources};
 use windlass_render::Tree;
@@ -13,20 +13,24 @@ use crate::generator_trees::reference;
 
 /// A repository and an unresolved revision, from an Application source or a sync request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named {
+pub struct SourceRef {
     pub repository: Repository,
     pub reference: String,
 }
 
-impl Named {
+impl SourceRef {
     /// Returns the repository and `targetRevision` of each source of an Application.
-    pub(crate) fn followed(application: &ToRender, repositories: &Repositories) -> Vec<Self> {
-        Self::asked(application, &[], repositories)
+    pub(crate) fn followed(application: &RenderableApplication, repositories: &Repositories) -> Vec<Self> {
+        Self::with_revisions(application, &[], repositories)
     }
 
     /// Returns the repository and revision of each source of an Application. A non-empty entry in `revisions` overrides
     /// the source's `targetRevision`.
-    pub fn asked(application: &ToRender, revisions: &[&str], repositories: &Repositories) -> Vec<Self> {
+    pub fn with_revisions(
+        application: &RenderableApplication,
+        revisions: &[&str],
+        repositories: &Repositories,
+    ) -> Vec<Self> {
         let named = |(index, source): (usize, &ApplicationSource)| {
             let asked = revisions.get(index).copied().filter(|asked| !asked.is_empty());
             let repository = repositories.source(source, &application.rules);
@@ -42,33 +46,33 @@ impl Named {
 
     /// Returns `read`, with all sources of the same repository and revision using the first one's value. A push between
     /// two reads must not mix two commits in one render.
-    pub fn agreed<T: Clone>(named: &[Self], read: &[T]) -> Vec<T> {
+    pub fn unify<T: Clone>(named: &[Self], read: &[T]) -> Vec<T> {
         let first = |one: &Self| named.iter().zip(read).find(|(other, _)| *other == one).map(|(_, read)| read.clone());
         named.iter().filter_map(first).collect()
     }
 }
 
 /// The files of one Application source at a resolved commit.
-pub struct Opened {
+pub struct OpenedSource {
     pub(crate) commit: CommitId,
     pub(super) tree: Arc<dyn Tree>,
 }
 
-impl std::fmt::Debug for Opened {
+impl std::fmt::Debug for OpenedSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Opened").finish_non_exhaustive()
     }
 }
 
-impl Opened {
+impl OpenedSource {
     /// Opens every source of an Application, including those that only provide a `ref`. This is the only way to get
     /// files for a render, so signature checks cannot be bypassed.
     ///
     /// # Errors
     /// Returns the error of the first source that cannot be opened.
-    pub async fn all(reader: &Reader, named: &[Named], commits: Vec<CommitId>) -> Result<Vec<Self>, SourceError> {
+    pub async fn all(reader: &Reader, named: &[SourceRef], commits: Vec<CommitId>) -> Result<Vec<Self>, SourceError> {
         let mut opened = Vec::with_capacity(commits.len());
-        for (Named { repository, reference }, commit) in named.iter().zip(commits) {
+        for (SourceRef { repository, reference }, commit) in named.iter().zip(commits) {
             let tree = reader.tree(repository, reference, &commit).await?;
             opened.push(Self { commit, tree });
         }

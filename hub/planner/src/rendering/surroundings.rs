@@ -4,31 +4,31 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use serde_json::Value;
-use windlass_hub_core::{ObjectKey, State, planner::ToRender};
+use windlass_hub_core::{ObjectKey, State, planner::RenderableApplication};
 use windlass_hub_state::sealing::Sealer;
 use windlass_interpreter::Jsonnet;
 use windlass_protocol::{ids::Digest, json, message::tracking_name, resource::Kind, time::Millis};
-use windlass_render::{BuildEnvironment, Chance, Circumstances, Corrections};
+use windlass_render::{BuildEnvironment, Corrections, Randomness, TimeAndSeed};
 
-use crate::providers::Now;
+use crate::providers::CurrentState;
 
 /// The interval at which the time that charts see advances, counted from the Application's creation. Certificates that
 /// a chart generates stay stable within it, and are then renewed so that they do not expire.
 const PERIOD: Duration = Duration::from_secs(180 * 24 * 60 * 60);
 
-pub struct Surroundings {
-    pub now: Now,
+pub struct EnvironmentBuilder {
+    pub now: CurrentState,
     pub sealer: Arc<Sealer>,
 }
 
-impl fmt::Debug for Surroundings {
+impl fmt::Debug for EnvironmentBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Surroundings").finish_non_exhaustive()
     }
 }
 
-impl Surroundings {
-    pub(super) fn of(&self, application: &ToRender) -> BuildEnvironment {
+impl EnvironmentBuilder {
+    pub(super) fn of(&self, application: &RenderableApplication) -> BuildEnvironment {
         let (name, state) = (application.application(), (self.now.0)());
         let facts = application.cluster().and_then(|uid| facts(&state, uid)).unwrap_or_default();
         let cluster = application.cluster().and_then(|uid| state.cluster(uid)).map(|record| record.name.clone());
@@ -39,7 +39,7 @@ impl Surroundings {
                 // same passwords.
                 let place = format!("charts in {} {}", cluster.unwrap_or_default(), application.namespace());
                 let Digest(seed) = Digest::keyed(&secret, place.as_bytes());
-                Chance::Kept(Circumstances { now_millis: period(&state, name), seed })
+                Chance::Kept(TimeAndSeed { now_millis: period(&state, name), seed })
             }
         };
         BuildEnvironment {
@@ -81,7 +81,7 @@ fn period(state: &State, application: &windlass_protocol::ids::NamespacedName) -
 
 /// Returns a digest of the render inputs that only Helm charts use: the Kubernetes version, API versions, time and
 /// random seed.
-pub(super) fn told(environment: &BuildEnvironment) -> Digest {
+pub(super) fn chart_inputs_digest(environment: &BuildEnvironment) -> Digest {
     let chance = match environment.chance {
         Chance::None => None,
         Chance::Fresh(chance) | Chance::Kept(chance) => Some((chance.now_millis, Digest::of(&chance.seed))),

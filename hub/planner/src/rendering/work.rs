@@ -5,43 +5,43 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use serde_json::Value;
 use windlass_hub_core::{
-    app_of_apps::Shares,
-    planner::{Observed, ToRender},
+    app_of_apps::ApplyTargets,
+    planner::{RenderableApplication, RenderedSources},
     settings,
 };
-use windlass_hub_state::blobs::Encoded;
+use windlass_hub_state::blobs::EncodedBundle;
 use windlass_protocol::{ids::Digest, manifest, message::BundleRef, resource::ApplicationSource, sources};
-use windlass_render::{BuildEnvironment, Mounted, Request, Tree as _};
+use windlass_render::{BuildEnvironment, MountedTree, Request, Tree as _};
 
-use super::{Opened, ReadPaths, Refusal, Renderer, Rendering, patience::Awaited, surroundings};
+use super::{AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, patience::CancellableTree, surroundings};
 
 pub(super) struct Work {
     pub(super) renderer: Renderer,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<SourceInput>,
     pub(super) revision: String,
     pub(super) given_up: Arc<AtomicBool>,
 }
 
 /// One source of an Application, with the files and build environment that its render can read.
 #[derive(Clone)]
-pub(super) struct Part {
+pub(super) struct SourceInput {
     source: ApplicationSource,
     environment: BuildEnvironment,
-    pub(super) tree: Mounted,
+    pub(super) tree: MountedTree,
 }
 
 /// The result of a render worker: a cached bundle or a newly rendered one.
 pub(super) enum Attempt {
     Known(Box<Rendering>),
-    New(Box<Rendered>),
+    New(Box<UnstoredBundle>),
 }
 
 /// A newly rendered bundle that has not been stored yet.
-pub(super) struct Rendered {
+pub(super) struct UnstoredBundle {
     pub(super) key: Digest,
-    pub(super) told: Option<Digest>,
-    pub(super) bundle: Encoded,
-    pub(super) observed: Observed,
+    pub(super) chart_inputs: Option<Digest>,
+    pub(super) bundle: EncodedBundle,
+    pub(super) observed: RenderedSources,
     pub(super) unreadable: Arc<[Vec<String>]>,
     pub(super) read: Arc<[ReadPaths]>,
     /// Whether the result depends only on the paths in `read`, and not on the commit ID.
@@ -49,9 +49,9 @@ pub(super) struct Rendered {
 }
 
 impl Work {
-    pub(super) fn run(self) -> Result<Attempt, Refusal> {
-        let (key, depends) = (self.key(), !self.parts.iter().any(Part::sees_commit));
-        if let Some(mut known) = self.known(&key) {
+    pub(super) fn run(self) -> Result<Attempt, AttemptError> {
+        let (key, depends) = (self.key(), !self.parts.iter().any(SourceInput::sees_commit));
+        if let Some(mut known) = self.cached(&key) {
             known.read = known.read.filter(|_| depends);
             return Ok(Attempt::Known(Box::new(known)));
         }
@@ -72,35 +72,46 @@ impl Work {
         warnings.extend(settings::manifest_warnings(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
         let bundle = encoded.map_err(|error| Refusal::Problems(vec![error.to_string()]))?;
-        let observed = Observed {
+        let observed = RenderedSources {
             bundle: BundleRef { digest: bundle.digest, revision: self.revision.clone() },
             source_type: sources::join(types),
             images: manifest::images(&manifests),
             kinds: manifests.iter().map(kind).collect(),
-            shares: Shares::of(&manifests, self.parts.first().map_or("", |part| &part.environment.app_namespace)),
+            shares: ApplyTargets::of(&manifests, self.parts.first().map_or("", |part| &part.environment.app_namespace)),
             warnings,
         };
-        let told = if has_charts { self.told() } else { None };
+        let told = if has_charts { self.chart_inputs() } else { None };
         let (read, unreadable) = (read.into(), unreadable.into());
-        Ok(Attempt::New(Box::new(Rendered { key, told, bundle, observed, unreadable, read, depends })))
+        Ok(Attempt::New(Box::new(UnstoredBundle {
+            key,
+            chart_inputs: told,
+            bundle,
+            observed,
+            unreadable,
+            read,
+            depends,
+        })))
     }
 
-    fn render(&self) -> Result<Vec<Option<windlass_render::Rendered>>, Refusal> {
-        let awaited = |part: &Part| Awaited { tree: Arc::new(part.tree.clone()), given_up: Arc::clone(&self.given_up) };
+    fn render(&self) -> Result<Vec<Option<windlass_render::RenderedSource>>, AttemptError> {
+        let awaited = |part: &SourceInput| CancellableTree {
+            tree: Arc::new(part.tree.clone()),
+            given_up: Arc::clone(&self.given_up),
+        };
         let (trees, limits): (Vec<_>, _) = (self.parts.iter().map(awaited).collect(), &self.renderer.limits);
         let parts = self.parts.iter().zip(&trees);
         let requests: Vec<_> = parts
-            .map(|(Part { source, environment, .. }, tree)| Request { tree, source, environment, limits })
+            .map(|(SourceInput { source, environment, .. }, tree)| Request { tree, source, environment, limits })
             .collect();
-        windlass_render::render_all(&requests).map_err(|(index, error)| Refusal::of(index, &error))
+        windlass_render::render_all(&requests).map_err(|(index, error)| AttemptError::of(index, &error))
     }
 
-    fn known(&self, key: &Digest) -> Option<Rendering> {
+    fn cached(&self, key: &Digest) -> Option<Rendering> {
         let known = self.renderer.remembered(key)?;
-        let is_unchanged = |(part, read): (&Part, &ReadPaths)| {
+        let is_unchanged = |(part, read): (&SourceInput, &ReadPaths)| {
             read.iter().all(|(path, id)| part.tree.object_id(path).is_ok_and(|now| now == *id))
         };
-        if known.told.is_some() && known.told != self.told()
+        if known.chart_inputs.is_some() && known.chart_inputs != self.chart_inputs()
             || !self.parts.iter().zip(known.read.iter()).all(is_unchanged)
         {
             return None;
@@ -109,7 +120,7 @@ impl Work {
         // A bundle that was never rolled out may have been garbage-collected since.
         let lease = self.renderer.bundles.lease(&digest).ok()??;
         let observed =
-            Observed { bundle: BundleRef { digest, revision: self.revision.clone() }, ..known.observed.clone() };
+            RenderedSources { bundle: BundleRef { digest, revision: self.revision.clone() }, ..known.observed.clone() };
         Some(Rendering {
             observed,
             unreadable: Arc::clone(&known.unreadable),
@@ -119,14 +130,15 @@ impl Work {
     }
 
     /// Returns the digest of the inputs that only Helm charts use. They are the same for all sources.
-    fn told(&self) -> Option<Digest> {
-        self.parts.first().map(|part| surroundings::told(&part.environment))
+    fn chart_inputs(&self) -> Option<Digest> {
+        self.parts.first().map(|part| surroundings::chart_inputs_digest(&part.environment))
     }
 
     /// Returns the cache key: a digest of all render inputs except the files and the inputs that only Helm charts use.
     fn key(&self) -> Digest {
         // With a different key for blob names, the same manifests have a different bundle digest.
-        let mut text: Vec<u8> = self.renderer.bundles.naming().iter().flat_map(|naming| naming.0).collect();
+        let mut text: Vec<u8> =
+            self.renderer.bundles.digest_key_fingerprint().iter().flat_map(|naming| naming.0).collect();
         for part in &self.parts {
             text.extend(serde_json::to_vec(&part.source).unwrap_or_default());
             let BuildEnvironment { app_name, app_namespace, project_name, kustomize_build_options, revision, .. } =
@@ -146,19 +158,23 @@ impl Work {
     }
 }
 
-impl Part {
+impl SourceInput {
     /// Returns the render input of each source: the files of its own commit, plus the files of all sources that have a
     /// `ref`.
-    pub(super) fn all(application: &ToRender, opened: &[Opened], environment: &BuildEnvironment) -> Vec<Self> {
+    pub(super) fn all(
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+        environment: &BuildEnvironment,
+    ) -> Vec<Self> {
         let sources = || application.sources.iter().zip(opened);
-        let part = |(source, own): (&ApplicationSource, &Opened)| {
-            let mut tree = Mounted::new(Arc::clone(&own.tree));
+        let part = |(source, own): (&ApplicationSource, &OpenedSource)| {
+            let mut tree = MountedTree::new(Arc::clone(&own.tree));
             let mut environment = BuildEnvironment { revision: own.commit.to_string(), ..environment.clone() };
             for (other, files) in sources().filter(|(other, _)| !other.reference.is_empty()) {
                 let root = tree.add_reference(&other.reference, Arc::clone(&files.tree));
                 environment.references.insert(other.reference.clone(), Some(root));
             }
-            Self { source: placed(source), environment, tree }
+            Self { source: without_chart_path(source), environment, tree }
         };
         sources().map(part).collect()
     }
@@ -170,7 +186,7 @@ impl Part {
 }
 
 /// Returns the source with `path` cleared if it is a chart, because a chart's directory is the root of its tree.
-fn placed(source: &ApplicationSource) -> ApplicationSource {
+fn without_chart_path(source: &ApplicationSource) -> ApplicationSource {
     let path = if source.chart.is_empty() { source.path.clone() } else { String::new() };
     ApplicationSource { path, ..source.clone() }
 }

@@ -63,7 +63,7 @@ fn truncated_or_corrupt_entries_never_cause_a_panic() {
     for (entry, _) in entries() {
         let bytes = encode_entry(&entry);
         for cut in 0..bytes.len() {
-            assert_eq!(decode_entry(&bytes[..cut]).unwrap_err(), Malformed("log entry"));
+            assert_eq!(decode_entry(&bytes[..cut]).unwrap_err(), DecodeError("log entry"));
         }
         for at in 0..bytes.len() {
             for value in [0, 1, 0x7f, 0xff] {

@@ -48,7 +48,7 @@ impl LogIndex {
 
     /// Returns whether the log contains the entry `id`, which means that the later entries are a valid continuation of
     /// it.
-    pub(super) fn leads_to(&self, id: &LogId) -> bool {
+    pub(super) fn contains(&self, id: &LogId) -> bool {
         self.entries.get(&id.index).is_some_and(|position| position.id == *id)
     }
 

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use windlass_store::{Identity, StoreId};
 
-use super::service::Expected;
+use super::service::PeerMembership;
 use crate::NodeId;
 
 /// Oldest and newest version of the hub-to-hub protocol that this binary supports.
@@ -23,7 +23,7 @@ pub(super) enum Hello {
 
 /// The listening hub's response to a handshake. For wire compatibility, only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Reply {
+pub(super) enum HelloReply {
     /// The handshake is accepted. Contains the listening hub's identity, which the dialling hub checks in turn.
     Welcome(Hello),
     /// The handshake is rejected, with the reason.
@@ -32,7 +32,7 @@ pub(super) enum Reply {
 
 /// Information about a peer whose handshake was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Greeted {
+pub(super) struct AcceptedPeer {
     pub(super) software: String,
 }
 
@@ -54,8 +54,8 @@ impl Hello {
         own: &Identity,
         own_software: &str,
         certified: NodeId,
-        expected: Expected,
-    ) -> Result<Greeted, String> {
+        expected: PeerMembership,
+    ) -> Result<AcceptedPeer, String> {
         let Self::V1 { versions: (oldest, newest), cluster, node, store, software } = self;
         let software: String = software.chars().filter(|c| !c.is_control()).take(SOFTWARE_BYTES).collect();
         if *newest < VERSIONS.0 || *oldest > VERSIONS.1 {
@@ -97,7 +97,7 @@ impl Hello {
                  possibly a removed one, is impersonating it"
             )),
             Expected::Removed => Err(removed(*node)),
-            Expected::Known(_) | Expected::Unknown => Ok(Greeted { software }),
+            Expected::Known(_) | Expected::Unknown => Ok(AcceptedPeer { software }),
         }
     }
 }
@@ -119,7 +119,7 @@ mod tests {
         Identity { cluster: id(cluster), node, store: id(store) }
     }
 
-    fn refusal(their: &Hello, certified: NodeId, expected: Expected) -> String {
+    fn refusal(their: &Hello, certified: NodeId, expected: PeerMembership) -> String {
         their.check(&identity(1, 1, 1), "windlass-hub 2", certified, expected).unwrap_err()
     }
 

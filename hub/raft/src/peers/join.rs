@@ -47,7 +47,7 @@ pub async fn join_call(address: &str, pin: RootPin, request: Bytes) -> Result<By
         return Err(JoinCallError::TooLarge { size: request.len() });
     }
     let dialer = Dialer::bind(limits::tuning())?;
-    let tls = ClientTls::pinned(pin).speaking(Protocol::Peers);
+    let tls = ClientTls::pinned(pin).with_protocol(Protocol::Peers);
     let connection = dialer.dial(address, &tls).await?;
     let exchange = async {
         let (mut send, mut receive) = connection.open_bi().await?;
@@ -61,7 +61,7 @@ pub async fn join_call(address: &str, pin: RootPin, request: Bytes) -> Result<By
         Err(_) => Err(JoinCallError::Timeout { address, after: JOIN_LIFETIME }),
         Ok(Ok(Some(answer))) => Ok(answer.into()),
         // The hub rejects a request by closing the connection, with the reason in the close frame.
-        Ok(Ok(None)) => Err(refused(address, timeout(limits::GOODBYE, connection.closed()).await.ok())),
+        Ok(Ok(None)) => Err(refused(address, timeout(limits::CLOSE_TIMEOUT, connection.closed()).await.ok())),
         Ok(Err(StreamError::Connection(closed @ Closed::Peer { .. }))) => Err(refused(address, Some(closed))),
         Ok(Err(source)) => Err(JoinCallError::Stream { address, source }),
     };

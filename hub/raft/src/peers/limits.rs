@@ -26,31 +26,31 @@ pub(super) const JOIN_LIFETIME: Duration = Duration::from_secs(15);
 
 pub(super) const THREADS: usize = 2;
 /// Timeout for connecting to one address, including the handshake. It allows three intercontinental round trips.
-pub(super) const DIAL: Duration = Duration::from_secs(2);
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after a failed connection attempt during which requests fail immediately. The first request after that
 /// reconnects.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Interval between checks whether a connected peer has been removed from the hub cluster.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub(super) const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of consecutive checks that must find a peer removed before it is disconnected. The second check gives a
 /// removed leader time to commit its own removal.
-pub(super) const LOOKS: u32 = 2;
+pub(super) const REMOVAL_CHECKS: u32 = 2;
 /// Timeout for receiving a peer's handshake.
-pub(super) const HELLO: Duration = Duration::from_secs(2);
+pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for sending or receiving one complete request.
-pub(super) const REQUEST: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the local service to handle a peer's request. The peer receives an error after that.
-pub(super) const ANSWER: Duration = Duration::from_secs(60);
+pub(super) const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between the keep-alive messages that a receiver sends while it receives and installs a snapshot.
-pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+pub(super) const SNAPSHOT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time without a message from the receiver after which the sender aborts a snapshot transfer.
-pub(super) const PROGRESS: Duration = Duration::from_secs(60);
+pub(super) const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for receiving a join request on an unauthenticated connection.
-pub(super) const JOIN_REQUEST: Duration = Duration::from_secs(5);
+pub(super) const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for handling a join request. The rest of [`JOIN_LIFETIME`] is left for sending the response.
-pub(super) const JOIN_ANSWER: Duration = Duration::from_secs(8);
+pub(super) const JOIN_HANDLER_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for delivering the final message before a connection is closed.
-pub(super) const GOODBYE: Duration = Duration::from_secs(1);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of the reason in a QUIC close frame, which must fit into one packet.
 pub(super) const REASON_BYTES: usize = 900;
 
@@ -77,9 +77,9 @@ pub(super) fn tuning() -> Tuning {
         send_window: STREAMS * STREAM_WINDOW,
         frames: FrameLimits {
             frame: PEER_FRAME_BYTES_MAX,
-            receive_deadline: REQUEST,
-            send_deadline: REQUEST,
-            open_deadline: DIAL,
+            receive_deadline: REQUEST_TIMEOUT,
+            send_deadline: REQUEST_TIMEOUT,
+            open_deadline: DIAL_TIMEOUT,
         },
         ..Tuning::default()
     }
@@ -91,7 +91,7 @@ pub(super) fn listener(restart_key: RestartKey) -> ListenerLimits {
         unauthenticated: UnauthenticatedLimits {
             // The largest join request plus framing overhead.
             bytes: 17 << 10,
-            answer: JOIN_ANSWER_BYTES_MAX,
+            response_bytes: JOIN_ANSWER_BYTES_MAX,
             lifetime: JOIN_LIFETIME,
             connections: 32,
         },

@@ -29,9 +29,9 @@ use windlass_transport::{
 };
 
 use super::{
-    Shared,
+    TransportState,
     limits::{self, BULK_CALLS_MAX, RAFT_CALLS_MAX, SERVICE_CALLS_MAX, SNAPSHOT_STREAMS_MAX, STREAMED_CALLS_MAX},
-    wire::{Answer, Class},
+    wire::{StreamClass, StreamResponse},
 };
 use crate::{LinkError, NodeId};
 
@@ -50,7 +50,7 @@ pub struct PeerStatus {
 }
 
 /// The connection state, addresses and concurrency limits for one peer. It lives as long as the transport.
-pub(super) struct Slot {
+pub(super) struct PeerSlot {
     node: NodeId,
     /// The connection state. The watch channel also serves as the lock for state transitions.
     link: watch::Sender<Link>,
@@ -82,7 +82,7 @@ struct Addresses {
     attempts: u64,
 }
 
-impl Slot {
+impl PeerSlot {
     pub(super) fn new(node: NodeId) -> Self {
         Self {
             node,
@@ -145,13 +145,13 @@ impl Slot {
     /// Sends one request to the peer and waits up to `limit` for the response.
     pub(super) async fn call(
         self: &Arc<Self>,
-        shared: &Arc<Shared>,
-        class: Class,
+        shared: &Arc<TransportState>,
+        class: StreamClass,
         request: &[u8],
         limit: Duration,
     ) -> Result<Bytes, LinkError> {
         let deadline = Instant::now() + limit;
-        let _place = self.place(class, deadline).await?;
+        let _place = self.acquire_permit(class, deadline).await?;
         let connection = self.connection(shared, deadline).await?;
         let exchange = async {
             let (mut send, mut receive) = connection.open_bi().await.map_err(failed)?;
@@ -169,15 +169,15 @@ impl Slot {
     /// progress.
     pub(super) async fn stream(
         self: &Arc<Self>,
-        shared: &Arc<Shared>,
+        shared: &Arc<TransportState>,
         header: &[u8],
         content: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<Bytes, LinkError> {
-        let deadline = Instant::now() + limits::PROGRESS;
-        let _place = self.place(Class::Snapshot, deadline).await?;
+        let deadline = Instant::now() + limits::SNAPSHOT_STALL_TIMEOUT;
+        let _place = self.acquire_permit(Class::Snapshot, deadline).await?;
         let connection = self.connection(shared, deadline).await?;
         let (send, mut receive) = connection.open_bi().await.map_err(failed)?;
-        let mut send = Unfinished(Some(send));
+        let mut send = ResetOnDrop(Some(send));
         let sending = async {
             let Some(stream) = send.0.as_mut() else { return Ok(()) };
             stream.set_priority(Class::Snapshot.priority());
@@ -190,7 +190,7 @@ impl Slot {
         // Receive while sending: the peer may respond before it has read all content.
         let answering = async {
             loop {
-                match timeout(limits::PROGRESS, receive.recv::<Answer>()).await {
+                match timeout(limits::SNAPSHOT_STALL_TIMEOUT, receive.recv::<StreamResponse>()).await {
                     Ok(Ok(Some(Answer::Working))) => {}
                     Ok(frame) => return of_answer(frame),
                     Err(_) => {
@@ -214,7 +214,7 @@ impl Slot {
     /// Sends one request and returns its streamed response. `limit` applies to connecting and sending only.
     pub(super) async fn open(
         self: &Arc<Self>,
-        shared: &Arc<Shared>,
+        shared: &Arc<TransportState>,
         request: &[u8],
         limit: Duration,
     ) -> Result<PeerStream, LinkError> {
@@ -238,7 +238,7 @@ impl Slot {
         })
     }
 
-    async fn place(&self, class: Class, deadline: Instant) -> Result<SemaphorePermit<'_>, LinkError> {
+    async fn acquire_permit(&self, class: StreamClass, deadline: Instant) -> Result<SemaphorePermit<'_>, LinkError> {
         let (places, limit, most) = match class {
             Class::Raft => (&self.raft, "peers.raft_calls", RAFT_CALLS_MAX),
             Class::Service => (&self.service, "peers.service_calls", SERVICE_CALLS_MAX),
@@ -272,7 +272,7 @@ impl PeerStream {
     /// Returns [`LinkError`] if the peer rejects the request or the stream breaks.
     pub async fn next(&mut self) -> Result<Option<Bytes>, LinkError> {
         loop {
-            match self.receive.recv::<Answer>().await {
+            match self.receive.recv::<StreamResponse>().await {
                 Ok(Some(Answer::Part(bytes))) => return Ok(Some(bytes.into())),
                 Ok(Some(Answer::Working)) => {}
                 frame => return of_answer(frame).map(|_| None),
@@ -285,9 +285,9 @@ const SHUT_DOWN: &str = "this hub is shutting down";
 
 /// A guard that resets a stream if it is dropped before it is finished, so that the receiver cannot mistake truncated
 /// content for complete content.
-struct Unfinished(Option<FrameSender>);
+struct ResetOnDrop(Option<FrameSender>);
 
-impl Drop for Unfinished {
+impl Drop for ResetOnDrop {
     fn drop(&mut self) {
         if let Some(stream) = &mut self.0 {
             stream.reset(CloseCode::DEADLINE);
@@ -297,14 +297,14 @@ impl Drop for Unfinished {
 
 async fn answer(receive: &mut FrameReceiver) -> Result<Bytes, LinkError> {
     loop {
-        let frame = receive.recv::<Answer>().await;
+        let frame = receive.recv::<StreamResponse>().await;
         if !matches!(frame, Ok(Some(Answer::Working))) {
             return of_answer(frame);
         }
     }
 }
 
-fn of_answer(frame: Result<Option<Answer>, StreamError>) -> Result<Bytes, LinkError> {
+fn of_answer(frame: Result<Option<StreamResponse>, StreamError>) -> Result<Bytes, LinkError> {
     match frame {
         Ok(Some(Answer::Done(bytes))) => Ok(bytes.into()),
         Ok(Some(Answer::Refused(reason))) => Err(LinkError::Refused(reason)),

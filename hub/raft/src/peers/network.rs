@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
-use super::{Shared, link::Slot, wire::Class};
+use super::{TransportState, link::PeerSlot, wire::StreamClass};
 use crate::{NodeId, Peer, PeerFuture, PeerLink, PeerNetwork, SnapshotStream};
 
-pub(super) struct Network(pub(super) Arc<Shared>);
+pub(super) struct Network(pub(super) Arc<TransportState>);
 
 impl PeerNetwork for Network {
     fn link(&self, node: NodeId, peer: &Peer) -> Arc<dyn PeerLink> {
@@ -18,8 +18,8 @@ impl PeerNetwork for Network {
 }
 
 struct Link {
-    shared: Arc<Shared>,
-    slot: Arc<Slot>,
+    shared: Arc<TransportState>,
+    slot: Arc<PeerSlot>,
 }
 
 impl PeerLink for Link {

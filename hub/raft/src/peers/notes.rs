@@ -9,7 +9,7 @@ use crate::NodeId;
 
 /// Which side opened the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Way {
+pub(super) enum Direction {
     /// This hub opened the connection.
     Out,
     /// The peer opened the connection.
@@ -18,21 +18,21 @@ pub(super) enum Way {
 
 /// Maximum number of logged problems that are remembered. Node IDs come from verified certificates, so only a
 /// compromised issuer could reach this limit.
-const TOLD_MAX: usize = 64;
+const LOGGED_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Notes {
-    told: Mutex<BTreeMap<(Way, NodeId), String>>,
+pub(super) struct PeerProblemLog {
+    told: Mutex<BTreeMap<(Direction, NodeId), String>>,
 }
 
-impl Notes {
+impl PeerProblemLog {
     /// Logs a connection problem with a peer, unless it is the same as the last one logged.
-    pub(super) fn trouble(&self, way: Way, node: NodeId, reason: &str) {
+    pub(super) fn report(&self, way: Direction, node: NodeId, reason: &str) {
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         if told.get(&(way, node)).is_some_and(|before| before == reason) {
             return;
         }
-        if told.len() >= TOLD_MAX {
+        if told.len() >= LOGGED_MAX {
             told.pop_first();
         }
         told.insert((way, node), reason.to_owned());
@@ -44,13 +44,13 @@ impl Notes {
     }
 
     /// Clears the remembered problem after a successful connection, so that it is logged again if it recurs.
-    pub(super) fn fine(&self, way: Way, node: NodeId) {
+    pub(super) fn clear(&self, way: Direction, node: NodeId) {
         self.told.lock().unwrap_or_else(PoisonError::into_inner).remove(&(way, node));
     }
 
     /// Returns the last problem that was logged for a peer.
     #[cfg(test)]
-    pub(super) fn told(&self, way: Way, node: NodeId) -> Option<String> {
+    pub(super) fn told(&self, way: Direction, node: NodeId) -> Option<String> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner).get(&(way, node)).cloned()
     }
 }

@@ -19,12 +19,12 @@ use windlass_transport::{
 };
 
 use super::{
-    Shared,
-    hello::{self, Hello, Reply},
+    TransportState,
+    hello::{self, Hello, HelloReply},
     limits,
-    notes::Way,
-    service::{CallKind, Expected, PeerService},
-    wire::{AnswerRef, Class, Request},
+    notes::Direction,
+    service::{CallKind, PeerMembership, PeerService},
+    wire::{Request, StreamClass, StreamResponseRef},
 };
 use crate::NodeId;
 
@@ -35,7 +35,7 @@ pub(super) const REFUSED: CloseCode = CloseCode(CloseCode::FIRST_FREE);
 const STARTING: &str = "this hub is starting; try again";
 
 /// Accepts connections until the listener closes.
-pub(super) async fn accept(shared: Arc<Shared>, mut listener: Listener) {
+pub(super) async fn accept(shared: Arc<TransportState>, mut listener: Listener) {
     let numbers = AtomicU64::new(0);
     while let Some(connection) = listener.accept().await {
         let number = numbers.fetch_add(1, Ordering::Relaxed);
@@ -43,15 +43,15 @@ pub(super) async fn accept(shared: Arc<Shared>, mut listener: Listener) {
     }
 }
 
-async fn admit(shared: Arc<Shared>, connection: Connection, number: u64) {
+async fn admit(shared: Arc<TransportState>, connection: Connection, number: u64) {
     match connection.peer().clone() {
-        Peer::Unauthenticated => stranger(&shared, &connection).await,
+        Peer::Unauthenticated => serve_join_request(&shared, &connection).await,
         Peer::Authenticated(identity) => match identity.subject {
             Subject::Hub { node } => match node.parse() {
                 Ok(node) => {
                     let issuer = Digest(identity.issuer_digest.unwrap_or_default());
-                    if let Err(reason) = greet(&shared, &connection, node, issuer).await {
-                        shared.notes.trouble(Way::In, node, &reason);
+                    if let Err(reason) = accept_handshake(&shared, &connection, node, issuer).await {
+                        shared.problem_log.report(Way::In, node, &reason);
                         connection.close(REFUSED, shortened(&reason));
                         return;
                     }
@@ -62,7 +62,7 @@ async fn admit(shared: Arc<Shared>, connection: Connection, number: u64) {
                     match end {
                         // The dialling hub checks this hub's handshake second, and rejects it by closing the
                         // connection.
-                        Closed::Peer { code: REFUSED, reason } => shared.notes.trouble(Way::In, node, &reason),
+                        Closed::Peer { code: REFUSED, reason } => shared.problem_log.report(Way::In, node, &reason),
                         end => tracing::debug!(peer = node, reason = %end, "inbound peer connection closed"),
                     }
                 }
@@ -77,13 +77,18 @@ async fn admit(shared: Arc<Shared>, connection: Connection, number: u64) {
 }
 
 /// Receives and validates a peer's handshake, and responds with this hub's identity or the reason for the rejection.
-async fn greet(shared: &Shared, connection: &Connection, node: NodeId, issuer: Digest) -> Result<(), String> {
+async fn accept_handshake(
+    shared: &TransportState,
+    connection: &Connection,
+    node: NodeId,
+    issuer: Digest,
+) -> Result<(), String> {
     let unclear = |error: StreamError| format!("the handshake with node {node} failed: {}", super::link::chain(&error));
-    let (mut send, mut receive) = timeout(limits::HELLO, connection.accept_bi())
+    let (mut send, mut receive) = timeout(limits::HELLO_TIMEOUT, connection.accept_bi())
         .await
         .map_err(|_| format!("timed out waiting for the handshake of node {node}"))?
         .map_err(unclear)?;
-    let theirs = receive.recv_within::<Hello>(limits::HELLO).await.map_err(unclear)?;
+    let theirs = receive.recv_within::<Hello>(limits::HELLO_TIMEOUT).await.map_err(unclear)?;
     let theirs = theirs.ok_or_else(|| format!("node {node} closed the stream without sending a handshake"))?;
     let expected = (shared.expectations)(node, issuer);
     match theirs.check(&shared.identity, &shared.software, node, expected) {
@@ -91,7 +96,7 @@ async fn greet(shared: &Shared, connection: &Connection, node: NodeId, issuer: D
             let own = Hello::new(&shared.identity, &shared.software);
             send.send(&Reply::Welcome(own)).await.map_err(unclear)?;
             send.finish().await.map_err(unclear)?;
-            shared.notes.fine(Way::In, node);
+            shared.problem_log.clear(Way::In, node);
             tracing::debug!(peer = node, software = greeted.software, "peer connected");
             Ok(())
         }
@@ -99,7 +104,7 @@ async fn greet(shared: &Shared, connection: &Connection, node: NodeId, issuer: D
             send.send(&Reply::Refused(reason.clone())).await.map_err(unclear)?;
             send.finish().await.map_err(unclear)?;
             // Wait for delivery: closing the connection now would discard the rejection message.
-            let _ = timeout(limits::GOODBYE, send.delivered()).await;
+            let _ = timeout(limits::CLOSE_TIMEOUT, send.delivered()).await;
             Err(reason)
         }
     }
@@ -107,17 +112,17 @@ async fn greet(shared: &Shared, connection: &Connection, node: NodeId, issuer: D
 
 /// Handles a peer's requests until the connection closes or the peer is removed from the hub cluster. Requests that are
 /// still running then are cancelled. QUIC limits the number of concurrent requests.
-async fn serve(shared: &Arc<Shared>, connection: &Connection, node: NodeId, issuer: Digest) -> Closed {
+async fn serve(shared: &Arc<TransportState>, connection: &Connection, node: NodeId, issuer: Digest) -> Closed {
     let (mut streams, mut removed) = (JoinSet::new(), 0);
-    let mut look = interval(shared.look_every);
+    let mut look = interval(shared.removal_check_interval);
     loop {
         let accepted = tokio::select! {
             accepted = connection.accept_bi() => accepted,
             _ = look.tick() => {
                 removed = if (shared.expectations)(node, issuer) == Expected::Removed { removed + 1 } else { 0 };
-                if removed >= limits::LOOKS {
+                if removed >= limits::REMOVAL_CHECKS {
                     let reason = hello::removed(node);
-                    shared.notes.trouble(Way::In, node, &reason);
+                    shared.problem_log.report(Way::In, node, &reason);
                     connection.close(REFUSED, shortened(&reason));
                 }
                 continue;
@@ -133,9 +138,9 @@ async fn serve(shared: &Arc<Shared>, connection: &Connection, node: NodeId, issu
     }
 }
 
-async fn stream(shared: Arc<Shared>, node: NodeId, mut send: FrameSender, mut receive: FrameReceiver) {
+async fn stream(shared: Arc<TransportState>, node: NodeId, mut send: FrameSender, mut receive: FrameReceiver) {
     let served = async {
-        let Some(request) = receive.recv_within::<Request>(limits::REQUEST).await? else { return Ok(()) };
+        let Some(request) = receive.recv_within::<Request>(limits::REQUEST_TIMEOUT).await? else { return Ok(()) };
         let Some(service) = shared.current_service() else {
             return reply(&mut send, Err(STARTING.to_owned())).await;
         };
@@ -152,7 +157,7 @@ async fn stream(shared: Arc<Shared>, node: NodeId, mut send: FrameSender, mut re
             }
         };
         send.set_priority(class.priority());
-        let answer = timeout(limits::ANSWER, service.call(node, kind, bytes.into())).await;
+        let answer = timeout(limits::HANDLER_TIMEOUT, service.call(node, kind, bytes.into())).await;
         let answer = answer.unwrap_or_else(|_| Err("the hub timed out while handling the request".to_owned()));
         reply(&mut send, answer).await
     };
@@ -173,7 +178,7 @@ async fn snapshot(
     let answer = {
         let mut content = receive.content();
         let mut installing = service.snapshot(node, header, &mut content);
-        let mut progress = interval(limits::PROGRESS_EVERY);
+        let mut progress = interval(limits::SNAPSHOT_KEEPALIVE_INTERVAL);
         loop {
             tokio::select! {
                 answer = &mut installing => break answer,
@@ -192,7 +197,7 @@ async fn parts(
     receive: &mut FrameReceiver,
 ) -> Result<(), StreamError> {
     let answering = async {
-        let mut parts = match timeout(limits::ANSWER, service.stream(request)).await {
+        let mut parts = match timeout(limits::HANDLER_TIMEOUT, service.stream(request)).await {
             Ok(Ok(parts)) => parts,
             Ok(Err(reason)) => return reply(send, Err(reason)).await,
             Err(_) => return reply(send, Err("the hub timed out while handling the request".to_owned())).await,
@@ -222,11 +227,11 @@ async fn reply(send: &mut FrameSender, answer: Result<Bytes, String>) -> Result<
 }
 
 /// Handles the single join request that an unauthenticated connection may send.
-async fn stranger(shared: &Shared, connection: &Connection) {
+async fn serve_join_request(shared: &TransportState, connection: &Connection) {
     let remote = connection.remote_address();
     let exchange = async {
         let (mut send, mut receive) = connection.accept_bi().await?;
-        let request = timeout(limits::JOIN_REQUEST, receive.recv_payload()).await;
+        let request = timeout(limits::JOIN_REQUEST_TIMEOUT, receive.recv_payload()).await;
         let Ok(request) = request else {
             connection.close(CloseCode::DEADLINE, "timed out receiving the join request");
             return Ok(());
@@ -240,7 +245,7 @@ async fn stranger(shared: &Shared, connection: &Connection) {
             connection.close(CloseCode::BUSY, STARTING);
             return Ok(());
         };
-        let Ok(answer) = timeout(limits::JOIN_ANSWER, service.stranger(remote, request.into())).await else {
+        let Ok(answer) = timeout(limits::JOIN_HANDLER_TIMEOUT, service.stranger(remote, request.into())).await else {
             connection.close(CloseCode::BUSY, "the hub cluster did not process the join request in time; try again");
             return Ok(());
         };

@@ -22,7 +22,7 @@ pub enum CallKind {
 
 /// The membership status of a peer according to the replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expected {
+pub enum PeerMembership {
     /// The node is a member and must present this store ID.
     Known(StoreId),
     /// The node is not in this hub's state yet. A valid certificate is enough to accept it.

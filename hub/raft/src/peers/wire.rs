@@ -28,7 +28,7 @@ pub(super) enum RequestRef<'a> {
 
 /// A response message from another hub, in the owned form used for decoding.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum StreamResponse {
     Done(#[serde(with = "as_bytes")] Vec<u8>),
     /// The request was rejected, with the reason.
     Refused(String),
@@ -38,9 +38,9 @@ pub(super) enum Answer {
     Part(#[serde(with = "as_bytes")] Vec<u8>),
 }
 
-/// The borrowed form of [`Answer`], used for encoding without a copy.
+/// The borrowed form of [`StreamResponse`], used for encoding without a copy.
 #[derive(Debug, Serialize)]
-pub(super) enum AnswerRef<'a> {
+pub(super) enum StreamResponseRef<'a> {
     Done(#[serde(with = "as_bytes")] &'a [u8]),
     Refused(&'a str),
     Working,
@@ -49,7 +49,7 @@ pub(super) enum AnswerRef<'a> {
 
 /// The class of a stream between hubs. Each class has its own concurrency limit and priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum StreamClass {
     Raft,
     Service,
     Bulk,
@@ -57,7 +57,7 @@ pub(super) enum Class {
     Stream,
 }
 
-impl Class {
+impl StreamClass {
     pub(super) fn request(self, bytes: &[u8]) -> RequestRef<'_> {
         match self {
             Self::Raft => RequestRef::Raft(bytes),
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn written_and_read_forms_have_the_same_golden_bytes() {
-        let request = |class: Class| codec::to_bytes(&class.request(b"ab"), 100).unwrap();
+        let request = |class: StreamClass| codec::to_bytes(&class.request(b"ab"), 100).unwrap();
         for (class, read, golden) in [
             (Class::Raft, Request::Raft(b"ab".to_vec()), [0, 2, b'a', b'b']),
             (Class::Service, Request::Service(b"ab".to_vec()), [1, 2, b'a', b'b']),
@@ -105,7 +105,7 @@ mod tests {
             (AnswerRef::Part(b"a"), Answer::Part(b"a".to_vec()), &[3, 1, b'a']),
         ] {
             assert_eq!(codec::to_bytes(&written, 100).unwrap(), golden);
-            assert_eq!(codec::from_bytes::<Answer>(golden, 100).unwrap(), read);
+            assert_eq!(codec::from_bytes::<StreamResponse>(golden, 100).unwrap(), read);
         }
     }
 }

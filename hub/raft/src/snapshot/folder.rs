@@ -28,7 +28,7 @@ use super::{
 #[derive(Debug)]
 pub(crate) struct SnapshotFolder {
     path: PathBuf,
-    /// The complete snapshots, oldest first. There are at most [`KEPT`].
+    /// The complete snapshots, oldest first. There are at most [`SNAPSHOTS_RETAINED`].
     kept: Mutex<Vec<(SnapshotMeta, SnapshotFile)>>,
     /// Locked while a snapshot is being written or installed.
     writing: Mutex<()>,
@@ -49,7 +49,7 @@ impl SnapshotFolder {
             let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if name.ends_with(UNFINISHED) {
                 disk::remove_file(&file)?;
-            } else if name.ends_with(WHOLE) {
+            } else if name.ends_with(COMPLETE_SUFFIX) {
                 match super::verify(&file) {
                     Ok(meta) => kept.push((meta, SnapshotFile::at(&file)?)),
                     Err(error @ SnapshotError::Damaged { .. }) => {
@@ -83,10 +83,10 @@ impl SnapshotFolder {
     /// that snapshot usable as a fallback. Returns `None` until there are two snapshots.
     pub(crate) fn purgeable(&self) -> Option<LogId> {
         let kept = self.kept();
-        if kept.len() < KEPT { None } else { kept.first().and_then(|(meta, _)| meta.last_log_id) }
+        if kept.len() < SNAPSHOTS_RETAINED { None } else { kept.first().and_then(|(meta, _)| meta.last_log_id) }
     }
 
-    /// Writes a snapshot durably and deletes the oldest one if more than [`KEPT`] exist. Blocks on disk IO.
+    /// Writes a snapshot durably and deletes the oldest one if more than [`SNAPSHOTS_RETAINED`] exist. Blocks on disk IO.
     pub(crate) fn write(
         &self,
         meta: SnapshotMeta,
@@ -98,7 +98,7 @@ impl SnapshotFolder {
         let file = File::create(&aside).map_err(SnapshotError::io("create", &aside))?;
         let file = super::write(file, &aside, &meta, source, &self.stop)?;
         disk::publish(&file, &aside, &path)?;
-        self.keep(meta, SnapshotFile::at(&path)?, KEPT)
+        self.keep(meta, SnapshotFile::at(&path)?, SNAPSHOTS_RETAINED)
     }
 
     /// Durably renames a received and verified snapshot to its final name. Blocks on disk IO.
@@ -113,7 +113,7 @@ impl SnapshotFolder {
         std::fs::rename(&file.path, &aside).map_err(SnapshotError::io("rename", &file.path))?;
         let handle = File::options().write(true).open(&aside).map_err(SnapshotError::io("open", &aside))?;
         disk::publish(&handle, &aside, &path)?;
-        self.keep(meta, SnapshotFile::at(&path)?, KEPT)
+        self.keep(meta, SnapshotFile::at(&path)?, SNAPSHOTS_RETAINED)
     }
 
     /// Makes `file` the only retained snapshot, because the log no longer connects older snapshots to it. A file that
@@ -183,11 +183,11 @@ impl SnapshotFile {
 
 fn name(meta: &SnapshotMeta) -> String {
     let (index, term) = meta.last_log_id.map_or((0, 0), |id| (id.index, id.leader_id.term));
-    format!("snapshot-{index:020}-{term:010}{WHOLE}")
+    format!("snapshot-{index:020}-{term:010}{COMPLETE_SUFFIX}")
 }
 
-const WHOLE: &str = ".windlass";
+const COMPLETE_SUFFIX: &str = ".windlass";
 const UNFINISHED: &str = ".unfinished";
 const INCOMING: &str = "incoming-";
 /// Number of snapshots to retain: the newest and one fallback.
-const KEPT: usize = 2;
+const SNAPSHOTS_RETAINED: usize = 2;

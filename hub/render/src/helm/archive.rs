@@ -83,7 +83,7 @@ fn unpack(
     root: Root,
     limits: &mut ArchiveLimits,
 ) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
-    let mut stream = Bounded { inner, left: limits.bytes, is_over: false };
+    let mut stream = LimitedReader { inner, left: limits.bytes, is_over: false };
     let read = files(&mut stream, root, limits);
     let is_over = stream.is_over;
     limits.bytes = stream.left;
@@ -112,7 +112,7 @@ fn files(
         }
         is_dotted &= path.starts_with("./");
         let name = match root {
-            Root::TopDirectory => place(&path)?,
+            Root::TopDirectory => path_in_chart(&path)?,
             Root::Archive => {
                 crate::path::join("", &path).ok().filter(|name| !name.is_empty()).ok_or(ArchiveError::Outside(path))?
             }
@@ -125,14 +125,14 @@ fn files(
         files.push((name, content));
     }
     if is_dotted {
-        without_common(&mut files);
+        strip_common_directory(&mut files);
     }
     Ok(files)
 }
 
 /// Removes the top-level directory if all files share one. Paths from `tar cz ./redis` still have it after `./` is
 /// stripped, but paths from `tar cz .` do not.
-fn without_common(files: &mut [(String, Vec<u8>)]) {
+fn strip_common_directory(files: &mut [(String, Vec<u8>)]) {
     let root = files.first().and_then(|(name, _)| Some(name.split_once('/')?.0.to_owned()));
     let Some(root) = root.map(|root| format!("{root}/")) else { return };
     if files.iter().all(|(name, _)| name.starts_with(&root)) {
@@ -141,13 +141,13 @@ fn without_common(files: &mut [(String, Vec<u8>)]) {
 }
 
 /// A reader that fails after a byte limit, because an archive of a few kilobytes can expand to exhaust memory.
-struct Bounded<R> {
+struct LimitedReader<R> {
     inner: R,
     left: u64,
     is_over: bool,
 }
 
-impl<R: Read> Read for Bounded<R> {
+impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
         let left = self.left.checked_sub(u64::try_from(read).unwrap_or(u64::MAX));
@@ -159,7 +159,7 @@ impl<R: Read> Read for Bounded<R> {
 
 /// Returns an archive entry's path without the chart's top-level directory, rejecting paths that point outside the
 /// chart.
-fn place(name: &str) -> Result<String, ArchiveError> {
+fn path_in_chart(name: &str) -> Result<String, ArchiveError> {
     // Archives created on Windows use backslashes.
     let delimiter = if name.contains('\\') { '\\' } else { '/' };
     let Some((_, inside)) = name.split_once(delimiter) else {
@@ -200,12 +200,12 @@ mod tests {
             ("redis\\templates\\a.yaml", "templates/a.yaml"),
             ("redis/./files//a", "files/a"),
         ] {
-            assert_eq!(place(name).as_deref(), Ok(expect), "{name}");
+            assert_eq!(path_in_chart(name).as_deref(), Ok(expect), "{name}");
         }
         for name in
             ["Chart.yaml", "redis/../../etc/passwd", "redis/..", "redis//etc/passwd", "redis\\..\\a", "redis/c:/a"]
         {
-            assert!(place(name).is_err(), "{name}");
+            assert!(path_in_chart(name).is_err(), "{name}");
         }
     }
 

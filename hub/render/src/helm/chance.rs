@@ -36,7 +36,7 @@ type Seed = [u8; 32];
 pub(super) type Render<'r> = dyn Fn(Draws) -> Result<(Vec<ChartDocument>, Vec<Option<Text>>), Problem> + 'r;
 
 /// Renders a chart with each random value derived from `secret` and from the field in which the value appears.
-pub(super) fn settled(secret: &Seed, render: &Render<'_>) -> Result<Vec<ChartDocument>, Problem> {
+pub(super) fn render_with_stable_values(secret: &Seed, render: &Render<'_>) -> Result<Vec<ChartDocument>, Problem> {
     let ours = |what: &str, number: usize| seed(secret, &format!("{what} {number}"));
     let plain: Vec<Seed> = (0..DRAWS_MAX).map(|number| ours("plain", number)).collect();
     let trial = |seeds| render(Draws::new(seeds, ours("trial", 0)).on_trial());
@@ -52,14 +52,15 @@ pub(super) fn settled(secret: &Seed, render: &Render<'_>) -> Result<Vec<ChartDoc
     let mut seeds = Vec::with_capacity(drawn.len().min(DRAWS_MAX));
     for (number, text) in drawn.iter().take(DRAWS_MAX).enumerate() {
         let text = text.as_ref().map(Text::to_str).filter(|text| text.len() >= FOUND_MIN);
-        let mut places: Vec<Place<'_>> = text.iter().flat_map(|text| Place::all_of(&fields, text)).collect();
+        let mut places: Vec<ValueLocation<'_>> =
+            text.iter().flat_map(|text| ValueLocation::all_of(&fields, text)).collect();
         if places.is_empty() {
             let mut seeds = plain.clone();
             seeds.iter_mut().skip(number).take(1).for_each(|seed| *seed = ours("changed", number));
             let (other, drawn) = trial(seeds)?;
             let other = self::fields(&other, &drawn);
             let pairs = fields.iter().zip(&other).enumerate();
-            places.extend(pairs.filter_map(|(index, (field, other))| Place::of_change(index, field, other)));
+            places.extend(pairs.filter_map(|(index, (field, other))| ValueLocation::of_change(index, field, other)));
         }
         seeds.push(
             match places.iter().min_by_key(|place| (!place.field.is_secret, !place.is_alone, place.field.name.as_str()))
@@ -91,7 +92,7 @@ struct Field {
 }
 
 /// A position in the rendered output at which a random value appears.
-struct Place<'f> {
+struct ValueLocation<'f> {
     index: usize,
     field: &'f Field,
     start: usize,
@@ -99,7 +100,7 @@ struct Place<'f> {
     is_alone: bool,
 }
 
-impl<'f> Place<'f> {
+impl<'f> ValueLocation<'f> {
     fn all_of(fields: &'f [Field], text: &str) -> impl Iterator<Item = Self> {
         fields.iter().enumerate().filter_map(move |(index, field)| {
             let start = field.text.find(text)?;

@@ -19,19 +19,19 @@ pub(super) fn missing(chart: &Chart) -> Vec<&str> {
 
 /// Applies aliases, conditions, tags and `import-values`.
 pub(super) fn process(chart: &mut Chart, given: &Map, warnings: Option<&HelmWarnings>) -> Result<(), String> {
-    switch(chart, given, "", warnings)?;
+    remove_disabled(chart, given, "", warnings)?;
     import(chart)
 }
 
 /// Applies aliases and removes the subcharts that conditions or tags disable. `path` is the chart's key path in the
 /// root values, with a trailing dot.
-fn switch(chart: &mut Chart, given: &Map, path: &str, warnings: Option<&HelmWarnings>) -> Result<(), String> {
+fn remove_disabled(chart: &mut Chart, given: &Map, path: &str, warnings: Option<&HelmWarnings>) -> Result<(), String> {
     let Some(mut listed) = chart.metadata.dependencies.take() else { return Ok(()) };
-    let unlisted = |subchart: &&Chart| !listed.iter().any(|dependency| is_meant(dependency, subchart));
+    let unlisted = |subchart: &&Chart| !listed.iter().any(|dependency| matches_dependency(dependency, subchart));
     let mut subcharts: Vec<Chart> = chart.dependencies.iter().filter(unlisted).cloned().collect();
     for dependency in &mut listed {
         dependency.enabled = true;
-        if let Some(found) = chart.dependencies.iter().find(|subchart| is_meant(dependency, subchart)) {
+        if let Some(found) = chart.dependencies.iter().find(|subchart| matches_dependency(dependency, subchart)) {
             let mut subchart = found.clone();
             if !dependency.alias.is_empty() {
                 subchart.metadata.name.clone_from(&dependency.alias);
@@ -48,8 +48,8 @@ fn switch(chart: &mut Chart, given: &Map, path: &str, warnings: Option<&HelmWarn
         warnings.switches(&listed, &all, path);
     }
     for dependency in &mut listed {
-        ask_tags(dependency, &all);
-        ask_conditions(dependency, &all, path);
+        apply_tags(dependency, &all);
+        apply_conditions(dependency, &all, path);
     }
     let is_off = |name: &str| listed.iter().any(|dependency| !dependency.enabled && dependency.name == name);
     chart.dependencies.retain(|subchart| !is_off(subchart.name()));
@@ -58,14 +58,14 @@ fn switch(chart: &mut Chart, given: &Map, path: &str, warnings: Option<&HelmWarn
     listed.retain(|dependency| !off.contains(&dependency.name));
     for subchart in &mut chart.dependencies {
         let path = format!("{path}{}.", subchart.name());
-        switch(subchart, &all, &path, warnings)?;
+        remove_disabled(subchart, &all, &path, warnings)?;
     }
     chart.metadata.dependencies = Some(listed);
     Ok(())
 }
 
 /// Returns whether `chart` has the dependency's name and satisfies its version constraint.
-fn is_meant(dependency: &Dependency, chart: &Chart) -> bool {
+fn matches_dependency(dependency: &Dependency, chart: &Chart) -> bool {
     let is_allowed = || {
         let (version, constraint) = (Version::parse(&chart.metadata.version), Constraint::parse(&dependency.version));
         matches!((version, constraint), (Ok(version), Ok(constraint)) if constraint.allows(&version))
@@ -73,7 +73,7 @@ fn is_meant(dependency: &Dependency, chart: &Chart) -> bool {
     dependency.name == chart.name() && is_allowed()
 }
 
-fn ask_tags(dependency: &mut Dependency, all: &Map) {
+fn apply_tags(dependency: &mut Dependency, all: &Map) {
     let Some(Value::Map(tags)) = all.get(b"tags") else { return };
     let said: Vec<bool> = dependency
         .tags
@@ -87,7 +87,7 @@ fn ask_tags(dependency: &mut Dependency, all: &Map) {
 }
 
 /// Enables or disables the dependency according to the first `condition` path that resolves to a boolean.
-fn ask_conditions(dependency: &mut Dependency, all: &Map, path: &str) {
+fn apply_conditions(dependency: &mut Dependency, all: &Map, path: &str) {
     let conditions = dependency.condition.trim().split(',').filter(|condition| !condition.is_empty());
     let said = conditions.filter_map(|condition| match values::leaf(all, &format!("{path}{condition}")) {
         Some(Value::Bool(said)) => Some(said),
@@ -116,7 +116,7 @@ fn import(chart: &mut Chart) -> Result<(), String> {
     for dependency in listed {
         for import in &dependency.imports {
             let Some(table) = values::table(&all, &format!("{}.{}", dependency.name, import.child)) else { continue };
-            values::take_missing(&imported, &below(&import.parent, table), Null::Stays);
+            values::take_missing(&imported, &nest_under(&import.parent, table), Null::Stays);
         }
     }
     let own = values::copied(&all);
@@ -126,7 +126,7 @@ fn import(chart: &mut Chart) -> Result<(), String> {
 }
 
 /// Returns `table` nested in new maps along the dotted `path`.
-fn below(path: &str, table: Map) -> Map {
+fn nest_under(path: &str, table: Map) -> Map {
     if path == "." {
         return table;
     }

@@ -9,8 +9,8 @@ use std::{
 };
 
 use windlass_template::{
-    go::{Error, Functions, Known, Map, Session, Templates, Value},
-    helm::{self, TOLD},
+    go::{Error, Functions, Map, ParseCache, Session, Templates, Value},
+    helm::{self, FAILURE_MARKERS},
 };
 
 use super::{chart::Chart, files::Files, metadata::record, values};
@@ -25,13 +25,13 @@ struct Template<'c> {
 }
 
 /// The parsed templates of a chart and its subcharts, sorted by [`order`] for parsing and execution.
-pub(super) struct Parsed<'c> {
+pub(super) struct ChartTemplates<'c> {
     templates: Templates,
     files: Vec<(String, Template<'c>)>,
 }
 
 /// Parses all templates. `top` contains the `Release`, `Capabilities` and `Values` objects.
-pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<Parsed<'c>, Problem> {
+pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<ChartTemplates<'c>, Problem> {
     static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::functions()));
     let mut found = BTreeMap::new();
     gather(chart, "", top, &mut found);
@@ -40,18 +40,18 @@ pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<Parsed<'c>, Probl
     let mut templates = Templates::new(Arc::clone(&FUNCTIONS));
     // As in Helm, the resulting `<no value>` strings are removed after execution.
     templates.option("missingkey=zero").map_err(|error| Problem::new(ProblemKind::Syntax, error.to_string()))?;
-    let mut known = Known::default();
+    let mut known = ParseCache::default();
     for (name, template) in &files {
         let text = std::str::from_utf8(template.text).map_err(|_| {
             Problem::new(ProblemKind::Syntax, format!("parse error in ({name}): the template is not valid UTF-8"))
         })?;
-        templates.parse_among(name, text, &mut known).map_err(|error| not_parsed(name, &error))?;
+        templates.parse_cached(name, text, &mut known).map_err(|error| parse_problem(name, &error))?;
     }
     templates.share();
-    Ok(Parsed { templates, files })
+    Ok(ChartTemplates { templates, files })
 }
 
-impl Parsed<'_> {
+impl ChartTemplates<'_> {
     /// Executes every template that is not a partial and returns the output by template path.
     pub(super) fn run(&self, session: &Session) -> Result<BTreeMap<String, Vec<u8>>, Problem> {
         let mut printed = BTreeMap::new();
@@ -62,7 +62,7 @@ impl Parsed<'_> {
             let about = record([("Name", name.as_str().into()), ("BasePath", template.base.as_str().into())]);
             session.insert(&template.scope, "Template".into(), about);
             let data = Value::Map(template.scope.clone());
-            let text = self.templates.execute(name, &data, session).map_err(|error| not_run(&error))?;
+            let text = self.templates.execute(name, &data, session).map_err(|error| execution_problem(&error))?;
             printed.insert(name.clone(), helm::without_no_value(text.bytes().to_vec()));
         }
         Ok(printed)
@@ -107,7 +107,7 @@ fn gather<'c>(chart: &'c Chart, above: &str, outer: &Map, found: &mut BTreeMap<S
     scope
 }
 
-fn not_parsed(name: &str, error: &Error) -> Problem {
+fn parse_problem(name: &str, error: &Error) -> Problem {
     let message = error.to_string();
     let parts: Vec<&str> = message.split(": ").collect();
     let message = match parts.as_slice() {
@@ -118,20 +118,20 @@ fn not_parsed(name: &str, error: &Error) -> Problem {
 }
 
 /// Converts a template execution error to Helm's format, which lists each location from the outermost template inwards.
-fn not_run(error: &Error) -> Problem {
+fn execution_problem(error: &Error) -> Problem {
     let Error::Template(message) = error else {
         return Problem::new(ProblemKind::Limit, error.to_string());
     };
-    Problem::new(ProblemKind::Object, laid_out(message))
+    Problem::new(ProblemKind::Object, format_execution_error(message))
 }
 
-fn laid_out(message: &str) -> String {
-    if let Some((place, told)) = told(message) {
+fn format_execution_error(message: &str) -> String {
+    if let Some((place, told)) = user_failure(message) {
         return format!("execution error at ({place}): {told}");
     }
     let (mut places, mut rest) = (Vec::new(), message);
     loop {
-        let Some(step) = Step::read(rest) else { return message.to_owned() };
+        let Some(step) = ErrorFrame::read(rest) else { return message.to_owned() };
         let cause = step.cause;
         let text = step.to_string();
         if places.last() != Some(&text) {
@@ -150,8 +150,8 @@ fn laid_out(message: &str) -> String {
 }
 
 /// Extracts the location and the user's message from an error raised by `required` or `fail`.
-fn told(message: &str) -> Option<(&str, &str)> {
-    let [start, end] = TOLD;
+fn user_failure(message: &str) -> Option<(&str, &str)> {
+    let [start, end] = FAILURE_MARKERS;
     let (_, rest) = message.split_once(start)?;
     let (told, _) = rest.rsplit_once(end)?;
     let place = message.strip_prefix("template: ")?.split(": ").next()?;
@@ -159,14 +159,14 @@ fn told(message: &str) -> Option<(&str, &str)> {
 }
 
 /// One frame of a Go template error, parsed from `template: PLACE: executing "NAME" at <NODE>: CAUSE`.
-struct Step<'m> {
+struct ErrorFrame<'m> {
     place: &'m str,
     name: &'m str,
     node: &'m str,
     cause: &'m str,
 }
 
-impl<'m> Step<'m> {
+impl<'m> ErrorFrame<'m> {
     fn read(message: &'m str) -> Option<Self> {
         let (place, rest) = message.strip_prefix("template: ")?.split_once(": executing \"")?;
         let (name, rest) = rest.split_once("\" at <")?;
@@ -175,7 +175,7 @@ impl<'m> Step<'m> {
     }
 }
 
-impl std::fmt::Display for Step<'_> {
+impl std::fmt::Display for ErrorFrame<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // The inner template's error is printed on separate lines.
         let cause = self.cause.split(" template:").next().unwrap_or_default();
@@ -200,13 +200,13 @@ mod tests {
         let inner =
             r#"template: c/templates/_h.tpl:1:2: executing "x" at <.a.b>: nil pointer evaluating interface {}.b"#;
         assert_eq!(
-            laid_out(&format!("{outer}error calling include: {inner}")),
+            format_execution_error(&format!("{outer}error calling include: {inner}")),
             "c/templates/a.yaml:3:4\n  executing \"c/templates/a.yaml\" at <include \"x\" .>:\n    error calling include:\n\
              c/templates/_h.tpl:1:2\n  executing \"x\" at <.a.b>:\n    nil pointer evaluating interface {}.b"
         );
         let plain = format!("{outer}error calling index: index out of range: 3");
-        assert_eq!(laid_out(&plain), plain);
+        assert_eq!(format_execution_error(&plain), plain);
         let told = format!("{outer}error calling required: HELM_ERR_STARTgive it: nowHELM_ERR_END");
-        assert_eq!(laid_out(&told), "execution error at (c/templates/a.yaml:3:4): give it: now");
+        assert_eq!(format_execution_error(&told), "execution error at (c/templates/a.yaml:3:4): give it: now");
     }
 }

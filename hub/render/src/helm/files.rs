@@ -9,7 +9,7 @@ use windlass_protocol::{
     yaml,
 };
 use windlass_template::go::{
-    Arguments, Call, Element, Error, List, Object, Signature,
+    Arguments, Call, Element, Error, GoSlice, Object, Signature,
     Type::{self, Text as T},
     Value, Width,
 };
@@ -77,7 +77,7 @@ impl Object for Files {
     fn call(&self, name: &str, call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
         let argument = arguments.text(0);
         let found = || self.0.get(&*argument).cloned().unwrap_or_default();
-        call.session.work(self.0.len())?;
+        call.session.charge_steps(self.0.len())?;
         Ok(match name {
             "Get" => Value::from(&*found()),
             "GetBytes" => Value::Object(Rc::new(Bytes(found()))),
@@ -100,7 +100,7 @@ impl Object for Bytes {
 
     fn plain(&self) -> Value {
         let items = self.0.iter().map(|byte| Value::Int((*byte).into(), Width::Uint8)).collect();
-        Value::List(List::new(items, Element::Any))
+        Value::List(GoSlice::new(items, Element::Any))
     }
 
     fn text(&self) -> Option<String> {

@@ -32,7 +32,7 @@ enum Role {
 
 /// The position of a kind in Helm's install order. Unlisted kinds come last, sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum InstallOrder {
     Known(usize),
     Other(String),
 }
@@ -165,14 +165,14 @@ fn may_depend_on_ending(written: &[u8], printed: &[u8]) -> bool {
 }
 
 /// Parses one document and returns it with its install order, or `None` if it is a hook for an event unknown to Helm.
-fn document(source: &str, text: &[u8]) -> Result<Option<(Place, ChartDocument)>, Problem> {
+fn document(source: &str, text: &[u8]) -> Result<Option<(InstallOrder, ChartDocument)>, Problem> {
     let wrong = |message: String| Problem::new(ProblemKind::Syntax, format!("YAML parse error on {source}: {message}"));
     let value = parse(text).map_err(|message| wrong(format!("error converting YAML to JSON: {message}")))?;
     if !value.is_null() && !value.is_object() {
         return Err(wrong(mismatch(&value, "value of type util.SimpleHead")));
     }
     check_head(&value).map_err(wrong)?;
-    let place = place(value.get("kind").and_then(plain_text).unwrap_or_default());
+    let place = install_order(value.get("kind").and_then(plain_text).unwrap_or_default());
     let events = value.pointer("/metadata/annotations/helm.sh~1hook").and_then(plain_text);
     let events: Option<Vec<String>> =
         events.map(|events| events.split(',').map(|event| event.trim().to_lowercase()).collect());
@@ -219,11 +219,11 @@ fn check_text(value: Option<&Json>, field: &str) -> Result<(), String> {
 /// Parses the first YAML document in `text`. For duplicate keys, the last value wins.
 fn parse(text: &[u8]) -> Result<Json, String> {
     let options = yaml::Options { duplicates: DuplicateKeys::LastWins, ..yaml::Options::default() };
-    let documents = yaml::values(text, &options).map_err(|error| error.in_go_words())?;
+    let documents = yaml::values(text, &options).map_err(|error| error.go_yaml_message())?;
     Ok(documents.into_iter().next().map(|document| document.value).unwrap_or_default())
 }
 
-fn place(kind: String) -> Place {
+fn install_order(kind: String) -> InstallOrder {
     KINDS.iter().position(|known| *known == kind).map_or(Place::Other(kind), Place::Known)
 }
 

@@ -246,7 +246,7 @@ pub(super) fn record<const COUNT: usize>(fields: [(&str, Value); COUNT]) -> Valu
 fn fields(content: &[u8], target: &str) -> Result<Option<JsonMap<String, Json>>, String> {
     let options = yaml::Options { duplicates: DuplicateKeys::LastWins, ..yaml::Options::default() };
     let documents = yaml::values(content, &options);
-    let documents = documents.map_err(|error| format!("error converting YAML to JSON: {}", error.in_go_words()))?;
+    let documents = documents.map_err(|error| format!("error converting YAML to JSON: {}", error.go_yaml_message()))?;
     match documents.into_iter().next().map(|document| document.value) {
         None | Some(Json::Null) => Ok(None),
         Some(Json::Object(fields)) => Ok(Some(fields)),

@@ -14,7 +14,7 @@ use super::{chart::Chart, values};
 /// Validates `values` against the schemas of a chart and its subcharts.
 pub(super) fn check(chart: &Chart, values: &Map) -> Result<(), String> {
     let mut complaints = String::new();
-    complain(chart, values, &mut complaints);
+    collect_violations(chart, values, &mut complaints);
     if complaints.is_empty() {
         return Ok(());
     }
@@ -22,7 +22,7 @@ pub(super) fn check(chart: &Chart, values: &Map) -> Result<(), String> {
     Err(format!("{message}:\n{}", complaints.trim_end()))
 }
 
-fn complain(chart: &Chart, values: &Map, complaints: &mut String) {
+fn collect_violations(chart: &Chart, values: &Map, complaints: &mut String) {
     if let Some(schema) = &chart.schema
         && let Err(wrong) = check_one(schema, &values::to_json(&Value::Map(values.clone())))
     {
@@ -31,7 +31,7 @@ fn complain(chart: &Chart, values: &Map, complaints: &mut String) {
     for subchart in &chart.dependencies {
         match values.get(subchart.name().as_bytes()) {
             None | Some(Value::Nil) => {}
-            Some(Value::Map(own)) => complain(subchart, &own, complaints),
+            Some(Value::Map(own)) => collect_violations(subchart, &own, complaints),
             Some(other) => {
                 let (name, given) = (subchart.name(), other.type_name());
                 complaints.push_str(&format!("{name}:\ninvalid type for values: expected object (map), got {given}\n"));
@@ -45,11 +45,11 @@ fn check_one(schema: &[u8], values: &Json) -> Result<(), String> {
     if plain::fits(&schema, values) == Some(true) {
         return Ok(());
     }
-    let validator = jsonschema::options().with_retriever(Elsewhere).build(&schema);
+    let validator = jsonschema::options().with_retriever(PermissiveRetriever).build(&schema);
     let validator = validator.map_err(|error| error.to_string())?;
-    let mut found: Vec<Complaint> = Vec::new();
+    let mut found: Vec<SchemaViolation> = Vec::new();
     for error in validator.iter_errors(values) {
-        Complaint::add(&mut found, &error);
+        SchemaViolation::add(&mut found, &error);
     }
     if found.is_empty() {
         return Ok(());
@@ -58,16 +58,16 @@ fn check_one(schema: &[u8], values: &Json) -> Result<(), String> {
 }
 
 /// A resolver for remote schema references. It fetches nothing and treats each remote schema as accepting any value.
-struct Elsewhere;
+struct PermissiveRetriever;
 
-impl Retrieve for Elsewhere {
+impl Retrieve for PermissiveRetriever {
     fn retrieve(&self, _: &Uri<String>) -> Result<Json, Box<dyn std::error::Error + Send + Sync>> {
         Ok(Json::Bool(true))
     }
 }
 
 /// One schema violation and its nested causes.
-struct Complaint {
+struct SchemaViolation {
     path: String,
     message: String,
     /// The required properties that are missing at this path. They are reported in one line.
@@ -75,7 +75,7 @@ struct Complaint {
     causes: Vec<Self>,
 }
 
-impl Complaint {
+impl SchemaViolation {
     fn add(found: &mut Vec<Self>, error: &ValidationError<'_>) {
         let path = error.instance_path().as_str().to_owned();
         if let ValidationErrorKind::Required { property } = error.kind() {

@@ -10,7 +10,7 @@ const INDEX_MAX: i64 = 65_536;
 const LEVELS_MAX: usize = 30;
 
 /// The way the value after `=` is interpreted, which depends on the flag.
-pub(super) enum Reading<'r> {
+pub(super) enum ValueSyntax<'r> {
     /// `--set`: integers, booleans and `null` are converted to their types.
     Typed,
     /// `--set-string`: the value is always a string.
@@ -36,7 +36,7 @@ impl<M: Into<String>> From<M> for Stop {
 }
 
 /// Parses one `--set`-style argument and writes its assignments into `values`, overwriting existing ones.
-pub(super) fn set(argument: &str, reading: &Reading<'_>, values: &Map) -> Result<(), String> {
+pub(super) fn set(argument: &str, reading: &ValueSyntax<'_>, values: &Map) -> Result<(), String> {
     let text: Vec<char> = argument.chars().collect();
     let mut parser = Parser { text: &text, place: 0, reading };
     loop {
@@ -51,7 +51,7 @@ pub(super) fn set(argument: &str, reading: &Reading<'_>, values: &Map) -> Result
 struct Parser<'p> {
     text: &'p [char],
     place: usize,
-    reading: &'p Reading<'p>,
+    reading: &'p ValueSyntax<'p>,
 }
 
 impl Parser<'_> {
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(argument: &str, reading: &Reading<'_>, expected: &str) {
+    fn check(argument: &str, reading: &ValueSyntax<'_>, expected: &str) {
         let known = serde_json::json!({"map": {"x": 1}, "list": ["a", "b"], "text": "t"});
         let Ok(Value::Map(values)) = Value::from_json(&known) else { panic!("a map") };
         let found = match set(argument, reading, &values) {

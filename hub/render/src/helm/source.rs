@@ -10,10 +10,10 @@ use serde_json::Value;
 use windlass_protocol::{json::Json, resource::ApplicationSource, yaml};
 
 use self::value_files::{FileResolver, absent, unsupported_scheme};
-use super::{Chart, HelmOptions, HelmValues, dependencies, documents_within, failed, manifest, together};
+use super::{Chart, HelmOptions, HelmValues, dependencies, documents_within, failed, manifest, merge_user_values};
 use crate::{
     corrections::{Correction, Corrections},
-    dependencies::wanted,
+    dependencies::resolve_missing,
     directory,
     environment::BuildEnvironment,
     error::{Problem, RenderError},
@@ -103,7 +103,7 @@ pub(crate) fn render(
     let read = |name: &str| {
         contents.get(name).map(|content| content.to_vec()).ok_or_else(|| format!("file not found: {name}"))
     };
-    let given = together(&values, &read, environment.corrections).map_err(failed)?;
+    let given = merge_user_values(&values, &read, environment.corrections).map_err(failed)?;
     let named = |own: &str, other: &str| if own.is_empty() { other } else { own }.to_owned();
     let corrections = environment.corrections;
     let fallback_namespace = if corrections.has(Correction::DefaultReleaseNamespace) { "default" } else { "" };
@@ -122,13 +122,13 @@ pub(crate) fn render(
         is_upgrade: false,
         chance: environment.chance,
         warnings: None,
-        given_up: reader.given_up(),
+        given_up: reader.cancellation_flag(),
     };
     let chart = Chart::in_directory(reader, root)?;
     let missing = dependencies::missing(&chart);
     if !missing.is_empty() {
         // Argo CD would run `helm dependency build` here, so ask the caller to fetch the dependencies.
-        let problems = wanted(reader, root, &missing)?.into_iter().map(Problem::dependency).collect();
+        let problems = resolve_missing(reader, root, &missing)?.into_iter().map(Problem::dependency).collect();
         return Err(RenderError { problems });
     }
     let mut documents = documents_within(reader, chart, &given, &options)?;

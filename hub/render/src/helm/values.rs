@@ -5,7 +5,7 @@
 
 use serde_json::Value as Json;
 use windlass_protocol::yaml::{self, DuplicateKeys};
-use windlass_template::go::{Element, Entries, List, Map, Text, Value};
+use windlass_template::go::{Element, Entries, GoSlice, Map, Text, Value};
 
 use super::{chart::Chart, metadata::mismatch};
 use crate::corrections::{Correction, Corrections};
@@ -53,7 +53,7 @@ pub(super) fn read(content: &[u8]) -> Result<Map, String> {
                 let sign = if text.starts_with('-') { '-' } else { '+' };
                 format!("json: unsupported value: {sign}Inf")
             }
-            _ => error.in_go_words(),
+            _ => error.go_yaml_message(),
         };
         format!("cannot unmarshal yaml document: error converting YAML to JSON: {cause}")
     })?;
@@ -118,7 +118,7 @@ fn copied_value(value: &Value, null: Null) -> Value {
     let item = |item: &Value| copied_value(item, Null::Stays);
     match value {
         Value::Map(map) => Value::Map(copied_map(map, null)),
-        Value::List(list) => Value::List(List::new(list.items().iter().map(item).collect(), list.element())),
+        Value::List(list) => Value::List(GoSlice::new(list.items().iter().map(item).collect(), list.element())),
         other => other.clone(),
     }
 }
@@ -163,7 +163,7 @@ fn coalesce(chart: &Chart, values: &Map, null: Null) -> Result<(), String> {
                 own
             }
         };
-        hand_down_globals(&own, values);
+        propagate_globals(&own, values);
         coalesce(subchart, &own, null)?;
     }
     Ok(())
@@ -224,7 +224,7 @@ pub(super) fn take_missing(table: &Map, other: &Map, null: Null) {
 
 /// Merges the parent's `global` values over the subchart's. Only the first two levels are copied, so deeper maps stay
 /// shared.
-fn hand_down_globals(own: &Map, above: &Map) {
+fn propagate_globals(own: &Map, above: &Map) {
     let globals = |values: &Map| match values.get(GLOBAL) {
         None => Some(empty()),
         Some(Value::Map(globals)) => Some(globals),

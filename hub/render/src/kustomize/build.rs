@@ -119,11 +119,11 @@ impl<'r, 't> Build<'r, 't> {
             self.components(level, accumulator).map_err(|error| within("accumulating components", error))?;
         let config = accumulator.config.clone().unwrap_or_default();
         for step in self.transformers(level, &config)? {
-            self.reader.spend(step.steps(&accumulator.map)).map_err(here)?;
+            self.reader.charge_steps(step.steps(&accumulator.map)).map_err(here)?;
             step.apply(&mut accumulator.map, &self.schema, self.reader).map_err(here)?;
         }
         for validator in plugin::validators(self, level)? {
-            self.reader.spend(validator.steps(&accumulator.map)).map_err(here)?;
+            self.reader.charge_steps(validator.steps(&accumulator.map)).map_err(here)?;
             validator.check(&accumulator.map, &self.schema, self.reader).map_err(here)?;
         }
         self.check_limit(&accumulator.map).map_err(here)?;
@@ -157,7 +157,7 @@ impl<'r, 't> Build<'r, 't> {
         mut accumulator: Accumulator,
         paths: &[String],
     ) -> Result<Accumulator, RenderError> {
-        self.need(level, "resources", paths)?;
+        self.require_remotes(level, "resources", paths)?;
         for entry in paths {
             let here = |problem: Problem| problem.in_file(&level.file).in_field("resources");
             let target = self.locate(&level.root, entry).map_err(here)?;
@@ -165,7 +165,7 @@ impl<'r, 't> Build<'r, 't> {
                 accumulator = self.directory(level, accumulator, entry, &target, FileKind::Kustomization)?;
                 continue;
             }
-            let from = |problem: Problem| problem.while_(format!("accumulating resources from '{entry}'"));
+            let from = |problem: Problem| problem.with_context(format!("accumulating resources from '{entry}'"));
             let (file, content) = self.load(&level.root, entry).map_err(from).map_err(here)?;
             let nodes = self.reader.documents(&file, &content)?;
             let mut resources = resources_from(nodes, &self.schema).map_err(|problem| problem.in_file(&file))?;
@@ -174,7 +174,8 @@ impl<'r, 't> Build<'r, 't> {
                     resource.origin = Some(origin.append(entry));
                 }
             }
-            let merging = |problem: Problem| problem.while_(format!("merging resources from '{entry}'")).in_file(&file);
+            let merging =
+                |problem: Problem| problem.with_context(format!("merging resources from '{entry}'")).in_file(&file);
             accumulator.map.append_all(resources).map_err(merging)?;
             self.check_limit(&accumulator.map).map_err(here)?;
         }
@@ -182,7 +183,7 @@ impl<'r, 't> Build<'r, 't> {
     }
 
     fn components(&mut self, level: &Level<'_>, mut accumulator: Accumulator) -> Result<Accumulator, RenderError> {
-        self.need(level, "components", &level.kustomization.components)?;
+        self.require_remotes(level, "components", &level.kustomization.components)?;
         for entry in &level.kustomization.components {
             let here = |problem: Problem| problem.in_file(&level.file).in_field("components");
             if entry.is_empty() {
@@ -245,7 +246,7 @@ impl<'r, 't> Build<'r, 't> {
             FileKind::Kustomization => {
                 let made = self.accumulate(&below, Accumulator::default()).map_err(recursed)?;
                 let merging = |problem: Problem| {
-                    problem.while_(format!("recursed merging from path '{target}'")).in_file(&level.file)
+                    problem.with_context(format!("recursed merging from path '{target}'")).in_file(&level.file)
                 };
                 accumulator.map.append_all(made.map.list).map_err(merging)?;
                 if let Some(config) = &made.config {

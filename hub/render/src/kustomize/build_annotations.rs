@@ -2,7 +2,7 @@
 //!
 //! Input resources may have them, for example from a generator. They never appear in the output.
 
-use super::resource::{Behavior, Previous, Resource, metadata_map, set_metadata_map};
+use super::resource::{Behavior, PreviousIdentity, Resource, metadata_map, set_metadata_map};
 
 const DOMAIN: &str = "internal.config.kubernetes.io/";
 
@@ -54,7 +54,7 @@ pub(super) fn lift(resource: &mut Resource) {
     let (names, spaces, kinds) =
         (list(&take("previousNames")), list(&take("previousNamespaces")), list(&take("previousKinds")));
     for ((name, namespace), kind) in names.into_iter().zip(spaces).zip(kinds) {
-        resource.history.previous.push(Previous { name, namespace, kind });
+        resource.history.previous.push(PreviousIdentity { name, namespace, kind });
     }
     // A resource whose metadata is not a map has no annotations to lift, so this cannot fail here.
     let _ = set_metadata_map(&mut resource.node, "annotations", &map);

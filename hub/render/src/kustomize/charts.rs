@@ -50,10 +50,10 @@ impl Build<'_, '_> {
     pub(super) fn inflate(&mut self, root: &str, chart: &HelmChart, namespace: &str) -> Result<Vec<Resource>, Problem> {
         let directory = self.find_chart(root, chart)?;
         let told = self.flags.helm.as_ref().ok_or_else(not_enabled)?;
-        let options = HelmOptions { given_up: self.reader.given_up(), ..options(chart, told, namespace)? };
+        let options = HelmOptions { given_up: self.reader.cancellation_flag(), ..options(chart, told, namespace)? };
         let values = self.values(root, chart)?;
         let printed = helm::inflate(self.reader, &directory, values, &options)
-            .map_err(|problem| problem.while_(format!("chart {}", chart.name)))?;
+            .map_err(|problem| problem.with_context(format!("chart {}", chart.name)))?;
         let mut resources = self.parse(&format!("chart {}", chart.name), &printed)?;
         resources.iter_mut().for_each(|resource| resource.of_chart = true);
         Ok(resources)
@@ -97,7 +97,7 @@ impl Build<'_, '_> {
         }];
         for file in &chart.additional_values_files {
             let loaded = self.load(root, file);
-            values.push(loaded.map_err(|problem| problem.while_("could not load additionalValuesFile"))?);
+            values.push(loaded.map_err(|problem| problem.with_context("could not load additionalValuesFile"))?);
         }
         Ok(values)
     }
@@ -110,7 +110,7 @@ impl Build<'_, '_> {
             "merge" => merge::merge(inline, self.values_of_file(root, file)?, &self.schema),
             _ => merge::merge(self.values_of_file(root, file)?, inline, &self.schema),
         };
-        let merged = merged.map_err(|problem| problem.while_("could not merge values"))?;
+        let merged = merged.map_err(|problem| problem.with_context("could not merge values"))?;
         let value = merged.unwrap_or_else(Node::null).into_value(Dialect::Kyaml);
         let value = value.map_err(|error| Problem::from_yaml(file, &error))?;
         Ok(yaml::to_yaml(&value))

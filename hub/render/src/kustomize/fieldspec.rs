@@ -53,7 +53,7 @@ impl FieldSpec {
     ) -> Result<(), Problem> {
         let mut walk = Walk { create: self.create, made, set };
         walk.node(node, &self.parts)
-            .map_err(|problem| problem.while_(format!("considering field '{}' of object {id}", self.path)))
+            .map_err(|problem| problem.with_context(format!("considering field '{}' of object {id}", self.path)))
     }
 }
 

@@ -95,7 +95,7 @@ impl Kustomization {
             limits: yaml::Limits { bytes: usize::MAX, ..yaml::Limits::default() },
         };
         let documents = yaml::parse_bytes(content, &options)
-            .map_err(|error| Problem::from_yaml(file, &error).while_("invalid Kustomization"))?;
+            .map_err(|error| Problem::from_yaml(file, &error).with_context("invalid Kustomization"))?;
         let empty = || Problem::field("kustomization.yaml is empty").in_file(file);
         let document = documents.first().ok_or_else(empty)?;
         let node = &document.node;

@@ -6,12 +6,12 @@ use serde_json::Value;
 use windlass_protocol::{manifest, yaml};
 
 use super::{
-    Built,
+    KustomizeOutput,
     id::{Gvk, ResourceId},
     schema::Schema,
 };
 
-impl Built {
+impl KustomizeOutput {
     /// Returns the files, by name, that `kustomize build --output DIRECTORY` writes. Names include the namespace if
     /// there are several. As in Kustomize, the last manifest wins if two get the same name.
     #[must_use]

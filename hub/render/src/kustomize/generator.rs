@@ -165,7 +165,7 @@ fn load_data(
         Ok(())
     };
     for path in &generator.envs {
-        let (file, content) = build.load(root, path).map_err(|problem| problem.while_("env source files"))?;
+        let (file, content) = build.load(root, path).map_err(|problem| problem.with_context("env source files"))?;
         let input = Input::File(file.clone());
         for (line, (key, value)) in env_lines(&file, &content)? {
             build.reader.encrypted.record_value(&input, &key, value.as_bytes());
@@ -182,7 +182,7 @@ fn load_data(
     }
     for source in &generator.files {
         let (key, path) = file_pair(source)?;
-        let (file, content) = build.load(root, path).map_err(|problem| problem.while_("file sources"))?;
+        let (file, content) = build.load(root, path).map_err(|problem| problem.with_context("file sources"))?;
         crate::encoding::refuse_pointer(&file, &content)?;
         build.reader.encrypted.record_value(&Input::File(file), key, &content);
         add(key.to_owned(), content.to_vec())?;

@@ -56,6 +56,6 @@ impl Extent {
         if self.depth.saturating_add(levels) > limit {
             return Err(Problem::limit("depth", limit));
         }
-        reader.hold(self.bytes)
+        reader.charge_bytes(self.bytes)
     }
 }

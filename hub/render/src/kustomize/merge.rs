@@ -42,7 +42,7 @@ enum Source {
 
 /// The schema type at one position of a strategic merge.
 #[derive(Clone)]
-enum Known {
+enum SchemaType {
     /// The type is unknown. It can still be looked up if the node has `apiVersion` and `kind`.
     Unknown,
     /// An object of this type.
@@ -52,7 +52,7 @@ enum Known {
 }
 
 /// The result of merging at one position.
-struct Merged {
+struct MergeResult {
     node: Node,
     /// Whether a null result is kept. Normally a null removes the field.
     keep_null: bool,
@@ -60,7 +60,7 @@ struct Merged {
     own: bool,
 }
 
-impl Merged {
+impl MergeResult {
     fn ours(node: Node) -> Self {
         Self { node, keep_null: false, own: true }
     }
@@ -85,7 +85,7 @@ struct Merge<'s> {
 }
 
 impl Merge<'_> {
-    fn walk(&self, dest: Option<Node>, source: Source, known: &Known) -> Result<Option<Merged>, Problem> {
+    fn walk(&self, dest: Option<Node>, source: Source, known: &SchemaType) -> Result<Option<MergeResult>, Problem> {
         let told = dest.as_ref().filter(|node| !node.is_null());
         let told = told.or_else(|| match &source {
             Source::Node(node) if !node.is_null() => Some(node),
@@ -101,13 +101,13 @@ impl Merge<'_> {
             Node::Mapping(_) => self.walk_map(dest, source, &known),
             Node::Sequence(_) => match known {
                 Known::Field(FieldType::MergeList { keys, items }) => self.walk_list(dest, source, &keys, items),
-                _ => Ok(later(dest, source)),
+                _ => Ok(patch_or_destination(dest, source)),
             },
-            Node::Scalar(_) => Ok(later(dest, source)),
+            Node::Scalar(_) => Ok(patch_or_destination(dest, source)),
         }
     }
 
-    fn known_from(&self, dest: Option<&Node>, source: &Source) -> Known {
+    fn known_from(&self, dest: Option<&Node>, source: &Source) -> SchemaType {
         let source = match source {
             Source::Node(node) => Some(node),
             Source::Missing | Source::Same => None,
@@ -125,7 +125,7 @@ impl Merge<'_> {
         Known::Unknown
     }
 
-    fn walk_map(&self, dest: Option<Node>, source: Source, known: &Known) -> Result<Option<Merged>, Problem> {
+    fn walk_map(&self, dest: Option<Node>, source: Source, known: &SchemaType) -> Result<Option<MergeResult>, Problem> {
         let Some((mut dest, source)) = visit(dest, source)? else { return Ok(None) };
         if dest.node.is_null() {
             return Ok(Some(dest));
@@ -160,7 +160,7 @@ impl Merge<'_> {
     }
 
     /// Walks the fields of a map for which the patch has no separate values. No field is added.
-    fn walk_own(&self, node: &mut Node, same: bool, known: &Known) -> Result<(), Problem> {
+    fn walk_own(&self, node: &mut Node, same: bool, known: &SchemaType) -> Result<(), Problem> {
         let Node::Mapping(entries) = node else { return Ok(()) };
         let mut outcome = Ok(());
         entries.retain_mut(|(key, value)| {
@@ -181,7 +181,7 @@ impl Merge<'_> {
 
     /// Merges into an existing field and returns whether the field is kept. A scalar keeps its style and its
     /// shared-scalar ID.
-    fn walk_field(&self, place: &mut Node, source: Source, known: &Known) -> Result<bool, Problem> {
+    fn walk_field(&self, place: &mut Node, source: Source, known: &SchemaType) -> Result<bool, Problem> {
         let old = place.scalar().map(|scalar| (scalar.style, scalar.shared));
         let ours = std::mem::replace(place, Node::Sequence(Vec::new()));
         let Some(merged) =
@@ -203,7 +203,7 @@ impl Merge<'_> {
         Ok(true)
     }
 
-    fn below(&self, known: &Known, name: &str) -> Known {
+    fn below(&self, known: &SchemaType, name: &str) -> SchemaType {
         let of = match known {
             Known::Object(of) | Known::Field(FieldType::Object(of)) => *of,
             Known::Unknown | Known::Field(_) => return Known::Unknown,
@@ -218,7 +218,7 @@ impl Merge<'_> {
 
 /// Selects the destination and patch nodes for merging a map, as kyaml's visitor does. Returns `None` if the map is
 /// deleted.
-fn visit(dest: Option<Node>, source: Source) -> Result<Option<(Merged, Source)>, Problem> {
+fn visit(dest: Option<Node>, source: Source) -> Result<Option<(MergeResult, Source)>, Problem> {
     let Some(mut ours) = dest.filter(|node| !matches!(&source, Source::Same) || !node.is_null()) else {
         return Ok(take_over(None, source));
     };
@@ -226,34 +226,34 @@ fn visit(dest: Option<Node>, source: Source) -> Result<Option<(Merged, Source)>,
         return Ok(take_over(Some(ours), source));
     }
     match source {
-        Source::Missing => Ok(Some((Merged::ours(ours), Source::Missing))),
+        Source::Missing => Ok(Some((MergeResult::ours(ours), Source::Missing))),
         Source::Same => Ok(match directive(&mut ours)? {
             Directive::Delete => None,
-            Directive::Merge | Directive::Replace => Some((Merged::ours(ours), Source::Same)),
+            Directive::Merge | Directive::Replace => Some((MergeResult::ours(ours), Source::Same)),
         }),
         Source::Node(theirs) if theirs.is_null() => Ok(None),
         Source::Node(mut theirs) => Ok(match directive(&mut theirs)? {
             Directive::Delete => None,
-            Directive::Replace => Some((Merged::theirs(theirs), Source::Same)),
-            Directive::Merge => Some((Merged::ours(ours), Source::Node(theirs))),
+            Directive::Replace => Some((MergeResult::theirs(theirs), Source::Same)),
+            Directive::Merge => Some((MergeResult::ours(ours), Source::Node(theirs))),
         }),
     }
 }
 
 /// Handles a missing or null destination, in which case the patch's node becomes the destination.
-fn take_over(null: Option<Node>, source: Source) -> Option<(Merged, Source)> {
+fn take_over(null: Option<Node>, source: Source) -> Option<(MergeResult, Source)> {
     match source {
         Source::Node(mut theirs) => {
             // kyaml ignores an unknown directive here.
             if directive(&mut theirs).unwrap_or(Directive::Merge) == Directive::Delete {
                 return None;
             }
-            Some((Merged::theirs(theirs), Source::Same))
+            Some((MergeResult::theirs(theirs), Source::Same))
         }
         Source::Missing => {
             // An explicit `null` is kept, but an empty value is removed.
             let node = null.filter(|node| node.scalar().is_some_and(|scalar| !scalar.text.is_empty()))?;
-            Some((Merged { node, keep_null: true, own: true }, Source::Missing))
+            Some((MergeResult { node, keep_null: true, own: true }, Source::Missing))
         }
         Source::Same => None,
     }
@@ -279,10 +279,10 @@ fn parse_directive(text: &str, line: u32) -> Result<Directive, Problem> {
 }
 
 /// Returns the patch's node if there is one, and the destination otherwise.
-fn later(dest: Option<Node>, source: Source) -> Option<Merged> {
+fn patch_or_destination(dest: Option<Node>, source: Source) -> Option<MergeResult> {
     match source {
-        Source::Node(node) => Some(Merged::theirs(node)),
-        Source::Missing | Source::Same => dest.map(Merged::ours),
+        Source::Node(node) => Some(MergeResult::theirs(node)),
+        Source::Missing | Source::Same => dest.map(MergeResult::ours),
     }
 }
 

@@ -35,7 +35,10 @@ pub(super) fn fix(map: &mut ResourceMap, config: &Config, schema: &Schema) -> Re
                 // The spec matched the resource's original kind, so apply it even if the kind has changed.
                 spec.apply_anywhere(&mut resource.node, &referrer.id, Create::No, &mut |node| lookup.set(node))
                     .map_err(|problem| {
-                        problem.while_(format!("updating name reference in '{}' field of '{}'", spec.path, referrer.id))
+                        problem.with_context(format!(
+                            "updating name reference in '{}' field of '{}'",
+                            spec.path, referrer.id
+                        ))
                     })?;
             }
         }

@@ -40,7 +40,7 @@ pub(super) fn lookup<'n>(node: &'n mut Node, path: &[String]) -> Result<Option<&
     Ok(Some(here))
 }
 
-enum Step<'p> {
+enum PathSegment<'p> {
     Field(&'p str),
     Index(usize),
     /// `-`: the last list item.
@@ -51,7 +51,7 @@ enum Step<'p> {
     Match(&'p str, &'p str),
 }
 
-fn step(part: &str) -> Result<Step<'_>, Problem> {
+fn step(part: &str) -> Result<PathSegment<'_>, Problem> {
     if let Ok(index) = part.parse::<i64>() {
         return usize::try_from(index)
             .map(Step::Index)

@@ -14,7 +14,7 @@ use super::{
     generator,
     origin::{ConfiguredBy, Origin},
     resource::Resource,
-    transform::{Configured, PatchSet, Subjects, Transformer, ValueTarget},
+    transform::{ConfiguredTransformer, PatchSet, Subjects, Transformer, ValueTarget},
 };
 use crate::{
     error::{Problem, RenderError},
@@ -98,12 +98,18 @@ fn service_account(config: &Node) -> Result<String, Problem> {
 }
 
 /// Loads the plugins in a kustomization's `transformers`.
-pub(super) fn transformers(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result<Vec<Configured>, RenderError> {
+pub(super) fn transformers(
+    build: &mut Build<'_, '_>,
+    level: &Level<'_>,
+) -> Result<Vec<ConfiguredTransformer>, RenderError> {
     configured(build, level, &level.kustomization.transformers, "transformers")
 }
 
 /// Loads the plugins in a kustomization's `validators`, which are transformers that must not change any resource.
-pub(super) fn validators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result<Vec<Configured>, RenderError> {
+pub(super) fn validators(
+    build: &mut Build<'_, '_>,
+    level: &Level<'_>,
+) -> Result<Vec<ConfiguredTransformer>, RenderError> {
     configured(build, level, &level.kustomization.validators, "validators")
 }
 
@@ -112,16 +118,19 @@ fn configured(
     level: &Level<'_>,
     entries: &[String],
     field: &str,
-) -> Result<Vec<Configured>, RenderError> {
+) -> Result<Vec<ConfiguredTransformer>, RenderError> {
     let mut steps = Vec::new();
     for config in configurations(build, level, entries, field)? {
         let here = |problem: Problem| {
-            problem.while_(format!("plugin {} fails configuration", config.id)).in_file(&level.file).in_field(field)
+            problem
+                .with_context(format!("plugin {} fails configuration", config.id))
+                .in_file(&level.file)
+                .in_field(field)
         };
         check_built_in(&config).map_err(here)?;
         let origin = plugin_origin(&config);
         for transformer in transformer(build, level, &config).map_err(here)? {
-            steps.push(Configured { transformer, origin: origin.clone() });
+            steps.push(ConfiguredTransformer { transformer, origin: origin.clone() });
         }
     }
     Ok(steps)

@@ -11,7 +11,7 @@ use super::{
     resource::Resource,
     resource_map::ResourceMap,
     schema::Schema,
-    selector::Compiled,
+    selector::CompiledSelector,
     shared,
 };
 use crate::{error::Problem, reader::Reader};
@@ -53,8 +53,9 @@ fn source_value(map: &mut ResourceMap, schema: &Schema, replacement: &Replacemen
             let is_secret = resource.id.gvk.kind == "Secret";
             let path_text = if source.field_path.is_empty() { DEFAULT_PATH } else { &source.field_path };
             let path = split_path_with_brackets(path_text, '.');
-            let found = lookup(&mut resource.node, &path)
-                .map_err(|problem| problem.while_("error looking up replacement source").in_field("replacements"))?;
+            let found = lookup(&mut resource.node, &path).map_err(|problem| {
+                problem.with_context("error looking up replacement source").in_field("replacements")
+            })?;
             let Some(found) = found.filter(|node| !node.is_empty()) else {
                 let message = format!("fieldPath `{path_text}` is missing for replacement source {}", source.id);
                 return Err(refuse(message));
@@ -104,8 +105,8 @@ fn write(
     reader: &mut Reader<'_>,
 ) -> Result<(), Problem> {
     let Some(select) = &target.select else { return Err(refuse("target must specify resources to select")) };
-    let select = Compiled::new(select)?;
-    let reject = target.reject.iter().map(Compiled::new).collect::<Result<Vec<_>, _>>()?;
+    let select = CompiledSelector::new(select)?;
+    let reject = target.reject.iter().map(CompiledSelector::new).collect::<Result<Vec<_>, _>>()?;
     let default = [DEFAULT_PATH.to_owned()];
     let paths: &[String] = if target.field_paths.is_empty() { &default } else { &target.field_paths };
     for resource in &mut map.list {
@@ -120,7 +121,7 @@ fn write(
         for path in paths {
             write_field(&mut resource.node, value, path, target.options.as_ref(), reader)
                 .map_err(|problem| problem.in_field("replacements"))?;
-            resource.settle();
+            resource.propagate_shared_edits();
         }
         resource.refresh(schema);
     }
@@ -163,7 +164,7 @@ fn write_field(
         (_, Some(problem)) => Err(problem),
         (Ok(0), None) => Err(refuse(missing())),
         (Ok(_), None) => Ok(()),
-        (Err(problem), None) => Err(problem.while_(missing())),
+        (Err(problem), None) => Err(problem.with_context(missing())),
     }
 }
 

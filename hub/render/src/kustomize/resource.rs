@@ -54,7 +54,7 @@ impl Behavior {
 
 /// A name, namespace and kind that a resource had earlier in the build.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Previous {
+pub(super) struct PreviousIdentity {
     pub(super) name: String,
     pub(super) namespace: String,
     pub(super) kind: String,
@@ -63,7 +63,7 @@ pub(super) struct Previous {
 /// The earlier identities, name prefixes and name suffixes of a resource, with the outermost overlay last.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
-    pub(super) previous: Vec<Previous>,
+    pub(super) previous: Vec<PreviousIdentity>,
     pub(super) prefixes: Vec<String>,
     pub(super) suffixes: Vec<String>,
 }
@@ -112,23 +112,23 @@ impl Resource {
 
     /// Propagates edits to shared scalars and updates `id`. Call it after editing `node`.
     pub(super) fn refresh(&mut self, schema: &Schema) {
-        self.settle();
+        self.propagate_shared_edits();
         if !is_identity(&self.id, &self.node) {
             self.id = identity(&self.node, schema);
         }
     }
 
     /// Copies each edit of a shared scalar to the scalar's other occurrences.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn propagate_shared_edits(&mut self) {
         if self.shared > 0 {
-            shared::settle(&mut self.node);
+            shared::propagate_edits(&mut self.node);
         }
     }
 
     /// Allocates an ID for a new shared scalar. Returns 0, meaning not shared, once the IDs are used up.
     pub(super) fn next_shared(&mut self) -> u16 {
-        self.shared = (self.shared + 1).min(shared::MOST);
-        if self.shared == shared::MOST { 0 } else { self.shared }
+        self.shared = (self.shared + 1).min(shared::ID_LIMIT);
+        if self.shared == shared::ID_LIMIT { 0 } else { self.shared }
     }
 
     /// Adds the current identity to the resource's rename history.
@@ -137,9 +137,9 @@ impl Resource {
     /// An edit has removed the name or kind. Kustomize also fails in this case.
     pub(super) fn store_previous(&mut self) -> Result<(), Problem> {
         let namespace = self.id.effective_namespace().to_owned();
-        let previous = Previous { name: self.id.name.clone(), namespace, kind: self.id.gvk.kind.clone() };
+        let previous = PreviousIdentity { name: self.id.name.clone(), namespace, kind: self.id.gvk.kind.clone() };
         self.history.previous.push(previous);
-        let complete = |previous: &Previous| !previous.name.is_empty() && !previous.kind.is_empty();
+        let complete = |previous: &PreviousIdentity| !previous.name.is_empty() && !previous.kind.is_empty();
         let named = self.history.previous.iter().any(|previous| !previous.name.is_empty());
         if named && !self.history.previous.iter().all(complete) {
             return Err(Problem::object(format!("missing metadata.name or kind in {} after an edit", self.id)));
@@ -149,7 +149,7 @@ impl Resource {
 
     /// Creates an empty `metadata.annotations` if Kustomize would have one for its build state, so that patches find
     /// the field.
-    pub(super) fn show_annotations(&mut self) -> Result<(), Problem> {
+    pub(super) fn ensure_annotations(&mut self) -> Result<(), Problem> {
         let has_state = !self.history.previous.is_empty()
             || self.behavior != Behavior::Read
             || self.needs_hash
@@ -164,7 +164,7 @@ impl Resource {
 
     /// Returns the resource's earlier identities, oldest first.
     pub(super) fn previous_ids(&self, schema: &Schema) -> Vec<ResourceId> {
-        let id = |previous: &Previous| {
+        let id = |previous: &PreviousIdentity| {
             let gvk = Gvk { kind: previous.kind.clone(), ..self.id.gvk.clone() };
             let cluster_scoped = schema.is_cluster_scoped(&gvk);
             ResourceId { gvk, name: previous.name.clone(), namespace: previous.namespace.clone(), cluster_scoped }

@@ -9,7 +9,7 @@ use super::{
     id::{Gvk, ResourceId},
     resource::{Behavior, Resource, set_metadata_map},
     schema::Schema,
-    selector::Compiled,
+    selector::CompiledSelector,
 };
 use crate::error::Problem;
 
@@ -113,7 +113,7 @@ impl ResourceMap {
 
     /// Returns the indices of the resources that match `selector`.
     pub(super) fn select(&self, selector: &Selector, schema: &Schema) -> Result<Vec<usize>, Problem> {
-        let compiled = Compiled::new(selector)?;
+        let compiled = CompiledSelector::new(selector)?;
         let selected = self.list.iter().enumerate().filter(|(_, resource)| compiled.selects(resource, schema));
         Ok(selected.map(|(index, _)| index).collect())
     }

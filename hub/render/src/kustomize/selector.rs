@@ -42,7 +42,7 @@ impl Pattern {
 }
 
 /// A resource selector with its patterns compiled.
-pub(super) struct Compiled {
+pub(super) struct CompiledSelector {
     group: Pattern,
     version: Pattern,
     kind: Pattern,
@@ -56,7 +56,7 @@ pub(super) struct Compiled {
     pub(super) by_labels: bool,
 }
 
-impl Compiled {
+impl CompiledSelector {
     pub(super) fn new(selector: &Selector) -> Result<Self, Problem> {
         let ResourceId { gvk, name, namespace, .. } = &selector.id;
         Ok(Self {

@@ -2,15 +2,15 @@
 //!
 //! When Kustomize adds a new label, it inserts the same node at every path. A later edit at one path, such as a patch
 //! or an overlay that sets only `metadata.labels`, therefore changes all of them. Here each field has its own scalar
-//! with a common ID. An edit flags the scalar, and [`settle`] copies it to the others.
+//! with a common ID. An edit flags the scalar, and [`propagate_edits`] copies it to the others.
 
 use windlass_protocol::yaml::{Node, Scalar};
 
-/// The bit in a shared-scalar ID that flags an edit since the last [`settle`].
+/// The bit in a shared-scalar ID that flags an edit since the last [`propagate_edits`].
 const EDITED: u16 = 1 << 15;
 
 /// The exclusive upper bound of shared-scalar IDs.
-pub(super) const MOST: u16 = EDITED - 1;
+pub(super) const ID_LIMIT: u16 = EDITED - 1;
 
 /// Returns the shared-scalar ID `number` flagged as edited. ID 0 means not shared and is returned unchanged.
 pub(super) fn edited(number: u16) -> u16 {
@@ -18,7 +18,7 @@ pub(super) fn edited(number: u16) -> u16 {
 }
 
 /// Copies each edited shared scalar to all other scalars in `node` that have the same ID.
-pub(super) fn settle(node: &mut Node) {
+pub(super) fn propagate_edits(node: &mut Node) {
     let mut edits = Vec::new();
     collect(node, &mut edits);
     if !edits.is_empty() {

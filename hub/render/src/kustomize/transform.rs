@@ -45,12 +45,12 @@ pub(super) struct ValueTarget {
 }
 
 /// A transformer and the origin of its configuration, for `buildMetadata`.
-pub(super) struct Configured {
+pub(super) struct ConfiguredTransformer {
     pub(super) transformer: Transformer,
     pub(super) origin: Option<Arc<Origin>>,
 }
 
-impl Configured {
+impl ConfiguredTransformer {
     /// Applies the transformer and drops deleted resources. If origins are tracked, the transformation is recorded in
     /// every resource.
     pub(super) fn apply(&self, map: &mut ResourceMap, schema: &Schema, reader: &mut Reader<'_>) -> Result<(), Problem> {
@@ -73,7 +73,7 @@ impl Configured {
     }
 }
 
-impl Configured {
+impl ConfiguredTransformer {
     /// Returns the transformer's cost for the step limit: the number of resource visits that it makes on `map`.
     pub(super) fn steps(&self, map: &ResourceMap) -> usize {
         let each = match &self.transformer {
@@ -128,7 +128,7 @@ impl Transformer {
     }
 
     fn apply(&self, map: &mut ResourceMap, schema: &Schema, reader: &mut Reader<'_>) -> Result<(), Problem> {
-        reader.hold(self.text_bytes().saturating_mul(map.list.len()))?;
+        reader.charge_bytes(self.text_bytes().saturating_mul(map.list.len()))?;
         match self {
             Self::Patches(patches) => patches.apply(map, schema, reader),
             Self::Namespace { namespace, specs, subjects, unset_only } => {

@@ -91,7 +91,7 @@ pub(super) fn resolve(
     let mut used = BTreeSet::new();
     for resource in &mut map.list {
         specs.apply(&mut resource.node, &resource.id, Create::No, &mut |node| replace_in(node, &values, &mut used))?;
-        resource.settle();
+        resource.propagate_shared_edits();
     }
     let unused: Vec<&str> = values.keys().copied().filter(|name| !used.contains(*name)).collect();
     if !unused.is_empty() {

@@ -3,11 +3,11 @@
 use std::{fs, path::Path};
 
 use windlass_render::{
-    Chance, ChartAt, Circumstances, HelmOptions, HelmValues, Limits, MemoryTree, helm_release_name, helm_shown,
-    helm_template, helm_text,
+    ChartLocation, HelmOptions, HelmValues, Limits, MemoryTree, Randomness, TimeAndSeed, helm_release_name,
+    helm_show_only, helm_template, helm_text,
 };
 
-const CIRCUMSTANCES: Circumstances = Circumstances { now_millis: 1_760_000_000_000, seed: [7; 32] };
+const CIRCUMSTANCES: TimeAndSeed = TimeAndSeed { now_millis: 1_760_000_000_000, seed: [7; 32] };
 
 /// Renders the chart in `folder/chart`. File names in `arguments` are relative to `folder`.
 pub(crate) fn render(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
@@ -59,7 +59,7 @@ pub(crate) fn render(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, Strin
     if shown.is_empty() {
         return Ok(text);
     }
-    Ok(shown.iter().flat_map(|pattern| helm_shown(&text, pattern)).collect())
+    Ok(shown.iter().flat_map(|pattern| helm_show_only(&text, pattern)).collect())
 }
 
 fn gather(directory: &Path, name: &str, tree: &mut MemoryTree) {

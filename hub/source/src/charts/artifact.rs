@@ -9,15 +9,16 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{
-    Archive, ArchiveDigest, Known, index::Release, name, registry::Layer, source::Source, store::Key, transfer::Limit,
+    Archive, ArchiveDigest, CachedVersion, index::ChartVersion, registry::Layer, source::ChartClient,
+    store::ArchiveKey, transfer::SizeLimit, version_key,
 };
 use crate::{
     Chart, CommitId, SourceError,
-    git::{reference::Wanted, resolve::Resolved},
+    git::{reference::TargetRevision, resolve::ResolvedRevision},
 };
 
 /// The size limit of an artifact's layer, which is loaded into memory. Kubernetes manifests compress to about a tenth.
-const LAYER: Limit = Limit { name: "the size of an OCI artifact layer in bytes", bytes: 32 << 20 };
+const LAYER: SizeLimit = SizeLimit { name: "the size of an OCI artifact layer in bytes", bytes: 32 << 20 };
 /// The maximum length of a tag, from the OCI distribution specification.
 const TAG_MAX: usize = 128;
 const CHART_TYPE: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
@@ -36,13 +37,13 @@ impl Chart {
 
     /// Parses a `targetRevision` for this chart or OCI artifact. For an artifact, `HEAD` or an empty string means
     /// `latest`.
-    pub(crate) fn wanted(&self, text: &str) -> Result<Wanted, SourceError> {
+    pub(crate) fn parse_revision(&self, text: &str) -> Result<TargetRevision, SourceError> {
         let text = text.trim();
-        match Wanted::parse_version(text) {
+        match TargetRevision::parse_version(text) {
             version if !self.is_artifact() => version,
             Ok(Wanted::Head) => Ok(Wanted::Name("latest".to_owned())),
             Ok(version) => Ok(version),
-            Err(_) if is_tag(text) || pinned(text).is_some() => Ok(Wanted::Name(text.to_owned())),
+            Err(_) if is_tag(text) || parse_digest(text).is_some() => Ok(Wanted::Name(text.to_owned())),
             Err(_) => Err(SourceError::Reference {
                 reference: text.chars().take(200).collect(),
                 reason: "the revision of an OCI artifact must be a tag, a version range, or a digest (sha256: and 64 \
@@ -53,39 +54,47 @@ impl Chart {
     }
 }
 
-impl Source<'_> {
+impl ChartClient<'_> {
     /// Resolves the revision of an OCI artifact and downloads its layer if it is not cached.
-    pub(super) async fn find_artifact(&self, wanted: &Wanted) -> Result<Resolved, SourceError> {
+    pub(super) async fn find_artifact(&self, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
-        let (began, mut registry) = (Instant::now(), self.registry(self.place.clone()));
+        let (began, mut registry) = (Instant::now(), self.registry(self.base_url.clone()));
         let versions = if matches!(wanted, Wanted::Range { .. }) { registry.versions().await? } else { Vec::new() };
         let unknown = || SourceError::UnknownReference {
             repository: self.remote.label.clone(),
             reference: wanted.text().to_owned(),
         };
         let tag = wanted.select_version(versions.iter().map(String::as_str)).unwrap_or_else(|| wanted.text());
-        if !is_tag(tag) && pinned(tag).is_none() {
+        if !is_tag(tag) && parse_digest(tag).is_none() {
             return Err(unknown());
         }
         let (digest, layers) = registry.manifest(tag).await?.ok_or_else(unknown)?;
-        let refuse = |reason: String| self.transfer.refuse(format!("OCI artifact {tag} cannot be used: {reason}"));
-        if pinned(tag).is_some_and(|asked| asked != digest) {
+        let refuse =
+            |reason: String| self.transfer.protocol_error(format!("OCI artifact {tag} cannot be used: {reason}"));
+        if parse_digest(tag).is_some_and(|asked| asked != digest) {
             return Err(refuse(format!("the registry returned a manifest with a different digest, sha256:{digest}")));
         }
-        let (archive, revision) = (content(&layers).map_err(refuse)?, format!("sha256:{digest}"));
+        let (archive, revision) = (files_layer(&layers).map_err(refuse)?, format!("sha256:{digest}"));
         let commit = CommitId::of_archive(&revision, archive);
         if self.backend.open_chart(self.remote, &commit).await.is_none() {
             let layer = registry.download(archive.digest(), LAYER).await?;
-            self.keep_layer(archive, layer).await.map_err(refuse)?;
+            self.cache_layer(archive, layer).await.map_err(refuse)?;
         }
-        let release = Release { version: revision.clone(), location: String::new(), digest: Some(archive.digest()) };
-        self.backend.charts().remember(name(self.remote, self.chart, &revision), Known { release, archive });
-        Ok(Resolved { commit, name: pinned(tag).is_none().then(|| tag.to_owned()), listed_at: Some(began) })
+        let release =
+            ChartVersion { version: revision.clone(), location: String::new(), digest: Some(archive.digest()) };
+        self.backend
+            .charts()
+            .remember(version_key(self.remote, self.chart, &revision), CachedVersion { release, archive });
+        Ok(ResolvedRevision {
+            commit,
+            name: parse_digest(tag).is_none().then(|| tag.to_owned()),
+            listed_at: Some(began),
+        })
     }
 
-    async fn keep_layer(&self, archive: Archive, layer: Vec<u8>) -> Result<(), String> {
+    async fn cache_layer(&self, archive: Archive, layer: Vec<u8>) -> Result<(), String> {
         let (charts, config) = (Arc::clone(self.backend.charts()), self.backend.config().clone());
-        let key = Key::new(&self.remote.label, archive);
+        let key = ArchiveKey::new(&self.remote.label, archive);
         let keeping = tokio::task::spawn_blocking(move || {
             if ArchiveDigest::of(&layer) != archive.digest() {
                 return Err(format!("the downloaded layer does not match its digest sha256:{}", archive.digest()));
@@ -97,12 +106,12 @@ impl Source<'_> {
 }
 
 /// Returns the one layer that contains files. Other layers, such as a chart's provenance, are ignored.
-fn content(layers: &[Layer]) -> Result<Archive, String> {
+fn files_layer(layers: &[Layer]) -> Result<Archive, String> {
     let holds_files =
         |layer: &&Layer| layer.media_type == CHART_TYPE || FILE_TYPES.contains(&layer.media_type.as_str());
     match layers.iter().filter(holds_files).collect::<Vec<_>>().as_slice() {
         [layer] => {
-            let digest = pinned(&layer.digest).ok_or("the digest of its layer is not a SHA-256 digest")?;
+            let digest = parse_digest(&layer.digest).ok_or("the digest of its layer is not a SHA-256 digest")?;
             Ok(if layer.media_type == CHART_TYPE { Archive::Chart(digest) } else { Archive::Files(digest) })
         }
         found => Err(format!(
@@ -113,7 +122,7 @@ fn content(layers: &[Layer]) -> Result<Archive, String> {
     }
 }
 
-fn pinned(text: &str) -> Option<ArchiveDigest> {
+fn parse_digest(text: &str) -> Option<ArchiveDigest> {
     ArchiveDigest::parse(text).filter(|_| text.starts_with("sha256:"))
 }
 

@@ -14,7 +14,7 @@ use super::archive::ArchiveDigest;
 
 /// One published version of a chart.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Release {
+pub(super) struct ChartVersion {
     pub(super) version: String,
     /// The location of the archive: an absolute URL, or a path relative to the repository's URL.
     pub(super) location: String,
@@ -23,7 +23,7 @@ pub(super) struct Release {
 
 /// The fields that Windlass uses from one version entry in `index.yaml`.
 #[derive(Deserialize)]
-struct Entry {
+struct IndexEntry {
     version: String,
     urls: Option<Vec<String>>,
     digest: Option<String>,
@@ -40,7 +40,7 @@ struct JsonIndex<'i> {
 ///
 /// # Errors
 /// Returns a message if the index cannot be parsed.
-pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<Release>>, String> {
+pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<ChartVersion>>, String> {
     let text = std::str::from_utf8(index).map_err(|_| "index.yaml is not UTF-8".to_owned())?;
     let text = text.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('{') {
@@ -48,9 +48,9 @@ pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<Release>>
         let Some(entries) = index.entries.get(chart) else { return Ok(None) };
         let entries: Vec<serde_json::Value> =
             serde_json::from_str(entries.get()).map_err(|error| unreadable(&error))?;
-        return Ok(Some(listed(entries)));
+        return Ok(Some(valid_versions(entries)));
     }
-    let (text, inside) = match cut(text, chart) {
+    let (text, inside) = match extract_chart(text, chart) {
         Cut::Absent => return Ok(None),
         Cut::Part(part) => (part, false),
         Cut::Unknown => (text.to_owned(), true),
@@ -63,7 +63,7 @@ pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<Release>>
     }
     let Some(entries) = value.get_mut(chart).map(serde_json::Value::take) else { return Ok(None) };
     match entries {
-        serde_json::Value::Array(entries) => Ok(Some(listed(entries))),
+        serde_json::Value::Array(entries) => Ok(Some(valid_versions(entries))),
         _ => Err(format!("index.yaml cannot be read: the entry for chart {chart:?} is not a list")),
     }
 }
@@ -81,19 +81,19 @@ const OPTIONS: yaml::Options = yaml::Options {
 
 /// Converts index entries to chart versions. As in Helm, invalid entries are skipped so that they do not block the
 /// valid ones.
-fn listed(entries: Vec<serde_json::Value>) -> Vec<Release> {
-    let read = entries.into_iter().filter_map(|entry| serde_json::from_value::<Entry>(entry).ok());
-    let release = |entry: Entry| {
+fn valid_versions(entries: Vec<serde_json::Value>) -> Vec<ChartVersion> {
+    let read = entries.into_iter().filter_map(|entry| serde_json::from_value::<IndexEntry>(entry).ok());
+    let release = |entry: IndexEntry| {
         let location = entry.urls?.into_iter().next()?;
         let digest = entry.digest.as_deref().and_then(ArchiveDigest::parse);
-        Some(Release { version: entry.version, location, digest })
+        Some(ChartVersion { version: entry.version, location, digest })
     };
     read.filter_map(release).collect()
 }
 
 /// The result of extracting one chart's entries from an index by indentation.
 #[derive(Debug, PartialEq, Eq)]
-enum Cut {
+enum Extraction {
     /// A YAML mapping that contains only the chart's key.
     Part(String),
     /// The chart is not in the index.
@@ -102,7 +102,7 @@ enum Cut {
     Unknown,
 }
 
-fn cut(text: &str, chart: &str) -> Cut {
+fn extract_chart(text: &str, chart: &str) -> Extraction {
     let mut lines = text.split_inclusive('\n').skip_while(|line| line.trim_end() != "entries:").skip(1).peekable();
     if lines.peek().is_none() {
         return Cut::Unknown;
@@ -174,7 +174,7 @@ mod tests {
     fn a_chart_is_cut_out_of_a_large_index() {
         let expect = pairs(&[("1.2.0", "https://e.example/redis-1.2.0.tgz"), ("1.1.0", "charts/redis-1.1.0.tgz")]);
         assert_eq!(found(&index(), "redis"), expect);
-        assert!(matches!(cut(&index(), "redis"), Cut::Part(_)));
+        assert!(matches!(extract_chart(&index(), "redis"), Cut::Part(_)));
         assert_eq!(found(&index(), "redis-cluster"), pairs(&[("3.0.0", "c.tgz")]));
         assert_eq!(releases(index().as_bytes(), "red"), Ok(None));
         let first = releases(index().as_bytes(), "redis").unwrap().unwrap().remove(0);

@@ -10,15 +10,15 @@ use serde::Deserialize;
 
 use super::{
     archive::ArchiveDigest,
-    transfer::{Answer, Limit, Transfer, Wish, with_header},
+    transfer::{DownloadRequest, DownloadResponse, SizeLimit, Transfer, with_header},
 };
-use crate::{Credentials, SourceError, network::http::refusal};
+use crate::{Credentials, SourceError, network::http::status_error};
 
 /// The maximum number of pages that are read from a registry's tag list.
 const PAGES_MAX: usize = 1_000;
 /// The size limit of an OCI manifest or a token response. Both usually have a few kilobytes, but registries accept
 /// manifests of up to 4 MiB.
-const MANIFEST: Limit = Limit { name: "the size of an OCI manifest in bytes", bytes: 4 << 20 };
+const MANIFEST: SizeLimit = SizeLimit { name: "the size of an OCI manifest in bytes", bytes: 4 << 20 };
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCKER_MANIFEST_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
@@ -29,7 +29,7 @@ pub(super) struct Registry<'a> {
     transfer: &'a Transfer<'a>,
     credentials: Option<&'a Credentials>,
     /// The repository's URL, such as `https://registry.example.com/charts/redis`.
-    place: Url,
+    base_url: Url,
     /// The `Authorization` header value, once the registry has sent an authentication challenge.
     authorization: Option<String>,
 }
@@ -66,14 +66,14 @@ impl<'a> Registry<'a> {
             // `set_host` only fails for a URL that cannot have a host.
             let _ = place.set_host(Some("registry-1.docker.io"));
         }
-        Self { transfer, credentials, place, authorization: None }
+        Self { transfer, credentials, base_url: place, authorization: None }
     }
 
     /// Checks that the registry is reachable and accepts the credentials.
     pub(super) async fn check(&mut self) -> Result<(), SourceError> {
         let url = self.url("/v2/")?;
         let answer = self.get(url, HeaderMap::new(), MANIFEST).await?;
-        self.expect(&answer)
+        self.require_success(&answer)
     }
 
     /// Returns all tags as versions. Tags cannot contain `+`, so each `_` is converted back to `+`.
@@ -84,21 +84,21 @@ impl<'a> Registry<'a> {
         let mut versions = Vec::new();
         for _ in 0..PAGES_MAX {
             let Some(url) = next.take() else { return Ok(versions) };
-            let limit = Limit { name: "max_listing_bytes", bytes: left };
+            let limit = SizeLimit { name: "max_listing_bytes", bytes: left };
             let answer = self.get(url, HeaderMap::new(), limit).await?;
-            self.expect(&answer)?;
+            self.require_success(&answer)?;
             left = left.saturating_sub(u64::try_from(answer.content.len()).unwrap_or(u64::MAX));
             let page: Tags = self.read(&answer.content)?;
             versions.extend(page.tags.into_iter().flatten().map(|tag| tag.replace('_', "+")));
-            next = following(&answer.headers).and_then(|target| answer.url.join(target).ok());
+            next = next_page(&answer.headers).and_then(|target| answer.url.join(target).ok());
             // Following a link to another server would send it this registry's token.
-            if next.as_ref().is_some_and(|next| next.origin() != self.place.origin()) {
-                return Err(self
-                    .transfer
-                    .refuse("the registry links to another server for the next page of tags, which is not allowed"));
+            if next.as_ref().is_some_and(|next| next.origin() != self.base_url.origin()) {
+                return Err(self.transfer.protocol_error(
+                    "the registry links to another server for the next page of tags, which is not allowed",
+                ));
             }
         }
-        Err(self.transfer.refuse(format!("the chart has more than {PAGES_MAX} pages of tags")))
+        Err(self.transfer.protocol_error(format!("the chart has more than {PAGES_MAX} pages of tags")))
     }
 
     /// Returns the digest of a chart version's archive, or `None` if the tag does not exist.
@@ -106,7 +106,9 @@ impl<'a> Registry<'a> {
         let Some((_, layers)) = self.manifest(version).await? else { return Ok(None) };
         let chart = layers.iter().find(|layer| CHART_TYPES.contains(&layer.media_type.as_str()));
         let digest = chart.and_then(|layer| ArchiveDigest::parse(&layer.digest));
-        digest.map(Some).ok_or_else(|| self.transfer.refuse(format!("{} {version} is not a Helm chart", self.name())))
+        digest
+            .map(Some)
+            .ok_or_else(|| self.transfer.protocol_error(format!("{} {version} is not a Helm chart", self.name())))
     }
 
     /// Fetches the OCI manifest for a tag or digest. Returns its locally computed digest and its layers, or `None` if
@@ -122,52 +124,52 @@ impl<'a> Registry<'a> {
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
-        self.expect(&answer)?;
+        self.require_success(&answer)?;
         Ok(Some((ArchiveDigest::of(&answer.content), self.read::<Manifest>(&answer.content)?.layers)))
     }
 
-    pub(super) async fn download(&mut self, digest: ArchiveDigest, limit: Limit) -> Result<Vec<u8>, SourceError> {
+    pub(super) async fn download(&mut self, digest: ArchiveDigest, limit: SizeLimit) -> Result<Vec<u8>, SourceError> {
         let url = self.url(&format!("/v2/{}/blobs/sha256:{digest}", self.name()))?;
         let answer = self.get(url, HeaderMap::new(), limit).await?;
-        self.expect(&answer)?;
+        self.require_success(&answer)?;
         Ok(answer.content)
     }
 
     fn name(&self) -> &str {
-        self.place.path().trim_matches('/')
+        self.base_url.path().trim_matches('/')
     }
 
     fn url(&self, path: &str) -> Result<Url, SourceError> {
-        self.place.join(path).map_err(|error| self.transfer.refuse(error.to_string()))
+        self.base_url.join(path).map_err(|error| self.transfer.protocol_error(error.to_string()))
     }
 
     fn read<'c, T: Deserialize<'c>>(&self, content: &'c [u8]) -> Result<T, SourceError> {
         serde_json::from_slice(content)
-            .map_err(|error| self.transfer.refuse(format!("failed to parse the registry's response: {error}")))
+            .map_err(|error| self.transfer.protocol_error(format!("failed to parse the registry's response: {error}")))
     }
 
-    fn expect(&self, answer: &Answer) -> Result<(), SourceError> {
+    fn require_success(&self, answer: &DownloadResponse) -> Result<(), SourceError> {
         if answer.status.is_success() {
             return Ok(());
         }
         let subject = self.credentials.map(Credentials::subject);
-        Err(refusal(self.transfer.label, subject.as_deref(), answer.status))
+        Err(status_error(self.transfer.label, subject.as_deref(), answer.status))
     }
 
     /// Sends a GET request. After the first 401 response, authenticates and repeats the request once.
-    async fn get(&mut self, url: Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
-        let answer = self.ask(&url, headers.clone(), limit).await?;
+    async fn get(&mut self, url: Url, headers: HeaderMap, limit: SizeLimit) -> Result<DownloadResponse, SourceError> {
+        let answer = self.send(&url, headers.clone(), limit).await?;
         if answer.status != StatusCode::UNAUTHORIZED || self.authorization.is_some() {
             return Ok(answer);
         }
         self.authorization = self.authorize(&answer.headers).await?;
-        if self.authorization.is_none() { Ok(answer) } else { self.ask(&url, headers, limit).await }
+        if self.authorization.is_none() { Ok(answer) } else { self.send(&url, headers, limit).await }
     }
 
-    async fn ask(&self, url: &Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
-        let origin = self.place.origin();
+    async fn send(&self, url: &Url, headers: HeaderMap, limit: SizeLimit) -> Result<DownloadResponse, SourceError> {
+        let origin = self.base_url.origin();
         let authorization = |url: &Url| self.authorization.clone().filter(|_| url.origin() == origin);
-        self.transfer.get(Wish { url, headers, authorization: &authorization, limit }).await
+        self.transfer.get(DownloadRequest { url, headers, authorization: &authorization, limit }).await
     }
 
     /// Returns the `Authorization` value for the registry's challenge. For a `Bearer` challenge, this is a token from
@@ -180,21 +182,25 @@ impl<'a> Registry<'a> {
         let value = |name: &str| parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str());
         let mut realm = value("realm").and_then(|realm| Url::parse(realm).ok()).ok_or_else(|| {
             self.transfer
-                .refuse("the registry requires a token, but its WWW-Authenticate header has no valid realm URL")
+                .protocol_error("the registry requires a token, but its WWW-Authenticate header has no valid realm URL")
         })?;
-        if self.place.scheme() == "https" && realm.scheme() != "https" {
-            return Err(self.transfer.refuse("the registry uses https, but its token service has an insecure URL"));
+        if self.base_url.scheme() == "https" && realm.scheme() != "https" {
+            return Err(self
+                .transfer
+                .protocol_error("the registry uses https, but its token service has an insecure URL"));
         }
         let asked = [("service", value("service")), ("scope", value("scope"))];
         realm.query_pairs_mut().extend_pairs(asked.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))));
         let origin = realm.origin();
         let authorization = |url: &Url| own().filter(|_| url.origin() == origin);
-        let wish = Wish { url: &realm, headers: HeaderMap::new(), authorization: &authorization, limit: MANIFEST };
+        let wish =
+            DownloadRequest { url: &realm, headers: HeaderMap::new(), authorization: &authorization, limit: MANIFEST };
         let answer = self.transfer.get(wish).await?;
-        self.expect(&answer)?;
+        self.require_success(&answer)?;
         let Token { token, access_token } = self.read(&answer.content)?;
         let token = token.or(access_token).filter(|token| !token.is_empty());
-        let token = token.ok_or_else(|| self.transfer.refuse("the registry's token service returned no token"))?;
+        let token =
+            token.ok_or_else(|| self.transfer.protocol_error("the registry's token service returned no token"))?;
         Ok(Some(format!("Bearer {token}")))
     }
 }
@@ -223,7 +229,7 @@ fn parameters(text: &str) -> Vec<(String, String)> {
 }
 
 /// Returns the URL of the next page from a `Link` header such as `</v2/redis/tags/list?last=1.0.0&n=100>; rel="next"`.
-fn following(headers: &HeaderMap) -> Option<&str> {
+fn next_page(headers: &HeaderMap) -> Option<&str> {
     let links = headers.get_all(header::LINK).iter().filter_map(|value| value.to_str().ok());
     let mut next = links.filter_map(|link| {
         let (target, relation) = link.trim().strip_prefix('<')?.split_once('>')?;
@@ -254,8 +260,8 @@ mod tests {
     fn the_next_page_is_found() {
         let header = |text: &'static str| with_header(header::LINK, text);
         let link = header("</v2/a/tags/list?last=1&n=2>; rel=\"next\"");
-        assert_eq!(following(&link), Some("/v2/a/tags/list?last=1&n=2"));
-        assert_eq!(following(&header("</v2/>; rel=\"prev\"")), None);
-        assert_eq!(following(&HeaderMap::new()), None);
+        assert_eq!(next_page(&link), Some("/v2/a/tags/list?last=1&n=2"));
+        assert_eq!(next_page(&header("</v2/>; rel=\"prev\"")), None);
+        assert_eq!(next_page(&HeaderMap::new()), None);
     }
 }

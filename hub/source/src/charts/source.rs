@@ -13,51 +13,51 @@ use reqwest::Url;
 use tokio::time::Instant;
 
 use super::{
-    Index, Known,
+    CachedIndex, CachedVersion,
     archive::{Archive, ArchiveDigest},
-    index::{self, Release},
-    name,
+    index::{self, ChartVersion},
     registry::Registry,
-    store::Key,
-    transfer::{Answer, Limit, Transfer, Wish},
+    store::ArchiveKey,
+    transfer::{DownloadRequest, DownloadResponse, SizeLimit, Transfer},
+    version_key,
 };
 use crate::{
     Chart, CommitId, Credentials, SourceError,
     credentials::repository::Remote,
-    git::{backend::Backend, reference::Wanted},
-    network::http::refusal,
+    git::{backend::Backend, reference::TargetRevision},
+    network::http::status_error,
 };
 
 /// The size limit of a chart archive. Most have a few hundred kilobytes, or a few megabytes with dependencies.
-const ARCHIVE: Limit = Limit { name: "the size of a chart archive in bytes", bytes: 32 << 20 };
+const ARCHIVE: SizeLimit = SizeLimit { name: "the size of a chart archive in bytes", bytes: 32 << 20 };
 
 /// A client for one chart in a Helm repository or an OCI registry. It is used for a single operation.
-pub(super) struct Source<'a> {
+pub(super) struct ChartClient<'a> {
     pub(super) backend: &'a Backend,
     pub(super) remote: &'a Remote,
     pub(super) chart: &'a Chart,
     /// The repository's URL.
-    pub(super) place: &'a Url,
+    pub(super) base_url: &'a Url,
     pub(super) transfer: Transfer<'a>,
 }
 
-impl Source<'_> {
+impl ChartClient<'_> {
     pub(super) fn registry(&self, place: Url) -> Registry<'_> {
         Registry::new(&self.transfer, self.remote.credentials.as_ref(), place)
     }
 
     pub(super) async fn check_registry(&self) -> Result<(), SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
-        self.registry(self.place.clone()).check().await
+        self.registry(self.base_url.clone()).check().await
     }
 
     pub(super) async fn find_in_registry(
         &self,
-        wanted: &Wanted,
+        wanted: &TargetRevision,
     ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
         let began = Instant::now();
-        let mut place = self.place.clone();
+        let mut place = self.base_url.clone();
         let path = format!("{}/{}", place.path().trim_end_matches('/'), self.chart.name.trim_matches('/'));
         place.set_path(&path);
         let mut registry = self.registry(place);
@@ -75,12 +75,12 @@ impl Source<'_> {
                 (version.clone(), archive.ok_or_else(|| self.unknown(wanted))?)
             }
         };
-        self.bring(&mut registry, &version, archive).await?;
+        self.download_if_missing(&mut registry, &version, archive).await?;
         Ok((version, archive, began))
     }
 
     /// Downloads a chart archive from a registry if it is not cached, and records it for `version`.
-    async fn bring(
+    async fn download_if_missing(
         &self,
         registry: &mut Registry<'_>,
         version: &str,
@@ -89,16 +89,16 @@ impl Source<'_> {
         let known = CommitId::of_chart(version, archive);
         if self.backend.open_chart(self.remote, &known).await.is_none() {
             let content = registry.download(archive, ARCHIVE).await?;
-            self.keep(version, content, Some(archive)).await?;
+            self.verify_and_cache(version, content, Some(archive)).await?;
         }
-        let release = Release { version: version.to_owned(), location: String::new(), digest: Some(archive) };
+        let release = ChartVersion { version: version.to_owned(), location: String::new(), digest: Some(archive) };
         self.remember(release, archive);
         Ok(())
     }
 
     pub(super) async fn find_in_index(
         &self,
-        wanted: &Wanted,
+        wanted: &TargetRevision,
         since: Instant,
     ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
         let (began, releases) = self.releases(since).await?;
@@ -107,7 +107,7 @@ impl Source<'_> {
         let releases = releases.ok_or_else(unknown)?;
         let version = self.select(wanted, releases.iter().map(|release| release.version.as_str()))?;
         let release = releases.iter().find(|release| release.version == version).ok_or_else(|| self.unknown(wanted))?;
-        let known = self.backend.charts().known(&name(self.remote, self.chart, version));
+        let known = self.backend.charts().cached_version(&version_key(self.remote, self.chart, version));
         let known = known.filter(|known| known.release == *release).map(|known| known.archive.digest());
         let archive = match known.or(release.digest) {
             Some(archive)
@@ -122,45 +122,48 @@ impl Source<'_> {
     }
 
     /// Downloads the archive of a chart version from the URL in the index.
-    async fn fetch(&self, release: &Release) -> Result<ArchiveDigest, SourceError> {
+    async fn fetch(&self, release: &ChartVersion) -> Result<ArchiveDigest, SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
-        let mut place = self.place.clone();
+        let mut place = self.base_url.clone();
         // The trailing slash makes a relative URL resolve against the repository, not against its parent directory.
         place.set_path(&format!("{}/", place.path().trim_end_matches('/')));
         let url = place.join(&release.location);
-        let url =
-            url.map_err(|error| self.refuse(&release.version, &format!("its URL in index.yaml is invalid: {error}")))?;
+        let url = url.map_err(|error| {
+            self.archive_error(&release.version, &format!("its URL in index.yaml is invalid: {error}"))
+        })?;
         if url.scheme() == "oci" {
-            return self.fetch_elsewhere(release).await;
+            return self.fetch_from_registry(release).await;
         }
         let answer = self.get(&url, HeaderMap::new(), ARCHIVE).await?;
         if !answer.status.is_success() {
             // Omit the query from the message: it can contain a signature that grants access to the file.
             let shown = url.as_str().split('?').next().unwrap_or_default();
-            return Err(self.refuse(&release.version, &format!("{shown} returned HTTP {}", answer.status)));
+            return Err(self.archive_error(&release.version, &format!("{shown} returned HTTP {}", answer.status)));
         }
-        self.keep(&release.version, answer.content, release.digest).await
+        self.verify_and_cache(&release.version, answer.content, release.digest).await
     }
 
     /// Downloads an archive whose index entry points to an OCI registry, such as
     /// `oci://registry.example.com/charts/redis:1.2.3`.
-    async fn fetch_elsewhere(&self, release: &Release) -> Result<ArchiveDigest, SourceError> {
+    async fn fetch_from_registry(&self, release: &ChartVersion) -> Result<ArchiveDigest, SourceError> {
         let location = release.location.strip_prefix("oci://").unwrap_or(&release.location);
         let (place, tag) =
             location.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((location, &release.version));
         let place = Url::parse(&format!("https://{place}"));
-        let place = place
-            .map_err(|error| self.refuse(&release.version, &format!("its URL in index.yaml is invalid: {error}")))?;
+        let place = place.map_err(|error| {
+            self.archive_error(&release.version, &format!("its URL in index.yaml is invalid: {error}"))
+        })?;
         let credentials = self.remote.credentials.as_ref().filter(|_| self.chart.passes_credentials);
         let mut registry = Registry::new(&self.transfer, credentials, place);
         let archive = registry.archive(tag).await?;
-        let archive = archive.ok_or_else(|| self.refuse(&release.version, &format!("{location} does not exist")))?;
+        let archive =
+            archive.ok_or_else(|| self.archive_error(&release.version, &format!("{location} does not exist")))?;
         let content = registry.download(archive, ARCHIVE).await?;
-        self.keep(&release.version, content, Some(archive)).await
+        self.verify_and_cache(&release.version, content, Some(archive)).await
     }
 
     /// Checks a downloaded archive against the expected digest, then unpacks and caches it. Returns its digest.
-    async fn keep(
+    async fn verify_and_cache(
         &self,
         version: &str,
         content: Vec<u8>,
@@ -173,22 +176,22 @@ impl Source<'_> {
             if let Some(expected) = expected.filter(|expected| *expected != digest) {
                 return Err(format!("its digest is sha256:{digest}, but the repository lists sha256:{expected}"));
             }
-            charts.store.add(Key::new(&label, Archive::Chart(digest)), content, &config).map(|_| digest)
+            charts.store.add(ArchiveKey::new(&label, Archive::Chart(digest)), content, &config).map(|_| digest)
         });
-        let kept = keeping.await.map_err(|error| self.refuse(version, &error.to_string()))?;
-        kept.map_err(|reason| self.refuse(version, &reason))
+        let kept = keeping.await.map_err(|error| self.archive_error(version, &error.to_string()))?;
+        kept.map_err(|reason| self.archive_error(version, &reason))
     }
 
-    fn remember(&self, release: Release, archive: ArchiveDigest) {
+    fn remember(&self, release: ChartVersion, archive: ArchiveDigest) {
         self.backend.charts().remember(
-            name(self.remote, self.chart, &release.version),
-            Known { release, archive: Archive::Chart(archive) },
+            version_key(self.remote, self.chart, &release.version),
+            CachedVersion { release, archive: Archive::Chart(archive) },
         );
     }
 
     /// Returns the time at which the index was requested and the chart's versions, or `None` if the index does not list
     /// the chart. The index is requested again if the cached copy is older than `since`.
-    pub(super) async fn releases(&self, since: Instant) -> Result<(Instant, Option<Arc<[Release]>>), SourceError> {
+    pub(super) async fn releases(&self, since: Instant) -> Result<(Instant, Option<Arc<[ChartVersion]>>), SourceError> {
         let index = self.backend.charts().index(self.remote);
         let mut index = index.lock().await;
         if index.as_ref().is_none_or(|index| index.began < since) {
@@ -209,21 +212,22 @@ impl Source<'_> {
             ZlibDecoder::new(&*packed).read_to_end(&mut text).map_err(|error| error.to_string())?;
             index::releases(&text, &name)
         });
-        let found = reading.await.map_err(|error| self.transfer.refuse(error.to_string()))?;
-        let found: Option<Arc<[Release]>> = found.map_err(|reason| self.transfer.refuse(reason))?.map(Arc::from);
+        let found = reading.await.map_err(|error| self.transfer.protocol_error(error.to_string()))?;
+        let found: Option<Arc<[ChartVersion]>> =
+            found.map_err(|reason| self.transfer.protocol_error(reason))?.map(Arc::from);
         index.charts.insert(self.chart.name.clone(), found.clone());
         Ok((index.began, found))
     }
 
     /// Downloads `index.yaml` unless the server reports that it is unchanged. Returns the time at which the request
     /// started.
-    async fn read_index(&self, index: &mut Option<Index>) -> Result<Instant, SourceError> {
+    async fn read_index(&self, index: &mut Option<CachedIndex>) -> Result<Instant, SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
         let began = Instant::now();
-        let mut url = self.place.clone();
+        let mut url = self.base_url.clone();
         url.set_path(&format!("{}/index.yaml", url.path().trim_end_matches('/')));
         let validators = index.as_ref().map(|last| last.validators.clone()).unwrap_or_default();
-        let limit = Limit { name: "max_listing_bytes", bytes: self.backend.config().max_listing_bytes };
+        let limit = SizeLimit { name: "max_listing_bytes", bytes: self.backend.config().max_listing_bytes };
         let answer = self.get(&url, validators, limit).await?;
         if answer.status == StatusCode::NOT_MODIFIED
             && let Some(last) = index
@@ -233,7 +237,7 @@ impl Source<'_> {
         }
         if !answer.status.is_success() {
             let subject = self.remote.credentials.as_ref().map(Credentials::subject);
-            return Err(refusal(&self.remote.label, subject.as_deref(), answer.status));
+            return Err(status_error(&self.remote.label, subject.as_deref(), answer.status));
         }
         let mut validators = HeaderMap::new();
         for (given, shown) in
@@ -248,14 +252,14 @@ impl Source<'_> {
             packer.write_all(&answer.content).and_then(|()| packer.finish())
         });
         let packed = packing.await.map_err(std::io::Error::other).and_then(|packed| packed);
-        let packed = packed.map_err(|error| self.transfer.refuse(error.to_string()))?.into();
-        *index = Some(Index { began, validators, packed, charts: BTreeMap::new() });
+        let packed = packed.map_err(|error| self.transfer.protocol_error(error.to_string()))?.into();
+        *index = Some(CachedIndex { began, validators, packed, charts: BTreeMap::new() });
         Ok(began)
     }
 
     /// Sends a GET request, trying each form of the credentials. Credentials are sent to servers other than the
     /// repository's only if `passCredentials` is set.
-    async fn get(&self, url: &Url, headers: HeaderMap, limit: Limit) -> Result<Answer, SourceError> {
+    async fn get(&self, url: &Url, headers: HeaderMap, limit: SizeLimit) -> Result<DownloadResponse, SourceError> {
         let mut forms =
             self.remote.credentials.iter().flat_map(Credentials::authorizations).map(Some).collect::<Vec<_>>();
         if forms.is_empty() {
@@ -264,11 +268,11 @@ impl Source<'_> {
         let mut answers = forms.into_iter().peekable();
         while let Some(form) = answers.next() {
             let authorization = |url: &Url| {
-                let is_safe = url.scheme() == "https" || self.place.scheme() == "http";
-                let is_own = url.origin() == self.place.origin();
+                let is_safe = url.scheme() == "https" || self.base_url.scheme() == "http";
+                let is_own = url.origin() == self.base_url.origin();
                 form.clone().filter(|_| is_own || (self.chart.passes_credentials && is_safe))
             };
-            let wish = Wish { url, headers: headers.clone(), authorization: &authorization, limit };
+            let wish = DownloadRequest { url, headers: headers.clone(), authorization: &authorization, limit };
             let answer = self.transfer.get(wish).await?;
             if answer.status != StatusCode::UNAUTHORIZED || answers.peek().is_none() {
                 return Ok(answer);
@@ -279,13 +283,13 @@ impl Source<'_> {
 
     fn select<'v>(
         &self,
-        wanted: &Wanted,
+        wanted: &TargetRevision,
         versions: impl Iterator<Item = &'v str> + Clone,
     ) -> Result<&'v str, SourceError> {
         wanted.select_version(versions).ok_or_else(|| self.unknown(wanted))
     }
 
-    fn unknown(&self, wanted: &Wanted) -> SourceError {
+    fn unknown(&self, wanted: &TargetRevision) -> SourceError {
         SourceError::UnknownVersion {
             repository: self.remote.label.clone(),
             chart: self.chart.name.clone(),
@@ -297,8 +301,8 @@ impl Source<'_> {
         }
     }
 
-    fn refuse(&self, version: &str, reason: &str) -> SourceError {
+    fn archive_error(&self, version: &str, reason: &str) -> SourceError {
         let chart = &self.chart.name;
-        self.transfer.refuse(format!("the archive of chart {chart} {version} cannot be used: {reason}"))
+        self.transfer.protocol_error(format!("the archive of chart {chart} {version} cannot be used: {reason}"))
     }
 }

@@ -22,12 +22,12 @@ const MEMORY_BYTES_MAX: u64 = 64 << 20;
 /// The cache key of an archive: its digest and the repository that served it. Another repository therefore cannot
 /// obtain a private archive just by listing its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Key {
+pub(super) struct ArchiveKey {
     name: blake3::Hash,
     archive: Archive,
 }
 
-impl Key {
+impl ArchiveKey {
     pub(super) fn new(repository: &str, archive: Archive) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(archive.digest().bytes()).update(repository.as_bytes());
@@ -36,19 +36,19 @@ impl Key {
 }
 
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct ArchiveCache {
     directory: PathBuf,
     /// The unpacked charts, least recently used first.
-    unpacked: Mutex<VecDeque<(Key, Arc<ChartTree>)>>,
+    unpacked: Mutex<VecDeque<(ArchiveKey, Arc<ChartTree>)>>,
 }
 
-impl Store {
+impl ArchiveCache {
     pub(super) fn new(config: &SourceConfig) -> Self {
         Self { directory: config.data_dir.join("charts"), unpacked: Mutex::default() }
     }
 
     /// Returns the files of a cached chart. Blocks on disk I/O if the chart is not in memory.
-    pub(super) fn open(&self, key: Key, config: &SourceConfig) -> Option<Arc<ChartTree>> {
+    pub(super) fn open(&self, key: ArchiveKey, config: &SourceConfig) -> Option<Arc<ChartTree>> {
         if let Some(tree) = self.unpacked(key) {
             return Some(tree);
         }
@@ -62,11 +62,11 @@ impl Store {
         };
         // Eviction goes by modification time. A failure to update it costs at most another download.
         let _ = File::options().append(true).open(&path).and_then(|file| file.set_modified(SystemTime::now()));
-        Some(self.hold(key, tree))
+        Some(self.cache_unpacked(key, tree))
     }
 
     /// Returns the files of a chart if they are in memory, and marks the chart as recently used.
-    pub(super) fn unpacked(&self, key: Key) -> Option<Arc<ChartTree>> {
+    pub(super) fn unpacked(&self, key: ArchiveKey) -> Option<Arc<ChartTree>> {
         let mut unpacked = self.lock();
         let at = unpacked.iter().rposition(|(held, _)| *held == key)?;
         let found = unpacked.remove(at)?;
@@ -79,15 +79,20 @@ impl Store {
     ///
     /// # Errors
     /// Returns a message if the archive is invalid or exceeds a limit.
-    pub(super) fn add(&self, key: Key, archive: Vec<u8>, config: &SourceConfig) -> Result<Arc<ChartTree>, String> {
+    pub(super) fn add(
+        &self,
+        key: ArchiveKey,
+        archive: Vec<u8>,
+        config: &SourceConfig,
+    ) -> Result<Arc<ChartTree>, String> {
         let tree = ChartTree::unpack(archive.into(), key.archive, config)?;
         if let Err(error) = self.write(key, &tree.archive) {
             tracing::warn!(%error, "failed to cache a chart archive on disk; it will be downloaded again when needed");
         }
-        Ok(self.hold(key, tree))
+        Ok(self.cache_unpacked(key, tree))
     }
 
-    fn hold(&self, key: Key, tree: ChartTree) -> Arc<ChartTree> {
+    fn cache_unpacked(&self, key: ArchiveKey, tree: ChartTree) -> Arc<ChartTree> {
         let tree = Arc::new(tree);
         let mut unpacked = self.lock();
         unpacked.push_back((key, Arc::clone(&tree)));
@@ -99,10 +104,10 @@ impl Store {
         tree
     }
 
-    fn write(&self, key: Key, archive: &[u8]) -> io::Result<()> {
+    fn write(&self, key: ArchiveKey, archive: &[u8]) -> io::Result<()> {
         fs::create_dir_all(&self.directory)?;
         let size = u64::try_from(archive.len()).unwrap_or(u64::MAX);
-        if disk::room(&self.directory).map_err(io::Error::other)? < size {
+        if disk::available_bytes(&self.directory).map_err(io::Error::other)? < size {
             return Err(io::Error::other("the disk is full"));
         }
         make_room(&self.directory, DISK_BYTES_MAX.saturating_sub(size))?;
@@ -111,11 +116,11 @@ impl Store {
         fs::write(self.path(key), archive)
     }
 
-    fn path(&self, key: Key) -> PathBuf {
+    fn path(&self, key: ArchiveKey) -> PathBuf {
         self.directory.join(format!("{}.tgz", key.name.to_hex()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(Key, Arc<ChartTree>)>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(ArchiveKey, Arc<ChartTree>)>> {
         self.unpacked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

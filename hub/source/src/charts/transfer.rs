@@ -21,23 +21,23 @@ pub(super) struct Transfer<'a> {
 }
 
 /// A request to download one file.
-pub(super) struct Wish<'w> {
+pub(super) struct DownloadRequest<'w> {
     pub(super) url: &'w Url,
     pub(super) headers: HeaderMap,
     /// Returns the `Authorization` value for a URL. It is called again for each redirect target.
     pub(super) authorization: &'w (dyn Fn(&Url) -> Option<String> + Send + Sync),
-    pub(super) limit: Limit,
+    pub(super) limit: SizeLimit,
 }
 
 /// The maximum size of a response body, and the name of that limit for error messages.
 #[derive(Clone, Copy)]
-pub(super) struct Limit {
+pub(super) struct SizeLimit {
     pub(super) name: &'static str,
     pub(super) bytes: u64,
 }
 
 /// An HTTP response. `content` is empty unless the status is 2xx.
-pub(super) struct Answer {
+pub(super) struct DownloadResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) content: Vec<u8>,
@@ -46,31 +46,31 @@ pub(super) struct Answer {
 }
 
 impl Transfer<'_> {
-    pub(super) async fn get(&self, wish: Wish<'_>) -> Result<Answer, SourceError> {
+    pub(super) async fn get(&self, wish: DownloadRequest<'_>) -> Result<DownloadResponse, SourceError> {
         let mut url = wish.url.clone();
         for _ in 0..=REDIRECTS_MAX {
-            let response = self.ask(&url, &wish).await?;
+            let response = self.send(&url, &wish).await?;
             let status = response.status();
             let target = response.headers().get(header::LOCATION).and_then(|target| target.to_str().ok());
             if status.is_redirection() && status != StatusCode::NOT_MODIFIED {
                 let next = target.and_then(|target| url.join(target).ok());
-                let next =
-                    next.ok_or_else(|| self.refuse("the server sent a redirect without a valid Location header"))?;
+                let next = next
+                    .ok_or_else(|| self.protocol_error("the server sent a redirect without a valid Location header"))?;
                 let is_weaker = url.scheme() == "https" && next.scheme() != "https";
                 if is_weaker || !matches!(next.scheme(), "http" | "https") {
-                    return Err(self.refuse("the server redirects to an insecure address"));
+                    return Err(self.protocol_error("the server redirects to an insecure address"));
                 }
                 url = next;
                 continue;
             }
             let headers = response.headers().clone();
             let content = if status.is_success() { self.receive(response, wish.limit).await? } else { Vec::new() };
-            return Ok(Answer { status, headers, content, url });
+            return Ok(DownloadResponse { status, headers, content, url });
         }
-        Err(self.refuse("the server sent too many redirects"))
+        Err(self.protocol_error("the server sent too many redirects"))
     }
 
-    async fn ask(&self, url: &Url, wish: &Wish<'_>) -> Result<Response, SourceError> {
+    async fn send(&self, url: &Url, wish: &DownloadRequest<'_>) -> Result<Response, SourceError> {
         self.config.addresses.check_host(url).map_err(|reason| self.unreachable(reason))?;
         let client = if url.origin() == self.own.0.origin() { &self.own.1 } else { &self.others };
         let mut request = client.get(url.clone()).headers(wish.headers.clone());
@@ -95,13 +95,13 @@ impl Transfer<'_> {
 
     /// Reads a response body. Fails if it exceeds `limit`, or if fewer than `stall_min_bytes` arrive in one
     /// `stall_window`.
-    async fn receive(&self, mut response: Response, limit: Limit) -> Result<Vec<u8>, SourceError> {
+    async fn receive(&self, mut response: Response, limit: SizeLimit) -> Result<Vec<u8>, SourceError> {
         let mut content = Vec::new();
         let (mut window, mut before) = (Instant::now() + self.config.stall_window, 0);
         loop {
             let length = u64::try_from(content.len()).unwrap_or(u64::MAX);
             if length > limit.bytes {
-                let Limit { name, bytes } = limit;
+                let SizeLimit { name, bytes } = limit;
                 return Err(SourceError::TooLarge { repository: self.label.to_owned(), limit: name, allowed: bytes });
             }
             match timeout_at(window, response.chunk()).await {
@@ -114,7 +114,7 @@ impl Transfer<'_> {
         }
     }
 
-    pub(super) fn refuse(&self, reason: impl Into<String>) -> SourceError {
+    pub(super) fn protocol_error(&self, reason: impl Into<String>) -> SourceError {
         SourceError::Protocol { repository: self.label.to_owned(), reason: reason.into() }
     }
 

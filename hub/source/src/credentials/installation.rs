@@ -16,20 +16,20 @@ use crate::{Credentials, Installation, SourceError, git::fetch::Server, normaliz
 
 /// How long an installation token is reused. Tokens expire after an hour, and the remainder lets a running fetch
 /// finish.
-const KEPT: Duration = Duration::from_secs(45 * 60);
+const TOKEN_TTL: Duration = Duration::from_secs(45 * 60);
 
 /// The cache key of a token: the hash of the connection settings (including the app's key), and the URL of the
 /// repository's owner.
-type Key = ([u8; 32], String);
+type TokenKey = ([u8; 32], String);
 
 /// A cache of GitHub App installation tokens, each with the time at which it was issued.
 #[derive(Debug, Default)]
-pub(crate) struct Tokens(Mutex<BTreeMap<Key, (Instant, Credentials)>>);
+pub(crate) struct TokenCache(Mutex<BTreeMap<TokenKey, (Instant, Credentials)>>);
 
-impl Tokens {
-    fn fresh(&self) -> MutexGuard<'_, BTreeMap<Key, (Instant, Credentials)>> {
+impl TokenCache {
+    fn fresh(&self) -> MutexGuard<'_, BTreeMap<TokenKey, (Instant, Credentials)>> {
         let mut tokens = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        tokens.retain(|_, (made, _)| made.elapsed() < KEPT);
+        tokens.retain(|_, (made, _)| made.elapsed() < TOKEN_TTL);
         tokens
     }
 }
@@ -48,16 +48,16 @@ impl Server<'_> {
         if id.is_empty() {
             let url = normalize_url(&self.remote.label);
             let name = url.split_once('/').unwrap_or_default().1;
-            let found = self.ask_github(installation, Method::GET, &format!("repos/{name}/installation"))?;
+            let found = self.call_github(installation, Method::GET, &format!("repos/{name}/installation"))?;
             id = found
                 .get("id")
-                .ok_or_else(|| self.strange("GitHub's API returned no installation ID for the GitHub App"))?
+                .ok_or_else(|| self.protocol_error("GitHub's API returned no installation ID for the GitHub App"))?
                 .to_string();
         }
         let path = format!("app/installations/{}/access_tokens", percent::encode(&id));
-        let password = json::text(&self.ask_github(installation, Method::POST, &path)?, &["token"]).to_owned();
+        let password = json::text(&self.call_github(installation, Method::POST, &path)?, &["token"]).to_owned();
         if password.is_empty() {
-            return Err(self.strange("GitHub's API returned no installation token for the GitHub App"));
+            return Err(self.protocol_error("GitHub's API returned no installation token for the GitHub App"));
         }
         let credentials = Credentials::Basic { username: "x-access-token".to_owned(), password };
         self.client.tokens.fresh().insert(self.token_key(), (Instant::now(), credentials.clone()));
@@ -69,23 +69,23 @@ impl Server<'_> {
         self.client.tokens.fresh().remove(&self.token_key());
     }
 
-    fn token_key(self) -> Key {
+    fn token_key(self) -> TokenKey {
         (self.remote.access.digest(), self.remote.label.rsplit_once('/').unwrap_or_default().0.to_owned())
     }
 
-    fn ask_github(self, installation: &Installation, method: Method, path: &str) -> Result<Value, SourceError> {
+    fn call_github(self, installation: &Installation, method: Method, path: &str) -> Result<Value, SourceError> {
         let Installation { app, api, .. } = installation;
         let url = Url::parse(&format!("{}/{path}", api.trim_end_matches('/')));
         let url =
-            url.map_err(|error| self.refused(format!("githubAppEnterpriseBaseUrl is not a valid URL: {error}")))?;
+            url.map_err(|error| self.unauthorized(format!("githubAppEnterpriseBaseUrl is not a valid URL: {error}")))?;
         let now = github_app::now();
-        let bearer = github_app::bearer(app, now).map_err(|reason| self.refused(reason))?;
+        let bearer = github_app::bearer(app, now).map_err(|reason| self.unauthorized(reason))?;
         let request = self.request(method, &url)?.header(header::AUTHORIZATION, bearer);
         let response = self.send(request.header(header::ACCEPT, "application/vnd.github+json").body(""))?;
         match response.status() {
             status if status.is_success() => self.json(response),
             status if status.is_server_error() => Err(self.unreachable(format!("GitHub's API returned HTTP {status}"))),
-            status => Err(self.refused(format!(
+            status => Err(self.unauthorized(format!(
                 "GitHub refused a token for app {} ({status}); check githubAppID and githubAppPrivateKey, and \
                  that the app is installed for this repository",
                 app.id

@@ -107,7 +107,7 @@ impl Repository {
 
     /// Returns a repository that the project's `sourceRepos` does not permit. It is read without credentials and must
     /// not be on the hub's own disk.
-    pub fn foreign(url: impl Into<String>) -> Self {
+    pub fn unlisted(url: impl Into<String>) -> Self {
         Self::new(url).within(Scope { is_unlisted: true, ..Scope::default() })
     }
 
@@ -184,7 +184,7 @@ impl Credentials {
 
 /// The location of a repository: a local path, an HTTP URL or an SSH address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum RepositoryLocation {
     /// A directory on the hub's own disk.
     Local(PathBuf),
     /// An HTTP or HTTPS URL, with any credentials removed.
@@ -192,7 +192,7 @@ pub(crate) enum Place {
     Ssh(ssh::Address),
 }
 
-impl Place {
+impl RepositoryLocation {
     pub(crate) fn host(&self) -> &str {
         match self {
             Self::Local(_) => "",
@@ -205,7 +205,7 @@ impl Place {
 /// A parsed [`Repository`], with the credentials separated from the location.
 #[derive(Debug, Clone)]
 pub(crate) struct Remote {
-    pub(crate) place: Place,
+    pub(crate) location: RepositoryLocation,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) access: Access,
     /// The URL without a password. It is shown in messages and determines the mirror's directory name.
@@ -227,7 +227,7 @@ impl Remote {
         if let Some(chart) = remote.chart.as_ref().filter(|chart| chart.tls != TlsOptions::default()) {
             remote.access.tls = chart.tls.clone();
         }
-        if repository.scope.is_unlisted && matches!(remote.place, Place::Local(_)) {
+        if repository.scope.is_unlisted && matches!(remote.location, Place::Local(_)) {
             let reason = "it is on the hub's own disk, and the project does not permit it in sourceRepos".to_owned();
             return Err(SourceError::Url { repository: remote.label, reason });
         }
@@ -272,7 +272,7 @@ impl Remote {
     fn ssh(url: &str, refuse: impl Fn(&str) -> SourceError) -> Result<Self, SourceError> {
         let place = Place::Ssh(ssh::Address::parse(url).map_err(refuse)?);
         // The label keeps the user name, because a relative path resolves in that user's home directory.
-        Ok(Self { place, credentials: None, access: Access::default(), label: url.to_owned(), chart: None })
+        Ok(Self { location: place, credentials: None, access: Access::default(), label: url.to_owned(), chart: None })
     }
 
     fn local(url: &str, path: PathBuf, refuse: impl Fn(&str) -> SourceError) -> Result<Self, SourceError> {
@@ -280,7 +280,7 @@ impl Remote {
             return Err(refuse("the path of a local repository must be absolute"));
         }
         Ok(Self {
-            place: Place::Local(path),
+            location: Place::Local(path),
             credentials: None,
             access: Access::default(),
             label: redact(url),
@@ -340,7 +340,7 @@ impl Remote {
         parsed.set_username("").and_then(|()| parsed.set_password(None)).map_err(|()| refuse("the URL has no host"))?;
         let label = parsed.as_str().trim_end_matches('/').to_owned();
         Ok(Self {
-            place: Place::Http(parsed),
+            location: Place::Http(parsed),
             credentials: credentials.or(embedded),
             access: Access::default(),
             label,

@@ -14,15 +14,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     check::Probe,
-    lazy_fetch::Errands,
+    lazy_fetch::LazyFetches,
     mirror::{Mirror, remove, remove_unused},
-    reference::{CommitId, Wanted},
-    resolve::{Job, Resolved},
+    reference::{CommitId, TargetRevision},
+    resolve::{Job, ResolvedRevision},
 };
 use crate::{
     CommitTree, LocalAccess, Repository, SourceConfig, SourceError,
     charts::Charts,
-    credentials::repository::{Place, Remote},
+    credentials::repository::{Remote, RepositoryLocation},
     network::{
         guard::Guard,
         http::Client,
@@ -38,7 +38,7 @@ pub(crate) struct Backend {
     mirrors: Mutex<BTreeMap<String, Arc<Mirror>>>,
     permits: Arc<Permits>,
     probe: Probe,
-    pub(crate) errands: Errands,
+    pub(crate) lazy_fetches: LazyFetches,
     charts: Arc<Charts>,
     /// Set once unused mirrors have been deleted at startup. That must happen before the first mirror is opened.
     swept: OnceCell<()>,
@@ -60,7 +60,7 @@ impl Backend {
             mirrors: Mutex::default(),
             permits,
             probe: Probe::default(),
-            errands: Errands::default(),
+            lazy_fetches: LazyFetches::default(),
             swept: OnceCell::new(),
             shutdown,
         }
@@ -84,7 +84,7 @@ impl Backend {
 
     /// Waits until the per-server and hub-wide concurrency limits allow one more operation.
     pub(crate) async fn permits(&self, remote: &Remote) -> Result<Permit, SourceError> {
-        self.permits.acquire(remote.place.host(), &remote.label).await.map_err(|_| SourceError::Closed)
+        self.permits.acquire(remote.location.host(), &remote.label).await.map_err(|_| SourceError::Closed)
     }
 
     /// Returns the token that is cancelled when the last `Sources` handle is dropped.
@@ -95,7 +95,7 @@ impl Backend {
     /// Parses a repository's URL. Rejects a local repository if the configuration does not allow those.
     pub(crate) fn admit(&self, repository: &Repository) -> Result<Remote, SourceError> {
         let remote = repository.parse()?;
-        if self.config.local == LocalAccess::Refused && matches!(remote.place, Place::Local(_)) {
+        if self.config.local == LocalAccess::Refused && matches!(remote.location, Place::Local(_)) {
             return Err(SourceError::LocalRefused { repository: remote.label });
         }
         Ok(remote)
@@ -109,7 +109,7 @@ impl Backend {
     }
 
     /// Periodically deletes idle mirrors until shutdown.
-    pub(crate) async fn keep_tidy(self: Arc<Self>) {
+    pub(crate) async fn remove_idle_periodically(self: Arc<Self>) {
         let period = Self::TIDY_EVERY.min(self.config.idle_mirror_age);
         loop {
             tokio::select! {
@@ -150,7 +150,11 @@ impl Backend {
     }
 
     /// Resolves a reference to its current commit or chart version.
-    pub(crate) async fn resolve(&self, remote: &Arc<Remote>, wanted: &Wanted) -> Result<Resolved, SourceError> {
+    pub(crate) async fn resolve(
+        &self,
+        remote: &Arc<Remote>,
+        wanted: &TargetRevision,
+    ) -> Result<ResolvedRevision, SourceError> {
         self.resolve_since(remote, wanted, Instant::now()).await
     }
 
@@ -159,9 +163,9 @@ impl Backend {
     pub(crate) async fn resolve_since(
         &self,
         remote: &Arc<Remote>,
-        wanted: &Wanted,
+        wanted: &TargetRevision,
         since: Instant,
-    ) -> Result<Resolved, SourceError> {
+    ) -> Result<ResolvedRevision, SourceError> {
         if let Some(chart) = &remote.chart {
             return self.resolve_chart(remote, chart, wanted, since).await;
         }
@@ -175,7 +179,12 @@ impl Backend {
         }
     }
 
-    async fn attempt(&self, remote: &Arc<Remote>, wanted: &Wanted, since: Instant) -> Result<Resolved, SourceError> {
+    async fn attempt(
+        &self,
+        remote: &Arc<Remote>,
+        wanted: &TargetRevision,
+        since: Instant,
+    ) -> Result<ResolvedRevision, SourceError> {
         let wanted = wanted.clone();
         self.work(remote, since, move |job| job.resolve(&wanted)).await
     }
@@ -253,7 +262,7 @@ impl Backend {
         commit: &CommitId,
         mirror: Arc<Mirror>,
     ) -> Result<Arc<CommitTree>, SourceError> {
-        if let Some(held) = mirror.held_tree(commit) {
+        if let Some(held) = mirror.shared_tree(commit) {
             return Ok(held);
         }
         let config = Arc::clone(&self.config);
@@ -266,7 +275,7 @@ impl Backend {
                     outcome = CommitTree::open(edition, &commit, &label, &config).map(Arc::new);
                 }
                 if let Ok(tree) = &outcome {
-                    mirror.hold_tree(&commit, tree);
+                    mirror.share_tree(&commit, tree);
                     break;
                 }
             }
@@ -279,6 +288,6 @@ impl Backend {
     }
 
     fn is_local(&self, remote: &Remote) -> bool {
-        matches!(remote.place, Place::Local(_))
+        matches!(remote.location, Place::Local(_))
     }
 }

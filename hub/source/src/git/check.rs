@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Repository, SourceConfig, SourceError, Sources,
-    credentials::repository::{Place, Remote},
+    credentials::repository::{Remote, RepositoryLocation},
     network::guard::Guard,
 };
 
@@ -92,7 +92,7 @@ async fn run(backend: Arc<Backend>, remote: Remote) -> Result<(), SourceError> {
 }
 
 fn list(backend: &Backend, config: &SourceConfig, remote: &Arc<Remote>, guard: &Guard) -> Result<(), SourceError> {
-    match &remote.place {
+    match &remote.location {
         Place::Local(path) => LocalRepository::open(path, config, guard).map(drop),
         Place::Http(_) | Place::Ssh(_) => {
             let probe = backend.probe().repository(config, &remote.label)?;

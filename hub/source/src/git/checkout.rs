@@ -15,7 +15,7 @@ use std::{
 use tokio::runtime::Handle;
 use windlass_render::{Entry, EntryKind, Tree, TreeError};
 
-use super::{lfs::Pointer, reference::Wanted, submodule::Submodule};
+use super::{lfs::Pointer, reference::TargetRevision, submodule::Submodule};
 use crate::{CommitId, CommitTree, Repository, SourceError, Sources, credentials::repository::Remote};
 
 /// The maximum nesting depth of submodules.
@@ -95,7 +95,7 @@ struct Checkout {
 }
 
 /// A path inside a submodule, split into the submodule's path (`root`) and the remainder (`rest`).
-struct Inside<'a> {
+struct SubmodulePath<'a> {
     checkout: &'a Checkout,
     root: String,
     rest: String,
@@ -117,21 +117,23 @@ impl Checkout {
         self.submodules.get_or_init(read).as_ref().map_err(Clone::clone)
     }
 
-    fn inside(&self, path: &str) -> Result<Option<Inside<'_>>, TreeError> {
+    fn inside(&self, path: &str) -> Result<Option<SubmodulePath<'_>>, TreeError> {
         let Some((root, rest)) = self.tree.submodule_of(path)? else { return Ok(None) };
         let Some((submodule, opened)) = self.submodules()?.get(&root) else { return Ok(None) };
         let checkout = opened.get_or_init(|| self.fetch(submodule)).as_ref().map_err(Clone::clone)?;
-        Ok(Some(Inside { checkout, root, rest }))
+        Ok(Some(SubmodulePath { checkout, root, rest }))
     }
 
     fn fetch(&self, submodule: &Submodule) -> Result<Self, TreeError> {
-        let repository = (self.of.repository)(&submodule.url_beside(&self.remote.label));
+        let repository = (self.of.repository)(&submodule.resolve_url(&self.remote.label));
         let (backend, commit) = (Arc::clone(self.of.sources.backend()), submodule.commit.clone());
         let (remote, tree) = self.of.wait(&submodule.path, async move {
             let remote = Arc::new(backend.admit(&repository)?);
             if !backend.has(&remote, &commit).await {
                 let wanted = Wanted::Commit(commit.clone());
-                backend.errand(&remote, format!("commit {commit}"), move |job| job.resolve(&wanted).map(drop)).await?;
+                backend
+                    .fetch_on_demand(&remote, format!("commit {commit}"), move |job| job.resolve(&wanted).map(drop))
+                    .await?;
             }
             let tree = backend.tree(&remote, &commit).await?;
             Ok((remote, tree))
@@ -145,14 +147,15 @@ impl Checkout {
         if pointer.size > limit {
             return Err(TreeError::TooLarge { path: path.to_owned(), size: pointer.size, limit });
         }
-        if let Some(content) = pointer.kept(&directory) {
+        if let Some(content) = pointer.read_cached(&directory) {
             return Ok(content);
         }
         let (what, wanted) = (format!("Git LFS object {}", pointer.oid), pointer.clone());
-        self.of
-            .wait(path, async move { backend.errand(&remote, what, move |job| job.bring_large_file(&wanted)).await })?;
+        self.of.wait(path, async move {
+            backend.fetch_on_demand(&remote, what, move |job| job.fetch_lfs_object(&wanted)).await
+        })?;
         pointer
-            .kept(&directory)
+            .read_cached(&directory)
             .ok_or_else(|| unreadable(path, "the downloaded Git LFS object is missing from the hub's disk".to_owned()))
     }
 }
@@ -186,12 +189,14 @@ impl Tree for Checkout {
         if let Some(id) = self.tree.object_id(path)? {
             return Ok(Some(if self.remote.access.has_lfs { format!("{id} lfs") } else { id }));
         }
-        let Some(Inside { checkout, root, rest }) = self.inside(path)? else { return Ok(None) };
+        let Some(SubmodulePath { checkout, root, rest }) = self.inside(path)? else { return Ok(None) };
         Ok(checkout.object_id(&rest)?.map(|id| format!("{id} {root}/{rest}")))
     }
 
     fn without_links(&self, path: &str) -> Result<Option<String>, TreeError> {
-        let Some(Inside { checkout, root, rest }) = self.inside(path)? else { return self.tree.without_links(path) };
+        let Some(SubmodulePath { checkout, root, rest }) = self.inside(path)? else {
+            return self.tree.without_links(path);
+        };
         let is_there = checkout.object_id(&rest)?.is_some();
         let real = joined(&root, &checkout.without_links(&rest)?.unwrap_or(rest));
         Ok((is_there && real != path).then_some(real))

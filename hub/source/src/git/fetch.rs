@@ -22,12 +22,12 @@ use gix::{
 };
 
 use super::{
-    old_protocol::Dialect,
+    old_protocol::CompatTransport,
     reference::{CommitId, ListedRef},
 };
 use crate::{
     SourceError,
-    credentials::repository::{Place, Remote},
+    credentials::repository::{Remote, RepositoryLocation},
     network::{
         guard::{Allowance, Guard},
         http::Client,
@@ -116,7 +116,7 @@ impl Server<'_> {
         self,
         mirror: &gix::Repository,
         specs: &[S],
-        work: impl Fn(&gix::Remote<'_>, Dialect<'_>) -> gix::Result<Vec<Ref>>,
+        work: impl Fn(&gix::Remote<'_>, CompatTransport<'_>) -> gix::Result<Vec<Ref>>,
     ) -> Result<Vec<Ref>, SourceError> {
         let is_terse = Cell::new(false);
         let attempt = |mirror: &gix::Repository| {
@@ -125,7 +125,7 @@ impl Server<'_> {
                     .with_fetch_tags(Tags::None)
                     .with_refspecs(specs.iter().map(|spec| BStr::new(spec.as_ref())), Direction::Fetch)
             });
-            let transport = Dialect::new(self.connect()?, &is_terse);
+            let transport = CompatTransport::new(self.connect()?, &is_terse);
             remote.and_then(|remote| work(&remote, transport)).map_err(|error| self.cause(&error))
         };
         match attempt(mirror) {
@@ -146,7 +146,7 @@ impl Server<'_> {
     }
 
     fn connect(self) -> Result<Box<dyn Transport>, SourceError> {
-        match &self.remote.place {
+        match &self.remote.location {
             Place::Http(url) => {
                 let session = self.client.session(self.remote, url, self.credentials()?.as_ref(), self.guard);
                 Ok(Box::new(http::Transport::new_http(session, self.url()?, Protocol::V2, false)))
@@ -164,7 +164,7 @@ impl Server<'_> {
                 )))
             }
             Place::Local(_) => {
-                Err(self.strange("cannot fetch over the network from a repository on the hub's own disk"))
+                Err(self.protocol_error("cannot fetch over the network from a repository on the hub's own disk"))
             }
         }
     }
@@ -175,7 +175,7 @@ impl Server<'_> {
 
     /// Converts a gix error. An error that the guard recorded takes precedence, because gix only sees a failed read.
     fn cause(self, error: &gix::Error) -> SourceError {
-        self.guard.fault().unwrap_or_else(|| self.strange(describe(error)))
+        self.guard.fault().unwrap_or_else(|| self.protocol_error(describe(error)))
     }
 }
 

@@ -17,21 +17,21 @@ use crate::{
 
 /// How long readers wait for an on-demand fetch, measured from its start. A slower fetch continues in the background,
 /// and a later read finds its result.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Identifies an on-demand fetch: the mirror's directory, the credentials fingerprint, and a description of the fetched
 /// object.
-type Key = (String, Fingerprint, String);
+type FetchKey = (String, Fingerprint, String);
 type Outcome = watch::Receiver<Option<Result<(), SourceError>>>;
 
 /// The on-demand fetches that are running or have recently failed, each with its start time.
 #[derive(Debug, Default)]
-pub(crate) struct Errands(Mutex<BTreeMap<Key, (Instant, Outcome)>>);
+pub(crate) struct LazyFetches(Mutex<BTreeMap<FetchKey, (Instant, Outcome)>>);
 
 impl Backend {
     /// Runs `work` as an on-demand fetch, or joins an identical one, and waits up to 10 s from its start. `what`
     /// describes the fetched object and is part of the fetch's identity.
-    pub(crate) async fn errand(
+    pub(crate) async fn fetch_on_demand(
         self: &Arc<Self>,
         remote: &Arc<Remote>,
         what: String,
@@ -53,19 +53,19 @@ impl Backend {
                     // Keep the failure cached for a while. Otherwise every reader would contact the server again.
                     backend.shutdown().run_until_cancelled(tokio::time::sleep(pause)).await;
                 }
-                backend.errands.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
+                backend.lazy_fetches.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
             });
             (Instant::now(), outcome)
         };
         let (began, mut outcome) = {
-            let mut errands = self.errands.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut errands = self.lazy_fetches.0.lock().unwrap_or_else(PoisonError::into_inner);
             let allowed = self.config().max_pollers;
             if errands.len() >= allowed {
                 return Err(SourceError::TooManyReferences { allowed });
             }
             errands.entry(key.clone()).or_insert_with(begin).clone()
         };
-        match tokio::time::timeout_at(began + PATIENCE, outcome.wait_for(Option::is_some)).await {
+        match tokio::time::timeout_at(began + WAIT_TIMEOUT, outcome.wait_for(Option::is_some)).await {
             Ok(told) => told.ok().and_then(|told| told.clone()).unwrap_or(Err(SourceError::Closed)),
             Err(_) => Err(SourceError::Fetching { repository: remote.label.clone(), what }),
         }

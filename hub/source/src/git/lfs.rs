@@ -16,8 +16,8 @@ use sha2::{Digest as _, Sha256};
 use super::{fetch::Server, mirror, resolve::Job};
 use crate::{
     Credentials, SourceError,
-    credentials::repository::Place,
-    network::{http::refusal, request::ANSWER_BYTES_MAX},
+    credentials::repository::RepositoryLocation,
+    network::{http::status_error, request::RESPONSE_BYTES_MAX},
 };
 
 /// The size limit of a pointer file, from the Git LFS specification.
@@ -58,17 +58,17 @@ impl Pointer {
     }
 
     /// Returns the object's content if it is cached in `directory` and its checksum matches.
-    pub(crate) fn kept(&self, directory: &Path) -> Option<Vec<u8>> {
-        fs::read(directory.join(&self.oid)).ok().filter(|content| self.names(content))
+    pub(crate) fn read_cached(&self, directory: &Path) -> Option<Vec<u8>> {
+        fs::read(directory.join(&self.oid)).ok().filter(|content| self.matches_checksum(content))
     }
 
-    fn names(&self, content: &[u8]) -> bool {
+    fn matches_checksum(&self, content: &[u8]) -> bool {
         format!("{:x}", Sha256::digest(content)) == self.oid
     }
 }
 
 impl Job {
-    pub(crate) fn bring_large_file(&self, pointer: &Pointer) -> Result<(), SourceError> {
+    pub(crate) fn fetch_lfs_object(&self, pointer: &Pointer) -> Result<(), SourceError> {
         let (server, directory) = (self.server(), self.mirror.large_files());
         let disk = |error: io::Error| self.mirror.disk("failed to store a Git LFS object", &error);
         let used: u64 = mirror::entries(&directory).filter_map(|file| Some(file.metadata().ok()?.len())).sum();
@@ -77,10 +77,9 @@ impl Job {
         }
         self.guard.allow(self.allowance(0)?);
         let content = server.download(&server.locate(pointer)?, pointer.size)?;
-        if !pointer.names(&content) {
-            return Err(
-                server.strange(format!("the downloaded Git LFS object {} does not match its checksum", pointer.oid))
-            );
+        if !pointer.matches_checksum(&content) {
+            return Err(server
+                .protocol_error(format!("the downloaded Git LFS object {} does not match its checksum", pointer.oid)));
         }
         fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(&pointer.oid), content)).map_err(disk)
     }
@@ -89,12 +88,12 @@ impl Job {
 impl Server<'_> {
     /// Returns the repository's LFS endpoint, once for each form of the credentials to try.
     fn endpoints(self) -> Result<Vec<Link>, SourceError> {
-        if let Place::Ssh(address) = &self.remote.place {
+        if let Place::Ssh(address) = &self.remote.location {
             let pipe = self.execute(address, &format!("git-lfs-authenticate {} download", address.quoted_path()))?;
-            let link = Link::deserialize(&mut serde_json::Deserializer::from_reader(pipe.take(ANSWER_BYTES_MAX)));
+            let link = Link::deserialize(&mut serde_json::Deserializer::from_reader(pipe.take(RESPONSE_BYTES_MAX)));
             self.guard.check()?;
             return Ok(vec![
-                link.map_err(|_| self.strange("git-lfs-authenticate did not return the URL of an LFS server"))?,
+                link.map_err(|_| self.protocol_error("git-lfs-authenticate did not return the URL of an LFS server"))?,
             ]);
         }
         let url = &self.remote.label;
@@ -124,7 +123,7 @@ impl Server<'_> {
             let answer: Value = self.json(response)?;
             let link = answer.pointer("/objects/0/actions/download").and_then(|link| Link::deserialize(link).ok());
             let mut link = link.ok_or_else(|| {
-                self.strange(format!("the Git LFS server has no object {oid}; push it with `git lfs push`"))
+                self.protocol_error(format!("the Git LFS server has no object {oid}; push it with `git lfs push`"))
             })?;
             let is_own = self.address(Some(&url), &link.href)?.origin() == url.origin();
             if is_own && link.header.as_ref().is_none_or(BTreeMap::is_empty) {
@@ -132,7 +131,7 @@ impl Server<'_> {
             }
             return Ok(link);
         }
-        Err(refusal(&self.remote.label, Some("this repository for Git LFS"), StatusCode::UNAUTHORIZED))
+        Err(status_error(&self.remote.label, Some("this repository for Git LFS"), StatusCode::UNAUTHORIZED))
     }
 
     fn download(self, link: &Link, size: u64) -> Result<Vec<u8>, SourceError> {
@@ -148,7 +147,7 @@ impl Server<'_> {
                 (status, _) => return Err(self.unreachable(format!("the Git LFS server returned HTTP {status}"))),
             }
         }
-        Err(self.strange(format!("the Git LFS server sent more than {REDIRECTS_MAX} redirects")))
+        Err(self.protocol_error(format!("the Git LFS server sent more than {REDIRECTS_MAX} redirects")))
     }
 
     /// Resolves `target` against `from`, and rejects a downgrade from HTTPS to HTTP. The error omits the URL, which can
@@ -157,6 +156,6 @@ impl Server<'_> {
         let may_be_plain = from.is_none_or(|from| from.scheme() == "http");
         let url = Url::options().base_url(from).parse(target).ok();
         let url = url.filter(|url| url.scheme() == "https" || url.scheme() == "http" && may_be_plain);
-        url.ok_or_else(|| self.strange("the Git LFS server returned an invalid or insecure URL"))
+        url.ok_or_else(|| self.protocol_error("the Git LFS server returned an invalid or insecure URL"))
     }
 }

@@ -30,7 +30,7 @@ use super::{
     fetch::describe,
     listing::Listings,
     reference::{CommitId, ListedRef},
-    signatures::Verdicts,
+    signatures::VerificationCache,
 };
 use crate::{
     CommitTree, SourceConfig, SourceError,
@@ -61,13 +61,13 @@ pub(crate) struct Mirror {
     /// Wakes the pollers when a reader finds that the mirror is damaged.
     pub(crate) damage: Arc<Notify>,
     pub(crate) listings: Arc<Listings>,
-    pub(crate) verdicts: Arc<tokio::sync::Mutex<Verdicts>>,
+    pub(crate) verifications: Arc<tokio::sync::Mutex<VerificationCache>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    current: Option<Arc<Edition>>,
-    previous: Option<Arc<Edition>>,
+    current: Option<Arc<Generation>>,
+    previous: Option<Arc<Generation>>,
     last_rebuild: Option<Instant>,
     /// The commit trees that are in use. All renders of one commit share a tree, and so its directory cache.
     trees: BTreeMap<CommitId, Weak<CommitTree>>,
@@ -87,7 +87,7 @@ struct State {
 
 /// One generation of a mirror: a `gen-N` directory with a bare repository.
 #[derive(Debug)]
-pub(crate) struct Edition {
+pub(crate) struct Generation {
     path: PathBuf,
     number: u64,
     repository: gix::ThreadSafeRepository,
@@ -107,7 +107,7 @@ impl Mirror {
             exclusive: Arc::new(Semaphore::new(1)),
             damage: Arc::new(Notify::new()),
             listings: Arc::default(),
-            verdicts: Arc::default(),
+            verifications: Arc::default(),
         }
     }
 
@@ -166,7 +166,7 @@ impl Mirror {
         self.state().admitted.insert(who);
     }
 
-    pub(crate) fn dismiss(&self, who: Fingerprint) {
+    pub(crate) fn revoke(&self, who: Fingerprint) {
         self.state().admitted.remove(&who);
     }
 
@@ -176,7 +176,7 @@ impl Mirror {
 
     /// Returns the mirror's current generation, opening or creating it on the first call. Blocks on disk I/O; the
     /// caller must hold the `exclusive` lock.
-    pub(crate) fn edition(&self) -> Result<Arc<Edition>, SourceError> {
+    pub(crate) fn generation(&self) -> Result<Arc<Generation>, SourceError> {
         if let Some(current) = self.state().current.clone() {
             return Ok(current);
         }
@@ -188,26 +188,26 @@ impl Mirror {
         let opened = self.open_newest()?;
         let edition = match opened {
             Some(edition) => edition,
-            None => self.start_edition()?.finish()?,
+            None => self.start_generation()?.finish()?,
         };
         self.state().current = Some(Arc::clone(&edition));
         Ok(edition)
     }
 
     /// Returns the current and the previous generation, newest first. Does no disk I/O.
-    pub(crate) fn readable(&self) -> Vec<Arc<Edition>> {
+    pub(crate) fn readable(&self) -> Vec<Arc<Generation>> {
         let state = self.state();
         state.current.iter().chain(&state.previous).cloned().collect()
     }
 
     /// Returns the tree of a commit if another reader has it open and its mirror is not damaged.
-    pub(crate) fn held_tree(&self, commit: &CommitId) -> Option<Arc<CommitTree>> {
+    pub(crate) fn shared_tree(&self, commit: &CommitId) -> Option<Arc<CommitTree>> {
         let tree = self.state().trees.get(commit)?.upgrade()?;
         (!tree.is_damaged()).then_some(tree)
     }
 
     /// Registers an open tree so that later readers of the same commit share it.
-    pub(crate) fn hold_tree(&self, commit: &CommitId, tree: &Arc<CommitTree>) {
+    pub(crate) fn share_tree(&self, commit: &CommitId, tree: &Arc<CommitTree>) {
         let trees = &mut self.state().trees;
         trees.retain(|_, tree| tree.strong_count() > 0);
         trees.insert(commit.clone(), Arc::downgrade(tree));
@@ -225,12 +225,12 @@ impl Mirror {
     }
 
     /// Returns whether the server is known not to support shallow fetches.
-    pub(crate) fn gives_all_or_nothing(&self) -> bool {
+    pub(crate) fn needs_full_fetch(&self) -> bool {
         self.state().all_or_nothing
     }
 
     /// Records that the server does not support shallow fetches. This is remembered in memory only.
-    pub(crate) fn note_all_or_nothing(&self) {
+    pub(crate) fn require_full_fetch(&self) {
         self.state().all_or_nothing = true;
     }
 
@@ -240,12 +240,12 @@ impl Mirror {
     }
 
     /// Makes each poller fetch only its own reference for the next `rebuild_interval`.
-    pub(crate) fn fetch_apart(&self) {
+    pub(crate) fn fetch_separately(&self) {
         self.state().apart_since = Some(Instant::now());
     }
 
-    /// Creates an empty repository for a new generation. Readers do not see it until [`Draft::finish`].
-    pub(crate) fn start_edition(&self) -> Result<Draft<'_>, SourceError> {
+    /// Creates an empty repository for a new generation. Readers do not see it until [`PendingClone::finish`].
+    pub(crate) fn start_generation(&self) -> Result<PendingClone<'_>, SourceError> {
         let current = self.state().current.as_ref().map_or(0, |edition| edition.number);
         let number = current + 1;
         let path = self.directory.join(format!("tmp-{number}"));
@@ -257,11 +257,11 @@ impl Mirror {
             self.options(DRAFT_PACKS_MAX),
         )
         .map_err(|error| self.unusable("cannot create the mirror", &error))?;
-        Ok(Draft { mirror: self, number, path, repository })
+        Ok(PendingClone { mirror: self, number, path, repository })
     }
 
     /// Makes a completed clone the mirror's current generation.
-    pub(crate) fn replace(&self, draft: Draft<'_>) -> Result<Arc<Edition>, SourceError> {
+    pub(crate) fn replace(&self, draft: PendingClone<'_>) -> Result<Arc<Generation>, SourceError> {
         let next = draft.finish()?;
         let mut state = self.state();
         let old = state.current.replace(Arc::clone(&next));
@@ -273,7 +273,7 @@ impl Mirror {
         Ok(next)
     }
 
-    fn open_newest(&self) -> Result<Option<Arc<Edition>>, SourceError> {
+    fn open_newest(&self) -> Result<Option<Arc<Generation>>, SourceError> {
         let mut numbers = Vec::new();
         let entries = fs::read_dir(&self.directory).map_err(|error| self.disk("cannot read its directory", &error))?;
         for entry in entries {
@@ -306,10 +306,10 @@ impl Mirror {
         Ok(newest)
     }
 
-    fn open(&self, path: &Path, number: u64) -> Result<Arc<Edition>, SourceError> {
+    fn open(&self, path: &Path, number: u64) -> Result<Arc<Generation>, SourceError> {
         let repository = gix::ThreadSafeRepository::open_opts(path, self.options(PACKS_MAX).open_path_as_is(true))
             .map_err(|error| self.unusable("cannot open the mirror", &error))?;
-        Ok(Arc::new(Edition {
+        Ok(Arc::new(Generation {
             path: path.to_owned(),
             number,
             repository,
@@ -345,19 +345,19 @@ impl Mirror {
 
 /// A mirror generation that is still being cloned. Its directory is deleted on drop unless the clone was finished.
 #[derive(Debug)]
-pub(crate) struct Draft<'a> {
+pub(crate) struct PendingClone<'a> {
     mirror: &'a Mirror,
     number: u64,
     path: PathBuf,
     repository: gix::ThreadSafeRepository,
 }
 
-impl Draft<'_> {
+impl PendingClone<'_> {
     pub(crate) fn repository(&self) -> gix::Repository {
         self.repository.to_thread_local()
     }
 
-    fn finish(self) -> Result<Arc<Edition>, SourceError> {
+    fn finish(self) -> Result<Arc<Generation>, SourceError> {
         let target = self.mirror.directory.join(format!("gen-{}", self.number));
         let disk = |error: io::Error| self.mirror.disk("cannot put the new clone in place", &error);
         remove(&target).map_err(disk)?;
@@ -366,7 +366,7 @@ impl Draft<'_> {
     }
 }
 
-impl Drop for Draft<'_> {
+impl Drop for PendingClone<'_> {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.path) {
             tracing::warn!(repository = %self.mirror.label, %error, "cannot remove an unfinished clone");
@@ -374,7 +374,7 @@ impl Drop for Draft<'_> {
     }
 }
 
-impl Edition {
+impl Generation {
     pub(crate) fn repository(&self) -> gix::Repository {
         self.repository.to_thread_local()
     }
@@ -388,7 +388,7 @@ impl Edition {
     }
 
     /// Returns whether this generation contains the reference's commit and, if it has one, its annotated tag.
-    pub(crate) fn holds(&self, listed: &ListedRef) -> bool {
+    pub(crate) fn contains_ref(&self, listed: &ListedRef) -> bool {
         self.contains(&listed.target) && listed.tag.is_none_or(|tag| self.repository().has_object(tag))
     }
 
@@ -418,7 +418,7 @@ impl Edition {
     }
 }
 
-impl Drop for Edition {
+impl Drop for Generation {
     fn drop(&mut self) {
         if self.obsolete.load(Ordering::Relaxed)
             && let Err(error) = remove(&self.path)

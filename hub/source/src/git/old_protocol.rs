@@ -25,22 +25,22 @@ use gix::{
 const DETAILED: &str = "multi_ack_detailed";
 
 /// A Git transport wrapper that adapts the capabilities of protocol v0 and v1 servers for gix.
-pub(crate) struct Dialect<'a> {
+pub(crate) struct CompatTransport<'a> {
     inner: Box<dyn Transport>,
     /// Set by the handshake if the server lacks `multi_ack_detailed`. If it is already set, this is a retry in which
     /// the caller has disabled `have` lines.
-    is_terse: &'a Cell<bool>,
+    lacks_detailed_acks: &'a Cell<bool>,
     /// The string that replaces `multi_ack_detailed` in the next request.
     substitute: Option<&'static str>,
 }
 
-impl<'a> Dialect<'a> {
+impl<'a> CompatTransport<'a> {
     pub(crate) fn new(inner: Box<dyn Transport>, is_terse: &'a Cell<bool>) -> Self {
-        Self { inner, is_terse, substitute: None }
+        Self { inner, lacks_detailed_acks: is_terse, substitute: None }
     }
 }
 
-impl TransportWithoutIO for Dialect<'_> {
+impl TransportWithoutIO for CompatTransport<'_> {
     fn to_url(&self) -> Cow<'_, BStr> {
         self.inner.to_url()
     }
@@ -54,7 +54,7 @@ impl TransportWithoutIO for Dialect<'_> {
     }
 }
 
-impl Transport for Dialect<'_> {
+impl Transport for CompatTransport<'_> {
     fn handshake<'p>(
         &mut self,
         service: Service,
@@ -70,7 +70,7 @@ impl Transport for Dialect<'_> {
         let mut words: Vec<String> = offered
             .map(|one| one.value().map_or_else(|| one.name().to_string(), |value| format!("{}={value}", one.name())))
             .collect();
-        if !answer.capabilities.contains(DETAILED) && self.is_terse.replace(true) {
+        if !answer.capabilities.contains(DETAILED) && self.lacks_detailed_acks.replace(true) {
             self.substitute = Some(if answer.capabilities.contains("multi_ack") { " multi_ack" } else { "" });
             words.retain(|word| word != "no-done");
             words.push(DETAILED.to_owned());

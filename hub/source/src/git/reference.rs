@@ -75,7 +75,7 @@ pub(crate) struct ListedRef {
 
 /// A parsed `targetRevision`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum TargetRevision {
     Head,
     Commit(CommitId),
     Name(String),
@@ -84,7 +84,7 @@ pub(crate) enum Wanted {
 
 /// The result of looking up a `targetRevision` in a list of references.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Selected {
+pub(crate) enum RefSelection {
     Ref(ListedRef),
     /// No reference matches, but the revision looks like an abbreviated SHA. It must be looked up in the object
     /// database.
@@ -92,7 +92,7 @@ pub(crate) enum Selected {
     Unknown,
 }
 
-impl Wanted {
+impl TargetRevision {
     /// The maximum length of a reference name.
     const MAX_LENGTH: usize = 1024;
 
@@ -165,7 +165,7 @@ impl Wanted {
     }
 
     /// Finds the reference in `refs` that this revision selects.
-    pub(crate) fn select(&self, refs: &[ListedRef]) -> Selected {
+    pub(crate) fn select(&self, refs: &[ListedRef]) -> RefSelection {
         let named = |name: &str| refs.iter().find(|listed| listed.name == name).cloned();
         let by_name = |text: &str| {
             named(text)

@@ -15,12 +15,12 @@ use windlass_store::disk;
 use super::{
     fetch::{Depth, Server, tracking_ref},
     local::LocalRepository,
-    mirror::{Edition, Mirror, PACKS_MAX},
-    reference::{CommitId, ListedRef, Selected, Wanted},
+    mirror::{Generation, Mirror, PACKS_MAX},
+    reference::{CommitId, ListedRef, RefSelection, TargetRevision},
 };
 use crate::{
     SourceConfig, SourceError,
-    credentials::repository::{Place, Remote},
+    credentials::repository::{Remote, RepositoryLocation},
     network::{
         guard::{Allowance, Guard},
         http::Client,
@@ -40,7 +40,7 @@ pub(crate) struct Job {
 
 /// The result of resolving a `targetRevision`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Resolved {
+pub(crate) struct ResolvedRevision {
     pub(crate) commit: CommitId,
     /// The full name of the selected branch or tag, or the selected chart version or OCI tag. `None` if the revision is
     /// immutable, such as a commit ID.
@@ -51,13 +51,13 @@ pub(crate) struct Resolved {
 
 impl Job {
     /// Resolves a revision to a commit and makes sure that the commit is in the mirror.
-    pub(crate) fn resolve(&self, wanted: &Wanted) -> Result<Resolved, SourceError> {
-        let outcome = match &self.remote.place {
+    pub(crate) fn resolve(&self, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
+        let outcome = match &self.remote.location {
             Place::Local(path) => self.resolve_local(path, wanted),
             Place::Http(_) | Place::Ssh(_) => self.resolve_remote(self.server(), wanted),
         };
         if let Err(SourceError::Unauthorized { .. } | SourceError::NotFound { .. }) = outcome {
-            self.mirror.dismiss(self.remote.fingerprint());
+            self.mirror.revoke(self.remote.fingerprint());
         }
         outcome
     }
@@ -67,25 +67,25 @@ impl Job {
     }
 
     /// Fetches the full history of `head`. Fails if the commit `missing` is still not in the mirror afterwards.
-    pub(crate) fn bring_history(&self, head: &CommitId, missing: &CommitId) -> Result<(), SourceError> {
+    pub(crate) fn fetch_history(&self, head: &CommitId, missing: &CommitId) -> Result<(), SourceError> {
         let server = self.server();
         let spec = format!("{head}:{}", tracking_ref(head.as_str()));
         if !self.in_mirror(missing) && self.fetch(server, &[spec], Depth::Whole).is_err() {
             self.guard.check()?;
-            self.fetch_all(server, &server.list(&self.mirror.edition()?.repository())?)?;
+            self.fetch_all(server, &server.list(&self.mirror.generation()?.repository())?)?;
         }
         if self.in_mirror(missing) { Ok(()) } else { Err(self.unknown(missing.as_str())) }
     }
 
-    fn resolve_remote(&self, server: Server<'_>, wanted: &Wanted) -> Result<Resolved, SourceError> {
+    fn resolve_remote(&self, server: Server<'_>, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let who = self.remote.fingerprint();
-        let edition = self.mirror.edition()?;
+        let edition = self.mirror.generation()?;
         if let Wanted::Commit(commit) = wanted
             && self.mirror.admitted(who)
             && !edition.is_damaged()
             && self.in_mirror(commit)
         {
-            return Ok(Resolved { commit: commit.clone(), name: None, listed_at: None });
+            return Ok(ResolvedRevision { commit: commit.clone(), name: None, listed_at: None });
         }
         let known = self.mirror.listings.read(who, self.since);
         let (began, listed) = match known {
@@ -99,40 +99,40 @@ impl Job {
             }
         };
         let found = match wanted {
-            Wanted::Commit(commit) => self.bring_commit(server, commit, &listed),
+            Wanted::Commit(commit) => self.fetch_commit(server, commit, &listed),
             _ => match wanted.select(&listed) {
-                Selected::Ref(chosen) => self.bring_ref(server, wanted, chosen, &listed),
-                Selected::Abbreviated(prefix) => self.bring_abbreviated(server, &prefix, &listed),
-                Selected::Unknown => self.bring_other(server, wanted),
+                Selected::Ref(chosen) => self.fetch_ref(server, wanted, chosen, &listed),
+                Selected::Abbreviated(prefix) => self.fetch_abbreviated(server, &prefix, &listed),
+                Selected::Unknown => self.fetch_unlisted_ref(server, wanted),
             },
         }?;
-        Ok(Resolved { listed_at: Some(began), ..found })
+        Ok(ResolvedRevision { listed_at: Some(began), ..found })
     }
 
     /// Resolves and fetches a reference that is neither a branch nor a tag. The usual listing omits these, because Git
     /// providers keep one for every pull request ever opened.
-    fn bring_other(&self, server: Server<'_>, wanted: &Wanted) -> Result<Resolved, SourceError> {
+    fn fetch_unlisted_ref(&self, server: Server<'_>, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let name = wanted.other_name().ok_or_else(|| self.unknown(wanted.text()))?;
-        let listed = server.list_only(&self.mirror.edition()?.repository(), &[&name])?;
+        let listed = server.list_only(&self.mirror.generation()?.repository(), &[&name])?;
         let Selected::Ref(chosen) = wanted.select(&listed) else { return Err(self.unknown(wanted.text())) };
-        self.bring_ref(server, wanted, chosen, &listed)
+        self.fetch_ref(server, wanted, chosen, &listed)
     }
 
-    fn bring_ref(
+    fn fetch_ref(
         &self,
         server: Server<'_>,
-        wanted: &Wanted,
+        wanted: &TargetRevision,
         chosen: ListedRef,
         listed: &[ListedRef],
-    ) -> Result<Resolved, SourceError> {
-        let edition = self.mirror.edition()?;
-        if !edition.is_damaged() && edition.holds(&chosen) {
+    ) -> Result<ResolvedRevision, SourceError> {
+        let edition = self.mirror.generation()?;
+        if !edition.is_damaged() && edition.contains_ref(&chosen) {
             return Ok(self.resolved(wanted, chosen, &edition.repository()));
         }
         let specs = self.missing(&edition, &chosen, listed);
         let fetched = self.fetch(server, &specs, Depth::Newest);
-        if specs.len() > 1 && fetched.as_ref().is_err_and(blames_content) {
-            self.mirror.fetch_apart();
+        if specs.len() > 1 && fetched.as_ref().is_err_and(may_be_caused_by_refs) {
+            self.mirror.fetch_separately();
         }
         let listed = fetched?;
         // The reference may have moved between listing and fetching.
@@ -140,23 +140,23 @@ impl Job {
             Selected::Ref(now) if now.name == chosen.name => now,
             _ => chosen,
         };
-        if !self.mirror.edition()?.contains(&chosen.target) {
+        if !self.mirror.generation()?.contains(&chosen.target) {
             return Err(SourceError::UnknownCommit {
                 repository: self.guard.label().to_owned(),
                 commit: chosen.target,
             });
         }
-        Ok(self.resolved(wanted, chosen, &self.mirror.edition()?.repository()))
+        Ok(self.resolved(wanted, chosen, &self.mirror.generation()?.repository()))
     }
 
     /// Returns the refspecs to fetch: `chosen`, and the missing references of other pollers. Fetching them together
     /// creates one pack instead of one per branch, which would fill the mirror.
-    fn missing(&self, edition: &Edition, chosen: &ListedRef, listed: &[ListedRef]) -> Vec<String> {
+    fn missing(&self, edition: &Generation, chosen: &ListedRef, listed: &[ListedRef]) -> Vec<String> {
         let spec = |name: &str| format!("+{name}:{}", tracking_ref(name));
         let mut specs = vec![spec(&chosen.name)];
         if self.mirror.fetches_together() {
             let followed = self.mirror.listings.followed(self.remote.fingerprint(), listed);
-            let lacking = followed.iter().filter(|one| edition.is_damaged() || !edition.holds(one));
+            let lacking = followed.iter().filter(|one| edition.is_damaged() || !edition.contains_ref(one));
             let others: BTreeSet<&str> =
                 lacking.map(|one| one.name.as_str()).filter(|name| *name != chosen.name).collect();
             specs.extend(others.into_iter().take(Self::MAX_REFS - 1).map(spec));
@@ -164,19 +164,19 @@ impl Job {
         specs
     }
 
-    fn bring_commit(
+    fn fetch_commit(
         &self,
         server: Server<'_>,
         commit: &CommitId,
         listed: &[ListedRef],
-    ) -> Result<Resolved, SourceError> {
-        let found = Resolved { commit: commit.clone(), name: None, listed_at: None };
-        if !self.mirror.edition()?.is_damaged() && self.in_mirror(commit) {
+    ) -> Result<ResolvedRevision, SourceError> {
+        let found = ResolvedRevision { commit: commit.clone(), name: None, listed_at: None };
+        if !self.mirror.generation()?.is_damaged() && self.in_mirror(commit) {
             return Ok(found);
         }
         let spec = format!("{commit}:{}", tracking_ref(commit.as_str()));
         let direct = self.fetch(server, &[spec], Depth::Newest);
-        if self.mirror.edition()?.contains(commit) {
+        if self.mirror.generation()?.contains(commit) {
             return Ok(found);
         }
         self.guard.check()?;
@@ -190,23 +190,23 @@ impl Job {
         Err(self.unknown(commit.as_str()))
     }
 
-    fn bring_abbreviated(
+    fn fetch_abbreviated(
         &self,
         server: Server<'_>,
         prefix: &str,
         listed: &[ListedRef],
-    ) -> Result<Resolved, SourceError> {
-        let edition = self.mirror.edition()?;
+    ) -> Result<ResolvedRevision, SourceError> {
+        let edition = self.mirror.generation()?;
         let known = self.lookup(&edition.repository(), prefix)?;
         let commit = match known {
             Some(commit) if !edition.is_damaged() => commit,
             _ => {
                 self.fetch_all(server, listed)?;
-                let repository = self.mirror.edition()?.repository();
+                let repository = self.mirror.generation()?.repository();
                 self.lookup(&repository, prefix)?.ok_or_else(|| self.unknown(prefix))?
             }
         };
-        Ok(Resolved { commit, name: None, listed_at: None })
+        Ok(ResolvedRevision { commit, name: None, listed_at: None })
     }
 
     /// The maximum number of references in one fetch. A repository with more cannot be searched for a commit, so it
@@ -235,9 +235,9 @@ impl Job {
     /// Fetches `specs` into the mirror. Clones a new generation instead if the mirror is damaged or too large, or if
     /// the fetch fails for a reason other than the network.
     fn fetch(&self, server: Server<'_>, specs: &[String], depth: Depth) -> Result<Vec<ListedRef>, SourceError> {
-        let edition = self.mirror.edition()?;
+        let edition = self.mirror.generation()?;
         let usage = edition.usage();
-        let depth = if self.mirror.gives_all_or_nothing() { Depth::Whole } else { depth };
+        let depth = if self.mirror.needs_full_fetch() { Depth::Whole } else { depth };
         let full = usage.packs > self.config.max_packs || usage.bytes >= self.config.max_repository_bytes;
         // A mirror without a free pack slot must be cloned again now, regardless of `rebuild_interval`.
         let crowded = usage.packs + 1 >= usize::from(PACKS_MAX);
@@ -251,7 +251,7 @@ impl Job {
                 tracing::warn!(repository = self.mirror.label(), %error, "fetch failed, cloning the mirror again");
                 // Every server supports a full clone.
                 let listed = self.clone_again(server, specs, Depth::Whole)?;
-                self.mirror.note_all_or_nothing();
+                self.mirror.require_full_fetch();
                 Ok(listed)
             }
             outcome => outcome,
@@ -259,7 +259,7 @@ impl Job {
     }
 
     fn clone_again(&self, server: Server<'_>, specs: &[String], depth: Depth) -> Result<Vec<ListedRef>, SourceError> {
-        let draft = self.mirror.start_edition()?;
+        let draft = self.mirror.start_generation()?;
         let listed = server.fetch(&draft.repository(), specs, depth, self.allowance(0)?)?;
         self.mirror.replace(draft)?;
         Ok(listed)
@@ -267,7 +267,7 @@ impl Job {
 
     /// Returns how many bytes may be added to a mirror of `used` bytes, given the size limit and the free disk space.
     pub(crate) fn allowance(&self, used: u64) -> Result<Allowance, SourceError> {
-        let room = disk::room(&self.config.data_dir).map_err(|error| SourceError::Disk {
+        let room = disk::available_bytes(&self.config.data_dir).map_err(|error| SourceError::Disk {
             repository: self.guard.label().to_owned(),
             reason: error.to_string(),
         })?;
@@ -279,20 +279,20 @@ impl Job {
         })
     }
 
-    fn resolve_local(&self, path: &Path, wanted: &Wanted) -> Result<Resolved, SourceError> {
-        let edition = self.mirror.edition()?;
+    fn resolve_local(&self, path: &Path, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
+        let edition = self.mirror.generation()?;
         if let Wanted::Commit(commit) = wanted
             && !edition.is_damaged()
             && self.in_mirror(commit)
         {
-            return Ok(Resolved { commit: commit.clone(), name: None, listed_at: None });
+            return Ok(ResolvedRevision { commit: commit.clone(), name: None, listed_at: None });
         }
         let local = LocalRepository::open(path, &self.config, &self.guard)?;
         let found = match wanted {
-            Wanted::Commit(commit) => Resolved { commit: commit.clone(), name: None, listed_at: None },
+            Wanted::Commit(commit) => ResolvedRevision { commit: commit.clone(), name: None, listed_at: None },
             _ => match wanted.select(&local.list()?) {
                 Selected::Ref(chosen) => self.resolved(wanted, chosen, local.repository()),
-                Selected::Abbreviated(prefix) => Resolved {
+                Selected::Abbreviated(prefix) => ResolvedRevision {
                     listed_at: None,
                     commit: self.lookup(local.repository(), &prefix)?.ok_or_else(|| self.unknown(&prefix))?,
                     name: None,
@@ -310,12 +310,17 @@ impl Job {
         Ok(found)
     }
 
-    fn copy_local(&self, local: &LocalRepository<'_>, edition: &Edition, commit: &CommitId) -> Result<(), SourceError> {
+    fn copy_local(
+        &self,
+        local: &LocalRepository<'_>,
+        edition: &Generation,
+        commit: &CommitId,
+    ) -> Result<(), SourceError> {
         let limit = self.config.max_repository_bytes;
         let entries = self.config.max_tree_entries;
         let used = edition.usage().bytes;
         if (edition.is_damaged() || used >= limit) && self.mirror.may_rebuild() {
-            let draft = self.mirror.start_edition()?;
+            let draft = self.mirror.start_generation()?;
             local.copy(commit, &draft.repository(), self.allowance(0)?, entries)?;
             self.mirror.replace(draft)?;
             return Ok(());
@@ -351,15 +356,15 @@ impl Job {
         SourceError::UnknownReference { repository: self.guard.label().to_owned(), reference: reference.to_owned() }
     }
 
-    fn resolved(&self, wanted: &Wanted, chosen: ListedRef, from: &gix::Repository) -> Resolved {
+    fn resolved(&self, wanted: &TargetRevision, chosen: ListedRef, from: &gix::Repository) -> ResolvedRevision {
         self.mirror.note_tag(wanted.text(), &chosen, from);
-        Resolved { commit: chosen.target, name: Some(chosen.name), listed_at: None }
+        ResolvedRevision { commit: chosen.target, name: Some(chosen.name), listed_at: None }
     }
 }
 
 /// Returns whether the error may be caused by the requested references, as opposed to the connection or the
 /// credentials.
-fn blames_content(error: &SourceError) -> bool {
+fn may_be_caused_by_refs(error: &SourceError) -> bool {
     matches!(error, SourceError::TooLarge { .. } | SourceError::TimedOut { .. } | SourceError::Protocol { .. })
 }
 

@@ -11,17 +11,17 @@ use std::{
 };
 
 use gix::ObjectId;
-use windlass_hub_core::projects::Demand;
+use windlass_hub_core::projects::SignatureRequirement;
 use windlass_protocol::ids::Digest;
 
 use self::{
-    history::{Doubt, Examiner},
+    history::{SignatureVerifier, VerifyError},
     openpgp::Signers,
 };
 use super::{backend::Backend, local::LocalRepository};
 use crate::{
     CommitId, Repository, SourceError, Sources,
-    credentials::repository::{Place, Remote},
+    credentials::repository::{Remote, RepositoryLocation},
     network::guard::Guard,
 };
 
@@ -29,7 +29,7 @@ pub use self::openpgp::{GpgKey, GpgKeyError};
 
 /// The maximum number of cached verification results per repository. It is no lower than the default limit on polled
 /// references.
-const VERDICTS_MAX: usize = 20_000;
+const CACHED_RESULTS_MAX: usize = 20_000;
 
 /// The OpenPGP public keys that are configured on the hub. They are only parsed when a verification result is not
 /// cached.
@@ -46,26 +46,27 @@ impl Keyring {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Question {
+struct VerificationKey {
     commit: ObjectId,
     /// The raw annotated tag that points to the commit, if the revision resolved through one.
     tag: Option<Arc<[u8]>>,
-    demand: Demand,
+    demand: SignatureRequirement,
     keyring: Digest,
 }
 
 /// A cache of signature verification results. Each is the Unix time at which a successful result expires, or the reason
 /// for the failure.
 #[derive(Debug, Default)]
-pub(crate) struct Verdicts(BTreeMap<Question, Result<u64, String>>);
+pub(crate) struct VerificationCache(BTreeMap<VerificationKey, Result<u64, String>>);
 
-impl Verdicts {
-    fn get(&self, question: &Question, now: u64) -> Option<Result<u64, String>> {
+impl VerificationCache {
+    fn get(&self, question: &VerificationKey, now: u64) -> Option<Result<u64, String>> {
         self.0.get(question).filter(|verdict| !verdict.as_ref().is_ok_and(|until| *until <= now)).cloned()
     }
 
-    fn find(&mut self, question: &Question, examiner: &Examiner<'_>) -> Result<u64, Doubt> {
-        let known = |commit| self.get(&Question { commit, tag: None, ..question.clone() }, examiner.signers.now)?.ok();
+    fn find(&mut self, question: &VerificationKey, examiner: &SignatureVerifier<'_>) -> Result<u64, VerifyError> {
+        let known =
+            |commit| self.get(&VerificationKey { commit, tag: None, ..question.clone() }, examiner.signers.now)?.ok();
         let tag = question.tag.as_ref().map(|tag| examiner.tag(tag, question.commit));
         let outcome = match question.demand.is_strict {
             true => {
@@ -78,7 +79,7 @@ impl Verdicts {
             Err(Doubt::Refused(reason)) => Err(reason.clone()),
             Err(Doubt::Missing(_) | Doubt::Failed(_)) => return outcome,
         };
-        if self.0.len() >= VERDICTS_MAX {
+        if self.0.len() >= CACHED_RESULTS_MAX {
             self.0.pop_first();
         }
         self.0.insert(question.clone(), verdict);
@@ -94,18 +95,18 @@ impl Sources {
         repository: &Repository,
         reference: &str,
         commit: &CommitId,
-        demand: Demand,
+        demand: SignatureRequirement,
         keyring: &Arc<Keyring>,
     ) -> Result<(), SourceError> {
         let backend = self.backend();
         let remote = Arc::new(backend.admit(repository)?);
         let tag = backend.mirror(&remote).tag(reference.trim(), commit);
-        let question = Question { commit: commit.object_id(), tag, demand, keyring: keyring.digest };
-        let mut outcome = backend.judge(&remote, question.clone(), keyring).await;
+        let question = VerificationKey { commit: commit.object_id(), tag, demand, keyring: keyring.digest };
+        let mut outcome = backend.verify_locally(&remote, question.clone(), keyring).await;
         if let Err(Doubt::Missing(missing)) = outcome {
             let (what, head) = (format!("the history of commit {commit}"), commit.clone());
-            backend.errand(&remote, what, move |job| job.bring_history(&head, &missing.into())).await?;
-            outcome = backend.judge(&remote, question, keyring).await;
+            backend.fetch_on_demand(&remote, what, move |job| job.fetch_history(&head, &missing.into())).await?;
+            outcome = backend.verify_locally(&remote, question, keyring).await;
         }
         outcome.map(drop).map_err(|doubt| match doubt {
             Doubt::Refused(reason) => repository.unverified(reason),
@@ -117,14 +118,14 @@ impl Sources {
 
 impl Backend {
     /// Verifies signatures using only local data. Returns the Unix time at which the result expires.
-    async fn judge(
+    async fn verify_locally(
         self: &Arc<Self>,
         remote: &Arc<Remote>,
-        question: Question,
+        question: VerificationKey,
         keyring: &Arc<Keyring>,
-    ) -> Result<u64, Doubt> {
+    ) -> Result<u64, VerifyError> {
         let mirror = self.mirror(remote);
-        let mut verdicts = Arc::clone(&mirror.verdicts).lock_owned().await;
+        let mut verdicts = Arc::clone(&mirror.verifications).lock_owned().await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         if let Some(verdict) = verdicts.get(&question, now) {
             return verdict.map_err(Doubt::Refused);
@@ -135,14 +136,14 @@ impl Backend {
             let editions = mirror.readable();
             let mut repositories: Vec<_> = editions.iter().map(|edition| edition.repository()).collect();
             // The mirror of a local repository has no history, so read the history from the repository itself.
-            if let (Place::Local(path), true) = (&remote.place, question.demand.is_strict) {
+            if let (Place::Local(path), true) = (&remote.location, question.demand.is_strict) {
                 let local = LocalRepository::open(path, backend.config(), &guard).map_err(Doubt::Failed)?;
                 repositories.push(local.repository().clone());
             }
             let keyring =
                 keyring.armored.iter().filter_map(|text| GpgKey::parse(text.as_bytes()).ok()).flatten().collect();
             let signers = Signers { keyring, listed: &question.demand.keys, now };
-            verdicts.find(&question, &Examiner { repositories, signers, guard: &guard })
+            verdicts.find(&question, &SignatureVerifier { repositories, signers, guard: &guard })
         });
         judging.await.unwrap_or_else(|error| Err(Doubt::Refused(format!("the verification ended abnormally: {error}"))))
     }

@@ -21,7 +21,7 @@ pub(crate) struct Submodule {
 impl Submodule {
     /// Returns the submodule's URL. As in Git, a relative URL is resolved against `around`, the URL of the parent
     /// repository.
-    pub(crate) fn url_beside(&self, around: &str) -> String {
+    pub(crate) fn resolve_url(&self, around: &str) -> String {
         if !self.url.starts_with("./") && !self.url.starts_with("../") {
             return self.url.clone();
         }
@@ -76,7 +76,7 @@ mod tests {
         let check = |url: &str, expect: &str| {
             let commit = CommitId::parse(&"0".repeat(40)).unwrap();
             let submodule = Submodule { path: "a".to_owned(), url: url.to_owned(), commit };
-            assert_eq!(submodule.url_beside("https://h/o/r.git"), expect, "{url}");
+            assert_eq!(submodule.resolve_url("https://h/o/r.git"), expect, "{url}");
         };
         check("https://other/x", "https://other/x");
         check("../s.git", "https://h/o/s.git");

@@ -20,13 +20,13 @@ use gix::{
 };
 use windlass_render::{Entry, EntryKind, Tree, TreeError};
 
-use super::{mirror::Edition, reference::CommitId};
+use super::{mirror::Generation, reference::CommitId};
 use crate::{SourceConfig, SourceError};
 
 /// The immutable files of one Git commit. It is cheap to share, and keeps its mirror generation on disk until it is
 /// dropped.
 pub struct CommitTree {
-    edition: Arc<Edition>,
+    edition: Arc<Generation>,
     root: ObjectId,
     max_file_bytes: u64,
     max_entries: usize,
@@ -94,7 +94,7 @@ impl CommitTree {
     const MAX_LINK_BYTES: u64 = 4096;
 
     pub(crate) fn open(
-        edition: Arc<Edition>,
+        edition: Arc<Generation>,
         commit: &CommitId,
         label: &str,
         config: &SourceConfig,

@@ -16,13 +16,13 @@ use bytes::{Buf, Bytes};
 use gix::protocol::transport::client::blocking_io::http::{GetResponse, Http, PostBodyDataKind, PostResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use reqwest::{Identity, NoProxy, Proxy, Url};
-use windlass_transport::servers::{self, Others};
+use windlass_transport::servers::{self, ExtraRoots};
 
 use super::{guard::Guard, outgoing::Addresses};
 use crate::{
     Access, SourceError,
     credentials::{
-        installation::Tokens,
+        installation::TokenCache,
         repository::{Credentials, Remote},
     },
 };
@@ -36,19 +36,19 @@ const CLIENTS_MAX: usize = 64;
 pub(crate) struct Client {
     clients: Mutex<BTreeMap<[u8; 32], reqwest::Client>>,
     pub(crate) addresses: Addresses,
-    pub(crate) tokens: Tokens,
+    pub(crate) tokens: TokenCache,
 }
 
 impl Client {
     pub(crate) fn new(addresses: Addresses) -> Self {
-        Self { clients: Mutex::default(), addresses, tokens: Tokens::default() }
+        Self { clients: Mutex::default(), addresses, tokens: TokenCache::default() }
     }
 
     /// Returns the client for a request to `url` on behalf of `remote`. The repository's TLS settings apply only to its
     /// own host.
     pub(crate) fn to(&self, url: &Url, remote: &Remote) -> Result<reqwest::Client, SourceError> {
         let mut access = remote.access.for_others();
-        if url.host_str() == Some(remote.place.host()) {
+        if url.host_str() == Some(remote.location.host()) {
             (access.tls, access.roots) = (remote.access.tls.clone(), Arc::clone(&remote.access.roots));
         }
         self.get(&access, &remote.label)
@@ -133,7 +133,7 @@ impl Client {
 }
 
 /// Converts an unsuccessful HTTP status to an error. `subject` describes the credentials that were sent, if any.
-pub(crate) fn refusal(label: &str, subject: Option<&str>, status: StatusCode) -> SourceError {
+pub(crate) fn status_error(label: &str, subject: Option<&str>, status: StatusCode) -> SourceError {
     let repository = label.to_owned();
     match status {
         StatusCode::UNAUTHORIZED => SourceError::Unauthorized {
@@ -265,7 +265,11 @@ impl Exchange {
             } else if status == StatusCode::UNAUTHORIZED && self.next_authorization() {
                 tracing::debug!(repository = self.guard.label(), "trying the next form of the credentials");
             } else {
-                return Err(self.guard.fail(refusal(self.guard.label(), self.session().subject.as_deref(), status)));
+                return Err(self.guard.fail(status_error(
+                    self.guard.label(),
+                    self.session().subject.as_deref(),
+                    status,
+                )));
             }
         }
     }

@@ -23,7 +23,7 @@ use windlass_protocol::percent;
 use windlass_transport::outgoing;
 
 /// The maximum size of a proxy's response to `CONNECT`, which is a status line and a few headers.
-const PROXY_ANSWER_BYTES_MAX: usize = 16 << 10;
+const PROXY_RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// The IP addresses that the hub may connect to. As a DNS resolver, it uses the system's resolver and drops blocked
 /// addresses.
@@ -82,7 +82,7 @@ impl Addresses {
         // Read one byte at a time: the SSH server's greeting directly follows the proxy's response and must not be
         // consumed.
         let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\n") && answer.len() < PROXY_ANSWER_BYTES_MAX {
+        while !answer.ends_with(b"\r\n\r\n") && answer.len() < PROXY_RESPONSE_BYTES_MAX {
             answer.push(stream.read_u8().await?);
         }
         match String::from_utf8_lossy(&answer).split_whitespace().nth(1).unwrap_or_default() {

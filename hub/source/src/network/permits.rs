@@ -13,7 +13,7 @@ use tokio::{
 };
 
 /// How long a repository stays marked as hanging if no further operation runs on it.
-const REMEMBERED: Duration = Duration::from_secs(3600);
+const HANGING_TTL: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct Permits {
@@ -77,7 +77,7 @@ impl Drop for Permit {
         if self.since.elapsed() < self.of.stall_window {
             hanging.remove(&self.repository);
         } else {
-            hanging.retain(|_, ended| ended.elapsed() < REMEMBERED);
+            hanging.retain(|_, ended| ended.elapsed() < HANGING_TTL);
             hanging.insert(std::mem::take(&mut self.repository), Instant::now());
         }
     }

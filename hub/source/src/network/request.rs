@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::{SourceError, describe, git::fetch::Server};
 
 /// The maximum size of a JSON response. A token or a download link has only a few kilobytes.
-pub(crate) const ANSWER_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 impl Server<'_> {
     pub(crate) fn request(self, method: Method, url: &Url) -> Result<RequestBuilder, SourceError> {
@@ -29,7 +29,9 @@ impl Server<'_> {
             self.guard.received(chunk.len())?;
             content.extend_from_slice(&chunk);
             if u64::try_from(content.len()).unwrap_or(u64::MAX) > most {
-                return Err(self.strange(format!("the server's response is larger than the expected {most} bytes")));
+                return Err(
+                    self.protocol_error(format!("the server's response is larger than the expected {most} bytes"))
+                );
             }
         }
         Ok(content)
@@ -37,19 +39,19 @@ impl Server<'_> {
 
     pub(crate) fn json<T: DeserializeOwned>(self, response: Response) -> Result<T, SourceError> {
         // Discard the parser's message, which could quote a token.
-        serde_json::from_slice(&self.content(response, ANSWER_BYTES_MAX)?)
-            .map_err(|_| self.strange("the server's response is not JSON in the expected format"))
+        serde_json::from_slice(&self.content(response, RESPONSE_BYTES_MAX)?)
+            .map_err(|_| self.protocol_error("the server's response is not JSON in the expected format"))
     }
 
     pub(crate) fn unreachable(self, reason: impl Into<String>) -> SourceError {
         SourceError::Unreachable { repository: self.remote.label.clone(), reason: reason.into() }
     }
 
-    pub(crate) fn refused(self, reason: impl Into<String>) -> SourceError {
+    pub(crate) fn unauthorized(self, reason: impl Into<String>) -> SourceError {
         SourceError::Unauthorized { repository: self.remote.label.clone(), reason: reason.into() }
     }
 
-    pub(crate) fn strange(self, reason: impl Into<String>) -> SourceError {
+    pub(crate) fn protocol_error(self, reason: impl Into<String>) -> SourceError {
         SourceError::Protocol { repository: self.remote.label.clone(), reason: reason.into() }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) use self::address::Address;
 pub use self::known_hosts::KnownHost;
 
 /// How much of a remote command's standard error is kept. It is enough for a Git provider's error message.
-const COMPLAINT_BYTES_MAX: usize = 600;
+const STDERR_BYTES_MAX: usize = 600;
 
 #[derive(Debug, thiserror::Error)]
 enum SshError {
@@ -86,22 +86,22 @@ impl Server<'_> {
     pub(crate) fn execute(self, address: &Address, command: &str) -> Result<Pipe, SourceError> {
         let key = &self.remote.access.ssh_key;
         if key.is_empty() {
-            return Err(self.refused(
+            return Err(self.unauthorized(
                 "an SSH repository needs a key; add one with `windlass repo add --ssh-private-key-path`, and \
                  permit the repository in the project's sourceRepos",
             ));
         }
         let key = russh::keys::decode_secret_key(key, None).map_err(|_| {
-            self.refused("sshPrivateKey must be an Ed25519, ECDSA or RSA private key without a passphrase")
+            self.unauthorized("sshPrivateKey must be an Ed25519, ECDSA or RSA private key without a passphrase")
         })?;
         match self.guard.wait(Box::pin(self.start(address, key, command)))? {
             Ok(running) => Ok(Pipe(Rc::new(RefCell::new(running)))),
-            Err(SshError::Refused(reason)) => Err(self.refused(reason)),
+            Err(SshError::Refused(reason)) => Err(self.unauthorized(reason)),
             Err(error @ (SshError::Protocol(_) | SshError::Network(_))) => Err(self.unreachable(error.to_string())),
         }
     }
 
-    async fn start(self, address: &Address, key: PrivateKey, command: &str) -> Result<Running, SshError> {
+    async fn start(self, address: &Address, key: PrivateKey, command: &str) -> Result<RemoteCommand, SshError> {
         let (access, addresses) = (&self.remote.access, &self.client.addresses);
         let proxy = access.proxy_url().map_err(SshError::Refused)?;
         let stream = match proxy.filter(|_| !windlass_transport::proxy::is_exempt(&address.host, &access.no_proxy)) {
@@ -127,13 +127,13 @@ impl Server<'_> {
         channel.set_env(false, "GIT_PROTOCOL", "version=2").await?;
         channel.exec(true, command).await?;
         let (guard, _connection) = (self.guard.clone(), (session, socket));
-        Ok(Running {
+        Ok(RemoteCommand {
             channel,
             guard,
             unsent: Vec::new(),
             unread: Bytes::new(),
-            complaint: Vec::new(),
-            has_answered: false,
+            stderr: Vec::new(),
+            has_output: false,
             _connection,
         })
     }
@@ -149,32 +149,32 @@ impl Drop for Socket {
     }
 }
 
-struct Running {
+struct RemoteCommand {
     channel: Channel<Msg>,
     guard: Guard,
     /// Buffered output, which is sent on flush or before a read. gix writes only a few bytes at a time.
     unsent: Vec<u8>,
     unread: Bytes,
-    complaint: Vec<u8>,
-    has_answered: bool,
+    stderr: Vec<u8>,
+    has_output: bool,
     _connection: (Handle<HostCheck>, Socket),
 }
 
-impl Running {
+impl RemoteCommand {
     fn receive(&mut self) -> Result<(), SourceError> {
         match self.guard.wait(self.channel.wait())? {
             Some(ChannelMsg::Data { data }) => {
                 self.guard.received(data.len())?;
-                (self.unread, self.has_answered) = (data, true);
+                (self.unread, self.has_output) = (data, true);
             }
             Some(ChannelMsg::ExtendedData { data, .. }) => {
                 self.guard.received(data.len())?;
-                self.complaint.extend_from_slice(&data);
-                self.complaint.truncate(COMPLAINT_BYTES_MAX);
+                self.stderr.extend_from_slice(&data);
+                self.stderr.truncate(STDERR_BYTES_MAX);
             }
             Some(ChannelMsg::Close | ChannelMsg::Failure) => return Err(self.ended()),
             Some(_) => {}
-            None if self.complaint.is_empty() => {
+            None if self.stderr.is_empty() => {
                 let (repository, reason) =
                     (self.guard.label().to_owned(), "the SSH connection was closed unexpectedly".to_owned());
                 return Err(self.guard.fail(SourceError::Unreachable { repository, reason }));
@@ -186,9 +186,9 @@ impl Running {
 
     fn ended(&self) -> SourceError {
         let repository = self.guard.label().to_owned();
-        let stderr = String::from_utf8_lossy(&self.complaint).split_whitespace().collect::<Vec<_>>().join(" ");
+        let stderr = String::from_utf8_lossy(&self.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
         let reason = format!("the SSH server ended the command with the message {stderr:?}");
-        if self.has_answered {
+        if self.has_output {
             // The server may have rejected only this request. Do not stop the guard, so that the operation can try
             // another one.
             return SourceError::Protocol { repository, reason };
@@ -205,7 +205,7 @@ impl Running {
 /// The standard input and output of a remote SSH command. End of output is an error, because Git's messages carry their
 /// own length.
 #[derive(Clone)]
-pub(crate) struct Pipe(Rc<RefCell<Running>>);
+pub(crate) struct Pipe(Rc<RefCell<RemoteCommand>>);
 
 impl Read for Pipe {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -262,10 +262,10 @@ async fn archives_outlive_a_restart_and_an_outage() {
     let repository = server.web();
     drop(server);
     // A rollback must not depend on the server.
-    assert_eq!(sources.held(&repository, "1.2.0").await, Some(version));
-    assert_eq!(sources.held(&repository, "1.3.0").await, None);
+    assert_eq!(sources.cached_revision(&repository, "1.2.0").await, Some(version));
+    assert_eq!(sources.cached_revision(&repository, "1.3.0").await, None);
     let other = repository.with_credentials(Credentials::Token("t".to_owned()));
-    assert_eq!(sources.held(&other, "1.2.0").await, None, "the server has not accepted these credentials");
+    assert_eq!(sources.cached_revision(&other, "1.2.0").await, None, "the server has not accepted these credentials");
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ async fn submodules_are_fetched_when_they_are_read_with_the_credentials_of_the_r
     assert_eq!(tree.without_links("link/app.yaml").unwrap().unwrap(), "lib/x/app.yaml");
     assert_eq!(tree.list("lib/x").unwrap().unwrap()[0].name, "app.yaml");
 
-    let anonymous = Checkouts::new(sources.clone(), |url| Repository::foreign(url));
+    let anonymous = Checkouts::new(sources.clone(), |url| Repository::unlisted(url));
     let theirs = anonymous.open(&work.local(), &first).await.unwrap();
     assert!(read(&theirs, "lib/x/app.yaml").contains("requires credentials"));
     assert!(theirs.object_id("lib/x/app.yaml").is_err() && !anonymous.is_incomplete());
@@ -96,7 +96,7 @@ async fn lfs_pointers_are_replaced_by_their_content() {
         script(&sshd.dir.path().join("git-lfs-authenticate"), &format!("echo '{link}'")).unwrap();
         repositories.push(repository.clone());
     }
-    let checkouts = Checkouts::new(sources, |url| Repository::foreign(url));
+    let checkouts = Checkouts::new(sources, |url| Repository::unlisted(url));
     for repository in repositories {
         let tree = checkouts.open(&with(&repository, |access| access.has_lfs = true), &work.head()).await.unwrap();
         assert_eq!(read(&tree, "large"), "large");

@@ -238,12 +238,15 @@ async fn fetched_commits_are_available_while_the_server_hangs() {
     let server = Server::start(work.dir.path()).await;
     let (_dir, sources) = start();
     let repository = server.repository();
-    assert!(sources.held(&repository, newer.as_str()).await.is_none(), "the commit has not been fetched yet");
+    assert!(
+        sources.cached_revision(&repository, newer.as_str()).await.is_none(),
+        "the commit has not been fetched yet"
+    );
     assert_eq!(sources.resolve(&repository, "main").await, Ok(newer.clone()));
     server.behave(Behaviour::Silence);
     let hanging = sources.resolve(&repository, "main");
     let looking = async {
-        let has = async |commit: &CommitId| sources.held(&repository, commit.as_str()).await.is_some();
+        let has = async |commit: &CommitId| sources.cached_revision(&repository, commit.as_str()).await.is_some();
         (has(&newer).await, has(&older).await)
     };
     tokio::select! {
@@ -252,7 +255,10 @@ async fn fetched_commits_are_available_while_the_server_hangs() {
         found = looking => assert_eq!(found, (true, false)),
     }
     let other = repository.with_credentials(basic("eve", "guess").0);
-    assert!(sources.held(&other, newer.as_str()).await.is_none(), "the server has not accepted these credentials");
+    assert!(
+        sources.cached_revision(&other, newer.as_str()).await.is_none(),
+        "the server has not accepted these credentials"
+    );
 }
 
 #[tokio::test]

@@ -2,8 +2,8 @@
 
 use crate::{
     CommitId, Credentials, Repository, SourceError,
-    credentials::repository::{Place, redact},
-    git::reference::{ListedRef, Selected, Wanted},
+    credentials::repository::{RepositoryLocation, redact},
+    git::reference::{ListedRef, RefSelection, TargetRevision},
     normalize_url,
 };
 
@@ -29,7 +29,7 @@ fn check_select(wanted: &str, expect: Option<&str>) {
         "refs/tags/v1.10.0",
         "refs/tags/v2.0.0-rc.1",
     ]);
-    let selected = match Wanted::parse(wanted).unwrap().select(&refs) {
+    let selected = match TargetRevision::parse(wanted).unwrap().select(&refs) {
         Selected::Ref(found) => Some(found.name),
         Selected::Abbreviated(prefix) => Some(format!("abbreviated {prefix}")),
         Selected::Unknown => None,
@@ -62,14 +62,14 @@ fn references_are_chosen_in_a_fixed_order() {
 #[test]
 fn names_that_git_forbids_are_refused() {
     for text in ["a..b", "a b", "-\u{7}", "a^", "a:b", "/a", "a/", "a//b", ".a", "a.lock", "a@{1}", "@", "a\\b", "a."] {
-        assert!(matches!(Wanted::parse(text), Err(SourceError::Reference { .. })), "{text:?}");
+        assert!(matches!(TargetRevision::parse(text), Err(SourceError::Reference { .. })), "{text:?}");
     }
-    assert!(Wanted::parse(&"a".repeat(2000)).is_err());
+    assert!(TargetRevision::parse(&"a".repeat(2000)).is_err());
 }
 
 #[test]
 fn a_push_affects_only_revisions_that_it_can_change() {
-    let affected = |wanted: &str, pushed: &str| Wanted::parse(wanted).unwrap().affected_by(pushed);
+    let affected = |wanted: &str, pushed: &str| TargetRevision::parse(wanted).unwrap().affected_by(pushed);
     assert!(affected("main", "refs/heads/main"));
     assert!(affected("refs/heads/main", "refs/heads/main"));
     assert!(affected("refs/heads/main", "main"));
@@ -114,7 +114,7 @@ fn secrets_are_redacted() {
     let parsed = repository.parse().unwrap();
     let shown = format!("{repository:?} {basic:?} {parsed:?} {:?}", parsed.fingerprint());
     assert!(!shown.contains("hunter"), "{shown}");
-    assert!(matches!(&parsed.place, Place::Http(url) if url.as_str() == "https://git.example.com/a/b.git"));
+    assert!(matches!(&parsed.location, Place::Http(url) if url.as_str() == "https://git.example.com/a/b.git"));
 }
 
 #[test]

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use windlass_render::{MemoryTree, Mounted, Tree};
+use windlass_render::{MemoryTree, MountedTree, Tree};
 
 use super::fixture::{Behaviour, Server, Work, config, start, start_in};
 use crate::{Credentials, LocalAccess, Remotes, Repository, SourceConfig, SourceError};
 
-fn nothing() -> Mounted {
-    Mounted::new(Arc::new(MemoryTree::default()))
+fn nothing() -> MountedTree {
+    MountedTree::new(Arc::new(MemoryTree::default()))
 }
 
-fn read(mounted: &Mounted, url: &str, file: &str) -> Option<String> {
+fn read(mounted: &MountedTree, url: &str, file: &str) -> Option<String> {
     let place = mounted.remote(url)?.path;
     let path = if file.is_empty() { place } else { format!("{place}/{file}") };
     mounted.read(&path).unwrap().map(|content| String::from_utf8_lossy(&content).into_owned())
@@ -108,7 +108,7 @@ async fn local_repositories_are_allowed_as_configured() {
     let (mut mounted, remotes) = (nothing(), Remotes::new(sources));
     remotes.mount(&url, &|url| Repository::new(url), &mut mounted).await.unwrap();
     assert_eq!(read(&mounted, &url, "app.yaml").as_deref(), Some("one"));
-    let foreign = remotes.mount(&url, &|url| Repository::foreign(url), &mut nothing()).await.unwrap_err();
+    let foreign = remotes.mount(&url, &|url| Repository::unlisted(url), &mut nothing()).await.unwrap_err();
     assert!(foreign.to_string().contains("the project does not permit it"), "{foreign}");
     let dir = tempfile::tempdir().unwrap();
     let refusing = start_in(SourceConfig { local: LocalAccess::Refused, ..config(dir.path()) });

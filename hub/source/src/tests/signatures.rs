@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use serde_json::{Value, json};
-use windlass_hub_core::projects::{Demand, IntegrityError, SourceRules};
+use windlass_hub_core::projects::{IntegrityError, SignatureRequirement, SourceRules};
 
 use super::{
     fixture::{Behaviour, Server, Work, start},
@@ -40,7 +40,7 @@ impl Signed {
     async fn expect(&self, revision: &str, listed: &str, words: &str) {
         let keyring = Arc::new(Keyring::new(vec!["junk".to_owned(), self.gpg.run("--armor --export").unwrap()]));
         let commit = self.sources.resolve(&self.repository, revision).await.unwrap();
-        let demand = Demand { is_strict: self.is_strict, keys: vec![listed.to_owned()] };
+        let demand = SignatureRequirement { is_strict: self.is_strict, keys: vec![listed.to_owned()] };
         let verdict = self.sources.verify(&self.repository, revision, &commit, demand, &keyring).await;
         let verdict = verdict.map_or_else(|error| error.to_string(), |()| "good".to_owned());
         assert!(verdict.contains(words), "{revision}: {words}: {verdict}");
@@ -77,7 +77,7 @@ async fn a_commit_needs_a_listed_key_that_is_valid() {
     fs::write(&file, "key 1\nrevkey\ny\n0\n\ny\nsave\n").unwrap();
     it.gpg.run(&format!("--command-file {} --edit-key {ann}", file.display())).unwrap();
     it.expect("main", &ann, "is revoked").await;
-    assert!(before.undoes(&export(&it)) && !export(&it).undoes(&before));
+    assert!(before.drops_revocation(&export(&it)) && !export(&it).drops_revocation(&before));
 
     it.configure("faked-system-time 20200101T000000!");
     let (old, bob) = (it.gpg.key("old", "ed25519 sign 1y").unwrap(), it.gpg.key("bob", "ed25519 sign never").unwrap());
@@ -151,8 +151,9 @@ fn one_policy_applies_to_a_repository_and_ambiguity_is_an_error() {
     const KEY: &str = "4aee18f83afdeb23";
     let policy = |mode: &str, key: &str, urls: &[&str]| json!({"repos": urls.iter().map(|url| json!({"url": url})).collect::<Value>(), "gpg": {"mode": mode, "keys": [key]}});
     let project = |policies: &[Value]| json!({"spec": {"sourceIntegrity": {"git": {"policies": policies}}}});
-    let strictness =
-        |project: &Value, url: &str| SourceRules::of(project).demand(url).map(|found| found.map(|it| it.is_strict));
+    let strictness = |project: &Value, url: &str| {
+        SourceRules::of(project).signature_requirement(url).map(|found| found.map(|it| it.is_strict))
+    };
     let mut three = project(&[
         policy("head", KEY, &["!https://h/core", "https://h/*"]),
         policy("strict", KEY, &["https://h/core"]),

@@ -62,8 +62,8 @@ async fn everyday(work: &Work, repository: &Repository) {
     work.git(&["update-ref", "refs/pull/12/head", work.commit("app.yaml", "proposed").as_str()]);
     work.git(&["reset", "--hard", "HEAD~"]);
     assert_eq!(read("refs/pull/12/head").await, b"proposed");
-    assert!(sources.resolve(repository, "refs/pull/1/head").await.unwrap_err().is_answer());
-    assert_eq!(sources.held(repository, second.as_str()).await, None, "the mirror is shallow");
+    assert!(sources.resolve(repository, "refs/pull/1/head").await.unwrap_err().is_definitive());
+    assert_eq!(sources.cached_revision(repository, second.as_str()).await, None, "the mirror is shallow");
     assert_eq!(read(second.as_str()).await, b"two");
     assert_eq!(read(&first.as_str()[..9]).await, b"one");
     work.commit("app.yaml", "five");

@@ -7,7 +7,7 @@ use windlass_hub_core::{
 };
 use windlass_protocol::ids::{Digest, Incarnation, ReceiptSeq};
 
-use super::Verdict;
+use super::CommitOutcome;
 
 /// A request to record an agent's session in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,38 +25,38 @@ pub(in crate::gateway) struct Admission {
 impl Admission {
     /// Returns whether the state already records this session and its certificate, so that no log entry is needed.
     pub(super) fn is_recorded(&self, state: &State, node: u64) -> bool {
-        self.judge(state, node) == Some(Verdict::Taken)
+        self.outcome(state, node) == Some(Verdict::Committed)
             && state
                 .cluster(&self.cluster)
                 .is_some_and(|record| record.serial == Some(self.serial) && record.previous_serial.is_none())
     }
 
-    fn judge(&self, state: &State, node: u64) -> Option<Verdict> {
+    fn outcome(&self, state: &State, node: u64) -> Option<CommitOutcome> {
         if let Err(refusal) = state.admit_key(&self.cluster, &self.serial, &self.key, self.incarnation) {
             return Some(Verdict::Refused(refusal.to_string()));
         }
         let recorded = state
             .cluster(&self.cluster)
             .is_some_and(|record| record.session == Some(node) && record.incarnation == self.incarnation);
-        recorded.then_some(Verdict::Taken)
+        recorded.then_some(Verdict::Committed)
     }
 }
 
 /// A session that is waiting for its admission or status reports to be committed.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    what: What,
-    reply: oneshot::Sender<Verdict>,
+    what: AwaitedChange,
+    reply: oneshot::Sender<CommitOutcome>,
 }
 
 #[derive(Debug)]
-enum What {
+enum AwaitedChange {
     Admission(Admission),
     Receipts { cluster: String, incarnation: Incarnation, up_to: ReceiptSeq },
 }
 
 impl Waiter {
-    pub(super) const fn admission(admission: Admission, reply: oneshot::Sender<Verdict>) -> Self {
+    pub(super) const fn admission(admission: Admission, reply: oneshot::Sender<CommitOutcome>) -> Self {
         Self { what: What::Admission(admission), reply }
     }
 
@@ -64,7 +64,7 @@ impl Waiter {
         cluster: String,
         incarnation: Incarnation,
         up_to: ReceiptSeq,
-        reply: oneshot::Sender<Verdict>,
+        reply: oneshot::Sender<CommitOutcome>,
     ) -> Self {
         Self { what: What::Receipts { cluster, incarnation, up_to }, reply }
     }
@@ -82,17 +82,17 @@ impl Waiter {
         matches!(&self.what, What::Receipts { cluster, up_to, .. } if batch.cluster == *cluster && batch.up_to == *up_to)
     }
 
-    pub(super) fn answer(self, verdict: Verdict) {
+    pub(super) fn answer(self, verdict: CommitOutcome) {
         // The session may have ended meanwhile.
         let _ = self.reply.send(verdict);
     }
 
     /// Sends the outcome to the session if `state` determines it, or `Unknown` if `late` is set. Otherwise returns the
     /// waiter.
-    pub(super) fn judge(self, state: &State, node: u64, late: bool) -> Option<Self> {
+    pub(super) fn resolve(self, state: &State, node: u64, late: bool) -> Option<Self> {
         let verdict = match &self.what {
-            What::Admission(admission) => admission.judge(state, node),
-            What::Receipts { cluster, incarnation, up_to } => taken(state, cluster, *incarnation, *up_to),
+            What::Admission(admission) => admission.outcome(state, node),
+            What::Receipts { cluster, incarnation, up_to } => reports_outcome(state, cluster, *incarnation, *up_to),
         };
         match verdict {
             Some(verdict) => self.answer(verdict),
@@ -104,7 +104,7 @@ impl Waiter {
     }
 }
 
-fn taken(state: &State, cluster: &str, incarnation: Incarnation, up_to: ReceiptSeq) -> Option<Verdict> {
+fn reports_outcome(state: &State, cluster: &str, incarnation: Incarnation, up_to: ReceiptSeq) -> Option<CommitOutcome> {
     let Some(record) = state.cluster(cluster) else {
         return Some(Verdict::Refused(format!("cluster {cluster} is not registered")));
     };
@@ -114,5 +114,5 @@ fn taken(state: &State, cluster: &str, incarnation: Incarnation, up_to: ReceiptS
             "a newer agent process (incarnation {newest}) has replaced this one (incarnation {incarnation})"
         )));
     }
-    (record.incarnation == incarnation && record.receipts >= up_to).then_some(Verdict::Taken)
+    (record.incarnation == incarnation && record.receipts >= up_to).then_some(Verdict::Committed)
 }

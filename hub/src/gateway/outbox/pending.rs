@@ -15,7 +15,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    Verdict,
+    CommitOutcome,
     judge::{Admission, Waiter},
 };
 
@@ -29,26 +29,26 @@ pub(in crate::gateway) const RECEIPTS_BYTES_MAX: usize = 512 * 1024;
 /// The queued session changes of one cluster.
 #[derive(Debug, Default)]
 struct Changes {
-    connected: Option<(Admission, oneshot::Sender<Verdict>)>,
+    connected: Option<(Admission, oneshot::Sender<CommitOutcome>)>,
     acknowledged: Option<(Epoch, Generation)>,
     facts: Option<Json>,
 }
 
 /// One queued upload of status reports from a session.
 #[derive(Debug)]
-struct Uploaded {
+struct QueuedUpload {
     batch: ReceiptBatch,
     bytes: usize,
-    reply: oneshot::Sender<Verdict>,
+    reply: oneshot::Sender<CommitOutcome>,
 }
 
 /// All session changes and status reports that are waiting for a batch.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingQueue {
     changes: BTreeMap<String, Changes>,
     /// The clusters in `changes`, in order of arrival.
     order: VecDeque<String>,
-    receipts: VecDeque<Uploaded>,
+    receipts: VecDeque<QueuedUpload>,
     receipts_count: usize,
     /// The disconnected agents by cluster UID, each with the end of its grace period for reconnecting.
     leaving: BTreeMap<String, (Incarnation, Instant)>,
@@ -81,8 +81,8 @@ impl Batch {
     }
 }
 
-impl Pending {
-    pub(super) fn connected(&mut self, admission: Admission, reply: oneshot::Sender<Verdict>) {
+impl PendingQueue {
+    pub(super) fn connected(&mut self, admission: Admission, reply: oneshot::Sender<CommitOutcome>) {
         if self.leaving.get(&admission.cluster).is_some_and(|(incarnation, _)| *incarnation <= admission.incarnation) {
             self.leaving.remove(&admission.cluster);
         }
@@ -103,10 +103,10 @@ impl Pending {
         self.of(cluster).facts = Some(facts);
     }
 
-    pub(super) fn receipts(&mut self, batch: ReceiptBatch, reply: oneshot::Sender<Verdict>) {
+    pub(super) fn receipts(&mut self, batch: ReceiptBatch, reply: oneshot::Sender<CommitOutcome>) {
         self.receipts_count += batch.receipts.len();
         let bytes = batch.receipts.iter().map(Receipt::encoded_len).fold(0, usize::saturating_add);
-        self.receipts.push_back(Uploaded { batch, bytes, reply });
+        self.receipts.push_back(QueuedUpload { batch, bytes, reply });
     }
 
     fn of(&mut self, cluster: &str) -> &mut Changes {
@@ -166,7 +166,7 @@ impl Pending {
             let Some(Changes { connected, acknowledged, facts }) = self.changes.remove(&cluster) else { continue };
             if let Some((admission, reply)) = connected {
                 if admission.is_recorded(state, node) {
-                    Waiter::admission(admission, reply).answer(Verdict::Taken);
+                    Waiter::admission(admission, reply).answer(Verdict::Committed);
                 } else if !reply.is_closed() {
                     let Admission { cluster, incarnation, serial, .. } = admission.clone();
                     batch.sessions.push(SessionChange::Connected { cluster, incarnation, serial });
@@ -195,7 +195,7 @@ impl Pending {
             if count > room || next.bytes > bytes_left && !batch.receipts.is_empty() {
                 return;
             }
-            let Some(Uploaded { batch: receipts, bytes, reply }) = self.receipts.pop_front() else { return };
+            let Some(QueuedUpload { batch: receipts, bytes, reply }) = self.receipts.pop_front() else { return };
             bytes_left = bytes_left.saturating_sub(bytes);
             self.receipts_count = self.receipts_count.saturating_sub(count);
             if reply.is_closed() {

@@ -11,7 +11,7 @@ use windlass_protocol::{
     message::{Dismissal, HubControl, Occupancy, Retry},
 };
 
-use super::{Answer, Session};
+use super::{OutboxResult, Session};
 use crate::gateway::outbox::Admission;
 
 /// The timeout for catching up with the leader before an agent is rejected permanently.

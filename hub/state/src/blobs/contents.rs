@@ -6,7 +6,7 @@ use windlass_hub_core::State;
 use windlass_protocol::ids::Digest;
 use windlass_store::blobs::{BlobDigest, BlobLease, BlobStore};
 
-use super::{BundleError, Bundles, Referenced};
+use super::{BundleError, Bundles, ReferencedBlobs};
 
 /// The digests of all blobs that a state references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl Bundles {
     /// # Errors
     /// Returns [`BundleError`] if the store fails or an index cannot be decoded.
     pub fn contents(&self, state: &State) -> Result<Contents, BundleError> {
-        let Referenced { bundles, details, .. } = Referenced::of(state);
+        let ReferencedBlobs { bundles, details, .. } = ReferencedBlobs::of(state);
         let mut needed = bundles.clone();
         for bundle in &bundles {
             if let Some(resources) = self.index(bundle)? {

@@ -14,12 +14,12 @@ use windlass_store::blobs::BlobDigest;
 use super::{
     BundleError, Bundles, blocking,
     group::Group,
-    wire::{Answer, GET_DIGESTS_MAX, MESSAGE_BYTES_MAX, Piece, Request},
+    wire::{GET_DIGESTS_MAX, MESSAGE_BYTES_MAX, PeerBlobRequest, PeerBlobResponse, Piece},
 };
 use crate::sealing::SealError;
 
 /// Timeout for one request for blob content.
-const GET: Duration = Duration::from_secs(10);
+const GET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size at which fetched blobs are written to disk with one fsync. A fetch buffers this much plus one partial blob.
 const BATCH_BYTES: usize = 8 << 20;
 /// Maximum number of concurrent fetches. It limits their memory to 8 x (8 + 16) MiB.
@@ -31,28 +31,28 @@ const GROUPS_MAX: usize = 4;
 
 /// The result of fetching blobs from one hub.
 #[derive(Debug, Default)]
-pub(super) struct Fetched {
+pub(super) struct FetchResult {
     /// The blobs that the other hub lacks or has only in damaged form.
     pub(super) absent: Vec<Digest>,
 }
 
 /// The blobs that are still missing after all source hubs have been tried.
 #[derive(Debug, Default)]
-pub(super) struct Left {
+pub(super) struct UnfetchedBlobs {
     /// The missing blobs. The value is true if every source responded, which means that none of them has the blob.
     pub(super) blobs: BTreeMap<Digest, bool>,
     /// The sources from which fetching failed, with the error message.
-    pub(super) silent: BTreeMap<NodeId, String>,
+    pub(super) unreachable: BTreeMap<NodeId, String>,
 }
 
 /// Creates the semaphore that limits concurrent fetches.
-pub(super) fn places() -> Semaphore {
+pub(super) fn fetch_semaphore() -> Semaphore {
     Semaphore::new(FETCHES_MAX)
 }
 
 /// The buffer for received blobs that have not been written to disk yet.
 #[derive(Default)]
-struct Incoming {
+struct FetchBuffer {
     /// The bytes received so far of the blob that is currently being transferred.
     partial: Vec<u8>,
     batch: Vec<(Digest, Vec<u8>)>,
@@ -61,13 +61,13 @@ struct Incoming {
 
 impl Bundles {
     /// Sends a request to another hub.
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &self,
         group: &Group,
         node: NodeId,
-        request: &Request,
+        request: &PeerBlobRequest,
         limit: Duration,
-    ) -> Result<Answer, LinkError> {
+    ) -> Result<PeerBlobResponse, LinkError> {
         let encoded =
             codec::to_bytes(request, MESSAGE_BYTES_MAX).map_err(|error| LinkError::Refused(error.to_string()))?;
         let answer = group.ask(node, encoded.into(), limit).await?;
@@ -81,18 +81,18 @@ impl Bundles {
         group: &Group,
         from: NodeId,
         digests: Vec<Digest>,
-    ) -> Result<Fetched, BundleError> {
-        let mut fetched = Fetched::default();
+    ) -> Result<FetchResult, BundleError> {
+        let mut fetched = FetchResult::default();
         if digests.is_empty() {
             return Ok(fetched);
         }
         let _place = self.shared.fetches.acquire().await.map_err(|error| BundleError::Worker(error.to_string()))?;
         let mut wanted: VecDeque<Digest> = digests.into();
-        let mut incoming = Incoming::default();
+        let mut incoming = FetchBuffer::default();
         while !wanted.is_empty() {
             let digests = wanted.iter().take(GET_DIGESTS_MAX).copied().collect();
             let offset = u64::try_from(incoming.partial.len()).unwrap_or(u64::MAX);
-            let answer = self.ask(group, from, &Request::Get { digests, offset }, GET).await;
+            let answer = self.send_request(group, from, &Request::Get { digests, offset }, GET_TIMEOUT).await;
             let answer = match answer {
                 Ok(Answer::Pieces(pieces)) => incoming.take(pieces, &mut wanted, &mut fetched.absent),
                 Ok(_) => Err("the hub sent an unexpected type of response".to_owned()),
@@ -113,7 +113,12 @@ impl Bundles {
 
     /// Fetches `digests` from any of the hubs in `sources`, spreading the load over them. Returns the blobs that are
     /// still missing.
-    pub(super) async fn fetch_from_any(&self, group: &Group, digests: Vec<Digest>, sources: &[NodeId]) -> Left {
+    pub(super) async fn fetch_from_any(
+        &self,
+        group: &Group,
+        digests: Vec<Digest>,
+        sources: &[NodeId],
+    ) -> UnfetchedBlobs {
         let groups = digests.chunks(GROUP).enumerate().map(|(number, some)| {
             let mut sources = sources.to_vec();
             if !sources.is_empty() {
@@ -124,20 +129,20 @@ impl Bundles {
         });
         let groups: Vec<_> = groups.collect();
         let fetching = stream::iter(groups).map(|(some, sources)| self.fetch_group(group, some, sources));
-        let parts: Vec<Left> = fetching.buffer_unordered(GROUPS_MAX).collect().await;
-        let mut left = Left::default();
+        let parts: Vec<UnfetchedBlobs> = fetching.buffer_unordered(GROUPS_MAX).collect().await;
+        let mut left = UnfetchedBlobs::default();
         for part in parts {
             left.blobs.extend(part.blobs);
-            left.silent.extend(part.silent);
+            left.unreachable.extend(part.unreachable);
         }
         left
     }
 
-    async fn fetch_group(&self, group: &Group, digests: Vec<Digest>, sources: Vec<NodeId>) -> Left {
+    async fn fetch_group(&self, group: &Group, digests: Vec<Digest>, sources: Vec<NodeId>) -> UnfetchedBlobs {
         let (mut wanted, mut silent) = (digests, BTreeMap::new());
         for source in sources {
             match self.fetch(group, source, wanted.clone()).await {
-                Ok(Fetched { absent }) => wanted = absent,
+                Ok(FetchResult { absent }) => wanted = absent,
                 Err(error) => {
                     silent.insert(source, error.to_string());
                     wanted = self.missing(&wanted);
@@ -148,11 +153,14 @@ impl Bundles {
             }
         }
         let everywhere_absent = silent.is_empty();
-        Left { blobs: wanted.into_iter().map(|digest| (digest, everywhere_absent)).collect(), silent }
+        UnfetchedBlobs {
+            blobs: wanted.into_iter().map(|digest| (digest, everywhere_absent)).collect(),
+            unreachable: silent,
+        }
     }
 
     /// Verifies the buffered blobs and stores the valid ones. Returns the digests of those that failed verification.
-    async fn store(&self, incoming: &mut Incoming) -> Result<Vec<Digest>, BundleError> {
+    async fn store(&self, incoming: &mut FetchBuffer) -> Result<Vec<Digest>, BundleError> {
         incoming.batch_bytes = 0;
         let batch = std::mem::take(&mut incoming.batch);
         if batch.is_empty() {
@@ -198,7 +206,7 @@ impl Bundles {
     }
 }
 
-impl Incoming {
+impl FetchBuffer {
     /// Adds the chunks of a response, which correspond to the digests at the front of `wanted`. Completed and absent
     /// blobs are removed from `wanted`.
     fn take(

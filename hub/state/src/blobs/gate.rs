@@ -35,7 +35,7 @@ impl SnapshotGate for Bundles {
             let sources = distinct(std::iter::once(from).chain(members), group.this());
             let deadline = Instant::now() + LIMIT;
             loop {
-                let brought = self.bring(&group, bundles.clone(), BTreeSet::new(), &sources, true).await;
+                let brought = self.fetch_missing(&group, bundles.clone(), BTreeSet::new(), &sources, true).await;
                 let brought = brought.map_err(|error| error.to_string())?;
                 if brought.missing.is_empty() {
                     if !brought.lost.is_empty() {
@@ -48,7 +48,7 @@ impl SnapshotGate for Bundles {
                 }
                 if Instant::now() >= deadline {
                     let silent: Vec<String> =
-                        brought.silent.iter().map(|(node, reason)| format!("node {node}: {reason}")).collect();
+                        brought.unreachable.iter().map(|(node, reason)| format!("node {node}: {reason}")).collect();
                     let (count, silent) = (brought.missing.len(), silent.join("; "));
                     return Err(format!(
                         "cannot install the snapshot yet: {count} manifests that it references could not be \

@@ -16,7 +16,7 @@ use crate::replica::Replica;
 
 /// The blobs that a state references directly.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Referenced {
+pub struct ReferencedBlobs {
     /// Revision of the state.
     pub revision: u64,
     /// Digests of bundle indexes. The manifests that they list are referenced indirectly.
@@ -25,7 +25,7 @@ pub struct Referenced {
     pub details: BTreeSet<Digest>,
 }
 
-impl Referenced {
+impl ReferencedBlobs {
     #[must_use]
     pub fn of(state: &State) -> Self {
         Self {
@@ -47,7 +47,7 @@ pub trait BlobGroup: Send + Sync + 'static {
     fn members(&self) -> BTreeSet<NodeId>;
 
     /// Returns the blobs that this hub's newest applied state references. This may be slow.
-    fn referenced(&self) -> Referenced;
+    fn referenced(&self) -> ReferencedBlobs;
 
     /// Sends a request to [`super::Bundles::serve_peer`] of another node.
     fn ask(&self, node: NodeId, request: Bytes, limit: Duration) -> BoxFuture<'_, Result<Bytes, LinkError>>;
@@ -76,8 +76,8 @@ impl BlobGroup for Hubs {
         status.voters.keys().chain(status.learners.keys()).copied().collect()
     }
 
-    fn referenced(&self) -> Referenced {
-        Referenced::of(&self.replica.state())
+    fn referenced(&self) -> ReferencedBlobs {
+        ReferencedBlobs::of(&self.replica.state())
     }
 
     fn ask(&self, node: NodeId, request: Bytes, limit: Duration) -> BoxFuture<'_, Result<Bytes, LinkError>> {
@@ -87,7 +87,7 @@ impl BlobGroup for Hubs {
 
 /// Returns whether the nodes in `held` form a majority of every voter set. Returns true if there are no voter sets,
 /// which is safe because such a node cannot propose.
-pub(super) fn satisfied(quorums: &[BTreeSet<NodeId>], held: &BTreeSet<NodeId>) -> bool {
+pub(super) fn has_majority(quorums: &[BTreeSet<NodeId>], held: &BTreeSet<NodeId>) -> bool {
     quorums.iter().all(|voters| voters.intersection(held).count() * 2 > voters.len())
 }
 
@@ -127,8 +127,8 @@ mod tests {
         for (held, enough) in
             [(&[1, 2][..], false), (&[1, 3], false), (&[1, 3, 4], true), (&[1, 2, 4, 5], true), (&[3, 4, 5], false)]
         {
-            assert_eq!(satisfied(&joint, &set(held)), enough, "{held:?}");
+            assert_eq!(has_majority(&joint, &set(held)), enough, "{held:?}");
         }
-        assert!(satisfied(&[set(&[1])], &set(&[1])) && !satisfied(&[set(&[1, 2])], &set(&[1])));
+        assert!(has_majority(&[set(&[1])], &set(&[1])) && !has_majority(&[set(&[1, 2])], &set(&[1])));
     }
 }

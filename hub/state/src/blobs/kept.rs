@@ -13,7 +13,7 @@ const KEPT_DIGESTS_MAX: usize = 1 << 20;
 
 /// Temporary blob leases with their expiry times, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct TemporaryLeases {
     leases: VecDeque<(Instant, BlobLease)>,
     digests: usize,
 }
@@ -21,7 +21,7 @@ pub(super) struct Kept {
 impl Bundles {
     /// Protects blobs from garbage collection for a fixed time (ten minutes by default), whether or not they are
     /// present yet.
-    pub(super) fn keep(&self, digests: &[Digest]) {
+    pub(super) fn lease_temporarily(&self, digests: &[Digest]) {
         self.keep_lease(self.blobs.lease(digests.iter().map(|digest| BlobDigest(digest.0)).collect()));
     }
 

@@ -33,7 +33,7 @@ impl Bundles {
     #[must_use]
     pub fn detail_text(&self, digest: &Digest) -> Option<String> {
         let Some(content) = self.read(&BlobDigest(digest.0)).ok()? else {
-            self.shared.wanted.notify_one();
+            self.shared.repair_needed.notify_one();
             return None;
         };
         String::from_utf8(content.to_vec()).ok()
@@ -107,7 +107,7 @@ impl Bundles {
     /// retried.
     async fn recover(&self, missed: Vec<Digest>) -> bool {
         // More blobs may be missing, so trigger a full repair regardless of the result.
-        self.shared.wanted.notify_one();
+        self.shared.repair_needed.notify_one();
         let Some(group) = self.group() else { return false };
         let (count, sources) = (missed.len(), distinct(group.members(), group.this()));
         let left = self.fetch_from_any(&group, missed, &sources).await;

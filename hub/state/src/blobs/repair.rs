@@ -17,13 +17,13 @@ use super::{
     BundleError, Bundles, blocking,
     fetch::distinct,
     group::Group,
-    wire::{Answer, Request},
+    wire::{PeerBlobRequest, PeerBlobResponse},
 };
 
 /// Maximum fetch passes per repair: one for bundle indexes, one for the manifests that they list, and one retry.
 const LEVELS: usize = 3;
 /// Timeout for a completeness request to another hub, which may have to check every bundle.
-const ASK: Duration = Duration::from_secs(30);
+const COMPLETENESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A count of the blobs that a hub's state references but its disk lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,13 +39,13 @@ pub struct Completeness {
 
 /// The blobs that a repair could not fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Repaired {
+pub struct RepairResult {
     /// Blobs that are still missing but that another hub may have.
     pub missing: BTreeSet<Digest>,
     /// Blobs that no hub has.
     pub lost: BTreeSet<Digest>,
     /// The hubs from which fetching failed, with the error message.
-    pub silent: BTreeMap<NodeId, String>,
+    pub unreachable: BTreeMap<NodeId, String>,
 }
 
 impl Bundles {
@@ -53,21 +53,21 @@ impl Bundles {
     ///
     /// # Errors
     /// Returns [`BundleError`] if the local store fails.
-    pub async fn repair(&self) -> Result<Repaired, BundleError> {
-        let Some(group) = self.group() else { return Ok(Repaired::default()) };
+    pub async fn repair(&self) -> Result<RepairResult, BundleError> {
+        let Some(group) = self.group() else { return Ok(RepairResult::default()) };
         let referenced = {
             let group = Group::clone(&group);
             blocking(move || Ok(group.referenced())).await?
         };
         let sources = distinct(group.members(), group.this());
         let bundles = referenced.bundles.clone();
-        let repaired = self.bring(&group, referenced.bundles, referenced.details, &sources, true).await?;
-        let mut whole = self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner);
+        let repaired = self.fetch_missing(&group, referenced.bundles, referenced.details, &sources, true).await?;
+        let mut whole = self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner);
         whole.retain(|digest| bundles.contains(digest));
         drop(whole);
         if !repaired.missing.is_empty() || !repaired.lost.is_empty() {
             let unreachable: Vec<String> =
-                repaired.silent.iter().map(|(node, reason)| format!("node {node}: {reason}")).collect();
+                repaired.unreachable.iter().map(|(node, reason)| format!("node {node}: {reason}")).collect();
             tracing::warn!(
                 missing = repaired.missing.len(),
                 lost = repaired.lost.len(),
@@ -80,8 +80,8 @@ impl Bundles {
     }
 
     /// Waits until a read or a completeness check finds a blob missing, which means that a repair should run.
-    pub async fn wanted(&self) {
-        self.shared.wanted.notified().await;
+    pub async fn wait_for_repair_request(&self) {
+        self.shared.repair_needed.notified().await;
     }
 
     /// Counts the blobs that this hub's state references but its disk lacks.
@@ -98,7 +98,7 @@ impl Bundles {
             let (lost, missing): (Vec<_>, Vec<_>) = missing.into_iter().partition(|digest| lost.contains(digest));
             if !missing.is_empty() {
                 // Trigger a repair now: the leader is waiting to promote this learner once nothing is missing.
-                this.shared.wanted.notify_one();
+                this.shared.repair_needed.notify_one();
             }
             Ok(Completeness { revision: referenced.revision, missing: missing.len(), lost: lost.len() })
         })
@@ -111,7 +111,7 @@ impl Bundles {
     /// Returns [`LinkError`] if that hub does not respond.
     pub async fn completeness_of(&self, node: NodeId) -> Result<Completeness, LinkError> {
         let group = self.group().ok_or_else(|| LinkError::Unreachable("this hub is starting".to_owned()))?;
-        match self.ask(&group, node, &Request::Complete, ASK).await? {
+        match self.send_request(&group, node, &Request::Complete, COMPLETENESS_TIMEOUT).await? {
             Answer::Complete { revision, missing, lost } => {
                 let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
                 Ok(Completeness { revision, missing: count(missing), lost: count(lost) })
@@ -122,21 +122,21 @@ impl Bundles {
 
     /// Fetches the missing blobs of `bundles` (indexes and manifests) and the status reports `details` from `sources`.
     /// Set `all` if `sources` are all other hubs; a blob that none of them has is then recorded as lost.
-    pub(super) async fn bring(
+    pub(super) async fn fetch_missing(
         &self,
         group: &Group,
         bundles: BTreeSet<Digest>,
         details: BTreeSet<Digest>,
         sources: &[NodeId],
         all: bool,
-    ) -> Result<Repaired, BundleError> {
+    ) -> Result<RepairResult, BundleError> {
         let bundles = std::sync::Arc::new(bundles);
         let details: Vec<Digest> = details.into_iter().collect();
-        let mut repaired = Repaired::default();
+        let mut repaired = RepairResult::default();
         for _ in 0..LEVELS {
             let (this, roots) = (self.clone(), std::sync::Arc::clone(&bundles));
             let absent = blocking(move || this.absent(&roots)).await?;
-            repaired = Repaired::default();
+            repaired = RepairResult::default();
             let wanted: Vec<Digest> = absent.iter().copied().chain(self.missing(&details)).collect();
             if wanted.is_empty() {
                 break;
@@ -147,7 +147,7 @@ impl Bundles {
                 let set = if *everywhere && all { &mut repaired.lost } else { &mut repaired.missing };
                 set.insert(*digest);
             }
-            repaired.silent = left.silent;
+            repaired.unreachable = left.unreachable;
             if left.blobs.len() == count {
                 break;
             }
@@ -163,7 +163,7 @@ impl Bundles {
     pub(super) fn absent(&self, bundles: &BTreeSet<Digest>) -> Result<BTreeSet<Digest>, BundleError> {
         let mut absent = BTreeSet::new();
         for bundle in bundles {
-            if self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).contains(bundle) {
+            if self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner).contains(bundle) {
                 continue;
             }
             // Check the store first: the index may still be in the decoded cache although it is no longer on disk.
@@ -187,7 +187,7 @@ impl Bundles {
             let named: Vec<Digest> = resources.iter().map(|resource| resource.digest).collect();
             let missing = self.missing(&named);
             if missing.is_empty() {
-                self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).insert(*bundle);
+                self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner).insert(*bundle);
             }
             absent.extend(missing);
         }

@@ -20,20 +20,20 @@ impl Bundles {
         let packs = self.blobs.renew(&is_outdated, &|digest, content| self.renewed(key, &Digest(digest.0), content))?;
         if packs > 0 {
             // Rewriting a pack drops its damaged blobs, so check all bundles again.
-            self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).clear();
-            self.shared.wanted.notify_one();
+            self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            self.shared.repair_needed.notify_one();
         }
         Ok(())
     }
 
     /// Returns whether this hub has the hub cluster's current operator key.
-    pub fn holds_key(&self) -> bool {
+    pub fn has_current_key(&self) -> bool {
         self.sealer.key_id().is_ok()
     }
 
     /// Returns a fingerprint of the key from which digests of encrypted blobs are computed, so that callers can detect
     /// when it changes. Returns `None` if this hub lacks the current operator key.
-    pub fn naming(&self) -> Option<Digest> {
+    pub fn digest_key_fingerprint(&self) -> Option<Digest> {
         self.sealer.name(&[]).ok()
     }
 

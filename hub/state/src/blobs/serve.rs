@@ -8,7 +8,9 @@ use windlass_store::blobs::BlobDigest;
 use super::{
     BundleError, Bundles, blocking,
     group::Group,
-    wire::{Answer, GET_DIGESTS_MAX, HOLD_DIGESTS_MAX, MESSAGE_BYTES_MAX, PIECES_BYTES, Piece, Request},
+    wire::{
+        GET_DIGESTS_MAX, HOLD_DIGESTS_MAX, MESSAGE_BYTES_MAX, PIECES_BYTES, PeerBlobRequest, PeerBlobResponse, Piece,
+    },
 };
 
 impl Bundles {
@@ -17,7 +19,7 @@ impl Bundles {
     /// # Errors
     /// Returns the error message to send to that hub.
     pub async fn serve_peer(&self, from: NodeId, request: Bytes) -> Result<Bytes, String> {
-        let request: Request = codec::from_bytes(&request, MESSAGE_BYTES_MAX).map_err(|error| {
+        let request: PeerBlobRequest = codec::from_bytes(&request, MESSAGE_BYTES_MAX).map_err(|error| {
             format!(
                 "cannot decode the blob request ({error}); if the hubs run different Windlass versions, upgrade \
                  the older hub"
@@ -42,12 +44,12 @@ impl Bundles {
 
     /// Fetches any of `digests` that are missing from the hub `from`. On success, all of them are on disk and
     /// temporarily protected from garbage collection.
-    async fn hold_for(&self, group: &Group, from: NodeId, digests: Vec<Digest>) -> Result<Answer, String> {
+    async fn hold_for(&self, group: &Group, from: NodeId, digests: Vec<Digest>) -> Result<PeerBlobResponse, String> {
         if digests.len() > HOLD_DIGESTS_MAX {
             return Err(format!("the request lists {} blobs, but the limit is {HOLD_DIGESTS_MAX}", digests.len()));
         }
         // Take the lease first, so that a blob found present cannot be garbage-collected afterwards.
-        self.keep(&digests);
+        self.lease_temporarily(&digests);
         let missing = self.missing(&digests);
         let fetched = self.fetch(group, from, missing).await.map_err(|error| error.to_string())?;
         match fetched.absent.first() {
@@ -60,7 +62,7 @@ impl Bundles {
 
     /// Reads as much of the requested blobs as fits into one response, starting at `offset` in the first blob. Blocks
     /// on disk IO.
-    fn pieces(&self, digests: &[Digest], offset: u64) -> Result<Answer, BundleError> {
+    fn pieces(&self, digests: &[Digest], offset: u64) -> Result<PeerBlobResponse, BundleError> {
         let (mut pieces, mut room) = (Vec::new(), PIECES_BYTES);
         let mut offset = usize::try_from(offset).unwrap_or(usize::MAX);
         for digest in digests.iter().take(GET_DIGESTS_MAX) {

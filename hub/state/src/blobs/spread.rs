@@ -22,8 +22,8 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     BundleError, Bundles,
-    group::{Group, NoQuorum, satisfied},
-    wire::{Answer, HOLD_DIGESTS_MAX, Request},
+    group::{Group, NoQuorum, has_majority},
+    wire::{HOLD_DIGESTS_MAX, PeerBlobRequest, PeerBlobResponse},
 };
 
 /// Delay before retrying a failed replication request to a hub.
@@ -32,20 +32,20 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// the fetches that rounds cause, or two hubs could deadlock.
 const ROUNDS_MAX: usize = windlass_raft::peers::BULK_CALLS_MAX / 2;
 /// Maximum number of replication rounds that keep waiting for slower hubs in the background after reaching a majority.
-const BEHIND_MAX: usize = 16;
+const BACKGROUND_ROUNDS_MAX: usize = 16;
 /// Maximum number of digests in the replication queue. Further requests are rejected.
 const WAITING_MAX: usize = 1 << 18;
 
 /// The queue of replication requests that have not been started yet.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
-    tickets: VecDeque<Ticket>,
+pub(super) struct ReplicationQueue {
+    tickets: VecDeque<ReplicationRequest>,
     digests: usize,
     rounds: usize,
 }
 
 #[derive(Debug)]
-struct Ticket {
+struct ReplicationRequest {
     digests: Vec<Digest>,
     done: oneshot::Sender<Result<(), NoQuorum>>,
 }
@@ -57,14 +57,14 @@ impl Bundles {
     ///
     /// # Errors
     /// Returns [`BundleError::NoQuorum`] if no majority confirms within ten seconds.
-    pub async fn secure<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
+    pub async fn replicate<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
         let digests: BTreeSet<Digest> =
             leases.into_iter().flat_map(|lease| lease.digests().iter().map(|digest| Digest(digest.0))).collect();
         let digests: Vec<Digest> = digests.into_iter().collect();
-        self.keep(&digests);
+        self.lease_temporarily(&digests);
         let Some(group) = self.group() else { return Ok(()) };
         // This hub is a majority on its own and already has the blobs.
-        if satisfied(&group.quorums(), &BTreeSet::from([group.this()])) {
+        if has_majority(&group.quorums(), &BTreeSet::from([group.this()])) {
             return Ok(());
         }
         let mut answers = Vec::new();
@@ -88,7 +88,7 @@ impl Bundles {
             return Err(BundleError::Overloaded);
         }
         waiting.digests += digests.len();
-        waiting.tickets.push_back(Ticket { digests, done });
+        waiting.tickets.push_back(ReplicationRequest { digests, done });
         if waiting.rounds < ROUNDS_MAX {
             waiting.rounds += 1;
             let (this, group) = (self.clone(), Group::clone(group));
@@ -111,7 +111,7 @@ impl Bundles {
 
     /// Removes as many queued requests as fit into one replication round. Returns `None` and releases this task's round
     /// slot if the queue is empty.
-    fn next_round(&self) -> Option<Vec<Ticket>> {
+    fn next_round(&self) -> Option<Vec<ReplicationRequest>> {
         let mut waiting = self.shared.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut tickets, mut size) = (Vec::new(), 0);
         while let Some(ticket) = waiting.tickets.pop_front() {
@@ -141,11 +141,11 @@ impl Bundles {
         {
             failed.insert(node, format!("no response within {limit:?}"));
             let (group, digests, bundles) = (Group::clone(group), digests.clone(), self.clone());
-            asked.spawn(async move { (node, bundles.hold(&group, node, digests, deadline).await) });
+            asked.spawn(async move { (node, bundles.replicate_to(&group, node, digests, deadline).await) });
         }
         loop {
-            if satisfied(&quorums, &held) {
-                self.finish_behind(asked);
+            if has_majority(&quorums, &held) {
+                self.finish_in_background(asked);
                 return Ok(());
             }
             match timeout_at(deadline, asked.join_next()).await {
@@ -161,11 +161,17 @@ impl Bundles {
     }
 
     /// Requests that `node` stores `digests`, and retries until it confirms or `deadline` passes.
-    async fn hold(&self, group: &Group, node: NodeId, digests: Vec<Digest>, deadline: Instant) -> Result<(), String> {
+    async fn replicate_to(
+        &self,
+        group: &Group,
+        node: NodeId,
+        digests: Vec<Digest>,
+        deadline: Instant,
+    ) -> Result<(), String> {
         let request = Request::Hold { digests };
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let reason = match self.ask(group, node, &request, left).await {
+            let reason = match self.send_request(group, node, &request, left).await {
                 Ok(Answer::Held) => return Ok(()),
                 Ok(_) => return Err("the hub sent an unexpected type of response".to_owned()),
                 Err(error) => error.to_string(),
@@ -177,13 +183,13 @@ impl Bundles {
         }
     }
 
-    /// Lets replication to the slower hubs finish in the background. If [`BEHIND_MAX`] rounds are already doing that,
+    /// Lets replication to the slower hubs finish in the background. If [`BACKGROUND_ROUNDS_MAX`] rounds are already doing that,
     /// cancels it instead; those hubs then get the blobs through repair.
-    fn finish_behind(&self, mut rest: JoinSet<(NodeId, Result<(), String>)>) {
+    fn finish_in_background(&self, mut rest: JoinSet<(NodeId, Result<(), String>)>) {
         if rest.is_empty() {
             return;
         }
-        let Ok(place) = std::sync::Arc::clone(&self.shared.behind).try_acquire_owned() else { return };
+        let Ok(place) = std::sync::Arc::clone(&self.shared.background_rounds).try_acquire_owned() else { return };
         tokio::spawn(async move {
             while rest.join_next().await.is_some() {}
             drop(place);
@@ -192,6 +198,6 @@ impl Bundles {
 }
 
 /// Creates the semaphore that limits how many replication rounds finish in the background.
-pub(super) fn behind() -> std::sync::Arc<tokio::sync::Semaphore> {
-    std::sync::Arc::new(tokio::sync::Semaphore::new(BEHIND_MAX))
+pub(super) fn background_semaphore() -> std::sync::Arc<tokio::sync::Semaphore> {
+    std::sync::Arc::new(tokio::sync::Semaphore::new(BACKGROUND_ROUNDS_MAX))
 }

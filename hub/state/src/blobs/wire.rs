@@ -5,7 +5,7 @@ use windlass_protocol::ids::Digest;
 
 /// A blob request to another hub.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Request {
+pub(super) enum PeerBlobRequest {
     /// Makes the receiver store these blobs and lease them temporarily. It fetches missing ones from the sender.
     Hold { digests: Vec<Digest> },
     /// Requests as much of these blobs as fits into one response, in order, starting at `offset` in the first blob.
@@ -15,7 +15,7 @@ pub(super) enum Request {
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum PeerBlobResponse {
     Held,
     /// The content of the first requested blobs, in order. Only the last one can be incomplete.
     Pieces(Vec<Piece>),
@@ -42,9 +42,9 @@ pub(super) enum Piece {
 /// Maximum blob content in one response. It limits memory use on both hubs and the time that one response occupies a
 /// slow link.
 pub(super) const PIECES_BYTES: usize = 1 << 20;
-/// Maximum number of digests in a [`Request::Get`].
+/// Maximum number of digests in a [`PeerBlobRequest::Get`].
 pub(super) const GET_DIGESTS_MAX: usize = 1_024;
-/// Maximum number of digests in a [`Request::Hold`].
+/// Maximum number of digests in a [`PeerBlobRequest::Hold`].
 pub(super) const HOLD_DIGESTS_MAX: usize = 4_096;
 /// Maximum size of an encoded blob request or response.
 pub(super) const MESSAGE_BYTES_MAX: usize = 2 << 20;
@@ -59,12 +59,12 @@ mod tests {
     fn messages_have_their_golden_bytes() {
         let digest = Digest([7; 32]);
         let seven = [7; 32];
-        let encode = |request: &Request| codec::to_bytes(request, MESSAGE_BYTES_MAX).unwrap();
+        let encode = |request: &PeerBlobRequest| codec::to_bytes(request, MESSAGE_BYTES_MAX).unwrap();
         assert_eq!(encode(&Request::Hold { digests: vec![digest] }), [&[0, 1], seven.as_slice()].concat());
         let get = Request::Get { digests: vec![digest], offset: 5 };
         assert_eq!(encode(&get), [&[1, 1], seven.as_slice(), &[5]].concat());
         assert_eq!(encode(&Request::Complete), [2]);
-        let encode = |answer: &Answer| codec::to_bytes(answer, MESSAGE_BYTES_MAX).unwrap();
+        let encode = |answer: &PeerBlobResponse| codec::to_bytes(answer, MESSAGE_BYTES_MAX).unwrap();
         assert_eq!(encode(&Answer::Held), [0]);
         let pieces = Answer::Pieces(vec![Piece::Absent, Piece::Part { total: 9, content: vec![1, 2] }]);
         assert_eq!(encode(&pieces), [1, 2, 0, 1, 9, 2, 1, 2]);

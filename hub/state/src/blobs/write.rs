@@ -15,7 +15,7 @@ pub(super) const QUEUED_BYTES_MAX: usize = 128 << 20;
 
 /// The rendered manifests of one Application (a bundle), encoded as blobs and ready to be stored.
 #[derive(Debug)]
-pub struct Encoded {
+pub struct EncodedBundle {
     /// Digest of the bundle's index, which identifies the bundle.
     pub digest: Digest,
     /// The index blob and the manifest blobs that it lists.
@@ -24,14 +24,14 @@ pub struct Encoded {
 
 /// The queue of bundles that are waiting to be written to disk.
 #[derive(Debug, Default)]
-pub(super) struct Writing {
-    waiting: Vec<Waiting>,
+pub(super) struct WriteQueue {
+    waiting: Vec<QueuedBundle>,
     /// Whether a writer task is running. It checks the queue again before it exits.
     busy: bool,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedBundle {
     blobs: Vec<(BlobDigest, Bytes)>,
     done: oneshot::Sender<Result<BlobLease, BundleError>>,
     room: OwnedSemaphorePermit,
@@ -43,13 +43,13 @@ impl Bundles {
     ///
     /// # Errors
     /// Returns [`BundleError`] if the store fails.
-    pub async fn save(&self, bundle: Encoded) -> Result<BlobLease, BundleError> {
+    pub async fn save(&self, bundle: EncodedBundle) -> Result<BlobLease, BundleError> {
         self.save_releasing(bundle, ()).await
     }
 
     /// Stores a bundle like [`Self::save`], and drops the render permit `worker` once the bundle is queued. A full
     /// queue therefore stops further rendering, which limits the memory used by unwritten bundles.
-    pub async fn save_releasing(&self, bundle: Encoded, worker: impl Send) -> Result<BlobLease, BundleError> {
+    pub async fn save_releasing(&self, bundle: EncodedBundle, worker: impl Send) -> Result<BlobLease, BundleError> {
         let bytes: usize = bundle.blobs.iter().map(|(_, content)| content.len()).sum();
         let bytes = u32::try_from(bytes.min(QUEUED_BYTES_MAX)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.shared.write_room).acquire_many_owned(bytes).await;
@@ -58,7 +58,7 @@ impl Bundles {
         let (done, stored) = oneshot::channel();
         let begin = {
             let mut writing = self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
-            writing.waiting.push(Waiting { blobs: bundle.blobs, done, room });
+            writing.waiting.push(QueuedBundle { blobs: bundle.blobs, done, room });
             !std::mem::replace(&mut writing.busy, true)
         };
         if begin {
@@ -67,7 +67,7 @@ impl Bundles {
         let lease =
             stored.await.map_err(|_| BundleError::Worker("the writer stopped without a result".to_owned()))??;
         // Record the bundle as complete so that repairs need not read it.
-        self.shared.whole.lock().unwrap_or_else(PoisonError::into_inner).insert(bundle.digest);
+        self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner).insert(bundle.digest);
         Ok(lease)
     }
 
@@ -86,24 +86,24 @@ impl Bundles {
         }
     }
 
-    fn next_group(&self) -> Option<Vec<Waiting>> {
+    fn next_group(&self) -> Option<Vec<QueuedBundle>> {
         let limit = self.blobs.batch_bytes_max();
         let mut writing = self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut bytes = 0;
-        let fits = |one: &&Waiting| {
+        let fits = |one: &&QueuedBundle| {
             bytes += one.blobs.iter().map(|(_, content)| content.len()).sum::<usize>();
             bytes <= limit
         };
         let count = writing.waiting.iter().take_while(fits).count().max(1).min(writing.waiting.len());
-        let group: Vec<Waiting> = writing.waiting.drain(..count).collect();
+        let group: Vec<QueuedBundle> = writing.waiting.drain(..count).collect();
         writing.busy = !group.is_empty();
         writing.busy.then_some(group)
     }
 
-    fn write_group(&self, group: Vec<Waiting>) {
+    fn write_group(&self, group: Vec<QueuedBundle>) {
         let all = group.iter().flat_map(|one| one.blobs.iter().cloned()).collect();
         let whole = self.blobs.put_batch(all);
-        for Waiting { blobs, done, room } in group {
+        for QueuedBundle { blobs, done, room } in group {
             let stored = match &whole {
                 Ok(_) => Ok(self.blobs.lease(blobs.into_iter().map(|(digest, _)| digest).collect())),
                 // Retry each bundle separately, so that one rejected bundle does not fail the others.

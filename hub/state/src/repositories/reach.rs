@@ -5,7 +5,7 @@ use windlass_protocol::percent;
 
 /// A normalized repository URL or URL prefix, used to decide which credentials apply to a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Reach {
+pub(super) struct CredentialUrl {
     scheme: String,
     host: String,
     /// The port, or `None` for the scheme's default port.
@@ -13,7 +13,7 @@ pub(super) struct Reach {
     path: Vec<String>,
 }
 
-impl Reach {
+impl CredentialUrl {
     /// Parses a Git URL. Returns `None` if it has no host, an unsupported scheme, or a path that could escape its
     /// prefix (such as `..`).
     pub(super) fn parse(url: &str) -> Option<Self> {
@@ -73,12 +73,12 @@ impl Reach {
 
     /// Returns whether `repository` is on the same server and has exactly the same path.
     pub(super) fn is(&self, repository: &Self) -> bool {
-        self.is_on(repository) && self.path == repository.path
+        self.is_same_server(repository) && self.path == repository.path
     }
 
     /// Returns whether `repository` is on the same server and at or below this path. Only whole path segments match.
-    pub(super) fn holds(&self, repository: &Self) -> bool {
-        self.is_on(repository) && repository.path.starts_with(&self.path)
+    pub(super) fn contains(&self, repository: &Self) -> bool {
+        self.is_same_server(repository) && repository.path.starts_with(&self.path)
     }
 
     /// Returns the number of path segments. Among matching credential templates, the one with the most segments wins.
@@ -86,7 +86,7 @@ impl Reach {
         self.path.len()
     }
 
-    fn is_on(&self, repository: &Self) -> bool {
+    fn is_same_server(&self, repository: &Self) -> bool {
         // Credentials for HTTP may also be sent over HTTPS, but not the reverse.
         let is_as_safe = self.scheme == repository.scheme || (self.scheme == "http" && repository.scheme == "https");
         is_as_safe && self.host == repository.host && self.port == repository.port
@@ -100,7 +100,9 @@ mod tests {
     #[test]
     fn credentials_stay_with_their_server_and_below_their_path() {
         let holds = |template: &str, url: &str| {
-            Reach::parse(template).zip(Reach::parse(url)).is_some_and(|(template, url)| template.holds(&url))
+            CredentialUrl::parse(template)
+                .zip(CredentialUrl::parse(url))
+                .is_some_and(|(template, url)| template.contains(&url))
         };
         for (template, url) in [
             ("https://git.example.com", "https://git.example.com/a/b.git"),
@@ -115,7 +117,9 @@ mod tests {
             assert!(holds(template, url), "{template} {url}");
         }
         let is = |one: &str, other: &str| {
-            Reach::of_charts(one).zip(Reach::of_charts(other)).is_some_and(|(one, other)| one.is(&other))
+            CredentialUrl::of_charts(one)
+                .zip(CredentialUrl::of_charts(other))
+                .is_some_and(|(one, other)| one.is(&other))
         };
         assert!(is("registry.example.com:5000/charts", "oci://registry.example.com:5000/charts/"));
         assert!(is("registry.example.com/charts", "https://registry.example.com/charts"));

@@ -73,8 +73,10 @@ impl Reader {
     ) -> Result<Arc<dyn Tree>, SourceError> {
         let tree = self.checkouts.open(repository, commit).await?;
         if repository.chart.is_none()
-            && let Some(demand) =
-                self.rules.demand(&repository.url).map_err(|error| repository.unverified(error.to_string()))?
+            && let Some(demand) = self
+                .rules
+                .signature_requirement(&repository.url)
+                .map_err(|error| repository.unverified(error.to_string()))?
         {
             self.sources.verify(repository, reference, commit, demand, &self.keyring).await?;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use windlass_hub_core::{State, planner::Applications, projects::SourceRules};
 use windlass_source::{Access, Chart, Scope};
 
-use super::{Entry, Reach, Repositories};
+use super::{CredentialUrl, Repositories, RepositorySecret};
 
 impl Repositories {
     /// Returns the planner's view of the projects and clusters in `state`, with each project-scoped repository added to
@@ -29,7 +29,7 @@ impl Repositories {
     pub(super) fn within(&self, url: &str, Scope { project, is_unlisted }: &Scope) -> Self {
         let mut own = if project.is_empty() { Default::default() } else { self.of(url, project) };
         let has_credentials =
-            |entries: &[Vec<Arc<Entry>>; 2]| entries.iter().flatten().any(|entry| entry.has_credentials());
+            |entries: &[Vec<Arc<RepositorySecret>>; 2]| entries.iter().flatten().any(|entry| entry.has_credentials());
         let common = if *is_unlisted || has_credentials(&own) { Default::default() } else { self.of(url, "") };
         if has_credentials(&common) {
             let has_charts = common.iter().flatten().any(|entry| entry.charts.is_some());
@@ -41,7 +41,7 @@ impl Repositories {
                     .as_ref()
                     .filter(|_| !has_charts)
                     .map(|own| Chart { is_oci: own.is_oci, ..Chart::default() });
-                *entry = Arc::new(Entry { access, charts, ..Entry::clone(entry) });
+                *entry = Arc::new(RepositorySecret { access, charts, ..RepositorySecret::clone(entry) });
             }
         }
         let ([own_exact, own_templates], [exact, templates]) = (own, common);
@@ -54,12 +54,12 @@ impl Repositories {
 
     /// Returns the `repository` Secrets and the `repo-creds` Secrets of `project` that match `url` as either a Git or a
     /// Helm URL.
-    fn of(&self, url: &str, project: &str) -> [Vec<Arc<Entry>>; 2] {
-        let wanted = std::cell::LazyCell::new(|| [Reach::parse(url), Reach::of_charts(url)]);
-        let fitting = |entries: &[Arc<Entry>], fits: fn(&Reach, &Reach) -> bool| {
+    fn of(&self, url: &str, project: &str) -> [Vec<Arc<RepositorySecret>>; 2] {
+        let wanted = std::cell::LazyCell::new(|| [CredentialUrl::parse(url), CredentialUrl::of_charts(url)]);
+        let fitting = |entries: &[Arc<RepositorySecret>], fits: fn(&CredentialUrl, &CredentialUrl) -> bool| {
             let own = entries.iter().filter(|entry| entry.project == project);
             own.filter(|entry| wanted.iter().flatten().any(|wanted| fits(&entry.reach, wanted))).cloned().collect()
         };
-        [fitting(&self.exact, Reach::is), fitting(&self.templates, Reach::holds)]
+        [fitting(&self.exact, CredentialUrl::is), fitting(&self.templates, CredentialUrl::contains)]
     }
 }

@@ -8,14 +8,14 @@ use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
 use windlass_source::{GPG_KEYS_CONFIG_MAP, KNOWN_HOSTS_CONFIG_MAP, KNOWN_HOSTS_KEY, Keyring, TLS_CERTS_CONFIG_MAP};
 
 #[derive(Debug)]
-pub(super) struct Trusted {
+pub(super) struct RepositoryTrust {
     pub(super) known_hosts: Arc<str>,
     /// PEM certificates of trusted authorities, keyed by host name.
     pub(super) roots: BTreeMap<String, Arc<str>>,
     pub(super) keyring: Arc<Keyring>,
 }
 
-impl Trusted {
+impl RepositoryTrust {
     /// Reads the trust settings from `state`, and appends the revision of each ConfigMap to `revisions`.
     pub(super) fn new(state: &State, revisions: &mut Vec<u64>) -> Self {
         let mut data = |name: &str| -> BTreeMap<String, String> {

@@ -15,12 +15,12 @@ pub(super) struct OperatorKey {
     /// The secret from which the encryption key of each backup is derived.
     pub(super) backups: [u8; 32],
     /// The derived keys that a hub cluster uses if this is its first operator key.
-    pub(super) derived: Derived,
+    pub(super) derived: DerivedKeys,
 }
 
 /// Keys that are derived from the first operator key and normally stay the same when that key is rotated.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Derived {
+pub(super) struct DerivedKeys {
     /// The key for computing the digests of encrypted blobs.
     pub(super) naming: [u8; 32],
     /// The seed for random values in templates.
@@ -33,7 +33,7 @@ impl OperatorKey {
         let (id, _) = id.split_first_chunk().ok_or(SealError::Crypto)?;
         let sealing = blake3::derive_key("windlass.io 2026 sealing of secrets at rest", key);
         let cipher = UnboundKey::new(&CHACHA20_POLY1305, &sealing).map_err(|_| SealError::Crypto)?;
-        let derived = Derived {
+        let derived = DerivedKeys {
             naming: blake3::derive_key("windlass.io 2026 names of sealed blobs", key),
             templates: blake3::derive_key("windlass.io 2026 random values of templates", key),
         };
@@ -42,7 +42,7 @@ impl OperatorKey {
     }
 }
 
-impl Derived {
+impl DerivedKeys {
     pub(super) fn to_bytes(self) -> [u8; 64] {
         let mut bytes = [0; 64];
         bytes.iter_mut().zip(self.naming.iter().chain(&self.templates)).for_each(|(to, from)| *to = *from);

@@ -57,8 +57,8 @@ fn digests_and_template_seeds_survive_a_key_rotation() {
     let both = Sealer::parse(&format!("{OLD}\n{NEW}\n")).unwrap();
     both.follow(Arc::clone(&live));
     assert_eq!(both.key_id().unwrap(), id, "the hub cluster must still use its first key");
-    let new = both.held()[1];
-    apply(&live, Command::HoldKeys { node: 1, keys: HeldKeys { held: both.held(), disk: id } });
+    let new = both.keys_in_file()[1];
+    apply(&live, Command::HoldKeys { node: 1, keys: HeldKeys { held: both.keys_in_file(), disk: id } });
     let change = |names| change_key(live.state().trust(), &both, (new, names), Vec::new()).unwrap();
     apply(&live, Command::ChangeKey { change: Box::new(change(Names::Stay).unwrap()) });
     assert_eq!(change(Names::Stay), None, "done already");
@@ -106,9 +106,9 @@ fn a_file_of_keys_is_checked_line_by_line() {
     }
     let sealer = Sealer::parse(OLD).unwrap();
     assert!(sealer.reload("half a li").is_err());
-    assert_eq!(sealer.held().len(), 1, "a partly written key file must not change the keys");
+    assert_eq!(sealer.keys_in_file().len(), 1, "a partly written key file must not change the keys");
     sealer.reload(NEW).unwrap();
-    assert_eq!(sealer.held(), Sealer::parse(NEW).unwrap().held());
+    assert_eq!(sealer.keys_in_file(), Sealer::parse(NEW).unwrap().keys_in_file());
     let sealed = Sealer::parse(OLD).unwrap().seal(b"a", b"x").unwrap();
     assert_eq!(
         sealer.open(b"a", &sealed).unwrap(),

@@ -30,7 +30,7 @@ pub struct Listeners {
 
 /// Keeps this hub's keys and listener certificates in line with the trusted roots in the state, until `shutdown` is
 /// cancelled.
-pub async fn keep(
+pub async fn follow_trust_bundle(
     trust: Arc<Trust>,
     sealer: Arc<Sealer>,
     replica: Replica,

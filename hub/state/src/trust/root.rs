@@ -10,7 +10,7 @@ use windlass_protocol::time::Millis;
 use windlass_transport::identity::{KeyMaterial, SubjectKey, TrustDomain};
 
 use super::{ISSUER_LIFE, ROOT_KEY_FILE, TrustError, validity};
-use crate::sealing::{Names, SealError, Sealer};
+use crate::sealing::{DerivedKeyPolicy, SealError, Sealer};
 
 /// The root certificate with its decrypted private key, used to sign the hubs' issuing keys.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl SigningRoot {
     pub fn open(trust: &TrustRecord, sealer: &Sealer) -> Result<Self, TrustError> {
         let key = open_key(trust, sealer, ROOT_KEY_FILE)?;
         // The first root in the bundle is the one that signs.
-        let first = super::rotation::blocks(&trust.roots).into_iter().next().unwrap_or_default();
+        let first = super::rotation::split_certificates(&trust.roots).into_iter().next().unwrap_or_default();
         Ok(Self { root: TrustDomain::from_pem(first, KeyMaterial::from_pem(&key)?)? })
     }
 
@@ -76,11 +76,11 @@ pub fn root_material(sealer: &Sealer, known: &TrustRecord) -> Result<TrustMateri
 pub fn change_key(
     known: &TrustRecord,
     sealer: &Sealer,
-    (id, names): (KeyId, Names),
+    (id, names): (KeyId, DerivedKeyPolicy),
     away: Vec<u64>,
 ) -> Result<Option<KeyChange>, TrustError> {
     let seal = |cause| TrustError::Seal { path: "the root key in the state".into(), cause };
-    let Some(key) = sealer.succeed(id, names).map_err(seal)? else { return Ok(None) };
+    let Some(key) = sealer.next_group_key(id, names).map_err(seal)? else { return Ok(None) };
     let root_key = sealer.reseal(id, ROOT_KEY_FILE.as_bytes(), &known.sealed_root_key).map_err(seal)?;
     Ok(Some(KeyChange {
         key,

@@ -47,7 +47,7 @@ impl From<IdentityError> for RotationError {
 /// Returns whether a root rotation is in progress, which means that the trust bundle has more than one root.
 #[must_use]
 pub fn is_rotating(trust: &TrustRecord) -> bool {
-    blocks(&trust.roots).len() > 1
+    split_certificates(&trust.roots).len() > 1
 }
 
 /// Starts a root rotation: returns a trust record with a new root in front of the current one. `random` supplies serial
@@ -82,7 +82,7 @@ pub fn begin(
 /// # Errors
 /// Returns [`RotationError::NotUnderWay`] if no rotation is in progress.
 pub fn finish(trust: &TrustRecord) -> Result<TrustRecord, RotationError> {
-    let roots = blocks(&trust.roots);
+    let roots = split_certificates(&trust.roots);
     match roots.as_slice() {
         [first, _, ..] => Ok(TrustRecord { version: trust.version + 1, roots: (*first).to_owned(), ..trust.clone() }),
         _ => Err(RotationError::NotUnderWay),
@@ -97,7 +97,7 @@ pub fn finish(trust: &TrustRecord) -> Result<TrustRecord, RotationError> {
 ///
 /// # Errors
 /// Returns [`RotationError::Trust`] if the roots cannot be parsed.
-pub fn unready(state: &State) -> Result<(Vec<String>, usize), RotationError> {
+pub fn unready_clusters(state: &State) -> Result<(Vec<String>, usize), RotationError> {
     let first = TrustBundle::from_pem(&state.trust().roots)?.pins()?.first().map(RootPin::to_string);
     let first = first.unwrap_or_default();
     let mut names = Vec::new();
@@ -137,7 +137,7 @@ impl Trust {
         if trust.version == 0 || (keys.bundle.pem() == trust.roots && keys.cross == trust.cross) {
             return Ok(false);
         }
-        let first = blocks(&trust.roots).into_iter().next().unwrap_or_default();
+        let first = split_certificates(&trust.roots).into_iter().next().unwrap_or_default();
         let signed_by_first = keys.issuer.chain_pem().ends_with(first);
         if !signed_by_first {
             let chain =
@@ -190,20 +190,20 @@ impl Keys {
     /// After a rotation has begun, the chain includes the cross-signed root. While the old root is still in the bundle,
     /// it replaces the new self-signed root, for clients that only have the old pin. The new pin still matches the
     /// cross-signed certificate.
-    pub(super) fn shown(&self, chain: &str) -> String {
-        let parts = blocks(chain);
+    pub(super) fn presented_chain(&self, chain: &str) -> String {
+        let parts = split_certificates(chain);
         let [leaf, issuer, root] = parts.as_slice() else { return chain.to_owned() };
         if self.cross.is_empty() {
             return chain.to_owned();
         }
-        let roots = blocks(self.bundle.pem());
+        let roots = split_certificates(self.bundle.pem());
         let last = roots.get(1).unwrap_or(root);
         format!("{leaf}{issuer}{}{last}", self.cross)
     }
 }
 
 /// Splits PEM text into its certificates, each including its trailing newline.
-pub(super) fn blocks(pem: &str) -> Vec<&str> {
+pub(super) fn split_certificates(pem: &str) -> Vec<&str> {
     const END: &str = "-----END CERTIFICATE-----";
     let mut found = Vec::new();
     let mut rest = pem.trim_start();

@@ -18,7 +18,7 @@ use super::{
 
 /// The result of one garbage collection run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct CollectionStats {
     pub blobs_removed: usize,
     /// Number of deleted pack files, including those that were merged into new packs.
     pub packs_removed: usize,
@@ -35,11 +35,11 @@ impl BlobStore {
     ///
     /// A removed blob whose pack was not rewritten reappears after a restart, until the next collection. If a blob
     /// cannot be copied because it is damaged, its pack is kept and an error is logged.
-    pub fn collect(&self, keep: &dyn Fn(&BlobDigest) -> bool) -> Result<Collected, BlobError> {
+    pub fn collect(&self, keep: &dyn Fn(&BlobDigest) -> bool) -> Result<CollectionStats, BlobError> {
         let inner = &self.inner;
         let _one_at_a_time = inner.collecting.lock().unwrap_or_else(PoisonError::into_inner);
         let before = self.usage();
-        let mut collected = Collected { blobs_removed: self.forget_unless(keep), ..Collected::default() };
+        let mut collected = CollectionStats { blobs_removed: self.forget_unless(keep), ..CollectionStats::default() };
 
         for group in self.choose() {
             self.rewrite(&group, &|_, content| content)?;

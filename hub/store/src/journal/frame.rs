@@ -36,12 +36,12 @@ pub(super) enum Operation<'a> {
 
 /// The store ID and segment number that key every frame checksum in a segment.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seal {
+pub(super) struct SegmentId {
     pub(super) store: StoreId,
     pub(super) segment: u64,
 }
 
-impl Seal {
+impl SegmentId {
     fn hasher(self) -> blake3::Hasher {
         let mut key = [0; 32];
         let (store, rest) = key.split_at_mut(16);
@@ -53,7 +53,7 @@ impl Seal {
 }
 
 /// Encodes the header of a segment file.
-pub(super) fn segment_head(seal: Seal) -> Vec<u8> {
+pub(super) fn segment_head(seal: SegmentId) -> Vec<u8> {
     let mut head = [SEGMENT_MAGIC.as_slice(), &VERSION.to_be_bytes(), &seal.segment.to_be_bytes()].concat();
     head.extend_from_slice(seal.store.as_bytes());
     let sum = sum_of(&head);
@@ -73,7 +73,7 @@ pub(super) enum SegmentHead {
     Other(StoreId),
 }
 
-pub(super) fn read_segment_head(bytes: &[u8], seal: Seal) -> SegmentHead {
+pub(super) fn read_segment_head(bytes: &[u8], seal: SegmentId) -> SegmentHead {
     let parsed = || {
         let head = bytes.get(..SEGMENT_HEAD_BYTES)?;
         let (body, sum) = head.split_at_checked(SEGMENT_HEAD_BYTES - SUM_BYTES)?;
@@ -127,7 +127,7 @@ impl FrameWriter {
     }
 
     /// Returns the encoded frame and its checksum.
-    pub(super) fn finish(mut self, seal: Seal, sequence: u64, previous: &Sum) -> (Vec<u8>, Sum) {
+    pub(super) fn finish(mut self, seal: SegmentId, sequence: u64, previous: &Sum) -> (Vec<u8>, Sum) {
         let length = u32::try_from(self.bytes.len() - FRAME_HEAD_BYTES).unwrap_or(u32::MAX);
         let head = [FRAME_MAGIC.as_slice(), &length.to_be_bytes(), &sequence.to_be_bytes(), previous].concat();
         let operations = self.bytes.get(FRAME_HEAD_BYTES..).unwrap_or_default();
@@ -152,7 +152,7 @@ pub(super) struct Frame<'a> {
 }
 
 /// Decodes the frame at offset `start` of a segment. Returns `None` if it is incomplete or invalid.
-pub(super) fn read_frame(segment: &[u8], start: usize, seal: Seal) -> Option<Frame<'_>> {
+pub(super) fn read_frame(segment: &[u8], start: usize, seal: SegmentId) -> Option<Frame<'_>> {
     let head = segment.get(start..start.checked_add(FRAME_HEAD_BYTES)?)?;
     let (body, sum) = head.split_last_chunk::<SUM_BYTES>()?;
     let (magic, rest) = body.split_first_chunk::<4>()?;
@@ -179,7 +179,7 @@ pub(super) fn read_frame(segment: &[u8], start: usize, seal: Seal) -> Option<Fra
 }
 
 /// Returns whether the segment has a valid frame at or after offset `start` with a sequence number above `sequence`.
-pub(super) fn is_followed(segment: &[u8], start: usize, sequence: u64, seal: Seal) -> bool {
+pub(super) fn is_followed(segment: &[u8], start: usize, sequence: u64, seal: SegmentId) -> bool {
     let mut at = start;
     while let Some(found) = segment.get(at..).and_then(|rest| find(rest, FRAME_MAGIC)) {
         if read_frame(segment, at + found, seal).is_some_and(|frame| frame.sequence > sequence) {
@@ -212,7 +212,7 @@ fn read_operation(segment: &[u8], at: usize, end: usize) -> Option<(Operation<'_
     Some((operation, start..start + content.len()))
 }
 
-fn frame_sum(seal: Seal, head: &[u8], operations: &[u8]) -> Sum {
+fn frame_sum(seal: SegmentId, head: &[u8], operations: &[u8]) -> Sum {
     let mut sum = [0; SUM_BYTES];
     seal.hasher().update(head).update(operations).finalize_xof().fill(&mut sum);
     sum

@@ -15,13 +15,13 @@ use std::{
 use super::{
     super::{StoreError, StoreId, disk},
     Journal,
-    frame::{self, Frame, Operation, Seal, SegmentHead, Sum},
+    frame::{self, Frame, Operation, SegmentHead, SegmentId, Sum},
     table::{Location, Segment, Table},
 };
 
 /// A journal that has been read and verified but is not writable yet. It may still end in a partial write from a crash.
 #[derive(Debug)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredJournal {
     directory: PathBuf,
     store: StoreId,
     table: Table,
@@ -37,13 +37,13 @@ pub(crate) struct Recovered {
 }
 
 /// The content of a segment file and the result of checking its header.
-struct Found {
+struct SegmentFile {
     path: PathBuf,
     bytes: Vec<u8>,
     head: SegmentHead,
 }
 
-impl Recovered {
+impl RecoveredJournal {
     /// Reads and verifies the journal in `directory`. Returns `None` if it has no segments.
     ///
     /// # Errors
@@ -72,7 +72,7 @@ impl Recovered {
             let Some(path) = kept.get(&number) else {
                 return Err(this.damaged(&format!("segment {number:016x} is missing")));
             };
-            let found = Found::read(path, Seal { store, segment: number })?;
+            let found = SegmentFile::read(path, SegmentId { store, segment: number })?;
             this.take(number, &found, number == newest, &mut is_first)?;
         }
         if is_first {
@@ -127,8 +127,8 @@ impl Recovered {
         file.write_all_at(&bytes, self.last_frame.1).and_then(|()| file.sync_all()).map_err(failed())
     }
 
-    fn take(&mut self, number: u64, found: &Found, newest: bool, is_first: &mut bool) -> Result<(), StoreError> {
-        let seal = Seal { store: self.store, segment: number };
+    fn take(&mut self, number: u64, found: &SegmentFile, newest: bool, is_first: &mut bool) -> Result<(), StoreError> {
+        let seal = SegmentId { store: self.store, segment: number };
         if found.head != SegmentHead::Whole {
             let lost = frame::is_followed(&found.bytes, 0, self.sequence, seal);
             if !newest || lost || *is_first {
@@ -192,8 +192,8 @@ impl Recovered {
     }
 }
 
-impl Found {
-    fn read(path: &Path, seal: Seal) -> Result<Self, StoreError> {
+impl SegmentFile {
+    fn read(path: &Path, seal: SegmentId) -> Result<Self, StoreError> {
         let bytes = std::fs::read(path).map_err(StoreError::io("read", path))?;
         let head = frame::read_segment_head(&bytes, seal);
         match head {
@@ -230,8 +230,8 @@ fn base_of(files: &BTreeMap<u64, PathBuf>, store: StoreId) -> Result<u64, StoreE
     let mut base = 0;
     // `Base` operations only occur in a segment's first frame, so the other frames need not be decoded.
     for (number, path) in files {
-        let seal = Seal { store, segment: *number };
-        let found = Found::read(path, seal)?;
+        let seal = SegmentId { store, segment: *number };
+        let found = SegmentFile::read(path, seal)?;
         let first = frame::read_frame(&found.bytes, frame::SEGMENT_HEAD_BYTES, seal);
         for (operation, _) in first.iter().flat_map(|frame| &frame.operations) {
             if let Operation::Base(number) = operation {

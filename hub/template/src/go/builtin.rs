@@ -8,7 +8,7 @@ use super::{
     printf::printf,
     quote::is_printable,
     text::{Chunk, Text, chunks, lossy},
-    value::{List, Value, Width},
+    value::{GoSlice, Value, Width},
 };
 
 const ONE: Signature = Signature { fixed: &[Type::Reflected], rest: None };
@@ -131,7 +131,7 @@ fn slice(arguments: Arguments<'_>) -> Result<Value, Error> {
     Ok(match plain {
         Value::Text(text) => Value::Text(text.bytes().get(start..end).unwrap_or_default().into()),
         Value::List(list) => {
-            Value::List(List::new(list.items().get(start..end).unwrap_or_default().to_vec(), list.element()))
+            Value::List(GoSlice::new(list.items().get(start..end).unwrap_or_default().to_vec(), list.element()))
         }
         other => other,
     })
@@ -222,7 +222,7 @@ fn escape(call: &Call<'_>, arguments: Arguments<'_>, escape: fn(&[u8]) -> Vec<u8
         [Value::Text(text)] => text.clone(),
         _ => Text::from(format::print(&arguments.all().iter().map(shown).collect::<Vec<_>>(), call.session)?),
     };
-    call.session.text(bytes.bytes().len().saturating_mul(6))?;
+    call.session.charge_text(bytes.bytes().len().saturating_mul(6))?;
     Ok(Value::Text(escape(bytes.bytes()).into()))
 }
 

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::{
     Error, Templates,
-    execute::{At, Executor, Held},
+    execute::{CurrentNode, Executor, Operand},
     format,
     function::{Action, Arguments, Signature, Type},
     printf::printf,
@@ -12,7 +12,7 @@ use super::{
     session::Session,
     text::Text,
     tree::{Span, Term, TermKind},
-    value::{Element, List, Map, NESTING_MAX, Object, Value, Width, too_deep},
+    value::{Element, GoSlice, Map, NESTING_MAX, Object, Value, Width, too_deep},
 };
 
 /// The context passed to a template function in addition to its arguments.
@@ -58,13 +58,13 @@ impl<'t> Executor<'t> {
     /// Calls a template function. If the function itself fails, the error points to `node`.
     pub(super) fn function(
         &mut self,
-        dot: &Held,
-        node: At<'t>,
+        dot: &Operand,
+        node: CurrentNode<'t>,
         (name, function): (Span, Span),
         arguments: &'t [Term],
-        last: Option<Held>,
-    ) -> Result<Held, Error> {
-        self.session.work(1)?;
+        last: Option<Operand>,
+    ) -> Result<Operand, Error> {
+        self.session.charge_steps(1)?;
         let parsed = self.parsed();
         let name = parsed.text(name);
         let Some(function) = parsed.function(function) else {
@@ -94,20 +94,20 @@ impl<'t> Executor<'t> {
 
     pub(super) fn method(
         &mut self,
-        dot: &Held,
+        dot: &Operand,
         term: &'t Term,
         (object, name, signature): (&Rc<dyn Object>, &str, Signature),
         arguments: &'t [Term],
-        last: Option<Held>,
-    ) -> Result<Held, Error> {
-        self.session.work(1)?;
+        last: Option<Operand>,
+    ) -> Result<Operand, Error> {
+        self.session.charge_steps(1)?;
         self.check_count(name, &signature, arguments.len(), last.is_some())?;
         let values = self.arguments(dot, &signature, arguments, last)?;
         let result = object.call(name, &self.call_context(), Arguments(&values));
         self.returned(At::Term(term), name, result)
     }
 
-    fn returned(&mut self, node: At<'t>, name: &str, result: Result<Value, Error>) -> Result<Held, Error> {
+    fn returned(&mut self, node: CurrentNode<'t>, name: &str, result: Result<Value, Error>) -> Result<Operand, Error> {
         match result {
             Ok(value) if value.depth() as usize > NESTING_MAX => Err(too_deep()),
             Ok(value) => Ok(value.into()),
@@ -135,11 +135,11 @@ impl<'t> Executor<'t> {
     /// Evaluates `and` or `or`. Returns the first argument whose truth value is `wanted`, or else the last argument.
     fn short_circuit(
         &mut self,
-        dot: &Held,
+        dot: &Operand,
         wanted: bool,
         arguments: &'t [Term],
-        last: Option<Held>,
-    ) -> Result<Held, Error> {
+        last: Option<Operand>,
+    ) -> Result<Operand, Error> {
         let mut value = Value::Missing;
         for argument in arguments {
             value = self.argument(dot, Type::Reflected, argument)?;
@@ -152,10 +152,10 @@ impl<'t> Executor<'t> {
 
     fn arguments(
         &mut self,
-        dot: &Held,
+        dot: &Operand,
         signature: &Signature,
         arguments: &'t [Term],
-        last: Option<Held>,
+        last: Option<Operand>,
     ) -> Result<Vec<Value>, Error> {
         let mut values = Vec::with_capacity(arguments.len() + 1);
         for (index, argument) in arguments.iter().enumerate() {
@@ -169,14 +169,14 @@ impl<'t> Executor<'t> {
         Ok(values)
     }
 
-    fn argument(&mut self, dot: &Held, declared: Type, term: &'t Term) -> Result<Value, Error> {
+    fn argument(&mut self, dot: &Operand, declared: Type, term: &'t Term) -> Result<Value, Error> {
         self.at = At::Term(term);
         let value = match &term.kind {
             TermKind::Dot => dot.clone(),
             TermKind::Nil => {
                 return match declared {
                     Type::Any => Ok(Value::Nil),
-                    Type::List => Ok(Value::List(List::none(Element::Any))),
+                    Type::List => Ok(Value::List(GoSlice::none(Element::Any))),
                     Type::Map => Ok(Value::Map(Map::none(Element::Any))),
                     Type::Reflected => Ok(Value::Missing),
                     _ => self.fail(format!("cannot assign nil to {}", declared.name())),
@@ -228,12 +228,12 @@ impl<'t> Executor<'t> {
     }
 
     /// Checks that an argument is assignable to the parameter's `declared` type, and converts it if necessary.
-    fn validate(&self, held: Held, declared: Type) -> Result<Value, Error> {
+    fn validate(&self, held: Operand, declared: Type) -> Result<Value, Error> {
         let value = held.value;
         let fits = match (declared, &value) {
             (Type::Reflected, _) => true,
             (Type::Any, Value::Missing) => return Ok(Value::Nil),
-            (Type::List, Value::Missing) => return Ok(Value::List(List::none(Element::Any))),
+            (Type::List, Value::Missing) => return Ok(Value::List(GoSlice::none(Element::Any))),
             (Type::Map, Value::Missing) => return Ok(Value::Map(Map::none(Element::Any))),
             (_, Value::Missing) => return self.fail(format!("invalid value; expected {}", declared.name())),
             (Type::Any, _)

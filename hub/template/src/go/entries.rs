@@ -13,10 +13,10 @@ const FEW: usize = 64;
 
 /// The key-value pairs of a template map, sorted by key.
 #[derive(Clone, Debug)]
-pub struct Entries(Kept);
+pub struct Entries(EntryStorage);
 
 #[derive(Clone, Debug)]
-enum Kept {
+enum EntryStorage {
     Few(Vec<(Text, Value)>),
     Many(BTreeMap<Text, Value>),
 }

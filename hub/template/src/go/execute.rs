@@ -2,14 +2,16 @@
 //! last.
 
 use super::{
-    Error, Missing, Templates,
+    Error, MissingKey, Templates,
     format::display,
     number::Number,
     quote::quoted,
     session::Session,
     text::{Text, lossy},
-    tree::{Arm, Branches, Command, Invocation, Parsed, Pipe, Range, Span, Statement, Term, TermKind, Tree, names},
-    value::{Element, List, Map, Value, Width},
+    tree::{
+        Arm, Branches, Command, Invocation, ParsedSource, Pipe, Range, Span, Statement, Term, TermKind, Tree, names,
+    },
+    value::{Element, GoSlice, Map, Value, Width},
 };
 
 /// The initial capacity of a template's output buffer, in bytes. It fits most templates, of which charts execute
@@ -19,24 +21,24 @@ const VARIABLES: usize = 4;
 
 /// Executes one template of a set and returns its output.
 pub(super) fn execute(templates: &Templates, tree: &Tree, data: &Value, session: &Session) -> Result<Vec<u8>, Error> {
-    let dot = Held::from(data.clone());
+    let dot = Operand::from(data.clone());
     let mut variables = Vec::with_capacity(VARIABLES);
     variables.push(("$", dot.clone()));
     let output = Vec::with_capacity(OUTPUT);
     let mut executor = Executor { templates, session, tree, at: At::Nothing, variables, base: 0, output };
     executor.statements(&dot, tree.root)?;
-    session.text(executor.output.len())?;
+    session.charge_text(executor.output.len())?;
     Ok(executor.output)
 }
 
 /// A template value and whether Go would store it in an `interface {}`, which affects error messages.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct Operand {
     pub(super) value: Value,
     boxed: bool,
 }
 
-impl Held {
+impl Operand {
     /// Unwraps the value from its interface, as Go does between pipeline stages.
     fn unboxed(self) -> Self {
         match self.value {
@@ -51,7 +53,7 @@ impl Held {
     }
 }
 
-impl From<Value> for Held {
+impl From<Value> for Operand {
     fn from(value: Value) -> Self {
         Self { value, boxed: false }
     }
@@ -59,7 +61,7 @@ impl From<Value> for Held {
 
 /// The syntax node being evaluated, which an execution error reports.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum At<'t> {
+pub(super) enum CurrentNode<'t> {
     Nothing,
     Pipe(&'t Pipe),
     Term(&'t Term),
@@ -78,16 +80,16 @@ pub(super) struct Executor<'t> {
     pub(super) templates: &'t Templates,
     pub(super) session: &'t Session,
     tree: &'t Tree,
-    pub(super) at: At<'t>,
+    pub(super) at: CurrentNode<'t>,
     /// The variable stack, innermost last. Entries before `base` belong to calling templates.
-    variables: Vec<(&'t str, Held)>,
+    variables: Vec<(&'t str, Operand)>,
     base: usize,
     output: Vec<u8>,
 }
 
 impl<'t> Executor<'t> {
     /// Returns the source text and node lists of the template being executed.
-    pub(super) fn parsed(&self) -> &'t Parsed {
+    pub(super) fn parsed(&self) -> &'t ParsedSource {
         &self.tree.parsed
     }
 
@@ -110,12 +112,12 @@ impl<'t> Executor<'t> {
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.session.fits(self.output.len().saturating_add(bytes.len()))?;
+        self.session.check_size(self.output.len().saturating_add(bytes.len()))?;
         self.output.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn statements(&mut self, dot: &Held, statements: Span) -> Result<Flow, Error> {
+    fn statements(&mut self, dot: &Operand, statements: Span) -> Result<Flow, Error> {
         self.session.enter()?;
         let mut flow = Flow::Next;
         for statement in self.parsed().statements(statements) {
@@ -128,8 +130,8 @@ impl<'t> Executor<'t> {
         Ok(flow)
     }
 
-    fn statement(&mut self, dot: &Held, statement: &'t Statement) -> Result<Flow, Error> {
-        self.session.work(1)?;
+    fn statement(&mut self, dot: &Operand, statement: &'t Statement) -> Result<Flow, Error> {
+        self.session.charge_steps(1)?;
         match statement {
             Statement::Text(text) => self.write(self.parsed().bytes(*text))?,
             Statement::Action(pipe) => {
@@ -156,7 +158,7 @@ impl<'t> Executor<'t> {
         }
     }
 
-    fn branches(&mut self, dot: &Held, branches: &'t Branches, with: bool) -> Result<Flow, Error> {
+    fn branches(&mut self, dot: &Operand, branches: &'t Branches, with: bool) -> Result<Flow, Error> {
         let mark = self.variables.len();
         for Arm { pipe, body } in self.parsed().arms(branches.arms) {
             let value = self.pipeline(dot, pipe)?;
@@ -171,7 +173,7 @@ impl<'t> Executor<'t> {
         Ok(flow)
     }
 
-    fn range(&mut self, dot: &Held, range: &'t Range) -> Result<Flow, Error> {
+    fn range(&mut self, dot: &Operand, range: &'t Range) -> Result<Flow, Error> {
         let mark = self.variables.len();
         let over = self.pipeline(dot, &range.pipe)?.value.plain();
         let empty = match &over {
@@ -183,7 +185,7 @@ impl<'t> Executor<'t> {
                 self.iterate(range, elements)?
             }
             Value::List(list) => {
-                let boxed = |value: &Value| Held::element(value.clone(), list.element());
+                let boxed = |value: &Value| Operand::element(value.clone(), list.element());
                 let elements = list.items().iter().enumerate();
                 self.iterate(range, elements.map(|(index, value)| (Value::int(index), boxed(value))))?
             }
@@ -191,8 +193,8 @@ impl<'t> Executor<'t> {
                 // Copy the entries, because the loop body may modify the map.
                 let entries: Vec<(Text, Value)> =
                     map.entries().iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-                self.session.work(entries.len())?;
-                let boxed = |value| Held::element(value, map.element());
+                self.session.charge_steps(entries.len())?;
+                let boxed = |value| Operand::element(value, map.element());
                 self.iterate(range, entries.into_iter().map(|(key, value)| (Value::Text(key), boxed(value))))?
             }
             Value::Missing | Value::Nil => true,
@@ -208,14 +210,14 @@ impl<'t> Executor<'t> {
     }
 
     /// Executes the `range` body for each element. Returns `true` if there were no elements.
-    fn iterate(&mut self, range: &'t Range, elements: impl Iterator<Item = (Value, Held)>) -> Result<bool, Error> {
+    fn iterate(&mut self, range: &'t Range, elements: impl Iterator<Item = (Value, Operand)>) -> Result<bool, Error> {
         let mark = self.variables.len();
         let parsed = self.parsed();
         let names = parsed.variables(range.pipe.variables);
         let mut empty = true;
         for (index, element) in elements {
             empty = false;
-            self.session.work(1)?;
+            self.session.charge_steps(1)?;
             match names {
                 [] => {}
                 [name] => self.set_element(range, parsed.text(*name), 1, element.clone())?,
@@ -235,7 +237,7 @@ impl<'t> Executor<'t> {
 
     /// Sets a `range` loop variable. A newly declared variable is located by `place`, its distance from the top of the
     /// stack.
-    fn set_element(&mut self, range: &'t Range, name: &'t str, place: usize, value: Held) -> Result<(), Error> {
+    fn set_element(&mut self, range: &'t Range, name: &'t str, place: usize, value: Operand) -> Result<(), Error> {
         if range.pipe.assigns {
             return self.assign(name, value);
         }
@@ -246,7 +248,7 @@ impl<'t> Executor<'t> {
         Ok(())
     }
 
-    fn assign(&mut self, name: &str, value: Held) -> Result<(), Error> {
+    fn assign(&mut self, name: &str, value: Operand) -> Result<(), Error> {
         match self.variables.iter_mut().skip(self.base).rev().find(|(known, _)| *known == name) {
             Some((_, variable)) => {
                 *variable = value;
@@ -256,7 +258,7 @@ impl<'t> Executor<'t> {
         }
     }
 
-    fn invoke(&mut self, dot: &Held, invocation: &'t Invocation) -> Result<(), Error> {
+    fn invoke(&mut self, dot: &Operand, invocation: &'t Invocation) -> Result<(), Error> {
         self.at = At::Invocation(invocation);
         let name = self.parsed().literal(invocation.name);
         let name = lossy(&name);
@@ -276,7 +278,7 @@ impl<'t> Executor<'t> {
         Ok(())
     }
 
-    pub(super) fn pipeline(&mut self, dot: &Held, pipe: &'t Pipe) -> Result<Held, Error> {
+    pub(super) fn pipeline(&mut self, dot: &Operand, pipe: &'t Pipe) -> Result<Operand, Error> {
         self.session.enter()?;
         self.at = At::Pipe(pipe);
         let parsed = self.parsed();
@@ -297,7 +299,7 @@ impl<'t> Executor<'t> {
         Ok(value)
     }
 
-    fn command(&mut self, dot: &Held, command: &'t Command, last: Option<Held>) -> Result<Held, Error> {
+    fn command(&mut self, dot: &Operand, command: &'t Command, last: Option<Operand>) -> Result<Operand, Error> {
         let Some((first, arguments)) = self.parsed().terms(command.terms).split_first() else {
             return self.fail("empty command");
         };
@@ -324,7 +326,7 @@ impl<'t> Executor<'t> {
         }
     }
 
-    fn not_a_function(&self, term: &Term, arguments: &[Term], last: Option<&Held>) -> Result<(), Error> {
+    fn not_a_function(&self, term: &Term, arguments: &[Term], last: Option<&Operand>) -> Result<(), Error> {
         if arguments.is_empty() && last.is_none() {
             return Ok(());
         }
@@ -363,11 +365,11 @@ impl<'t> Executor<'t> {
     /// method.
     pub(super) fn fields(
         &mut self,
-        dot: &Held,
+        dot: &Operand,
         term: &'t Term,
         arguments: &'t [Term],
-        last: Option<Held>,
-    ) -> Result<Held, Error> {
+        last: Option<Operand>,
+    ) -> Result<Operand, Error> {
         self.at = At::Term(term);
         let parsed = self.parsed();
         let start;
@@ -406,24 +408,24 @@ impl<'t> Executor<'t> {
     }
 
     /// Evaluates the term that a field chain starts from.
-    fn base(&mut self, dot: &Held, term: &'t Term) -> Result<Held, Error> {
+    fn base(&mut self, dot: &Operand, term: &'t Term) -> Result<Operand, Error> {
         self.at = At::Term(term);
         match &term.kind {
             TermKind::Pipe(pipe) => self.pipeline(dot, pipe),
             TermKind::Function { name, function } => self.function(dot, At::Term(term), (*name, *function), &[], None),
-            _ => self.constant(term).map(Held::from),
+            _ => self.constant(term).map(Operand::from),
         }
     }
 
     fn field(
         &mut self,
-        dot: &Held,
+        dot: &Operand,
         name: &[u8],
         term: &'t Term,
         arguments: &'t [Term],
-        last: Option<Held>,
-        receiver: &Held,
-    ) -> Result<Held, Error> {
+        last: Option<Operand>,
+        receiver: &Operand,
+    ) -> Result<Operand, Error> {
         let has_arguments = !arguments.is_empty() || last.is_some();
         if let Value::Map(map) = &receiver.value {
             return self.entry(map, name, has_arguments);
@@ -457,16 +459,16 @@ impl<'t> Executor<'t> {
         self.fail(format!("can't evaluate field {field} in type {held}"))
     }
 
-    fn entry(&self, map: &Map, name: &[u8], has_arguments: bool) -> Result<Held, Error> {
+    fn entry(&self, map: &Map, name: &[u8], has_arguments: bool) -> Result<Operand, Error> {
         if has_arguments {
             return self.fail(format!("{} is not a method but has arguments", lossy(name)));
         }
         if let Some(value) = map.get(name) {
-            return Ok(Held::element(value, map.element()));
+            return Ok(Operand::element(value, map.element()));
         }
         match self.templates.missing {
             Missing::Default => Ok(Value::Missing.into()),
-            Missing::Zero => Ok(Held::element(zero(map.element()), map.element())),
+            Missing::Zero => Ok(Operand::element(zero(map.element()), map.element())),
             Missing::Error => self.fail(format!("map has no entry for key {}", quoted(&lossy(name)))),
         }
     }
@@ -478,6 +480,6 @@ pub(super) fn zero(element: Element) -> Value {
         Element::Any => Value::Nil,
         Element::Text => "".into(),
         Element::Int => Value::int(0),
-        Element::List => Value::List(List::new(Vec::new(), Element::Any)),
+        Element::List => Value::List(GoSlice::new(Vec::new(), Element::Any)),
     }
 }

@@ -71,19 +71,19 @@ impl<'s> Printer<'s> {
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         // Check only the length here. `finish` charges the cost once.
-        self.session.fits(self.output.len().saturating_add(bytes.len()))?;
+        self.session.check_size(self.output.len().saturating_add(bytes.len()))?;
         self.output.extend_from_slice(bytes);
         Ok(())
     }
 
     pub(super) fn finish(self) -> Result<Vec<u8>, Error> {
-        self.session.text(self.output.len())?;
+        self.session.charge_text(self.output.len())?;
         Ok(self.output)
     }
 
     fn fill(&mut self, count: usize) -> Result<(), Error> {
         let filler = if self.flags.zero && !self.flags.minus { b'0' } else { b' ' };
-        self.session.fits(self.output.len().saturating_add(count))?;
+        self.session.check_size(self.output.len().saturating_add(count))?;
         self.output.extend(std::iter::repeat_n(filler, count));
         Ok(())
     }
@@ -236,7 +236,7 @@ impl<'s> Printer<'s> {
             'U' => {
                 let digits = format!("{number:04X}");
                 let zeros = self.flags.precision.unwrap_or_default().saturating_sub(digits.len());
-                self.session.fits(self.output.len().saturating_add(zeros))?;
+                self.session.check_size(self.output.len().saturating_add(zeros))?;
                 let mut text = ["U+", &"0".repeat(zeros), &digits].concat();
                 if self.flags.sharp && u32::try_from(number).ok().and_then(char::from_u32).is_some_and(is_printable) {
                     text.push_str(&format!(" '{}'", character()));
@@ -267,7 +267,7 @@ impl<'s> Printer<'s> {
             (None, Some(width)) if flags.zero && !flags.minus => width - sign.len().min(width),
             _ => 0,
         };
-        self.session.fits(self.output.len().saturating_add(wanted))?;
+        self.session.check_size(self.output.len().saturating_add(wanted))?;
         if let Some(zeros) = wanted.checked_sub(digits.len()) {
             digits.insert_str(0, &"0".repeat(zeros));
         }
@@ -289,7 +289,7 @@ impl<'s> Printer<'s> {
             _ => return self.bad_verb(&Value::Float(number), verb),
         };
         let precision = self.flags.precision.or(precision);
-        self.session.fits(self.output.len().saturating_add(precision.unwrap_or_default()))?;
+        self.session.check_size(self.output.len().saturating_add(precision.unwrap_or_default()))?;
         let text = format_float(number, notation, precision);
         let (sign, mut text) = match text.as_bytes() {
             [b'-', ..] => ('-', text.get(1..).unwrap_or_default().to_owned()),
@@ -363,7 +363,7 @@ impl<'s> Printer<'s> {
 
     fn hexadecimal(&mut self, bytes: &[u8], upper: bool) -> Result<(), Error> {
         let length = self.flags.precision.map_or(bytes.len(), |precision| precision.min(bytes.len()));
-        self.session.fits(self.output.len().saturating_add(length.saturating_mul(5)))?;
+        self.session.check_size(self.output.len().saturating_add(length.saturating_mul(5)))?;
         let prefix = if upper { "0X" } else { "0x" };
         let mut text = String::new();
         for (index, byte) in bytes.iter().take(length).enumerate() {

@@ -4,14 +4,14 @@ mod pipeline;
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
-use self::pipeline::Bound;
+use self::pipeline::FunctionCache;
 use super::{
     Error,
     function::Functions,
     lex::{Keyword, Kind, Lexer, Token},
     quote::quoted,
     text::lossy,
-    tree::{Arm, Branches, Command, Invocation, Parsed, Range, Span, Statement, Term, Tree, literal},
+    tree::{Arm, Branches, Command, Invocation, ParsedSource, Range, Span, Statement, Term, Tree, literal},
 };
 
 /// The maximum combined nesting depth of control structures and parentheses. It bounds recursion in the parser and
@@ -41,8 +41,8 @@ pub(super) fn parse(name: &str, text: &str, functions: &Functions) -> Result<Vec
         nesting: 0,
         scope: Scope::default(),
         definitions: BTreeMap::new(),
-        bound: Bound::default(),
-        parsed: Parsed::of(text),
+        bound: FunctionCache::default(),
+        parsed: ParsedSource::of(text),
         open: Open::default(),
     };
     let root = parser.top_level()?;
@@ -71,8 +71,8 @@ struct Parser<'s> {
     nesting: usize,
     scope: Scope<'s>,
     definitions: BTreeMap<Cow<'s, str>, Definition>,
-    bound: Bound<'s>,
-    parsed: Parsed,
+    bound: FunctionCache<'s>,
+    parsed: ParsedSource,
     open: Open,
 }
 

@@ -31,7 +31,7 @@ const EXPRESSIONS_MAX: usize = 16;
 
 /// The current time and random seed for a rendering. The caller supplies both so that rendering is reproducible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Circumstances {
+pub struct TimeAndSeed {
     /// The value of `now`, in milliseconds since the Unix epoch.
     pub now_millis: i64,
     /// The seed for all random functions. Equal seeds produce equal values.
@@ -91,7 +91,7 @@ impl Draws {
 #[derive(Debug)]
 pub struct Session {
     limits: Limits,
-    circumstances: Option<Circumstances>,
+    circumstances: Option<TimeAndSeed>,
     draws: Option<Draws>,
     given_up: Option<Arc<AtomicBool>>,
     steps: Cell<usize>,
@@ -110,7 +110,7 @@ impl Session {
     /// Creates a rendering session. If `circumstances` is `None`, functions that need the time or random values return
     /// an error.
     #[must_use]
-    pub fn new(limits: &Limits, circumstances: Option<Circumstances>) -> Self {
+    pub fn new(limits: &Limits, circumstances: Option<TimeAndSeed>) -> Self {
         Self {
             limits: *limits,
             circumstances,
@@ -127,19 +127,19 @@ impl Session {
 
     /// Uses `draws` as the random source instead of the session's seed.
     #[must_use]
-    pub fn drawing(mut self, draws: Draws) -> Self {
+    pub fn with_draws(mut self, draws: Draws) -> Self {
         self.draws = Some(draws);
         self
     }
 
     /// Sets a cancellation flag. The rendering fails soon after the flag becomes true.
     #[must_use]
-    pub fn until(mut self, given_up: Option<Arc<AtomicBool>>) -> Self {
+    pub fn with_cancellation(mut self, given_up: Option<Arc<AtomicBool>>) -> Self {
         self.given_up = given_up;
         self
     }
 
-    /// Takes the results of the random calls recorded since [`Self::drawing`], with `None` for results that were not
+    /// Takes the results of the random calls recorded since [`Self::with_draws`], with `None` for results that were not
     /// strings.
     #[must_use]
     pub fn drawn(&self) -> Vec<Option<Text>> {
@@ -162,7 +162,7 @@ impl Session {
     ///
     /// # Errors
     /// Returns [`Error::Limit`] if the step limit is exceeded. Also fails if the rendering was cancelled.
-    pub fn work(&self, steps: usize) -> Result<(), Error> {
+    pub fn charge_steps(&self, steps: usize) -> Result<(), Error> {
         if self.given_up.as_ref().is_some_and(|given_up| given_up.load(Ordering::Relaxed)) {
             return Err("rendering took too long".into());
         }
@@ -181,13 +181,13 @@ impl Session {
     ///
     /// # Errors
     /// Returns [`Error::Limit`] if the string is too long or the step limit is exceeded.
-    pub fn text(&self, bytes: usize) -> Result<(), Error> {
-        self.fits(bytes)?;
-        self.work(bytes / BYTES_PER_STEP)
+    pub fn charge_text(&self, bytes: usize) -> Result<(), Error> {
+        self.check_size(bytes)?;
+        self.charge_steps(bytes / BYTES_PER_STEP)
     }
 
     /// Checks that a string of length `bytes` is within the output size limit.
-    pub(crate) fn fits(&self, bytes: usize) -> Result<(), Error> {
+    pub(crate) fn check_size(&self, bytes: usize) -> Result<(), Error> {
         let limit = self.limits.output_bytes;
         if bytes > limit { Err(Error::Limit { name: "bytes", limit }) } else { Ok(()) }
     }

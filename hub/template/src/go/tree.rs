@@ -12,7 +12,7 @@ use super::{
     text::lossy,
 };
 
-/// An index range into the source text or into one of the node lists of [`Parsed`].
+/// An index range into the source text or into one of the node lists of [`ParsedSource`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Span {
     start: u32,
@@ -56,7 +56,7 @@ impl Span {
 
 /// A template's source text and the lists of all its syntax nodes.
 #[derive(Debug, Default)]
-pub(super) struct Parsed {
+pub(super) struct ParsedSource {
     pub(super) text: Box<str>,
     pub(super) statements: Vec<Statement>,
     pub(super) arms: Vec<Arm>,
@@ -70,7 +70,7 @@ pub(super) struct Parsed {
 /// The typical number of source bytes per node of each kind in Helm charts, used to preallocate the lists.
 const BYTES_PER_NODE: usize = 64;
 
-impl Parsed {
+impl ParsedSource {
     /// Creates empty node lists with capacity for parsing `text`.
     pub(super) fn of(text: &str) -> Self {
         let room = text.len() / BYTES_PER_NODE;
@@ -121,8 +121,8 @@ impl Parsed {
     }
 
     /// Returns a wrapper that displays `node` as Go prints it.
-    pub(super) fn shown<'p, N>(&'p self, node: &'p N) -> Shown<'p, N> {
-        Shown { parsed: self, node }
+    pub(super) fn shown<'p, N>(&'p self, node: &'p N) -> NodeDisplay<'p, N> {
+        NodeDisplay { parsed: self, node }
     }
 }
 
@@ -145,7 +145,7 @@ pub(super) struct Tree {
     pub(super) is_empty: bool,
     /// The name of the source text, for error messages.
     pub(super) source: Arc<str>,
-    pub(super) parsed: Arc<Parsed>,
+    pub(super) parsed: Arc<ParsedSource>,
     pub(super) root: Span,
 }
 
@@ -246,7 +246,7 @@ pub(super) enum TermKind {
     },
     Function {
         name: Span,
-        /// The function's index in [`Parsed::functions`].
+        /// The function's index in [`ParsedSource::functions`].
         function: Span,
     },
     /// A field chain on another term, such as `(pipeline).a.b`. `base` is one term, and `fields` includes the dots.
@@ -269,13 +269,13 @@ pub(super) fn names(fields: &[u8]) -> impl Iterator<Item = &[u8]> {
     fields.split(|byte| *byte == b'.').skip(1)
 }
 
-/// A wrapper that displays a syntax node as Go prints it. See [`Parsed::shown`].
-pub(super) struct Shown<'p, N> {
-    parsed: &'p Parsed,
+/// A wrapper that displays a syntax node as Go prints it. See [`ParsedSource::shown`].
+pub(super) struct NodeDisplay<'p, N> {
+    parsed: &'p ParsedSource,
     node: &'p N,
 }
 
-impl fmt::Display for Shown<'_, Term> {
+impl fmt::Display for NodeDisplay<'_, Term> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parsed = self.parsed;
         match self.node.kind {
@@ -298,12 +298,12 @@ impl fmt::Display for Shown<'_, Term> {
 }
 
 /// Writes a term, adding parentheses if it is a nested pipeline.
-fn write_argument(f: &mut fmt::Formatter<'_>, parsed: &Parsed, term: &Term) -> fmt::Result {
+fn write_argument(f: &mut fmt::Formatter<'_>, parsed: &ParsedSource, term: &Term) -> fmt::Result {
     let shown = parsed.shown(term);
     if matches!(term.kind, TermKind::Pipe(_)) { write!(f, "({shown})") } else { write!(f, "{shown}") }
 }
 
-impl fmt::Display for Shown<'_, Command> {
+impl fmt::Display for NodeDisplay<'_, Command> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, term) in self.parsed.terms(self.node.terms).iter().enumerate() {
             f.write_str(if index > 0 { " " } else { "" })?;
@@ -313,7 +313,7 @@ impl fmt::Display for Shown<'_, Command> {
     }
 }
 
-impl fmt::Display for Shown<'_, Pipe> {
+impl fmt::Display for NodeDisplay<'_, Pipe> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (parsed, pipe) = (self.parsed, self.node);
         for (index, name) in parsed.variables(pipe.variables).iter().enumerate() {
@@ -331,7 +331,7 @@ impl fmt::Display for Shown<'_, Pipe> {
     }
 }
 
-impl fmt::Display for Shown<'_, Invocation> {
+impl fmt::Display for NodeDisplay<'_, Invocation> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.parsed.literal(self.node.name);
         write!(f, "{{{{template {}", quoted(&lossy(&name)))?;

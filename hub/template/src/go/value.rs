@@ -32,7 +32,7 @@ pub enum Value {
     /// A `float64`, which is the type of every number decoded from JSON.
     Float(f64),
     Text(Text),
-    List(List),
+    List(GoSlice),
     /// A map with string keys.
     Map(Map),
     /// A value that has its own fields or methods.
@@ -111,7 +111,7 @@ pub trait Object: fmt::Debug + Any {
 
 /// An immutable Go slice.
 #[derive(Clone)]
-pub struct List {
+pub struct GoSlice {
     items: Rc<[Value]>,
     element: Element,
     depth: u32,
@@ -119,7 +119,7 @@ pub struct List {
     none: bool,
 }
 
-impl List {
+impl GoSlice {
     /// Creates a slice with the given declared element type.
     #[must_use]
     pub fn new(items: Vec<Value>, element: Element) -> Self {
@@ -151,7 +151,7 @@ impl List {
     }
 }
 
-impl fmt::Debug for List {
+impl fmt::Debug for GoSlice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "List({} of {})", self.items.len(), self.element.name())
     }
@@ -160,12 +160,12 @@ impl fmt::Debug for List {
 /// A reference to a Go map. Clones share the same entries.
 #[derive(Clone)]
 pub struct Map {
-    shared: Rc<Shared>,
+    shared: Rc<MapStorage>,
     /// The named Go type through which this reference views the map, if any.
     name: Option<&'static str>,
 }
 
-struct Shared {
+struct MapStorage {
     entries: RefCell<Entries>,
     element: Element,
     depth: Cell<u32>,
@@ -179,14 +179,14 @@ impl Map {
     pub fn new(entries: Entries, element: Element) -> Self {
         let depth = entries.values().map(Value::depth).max().unwrap_or_default().saturating_add(1);
         let (entries, depth) = (RefCell::new(entries), Cell::new(depth));
-        Self { shared: Rc::new(Shared { entries, element, depth, none: false }), name: None }
+        Self { shared: Rc::new(MapStorage { entries, element, depth, none: false }), name: None }
     }
 
     /// Creates a nil map.
     #[must_use]
     pub fn none(element: Element) -> Self {
         let (entries, depth) = (RefCell::default(), Cell::new(1));
-        Self { shared: Rc::new(Shared { entries, element, depth, none: true }), name: None }
+        Self { shared: Rc::new(MapStorage { entries, element, depth, none: true }), name: None }
     }
 
     /// Returns a reference to the same map that reports the Go type name `name`.
@@ -255,13 +255,13 @@ impl Value {
     #[must_use]
     pub fn texts(texts: impl IntoIterator<Item = impl Into<Text>>) -> Self {
         let items = texts.into_iter().map(|text| Self::Text(text.into())).collect();
-        Self::List(List::new(items, Element::Text))
+        Self::List(GoSlice::new(items, Element::Text))
     }
 
     /// Creates a Go `[]interface {}`.
     #[must_use]
     pub fn list(items: Vec<Self>) -> Self {
-        Self::List(List::new(items, Element::Any))
+        Self::List(GoSlice::new(items, Element::Any))
     }
 
     /// Creates a Go `map[string]interface {}`.

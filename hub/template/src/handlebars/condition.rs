@@ -32,7 +32,7 @@ impl Condition {
         is_ours.then_some(condition)
     }
 
-    pub(super) fn holds(&self, params: &Params) -> bool {
+    pub(super) fn evaluate(&self, params: &Params) -> bool {
         match self {
             Self::Param(_) | Self::Literal(_) => is_true(&self.text(params)),
             Self::Call(helper, operands) => match helper {
@@ -49,7 +49,7 @@ impl Condition {
         match self {
             Self::Param(name) => params.get(name).cloned().unwrap_or_default(),
             Self::Literal(text) => text.clone(),
-            Self::Call(..) => self.holds(params).to_string(),
+            Self::Call(..) => self.evaluate(params).to_string(),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 pub(super) fn read(call: &Call<'_>, arguments: Arguments<'_>, empty: Value) -> Result<Value, Error> {
     let text = arguments.bytes(0);
     let value = match from_json_text(call, text) {
-        Err(Error::Template(_)) => return Err(complaint(text).into()),
+        Err(Error::Template(_)) => return Err(syntax_error(text).into()),
         other => other?,
     };
     match value {
@@ -20,7 +20,7 @@ pub(super) fn read(call: &Call<'_>, arguments: Arguments<'_>, empty: Value) -> R
 }
 
 /// Returns Go's error message for the first invalid character in malformed JSON.
-fn complaint(text: &[u8]) -> String {
+fn syntax_error(text: &[u8]) -> String {
     let mut scanner = Scanner { text, place: 0 };
     let found = scanner.value().and_then(|()| match scanner.next_token() {
         None => Ok(()),

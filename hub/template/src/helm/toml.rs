@@ -16,7 +16,7 @@ pub(super) fn write(call: &Call<'_>, value: &Value) -> Result<Value, Error> {
     };
     let mut writer = Writer { call, output: String::new() };
     writer.table(&map, &mut Vec::new())?;
-    call.session.text(writer.output.len())?;
+    call.session.charge_text(writer.output.len())?;
     Ok(writer.output.into())
 }
 
@@ -41,7 +41,7 @@ impl Writer<'_> {
             self.output.push('\n');
         }
         for (key, value) in tables {
-            self.call.session.work(1)?;
+            self.call.session.charge_steps(1)?;
             path.push(written_key(&key));
             let name = path.join(".");
             match value {
@@ -77,7 +77,7 @@ impl Writer<'_> {
 
     fn value(&mut self, value: &Value, levels: usize) -> Result<(), Error> {
         let below = levels.checked_sub(1).ok_or_else(too_deep)?;
-        self.call.session.work(1)?;
+        self.call.session.charge_steps(1)?;
         match value {
             Value::Missing | Value::Nil => return Err("toml: cannot encode array with nil element".into()),
             Value::Bool(truth) => self.output.push_str(if *truth { "true" } else { "false" }),
@@ -167,7 +167,7 @@ fn quoted(text: &str) -> String {
 }
 
 pub(super) fn read(call: &Call<'_>, text: &[u8]) -> Result<Value, Error> {
-    call.session.work(text.len() / 8)?;
+    call.session.charge_steps(text.len() / 8)?;
     let table: toml::Table =
         utf8(text).parse().map_err(|error: toml::de::Error| format!("toml: {}", error.message()))?;
     value(toml::Value::Table(table), NESTING_MAX)

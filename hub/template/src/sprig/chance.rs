@@ -24,7 +24,7 @@ pub(super) const TABLE: &[Entry] = &[
 
 fn bytes(call: &Call<'_>, count: i64) -> Result<Vec<u8>, Error> {
     let count = usize::try_from(count).map_err(|_| "runtime error: makeslice: len out of range")?;
-    call.session.text(count)?;
+    call.session.charge_text(count)?;
     let mut bytes = vec![0; count];
     call.session.random(&mut bytes)?;
     Ok(bytes)
@@ -34,7 +34,7 @@ fn bytes(call: &Call<'_>, count: i64) -> Result<Vec<u8>, Error> {
 fn characters(call: &Call<'_>, arguments: Arguments<'_>, class: fn(&u8) -> bool) -> Result<Value, Error> {
     let choices: Vec<u8> = (b' '..=b'~').filter(class).collect();
     let count = usize::try_from(arguments.int(0)).unwrap_or_default();
-    call.session.text(count)?;
+    call.session.charge_text(count)?;
     let text: Result<Vec<u8>, Error> =
         (0..count).map(|_| Ok(choices.get(below(call, choices.len())?).copied().unwrap_or_default())).collect();
     ok(text?)
@@ -58,7 +58,7 @@ fn number(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 
 fn shuffle(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let mut text: Vec<char> = arguments.text(0).chars().collect();
-    call.session.work(text.len())?;
+    call.session.charge_steps(text.len())?;
     for last in (1..text.len()).rev() {
         text.swap(last, below(call, last + 1)?);
     }

@@ -45,7 +45,7 @@ const PASSWORD_MAX: usize = 72;
 const BLOCK: usize = 16;
 
 fn hexadecimal<D: Digest>(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
-    call.session.work(arguments.bytes(0).len() / 64)?;
+    call.session.charge_steps(arguments.bytes(0).len() / 64)?;
     ok(D::digest(arguments.bytes(0)).iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
@@ -73,7 +73,7 @@ fn bcrypt(call: &Call<'_>, password: &[u8]) -> Result<String, Error> {
     if password.len() > PASSWORD_MAX {
         return Ok("failed to encrypt string with bcrypt: bcrypt: password length exceeds 72 bytes".to_owned());
     }
-    call.session.work(SLOW)?;
+    call.session.charge_steps(SLOW)?;
     let mut salt = [0; 16];
     call.session.random(&mut salt)?;
     Ok(salted(password, salt))
@@ -112,7 +112,7 @@ fn derive_password(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, E
     let Some((_, forms)) = FORMS.iter().find(|(name, _)| *name == kind) else {
         return ok(format!("cannot find password template {kind}"));
     };
-    call.session.work(SLOW)?;
+    call.session.charge_steps(SLOW)?;
     let (password, user, site) = (arguments.bytes(2), arguments.bytes(3), arguments.bytes(4));
     let counter = u32::try_from(arguments.int(0)).unwrap_or_default();
     let scoped = |name: &[u8]| {
@@ -202,7 +202,7 @@ fn encrypt(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     if text.is_empty() {
         return ok("");
     }
-    call.session.text(text.len() * 2)?;
+    call.session.charge_text(text.len() * 2)?;
     let padding = BLOCK - text.len() % BLOCK;
     text.extend(std::iter::repeat_n(u8::try_from(padding).unwrap_or_default(), padding));
     let cipher = cipher(arguments.bytes(0));
@@ -223,7 +223,7 @@ fn decrypt(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     if text.is_empty() {
         return ok("");
     }
-    call.session.text(text.len())?;
+    call.session.charge_text(text.len())?;
     let bytes = decode_base64(text).map_err(|at| format!("illegal base64 data at input byte {at}"))?;
     let (blocks, rest) = bytes.as_chunks::<BLOCK>();
     let Some((first, blocks)) = blocks.split_first() else {

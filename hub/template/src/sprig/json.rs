@@ -28,7 +28,7 @@ fn or(result: Result<Value, Error>, default: Value) -> Result<Value, Error> {
 
 /// Parses `text` as one JSON value.
 pub(crate) fn from_json_text(call: &Call<'_>, text: &[u8]) -> Result<Value, Error> {
-    call.session.work(text.len() / 8)?;
+    call.session.charge_steps(text.len() / 8)?;
     let json: Json = serde_json::from_slice(text).map_err(|error| {
         if error.is_eof() { "unexpected end of JSON input".to_owned() } else { format!("invalid JSON: {error}") }
     })?;
@@ -42,7 +42,7 @@ pub(crate) fn to_json(call: &Call<'_>, value: &Value) -> Result<Json, Error> {
 
 fn to_json_at(call: &Call<'_>, value: &Value, levels: usize) -> Result<Json, Error> {
     let below = levels.checked_sub(1).ok_or_else(too_deep)?;
-    call.session.work(1)?;
+    call.session.charge_steps(1)?;
     Ok(match value {
         Value::Missing | Value::Nil => Json::Null,
         Value::List(list) if list.is_none() => Json::Null,
@@ -52,7 +52,7 @@ fn to_json_at(call: &Call<'_>, value: &Value, levels: usize) -> Result<Json, Err
         Value::Float(number) if !number.is_finite() => return Err(unsupported(*number)),
         Value::Float(number) => Json::from(*number),
         Value::Text(text) => {
-            call.session.text(text.bytes().len())?;
+            call.session.charge_text(text.bytes().len())?;
             Json::String(text.to_str().into_owned())
         }
         Value::List(list) => {
@@ -76,7 +76,7 @@ fn unsupported(number: f64) -> Error {
 fn written(call: &Call<'_>, arguments: Arguments<'_>, html: bool, indent: Option<usize>) -> Result<Value, Error> {
     let mut writer = Writer { call, html, output: String::new() };
     writer.value(arguments.at(0), indent, NESTING_MAX)?;
-    call.session.text(writer.output.len())?;
+    call.session.charge_text(writer.output.len())?;
     ok(writer.output)
 }
 
@@ -91,7 +91,7 @@ impl Writer<'_> {
     /// Writes `value` as JSON. `indent` is the current indentation level, or `None` for compact output.
     fn value(&mut self, value: &Value, indent: Option<usize>, levels: usize) -> Result<(), Error> {
         let below = levels.checked_sub(1).ok_or_else(too_deep)?;
-        self.call.session.work(1)?;
+        self.call.session.charge_steps(1)?;
         match value {
             Value::Missing | Value::Nil => self.output.push_str("null"),
             Value::List(list) if list.is_none() => self.output.push_str("null"),
@@ -152,11 +152,11 @@ impl Writer<'_> {
             self.output.push('\n');
             self.output.extend(std::iter::repeat_n("  ", indent));
         }
-        self.call.session.fits(self.output.len())
+        self.call.session.check_size(self.output.len())
     }
 
     fn text(&mut self, text: &str) -> Result<(), Error> {
-        self.call.session.fits(self.output.len().saturating_add(text.len()))?;
+        self.call.session.check_size(self.output.len().saturating_add(text.len()))?;
         self.output.push('"');
         for next in text.chars() {
             match next {

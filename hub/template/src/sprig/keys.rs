@@ -35,10 +35,10 @@ use crate::go::{Call, Error};
 /// The step cost of generating a 2048-bit RSA key. A 4096-bit key costs eight times as much.
 const STEPS: usize = 100_000;
 /// The maximum number of cached RSA keys. Finding primes takes seconds, and each re-rendering needs the same keys.
-const MADE_MAX: usize = 500;
-static MADE: Mutex<Made> = Mutex::new(BTreeMap::new());
+const KEY_CACHE_MAX: usize = 500;
+static KEY_CACHE: Mutex<KeyCache> = Mutex::new(BTreeMap::new());
 /// A cache of generated RSA keys, by seed and prime size.
-type Made = BTreeMap<([u8; 32], usize), Box<rsa::RsaPrivateKey>>;
+type KeyCache = BTreeMap<([u8; 32], usize), Box<rsa::RsaPrivateKey>>;
 /// The maximum number of prime pairs tried for one RSA key. About one pair in 30,000 does not suit the exponent.
 const ATTEMPTS: usize = 10;
 /// The minimum RSA key size in bits with which Go signs.
@@ -57,9 +57,9 @@ pub(super) enum PrivateKey {
 }
 
 /// A random number generator for key generation, seeded from the rendering's random source.
-struct Chance(OutputReader);
+struct SeededRng(OutputReader);
 
-impl Chance {
+impl SeededRng {
     fn of(call: &Call<'_>) -> Result<Self, Error> {
         let mut seed = [0; 32];
         call.session.random(&mut seed)?;
@@ -67,7 +67,7 @@ impl Chance {
     }
 }
 
-impl RngCore for Chance {
+impl RngCore for SeededRng {
     fn next_u32(&mut self) -> u32 {
         impls::next_u32_via_fill(self)
     }
@@ -86,11 +86,11 @@ impl RngCore for Chance {
     }
 }
 
-impl CryptoRng for Chance {}
+impl CryptoRng for SeededRng {}
 
 /// Generates a prime of exactly `LIMBS` limbs. Its top two bits are set, so the product of two such primes has the full
 /// key size.
-fn prime<const LIMBS: usize>(chance: &mut Chance) -> Option<BigUint> {
+fn prime<const LIMBS: usize>(chance: &mut SeededRng) -> Option<BigUint> {
     let start = CryptoUint::<LIMBS>::random(chance) | (CryptoUint::MAX ^ (CryptoUint::MAX >> 2));
     let mut candidates = Sieve::new(&start, CryptoUint::<LIMBS>::BITS, false);
     let found = candidates.find(|number| is_prime_with_rng(chance, number))?;
@@ -109,20 +109,20 @@ impl PrivateKey {
 
     /// Generates an RSA key from two primes of `LIMBS` limbs each, or returns it from the cache.
     fn rsa_of<const LIMBS: usize>(call: &Call<'_>, steps: usize) -> Result<Self, Error> {
-        call.session.work(steps)?;
+        call.session.charge_steps(steps)?;
         let mut seed = [0; 32];
         call.session.random(&mut seed)?;
-        if let Some(known) = MADE.lock().ok().and_then(|made| made.get(&(seed, LIMBS)).cloned()) {
+        if let Some(known) = KEY_CACHE.lock().ok().and_then(|made| made.get(&(seed, LIMBS)).cloned()) {
             return Ok(Self::Rsa(known));
         }
-        let mut chance = Chance(blake3::Hasher::new_keyed(&seed).finalize_xof());
+        let mut chance = SeededRng(blake3::Hasher::new_keyed(&seed).finalize_xof());
         let exponent = BigUint::from(65_537u32);
         for _ in 0..ATTEMPTS {
             let [Some(p), Some(q)] = [(); 2].map(|()| prime::<LIMBS>(&mut chance)) else { continue };
             if let Ok(key) = rsa::RsaPrivateKey::from_p_q(p, q, exponent.clone()) {
                 let key = Box::new(key);
-                if let Ok(mut made) = MADE.lock() {
-                    if made.len() >= MADE_MAX {
+                if let Ok(mut made) = KEY_CACHE.lock() {
+                    if made.len() >= KEY_CACHE_MAX {
                         made.pop_first();
                     }
                     made.insert((seed, LIMBS), key.clone());
@@ -138,7 +138,7 @@ impl PrivateKey {
         Ok(Some(match kind {
             "" | "rsa" if call.session.is_trial() => Self::rsa(call)?,
             "" | "rsa" => Self::rsa_of::<{ U2048::LIMBS }>(call, STEPS * 8)?,
-            "ecdsa" => Self::Ecdsa(p256::SecretKey::random(&mut Chance::of(call)?)),
+            "ecdsa" => Self::Ecdsa(p256::SecretKey::random(&mut SeededRng::of(call)?)),
             "ed25519" => {
                 let mut seed = [0; 32];
                 call.session.random(&mut seed)?;

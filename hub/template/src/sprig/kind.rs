@@ -48,7 +48,7 @@ pub(super) fn deep_equals(call: &Call<'_>, first: &Value, other: &Value) -> Resu
 
 fn equals_at(call: &Call<'_>, first: &Value, other: &Value, levels: usize) -> Result<bool, Error> {
     let below = levels.checked_sub(1).ok_or_else(too_deep)?;
-    call.session.work(1)?;
+    call.session.charge_steps(1)?;
     Ok(match (first, other) {
         (Value::Missing | Value::Nil, Value::Missing | Value::Nil) => true,
         (Value::Bool(first), Value::Bool(other)) => first == other,

@@ -7,7 +7,7 @@ use super::{
     text::texts,
 };
 use crate::go::{
-    Arguments, Call, Element, Error, List,
+    Arguments, Call, Element, Error, GoSlice,
     Type::{Any, Int},
     Value,
 };
@@ -51,11 +51,11 @@ pub(super) const TABLE: &[Entry] = &[
 ];
 
 /// Returns `value` as a list. If it has another type, the error message starts with `what`.
-fn items(call: &Call<'_>, value: &Value, what: &str) -> Result<List, Error> {
+fn items(call: &Call<'_>, value: &Value, what: &str) -> Result<GoSlice, Error> {
     match value.plain() {
         Value::List(list) => {
             // Charge for each item, because most functions copy the list.
-            call.session.work(list.items().len())?;
+            call.session.charge_steps(list.items().len())?;
             Ok(list)
         }
         Value::Missing | Value::Nil => Err(NIL_POINTER.into()),
@@ -65,7 +65,7 @@ fn items(call: &Call<'_>, value: &Value, what: &str) -> Result<List, Error> {
 
 /// Returns a nil `[]interface {}`.
 fn none() -> Value {
-    Value::List(List::none(Element::Any))
+    Value::List(GoSlice::none(Element::Any))
 }
 
 fn push(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
@@ -159,7 +159,7 @@ fn slice(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let (start, end) = (index(arguments.from(1).first(), 0), index(arguments.from(2).first(), length));
     let found = start.zip(end).and_then(|(start, end)| list.items().get(start..end));
     let found = found.ok_or("reflect.Value.Slice: slice index out of bounds")?;
-    Ok(Value::List(List::new(found.to_vec(), list.element())))
+    Ok(Value::List(GoSlice::new(found.to_vec(), list.element())))
 }
 
 fn chunk(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
@@ -167,7 +167,7 @@ fn chunk(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let size = usize::try_from(arguments.int(0)).ok().filter(|size| *size > 0);
     let size = size.ok_or("runtime error: makeslice: len out of range")?;
     let chunks = list.items().chunks(size).map(|chunk| Value::list(chunk.to_vec())).collect();
-    Ok(Value::List(List::new(chunks, Element::List)))
+    Ok(Value::List(GoSlice::new(chunks, Element::List)))
 }
 
 fn concat(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
@@ -178,7 +178,7 @@ fn concat(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
             Value::Missing | Value::Nil => return Err(NIL_POINTER.into()),
             _ => return Err(format!("Cannot concat type {} as list", list.kind_name()).into()),
         };
-        call.session.work(list.items().len())?;
+        call.session.charge_steps(list.items().len())?;
         joined.extend_from_slice(list.items());
     }
     Ok(if joined.is_empty() { none() } else { Value::list(joined) })
@@ -190,7 +190,7 @@ fn sort(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
         return Ok(Value::texts([shown(call, value)?]));
     }
     let mut texts = texts(call, value)?;
-    call.session.work(texts.len())?;
+    call.session.charge_steps(texts.len())?;
     texts.sort();
     Ok(Value::texts(texts))
 }
@@ -200,7 +200,7 @@ fn numbers(call: &Call<'_>, start: i64, stop: i64, step: i64) -> Result<Vec<i64>
     let mut numbers = Vec::new();
     let mut next = start;
     while if stop < start { step < 0 && next > stop } else { step > 0 && next < stop } {
-        call.session.work(1)?;
+        call.session.charge_steps(1)?;
         numbers.push(next);
         let Some(following) = next.checked_add(step) else { break };
         next = following;
@@ -210,7 +210,7 @@ fn numbers(call: &Call<'_>, start: i64, stop: i64, step: i64) -> Result<Vec<i64>
 
 fn range(call: &Call<'_>, start: i64, stop: i64, step: i64) -> Result<Value, Error> {
     let numbers = numbers(call, start, stop, step)?;
-    Ok(Value::List(List::new(numbers.into_iter().map(int).collect(), Element::Int)))
+    Ok(Value::List(GoSlice::new(numbers.into_iter().map(int).collect(), Element::Int)))
 }
 
 /// Implements `seq END`, `seq START END` and `seq START STEP END`. Returns the numbers as a space-separated string.

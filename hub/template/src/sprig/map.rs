@@ -2,7 +2,7 @@
 
 use super::{Entry, NIL_POINTER, kind::is_empty, ok, shown};
 use crate::go::{
-    Arguments, Call, Element, Entries, Error, List, Map, NESTING_MAX, Text,
+    Arguments, Call, Element, Entries, Error, GoSlice, Map, NESTING_MAX, Text,
     Type::{Any, Map as M, Text as T},
     Value, too_deep,
 };
@@ -64,7 +64,7 @@ fn keys(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let mut keys: Vec<Text> = Vec::new();
     for index in 0..arguments.all().len() {
         let Some(map) = arguments.map(index) else { continue };
-        call.session.work(map.entries().len())?;
+        call.session.charge_steps(map.entries().len())?;
         keys.extend(map.entries().keys().cloned());
     }
     Ok(Value::texts(keys))
@@ -72,7 +72,7 @@ fn keys(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 
 fn values(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let Some(map) = arguments.map(0) else { return Ok(Value::list(Vec::new())) };
-    call.session.work(map.entries().len())?;
+    call.session.charge_steps(map.entries().len())?;
     Ok(Value::list(map.entries().values().cloned().collect()))
 }
 
@@ -80,7 +80,7 @@ fn values(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 fn select(call: &Call<'_>, arguments: Arguments<'_>, wanted: bool) -> Result<Value, Error> {
     let Some(map) = arguments.map(0) else { return Ok(Value::map(Entries::default())) };
     let mut entries = if wanted { Entries::default() } else { map.entries().clone() };
-    call.session.work(entries.len())?;
+    call.session.charge_steps(entries.len())?;
     for index in 1..arguments.all().len() {
         let key = arguments.bytes(index);
         if !wanted {
@@ -113,7 +113,7 @@ fn merge(call: &Call<'_>, map: &Map, source: &Map, overwrite: bool, levels: usiz
     let entries: Vec<(Text, Value)> =
         source.entries().iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     for (key, value) in entries {
-        call.session.work(1)?;
+        call.session.charge_steps(1)?;
         let present = map.get(key.bytes());
         if let (Value::Map(source), Some(Value::Map(target))) = (&value, &present) {
             merge(call, target, source, overwrite, below)?;
@@ -137,11 +137,11 @@ fn copy(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 
 fn copied(call: &Call<'_>, value: &Value, levels: usize) -> Result<Value, Error> {
     let below = levels.checked_sub(1).ok_or_else(too_deep)?;
-    call.session.work(1)?;
+    call.session.charge_steps(1)?;
     Ok(match value {
         Value::List(list) => {
             let items = list.items().iter().map(|item| copied(call, item, below)).collect::<Result<_, _>>()?;
-            Value::List(List::new(items, list.element()))
+            Value::List(GoSlice::new(items, list.element()))
         }
         Value::Map(map) => {
             let entry = |(key, value): (&Text, &Value)| Ok((key.clone(), copied(call, value, below)?));

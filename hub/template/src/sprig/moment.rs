@@ -205,13 +205,13 @@ impl Civil {
 
 /// A Go `time.Month` or `time.Weekday`: a number that prints as its name.
 #[derive(Debug)]
-struct Named {
+struct NamedNumber {
     kind: &'static str,
     number: i64,
     name: &'static str,
 }
 
-impl Object for Named {
+impl Object for NamedNumber {
     fn type_name(&self) -> &'static str {
         self.kind
     }
@@ -273,12 +273,12 @@ impl Object for Time {
             "Year" => int(civil.year),
             "Month" => {
                 let name = layout::MONTHS.get(civil.month as usize - 1).copied().unwrap_or_default();
-                Value::Object(Rc::new(Named { kind: "time.Month", number: civil.month.into(), name }))
+                Value::Object(Rc::new(NamedNumber { kind: "time.Month", number: civil.month.into(), name }))
             }
             "Weekday" => {
                 let (day, days) = (civil.weekday(), layout::DAYS);
                 let name = days.get(day).copied().unwrap_or_default();
-                Value::Object(Rc::new(Named { kind: "time.Weekday", number: day as i64, name }))
+                Value::Object(Rc::new(NamedNumber { kind: "time.Weekday", number: day as i64, name }))
             }
             "Day" => int(civil.day.into()),
             "Hour" => int((civil.second / 3_600).into()),

@@ -111,7 +111,7 @@ fn decimals(
 ) -> Result<Value, Error> {
     let mut result = first;
     for other in others {
-        call.session.work(result.digits() / 8)?;
+        call.session.charge_steps(result.digits() / 8)?;
         result = operation(&result, &Decimal::new(to_float(other))?)?;
     }
     ok(result.to_float())

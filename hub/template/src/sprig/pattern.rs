@@ -6,7 +6,7 @@ use regex::Regex;
 
 use super::{Entry, ok, regexp::compile};
 use crate::go::{
-    Arguments, Call, Element, Error, List,
+    Arguments, Call, Element, Error, GoSlice,
     Type::{Int, Text as T},
     Value,
 };
@@ -33,7 +33,7 @@ const COMPILATION: usize = 100;
 fn must(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Rc<Regex>, Error> {
     let (pattern, text) = (arguments.text(0), arguments.bytes(1));
     // Matching time is proportional to the lengths of both the pattern and the input.
-    call.session.work(COMPILATION + pattern.len() + text.len() * (1 + pattern.len() / 64) / 16)?;
+    call.session.charge_steps(COMPILATION + pattern.len() + text.len() * (1 + pattern.len() / 64) / 16)?;
     Ok(call.session.expression(&pattern, text.is_ascii(), compile)?)
 }
 
@@ -61,13 +61,13 @@ fn limit(arguments: Arguments<'_>) -> usize {
 fn find_all(call: &Call<'_>, regex: &Rc<Regex>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let text = arguments.text(1);
     let found: Vec<&str> = regex.find_iter(&text).take(limit(arguments)).map(|found| found.as_str()).collect();
-    call.session.work(found.len())?;
+    call.session.charge_steps(found.len())?;
     Ok(if found.is_empty() { none() } else { Value::texts(found) })
 }
 
 /// Returns a nil `[]string`, which is Go's result if nothing matches.
 fn none() -> Value {
-    Value::List(List::none(Element::Text))
+    Value::List(GoSlice::none(Element::Text))
 }
 
 fn replace(call: &Call<'_>, regex: &Rc<Regex>, arguments: Arguments<'_>, literal: bool) -> Result<Value, Error> {
@@ -83,11 +83,11 @@ fn replace(call: &Call<'_>, regex: &Rc<Regex>, arguments: Arguments<'_>, literal
             found.expand(&new, &mut output);
         }
         end = whole.end();
-        call.session.work(1)?;
-        call.session.fits(output.len())?;
+        call.session.charge_steps(1)?;
+        call.session.check_size(output.len())?;
     }
     output.push_str(text.get(end..).unwrap_or_default());
-    call.session.text(output.len())?;
+    call.session.charge_text(output.len())?;
     ok(output)
 }
 
@@ -114,7 +114,7 @@ fn split(call: &Call<'_>, regex: &Rc<Regex>, arguments: Arguments<'_>) -> Result
     if last != text.len() {
         parts.push(text.get(start..).unwrap_or_default());
     }
-    call.session.work(parts.len())?;
+    call.session.charge_steps(parts.len())?;
     Ok(Value::texts(parts))
 }
 

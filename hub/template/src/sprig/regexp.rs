@@ -29,7 +29,7 @@ pub(super) fn compile(pattern: &str, is_ascii: bool) -> Result<Regex, String> {
 }
 
 /// A syntax error's description and the part of the pattern that caused it.
-type Mistake<'p> = (&'static str, &'p str);
+type PatternError<'p> = (&'static str, &'p str);
 
 struct Translation<'p> {
     pattern: &'p str,
@@ -41,7 +41,7 @@ struct Translation<'p> {
 }
 
 impl<'p> Translation<'p> {
-    fn run(&mut self) -> Result<(), Mistake<'p>> {
+    fn run(&mut self) -> Result<(), PatternError<'p>> {
         // Track whether the previous item can be repeated, and where the previous repetition operator started.
         let mut repeatable = false;
         let mut repeated: Option<&'p str> = None;
@@ -104,7 +104,7 @@ impl<'p> Translation<'p> {
 
     /// Translates a repetition operator (`*`, `+`, `?` or `{1,2}`, optionally followed by `?`) and returns it. Any
     /// other brace is a literal.
-    fn repetition(&mut self) -> Result<Option<&'p str>, Mistake<'p>> {
+    fn repetition(&mut self) -> Result<Option<&'p str>, PatternError<'p>> {
         let operator = if self.rest.starts_with(['*', '+', '?']) {
             self.skip(1)
         } else if let Some((length, low, high)) = counts(self.rest) {
@@ -123,7 +123,7 @@ impl<'p> Translation<'p> {
         Ok(Some(operator))
     }
 
-    fn group(&mut self) -> Result<(), Mistake<'p>> {
+    fn group(&mut self) -> Result<(), PatternError<'p>> {
         let start = self.rest;
         self.groups += 1;
         if self.groups > GROUPS_MAX {
@@ -160,7 +160,7 @@ impl<'p> Translation<'p> {
         Ok(())
     }
 
-    fn escape(&mut self) -> Result<(), Mistake<'p>> {
+    fn escape(&mut self) -> Result<(), PatternError<'p>> {
         let start = self.rest;
         let Some(letter) = start.chars().nth(1) else { return Err(("trailing backslash at end of expression", "")) };
         if let Some(class) = perl_class(letter) {
@@ -194,7 +194,7 @@ impl<'p> Translation<'p> {
     }
 
     /// Consumes a Unicode class such as `\pL`, `\p{Greek}` or `\P{^Greek}`, which needs no translation.
-    fn unicode_class(&mut self) -> Result<String, Mistake<'p>> {
+    fn unicode_class(&mut self) -> Result<String, PatternError<'p>> {
         let start = self.rest;
         let name = start.get(2..).unwrap_or_default();
         let length = match name.chars().next() {
@@ -210,7 +210,7 @@ impl<'p> Translation<'p> {
     }
 
     /// Consumes an escape sequence that represents one character, inside or outside a class.
-    fn escaped_character(&mut self) -> Result<char, Mistake<'p>> {
+    fn escaped_character(&mut self) -> Result<char, PatternError<'p>> {
         let start = self.rest;
         self.skip(1);
         let Some(letter) = self.rest.chars().next() else {
@@ -250,7 +250,7 @@ impl<'p> Translation<'p> {
         })
     }
 
-    fn class(&mut self) -> Result<(), Mistake<'p>> {
+    fn class(&mut self) -> Result<(), PatternError<'p>> {
         let start = self.rest;
         let is_cut = self.is_ascii && start.starts_with("[^");
         self.output.push_str(if is_cut { "[" } else { "" });
@@ -301,7 +301,7 @@ impl<'p> Translation<'p> {
     }
 
     /// Translates one character or range, such as `a-z`, inside a character class.
-    fn range(&mut self, class: &'p str) -> Result<(), Mistake<'p>> {
+    fn range(&mut self, class: &'p str) -> Result<(), PatternError<'p>> {
         let start = self.rest;
         let low = self.class_character(class)?;
         let mut high = low;
@@ -316,7 +316,7 @@ impl<'p> Translation<'p> {
         Ok(())
     }
 
-    fn class_character(&mut self, class: &'p str) -> Result<char, Mistake<'p>> {
+    fn class_character(&mut self, class: &'p str) -> Result<char, PatternError<'p>> {
         let next = self.rest.chars().next().ok_or(("missing closing ]", class))?;
         if next == '\\' {
             return self.escaped_character();

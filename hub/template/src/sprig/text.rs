@@ -109,7 +109,7 @@ fn abbreviate(text: &[u8], offset: i64, width: i64) -> Vec<u8> {
 
 fn repeated(call: &Call<'_>, text: &[u8], count: i64) -> Result<Vec<u8>, Error> {
     let count = usize::try_from(count).map_err(|_| "strings: negative Repeat count")?;
-    call.session.text(text.len().saturating_mul(count))?;
+    call.session.charge_text(text.len().saturating_mul(count))?;
     Ok(text.repeat(count))
 }
 
@@ -121,7 +121,7 @@ fn quote(
 ) -> Result<Value, Error> {
     let values = arguments.all().iter().filter(|value| !value.is_nil());
     let texts: Vec<Vec<u8>> = values.map(|value| change(call, shown(call, value)?)).collect::<Result<_, _>>()?;
-    call.session.text(texts.iter().map(Vec::len).sum())?;
+    call.session.charge_text(texts.iter().map(Vec::len).sum())?;
     ok(texts.join(&b' '))
 }
 
@@ -131,7 +131,7 @@ fn indent(call: &Call<'_>, arguments: Arguments<'_>, before: &str) -> Result<Str
     let text = arguments.text(1);
     let breaks = text.bytes().filter(|byte| *byte == b'\n').count();
     let length = text.len().saturating_add(breaks.saturating_mul(blanks.len() + 1));
-    call.session.text(length)?;
+    call.session.charge_text(length)?;
     let mut output = String::with_capacity(before.len() + blanks.len() + length);
     output.push_str(before);
     for (index, line) in text.split('\n').enumerate() {
@@ -146,7 +146,7 @@ fn indent(call: &Call<'_>, arguments: Arguments<'_>, before: &str) -> Result<Str
 
 fn replace(call: &Call<'_>, text: &str, old: &str, new: &str) -> Result<String, Error> {
     let count = text.matches(old).count();
-    call.session.text(text.len().saturating_add(count.saturating_mul(new.len())))?;
+    call.session.charge_text(text.len().saturating_add(count.saturating_mul(new.len())))?;
     Ok(text.replace(old, new))
 }
 
@@ -164,7 +164,7 @@ pub(super) fn texts(call: &Call<'_>, value: &Value) -> Result<Vec<Text>, Error> 
 
 fn join(call: &Call<'_>, separator: &[u8], texts: &[Text]) -> Result<Value, Error> {
     let length: usize = texts.iter().map(|text| text.bytes().len()).sum();
-    call.session.text(length.saturating_add(separator.len().saturating_mul(texts.len())))?;
+    call.session.charge_text(length.saturating_add(separator.len().saturating_mul(texts.len())))?;
     ok(texts.iter().map(Text::bytes).collect::<Vec<_>>().join(separator))
 }
 
@@ -185,7 +185,7 @@ pub(super) fn split(call: &Call<'_>, text: &str, separator: &str, count: i64) ->
     } else {
         text.splitn(count, separator).map(str::to_owned).collect()
     };
-    call.session.work(parts.len())?;
+    call.session.charge_steps(parts.len())?;
     Ok(parts)
 }
 
@@ -218,7 +218,7 @@ fn wrap(call: &Call<'_>, text: &[u8], width: i64, line_end: &[u8], cut: bool) ->
         };
         output.extend_from_slice(rest.get(..line).unwrap_or_default());
         output.extend_from_slice(line_end);
-        call.session.text(line_end.len())?;
+        call.session.charge_text(line_end.len())?;
         rest = rest.get(after..).unwrap_or_default();
     }
     output.extend_from_slice(rest);

@@ -5,7 +5,7 @@ use crate::yaml::{Dialect, Resolved, resolve};
 
 /// The style of a scalar in the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum OutputStyle {
     Plain,
     SingleQuoted,
     DoubleQuoted,
@@ -39,11 +39,11 @@ impl Analysis {
             scan.character(character, preceded_by_blank, next);
             preceded_by_blank = character == ' ' || character == '\t' || is_break(character);
         }
-        scan.verdict()
+        scan.finish()
     }
 
     /// Returns the style in which to print `text` as a value.
-    pub(super) fn value_look(self, text: &str) -> Look {
+    pub(super) fn value_style(self, text: &str) -> OutputStyle {
         if text.contains('\n') {
             return if self.literal_forbidden { Look::DoubleQuoted } else { Look::Literal };
         }
@@ -54,14 +54,14 @@ impl Analysis {
     }
 
     /// Returns the style in which to print `text` as a single-line key.
-    pub(super) fn key_look(self, text: &str) -> Look {
+    pub(super) fn key_style(self, text: &str) -> OutputStyle {
         if !reads_back_as_string(text) {
             return Look::DoubleQuoted;
         }
         self.without_breaks()
     }
 
-    fn without_breaks(self) -> Look {
+    fn without_breaks(self) -> OutputStyle {
         if !self.plain_forbidden {
             Look::Plain
         } else if self.single_quoted_forbidden {
@@ -130,7 +130,7 @@ impl Scan {
         self.started = true;
     }
 
-    fn verdict(&self) -> Analysis {
+    fn finish(&self) -> Analysis {
         let unquotable = self.space_break || self.special;
         Analysis {
             multiline: self.breaks,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::{Reader, Style, Text, Tree};
 
 /// A line that may continue a multi-line scalar.
-struct Further<'t> {
+struct ContinuationLine<'t> {
     text: &'t str,
     /// The number of blank lines before this line.
     blank: usize,
@@ -15,7 +15,7 @@ struct Further<'t> {
 
 impl<'t> Reader<'t> {
     /// Returns the next non-blank line if it is indented by more than `indent`.
-    fn further(&self, indent: usize) -> Option<Further<'t>> {
+    fn further(&self, indent: usize) -> Option<ContinuationLine<'t>> {
         let (mut rest, mut blank) = (self.rest, 0);
         // Fast path: the first bytes usually show that the next line is not a continuation.
         let columns = rest.bytes().take_while(|byte| *byte == b' ').count();
@@ -27,7 +27,7 @@ impl<'t> Reader<'t> {
             let text = line.trim_start_matches(' ');
             if !text.is_empty() {
                 let is_deeper = line.len() - text.len() > indent;
-                return is_deeper.then(|| Further { text: text.trim_end_matches(' '), blank, rest: after });
+                return is_deeper.then(|| ContinuationLine { text: text.trim_end_matches(' '), blank, rest: after });
             }
             blank += 1;
             rest = after;
@@ -36,7 +36,7 @@ impl<'t> Reader<'t> {
     }
 
     /// Appends a continuation line. A single line break becomes a space; otherwise each blank line becomes a newline.
-    fn fold(&mut self, text: &mut String, line: &Further<'t>) -> Option<()> {
+    fn fold(&mut self, text: &mut String, line: &ContinuationLine<'t>) -> Option<()> {
         push_breaks(text, line.blank);
         text.push_str(line.text);
         self.rest = line.rest;

@@ -77,7 +77,7 @@ impl<B: Build> Tree for B {
     type Entries = B::Entries;
 
     fn scalar(text: Text<'_>, _: u32, dialect: Dialect) -> Option<Self> {
-        said(text, dialect).map(Build::scalar)
+        resolve_scalar(text, dialect).map(Build::scalar)
     }
 
     fn sequence(items: Vec<Self>) -> Self {
@@ -85,7 +85,7 @@ impl<B: Build> Tree for B {
     }
 
     fn add(entries: &mut Self::Entries, (key, _): (Text<'_>, u32), value: Self, dialect: Dialect) -> Option<()> {
-        let key = match said(key, dialect)? {
+        let key = match resolve_scalar(key, dialect)? {
             Plain::Text(text) => text,
             Plain::Bool(flag) => flag.to_string().into(),
             Plain::Number(number) => number.to_string().into(),
@@ -99,7 +99,7 @@ impl<B: Build> Tree for B {
     }
 }
 
-fn said(Text { content, style }: Text<'_>, dialect: Dialect) -> Option<Plain<'_>> {
+fn resolve_scalar(Text { content, style }: Text<'_>, dialect: Dialect) -> Option<Plain<'_>> {
     if style != Style::Plain {
         return Some(Plain::Text(content));
     }

@@ -39,13 +39,13 @@ pub struct Connection {
     peer: Arc<Peer>,
     /// The limits for received frames. The next field has the limits for sent frames.
     frames: FrameLimits,
-    answers: FrameLimits,
-    stranger: Option<Arc<Stranger>>,
+    send_limits: FrameLimits,
+    allowance: Option<Arc<UnauthenticatedAllowance>>,
 }
 
 /// The remaining stream and byte allowance of a peer without a certificate.
 #[derive(Debug)]
-pub(crate) struct Stranger {
+pub(crate) struct UnauthenticatedAllowance {
     connection: quinn::Connection,
     stream_used: AtomicBool,
     bytes_left: AtomicU64,
@@ -102,7 +102,7 @@ impl Connection {
     /// second call waits until the connection closes.
     pub async fn accept_bi(&self) -> Result<(FrameSender, FrameReceiver), StreamError> {
         let (send, receive) = self.inner.accept_bi().await.map_err(Closed::from)?;
-        if let Some(stranger) = &self.stranger {
+        if let Some(stranger) = &self.allowance {
             // QUIC would allow a new stream whenever one ends, but an unauthenticated peer gets only one in total.
             self.inner.set_max_concurrent_bi_streams(VarInt::from_u32(0));
             if stranger.stream_used.swap(true, Ordering::AcqRel) {
@@ -143,48 +143,48 @@ impl Connection {
         strangers: &UnauthenticatedLimits,
     ) -> Result<Self, IdentityError> {
         let Some(identity) = identity_of(&inner)? else {
-            let stranger = Stranger {
+            let stranger = UnauthenticatedAllowance {
                 connection: inner.clone(),
                 stream_used: AtomicBool::new(false),
                 bytes_left: AtomicU64::new(u64::from(strangers.bytes)),
             };
             let (mut frames, mut answers) = (tuning.frames, tuning.frames);
             frames.frame = frames.frame.min(usize::try_from(strangers.bytes).unwrap_or(usize::MAX));
-            answers.frame = answers.frame.min(strangers.answer);
+            answers.frame = answers.frame.min(strangers.response_bytes);
             return Ok(Self {
                 inner,
                 peer: Arc::new(Peer::Unauthenticated),
                 frames,
-                answers,
-                stranger: Some(Arc::new(stranger)),
+                send_limits: answers,
+                allowance: Some(Arc::new(stranger)),
             });
         };
         inner.set_max_concurrent_bi_streams(VarInt::from_u32(tuning.bidirectional_streams));
         inner.set_max_concurrent_uni_streams(VarInt::from_u32(tuning.unidirectional_streams));
         inner.set_receive_window(VarInt::from_u32(tuning.connection_window));
-        Ok(Self::known(inner, Peer::Authenticated(identity), tuning))
+        Ok(Self::with_full_limits(inner, Peer::Authenticated(identity), tuning))
     }
 
     /// Wraps an outgoing connection after its handshake, which has verified that the peer is a hub.
     pub(super) fn dialed(inner: quinn::Connection, tuning: &Tuning) -> Result<Self, IdentityError> {
         let peer = identity_of(&inner)?.map_or(Peer::Unauthenticated, Peer::Authenticated);
-        Ok(Self::known(inner, peer, tuning))
+        Ok(Self::with_full_limits(inner, peer, tuning))
     }
 
-    fn known(inner: quinn::Connection, peer: Peer, tuning: &Tuning) -> Self {
-        Self { inner, peer: Arc::new(peer), frames: tuning.frames, answers: tuning.frames, stranger: None }
+    fn with_full_limits(inner: quinn::Connection, peer: Peer, tuning: &Tuning) -> Self {
+        Self { inner, peer: Arc::new(peer), frames: tuning.frames, send_limits: tuning.frames, allowance: None }
     }
 
     fn sender(&self, stream: quinn::SendStream) -> FrameSender {
-        FrameSender::new(stream, self.answers)
+        FrameSender::new(stream, self.send_limits)
     }
 
     fn receiver(&self, stream: quinn::RecvStream) -> FrameReceiver {
-        FrameReceiver::new(stream, self.frames, self.stranger.clone())
+        FrameReceiver::new(stream, self.frames, self.allowance.clone())
     }
 }
 
-impl Stranger {
+impl UnauthenticatedAllowance {
     /// Deducts received bytes from the peer's allowance, and closes the connection if the allowance is exceeded.
     pub(crate) fn spend(&self, bytes: usize) -> Result<(), Closed> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);

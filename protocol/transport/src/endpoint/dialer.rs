@@ -21,7 +21,7 @@ use crate::identity::IdentityError;
 const MAX_ADDRESSES: usize = 4;
 
 /// The timeout for a DNS lookup and for each handshake. It allows two retransmissions over a satellite link.
-const ATTEMPT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error in connecting to a hub.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +94,7 @@ impl Dialer {
     }
 
     /// Creates a dialer that shares the socket of a listener.
-    pub(super) fn beside(endpoint: Endpoint, tuning: Tuning) -> Self {
+    pub(super) fn from_endpoint(endpoint: Endpoint, tuning: Tuning) -> Self {
         Self { endpoint, tuning }
     }
 
@@ -104,7 +104,7 @@ impl Dialer {
         let (host, port) = split_address(address, tls.protocol.port())?;
         let config = self.client_config(address, tls)?;
         let unresolved = |source| DialError::Resolve { address: address.to_owned(), source };
-        let found = timeout(ATTEMPT, lookup_host((host, port)))
+        let found = timeout(ATTEMPT_TIMEOUT, lookup_host((host, port)))
             .await
             .map_err(|_| unresolved(io::ErrorKind::TimedOut.into()))?
             .map_err(unresolved)?;
@@ -176,7 +176,7 @@ impl Dialer {
             .endpoint
             .connect_with(config, remote, name)
             .map_err(|error| DialError::Setup { address: address.to_owned(), reason: error.to_string() })?;
-        let inner = timeout(ATTEMPT, connecting)
+        let inner = timeout(ATTEMPT_TIMEOUT, connecting)
             .await
             .map_err(|_| failed(Closed::TimedOut))?
             .map_err(|error| failed(error.into()))?;

@@ -21,10 +21,10 @@ use tokio::{
 };
 
 use super::{
-    CloseCode, Closed, Connection, Dialer, EndpointError, ListenerLimits, Peer, ServerTls, restart, socket::frugal,
-    udp_socket,
+    CloseCode, Closed, Connection, Dialer, EndpointError, ListenerLimits, Peer, ServerTls, restart,
+    socket::with_small_batches, udp_socket,
 };
-use crate::{admission::Rate, identity::IdentityError};
+use crate::{admission::HandshakeRateLimiter, identity::IdentityError};
 
 /// The buffer size for one waiting connection attempt. It has room for a ClientHello, which needs two packets.
 const WAITING_BYTES_EACH: u64 = 16 * 1024;
@@ -43,7 +43,7 @@ pub struct Listener {
 /// A handle for controlling a [`Listener`] from another task.
 #[derive(Debug, Clone)]
 pub struct ListenerControl {
-    shared: Arc<Shared>,
+    shared: Arc<ListenerState>,
 }
 
 /// The connection counters of a listener, since it was bound.
@@ -62,10 +62,10 @@ pub struct ListenerStats {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ListenerState {
     endpoint: Endpoint,
     limits: ListenerLimits,
-    strangers: Arc<Semaphore>,
+    unauthenticated_slots: Arc<Semaphore>,
     accepted: AtomicU64,
     retried: AtomicU64,
     refused: AtomicU64,
@@ -80,13 +80,13 @@ impl Listener {
         let failed = |source| EndpointError::Bind { address, source };
         let socket = udp_socket(address, limits.tuning.socket_buffer).map_err(failed)?;
         let identity = restart::endpoint_config(limits.restart_key.as_ref());
-        let socket = frugal(socket).map_err(failed)?;
+        let socket = with_small_batches(socket).map_err(failed)?;
         let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new_with_abstract_socket(identity, Some(config), socket, runtime).map_err(failed)?;
         let (sender, accepted) = mpsc::channel(limits.handshakes.max(1));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ListenerState {
             endpoint,
-            strangers: Arc::new(Semaphore::new(limits.unauthenticated.connections)),
+            unauthenticated_slots: Arc::new(Semaphore::new(limits.unauthenticated.connections)),
             limits,
             accepted: AtomicU64::new(0),
             retried: AtomicU64::new(0),
@@ -128,7 +128,7 @@ impl ListenerControl {
     /// [`close`](Self::close) also closes the dialer's connections.
     #[must_use]
     pub fn dialer(&self) -> Dialer {
-        Dialer::beside(self.shared.endpoint.clone(), self.shared.limits.tuning.clone())
+        Dialer::from_endpoint(self.shared.endpoint.clone(), self.shared.limits.tuning.clone())
     }
 
     /// Returns the local address of the socket.
@@ -186,11 +186,11 @@ fn server_config(tls: &ServerTls, limits: &ListenerLimits) -> Result<ServerConfi
 
 /// Starts a handshake for each connection attempt, within the listener's limits, until the endpoint closes or the
 /// [`Listener`] is dropped.
-async fn admit(shared: Arc<Shared>, accepted: mpsc::Sender<Connection>) {
+async fn admit(shared: Arc<ListenerState>, accepted: mpsc::Sender<Connection>) {
     let limits = &shared.limits;
     let slots = Arc::new(Semaphore::new(limits.handshakes.max(1)));
     let crowded = limits.handshakes / 2;
-    let mut rate = Rate::new(limits.handshakes_per_second, limits.handshakes_per_second / 4);
+    let mut rate = HandshakeRateLimiter::new(limits.handshakes_per_second, limits.handshakes_per_second / 4);
     let start = Instant::now();
     // Handshakes live in this set, so that aborting this task ends them too.
     let mut handshakes = JoinSet::new();
@@ -226,7 +226,7 @@ async fn admit(shared: Arc<Shared>, accepted: mpsc::Sender<Connection>) {
 
 /// Completes one handshake. Keeps the handshake slot until the connection is in the queue of [`Listener::accept`].
 async fn handshake(
-    shared: Arc<Shared>,
+    shared: Arc<ListenerState>,
     incoming: Incoming,
     accepted: mpsc::Sender<Connection>,
     slot: OwnedSemaphorePermit,
@@ -256,7 +256,7 @@ async fn handshake(
         }
     };
     if connection.peer() == &Peer::Unauthenticated {
-        let Ok(place) = Arc::clone(&shared.strangers).try_acquire_owned() else {
+        let Ok(place) = Arc::clone(&shared.unauthenticated_slots).try_acquire_owned() else {
             shared.refused.fetch_add(1, Ordering::Relaxed);
             connection
                 .close(CloseCode::BUSY, "the hub has too many connections without a client certificate; retry later");

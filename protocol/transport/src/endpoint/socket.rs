@@ -19,14 +19,14 @@ const SEGMENTS: usize = 3;
 
 /// A UDP socket that limits send batches to [`SEGMENTS`] packets.
 #[derive(Debug)]
-struct Frugal(Arc<dyn AsyncUdpSocket>);
+struct SmallBatchSocket(Arc<dyn AsyncUdpSocket>);
 
 /// Wraps `socket` so that it sends small batches, which saves memory on an endpoint with many connections.
-pub(super) fn frugal(socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-    Ok(Arc::new(Frugal(TokioRuntime.wrap_udp_socket(socket)?)))
+pub(super) fn with_small_batches(socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    Ok(Arc::new(SmallBatchSocket(TokioRuntime.wrap_udp_socket(socket)?)))
 }
 
-impl AsyncUdpSocket for Frugal {
+impl AsyncUdpSocket for SmallBatchSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.0).create_io_poller()
     }

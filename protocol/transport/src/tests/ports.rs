@@ -10,14 +10,14 @@ use crate::{
 
 fn peer_port(world: &World, node: &str, limits: ListenerLimits) -> Listener {
     let tls = ServerTls::new(world.hub(node, 10), world.bundle(), PeerAdmission::Enrolment).unwrap();
-    Listener::bind(loopback(), &tls.speaking(Protocol::Peers), limits).unwrap()
+    Listener::bind(loopback(), &tls.with_protocol(Protocol::Peers), limits).unwrap()
 }
 
 #[tokio::test]
 async fn the_wrong_port_is_named_as_such() {
     let world = World::new("fleet.example");
     let (agents, hubs) = (world.listen(ListenerLimits::default()), peer_port(&world, "n1", ListenerLimits::default()));
-    let hub = ClientTls::enrolled(world.bundle(), world.hub("n2", 20)).speaking(Protocol::Peers);
+    let hub = ClientTls::enrolled(world.bundle(), world.hub("n2", 20)).with_protocol(Protocol::Peers);
     for (listener, tls) in [(&hubs, world.enrolled()), (&agents, hub)] {
         match soon(dial(&dialer(), listener, &tls)).await {
             Err(DialError::Handshake { source: end @ Closed::OtherProtocol, .. }) => {
@@ -33,7 +33,7 @@ async fn hubs_dial_each_other_from_the_sockets_they_listen_on() {
     let world = World::new("fleet.example");
     let mut one = peer_port(&world, "n1", ListenerLimits::default());
     let mut two = peer_port(&world, "n2", ListenerLimits::default());
-    let tls = |node: &str| ClientTls::enrolled(world.bundle(), world.hub(node, 20)).speaking(Protocol::Peers);
+    let tls = |node: &str| ClientTls::enrolled(world.bundle(), world.hub(node, 20)).with_protocol(Protocol::Peers);
     let (client, server) = soon(connect(&one.control().dialer(), &mut two, &tls("n1").expecting("n2"))).await;
     assert_eq!(server.remote_address(), one.local_address().unwrap());
     let (_back, at_one) = soon(connect(&two.control().dialer(), &mut one, &tls("n2").expecting("n1"))).await;
@@ -46,9 +46,9 @@ async fn hubs_dial_each_other_from_the_sockets_they_listen_on() {
 #[tokio::test]
 async fn unauthenticated_peers_may_receive_more_than_they_send() {
     let world = World::new("fleet.example");
-    let limits = UnauthenticatedLimits { answer: 64 * 1024, ..UnauthenticatedLimits::default() };
+    let limits = UnauthenticatedLimits { response_bytes: 64 * 1024, ..UnauthenticatedLimits::default() };
     let mut listener = peer_port(&world, "n1", ListenerLimits { unauthenticated: limits, ..ListenerLimits::default() });
-    let tls = ClientTls::pinned(world.root.pin()).speaking(Protocol::Peers);
+    let tls = ClientTls::pinned(world.root.pin()).with_protocol(Protocol::Peers);
     let (client, server) = soon(connect(&dialer(), &mut listener, &tls)).await;
     assert_eq!(server.peer(), &Peer::Unauthenticated);
     let (mut send, mut receive) = soon(client.open_bi()).await.unwrap();

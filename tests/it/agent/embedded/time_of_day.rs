@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use windlass_agent::cluster::EmbeddedCluster;
 use windlass_protocol::{
     clock::CLOCK_SKEW,
-    rules::{ApplicationRules, Closed, ClusterRules, Timetable},
+    rules::{ApplicationRules, BlockedPeriod, ClusterRules, SyncWindowSchedule},
     time::Millis,
 };
 use windlass_tests::{Workdir, scenario};
@@ -23,8 +23,10 @@ fn windows_and_reports_use_the_hubs_time_also_after_a_restart() -> Result<()> {
         let world = World::new()?;
         let hub = FakeHub::start(&world)?;
         let hub_now = Millis::from_secs(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() + 3 * 3_600);
-        let closed = vec![Closed { from: hub_now.since(HOUR), until: hub_now.plus(HOUR), ..Closed::default() }];
-        let windows = Some(Timetable { closed, until: hub_now.plus(HOUR).plus(HOUR), ..Timetable::default() });
+        let closed =
+            vec![BlockedPeriod { from: hub_now.since(HOUR), until: hub_now.plus(HOUR), ..BlockedPeriod::default() }];
+        let windows =
+            Some(SyncWindowSchedule { closed, until: hub_now.plus(HOUR).plus(HOUR), ..SyncWindowSchedule::default() });
         let mut rules = ClusterRules::default();
         let held = ApplicationRules { uid: "uid-held".to_owned(), windows, ..ApplicationRules::default() };
         rules.applications.insert("argocd/held".to_owned(), held);

@@ -11,7 +11,7 @@ use windlass_protocol::{
 
 use super::{
     super::generation_number,
-    place::{Amount, Found, Place},
+    place::{FieldPath, FieldValue, SelectedValue},
     template::Template,
 };
 
@@ -38,30 +38,30 @@ enum Subject {
     /// A condition describes another generation.
     Outdated,
     Condition(Condition),
-    Field(Place, Claim),
+    Field(FieldPath, FieldPredicate),
 }
 
 /// A test for a condition with a given type, status and reason. Omitted parts match any value.
 #[derive(Clone, Debug, PartialEq)]
 struct Condition {
     /// The path of the value that contains `conditions`, or `None` for `status`.
-    holder: Option<Place>,
+    holder: Option<FieldPath>,
     /// Whether the test is inverted, and passes for a value that has no matching condition.
     is_missing: bool,
-    types: Words,
-    reasons: Words,
-    statuses: Words,
+    types: Alternatives,
+    reasons: Alternatives,
+    statuses: Alternatives,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Claim {
+enum FieldPredicate {
     /// The field is present and is not an empty string, list or map.
     Exists,
     /// The field is present and not null. Argo CD's checks distinguish an empty value from a missing one.
     IsSet,
     /// A string such as `3/3`.
     IsCompleteRatio,
-    Among(Words),
+    Among(Alternatives),
     /// Equality under which a missing field is not zero.
     Same(Template),
     Compares(&'static [Ordering], Template),
@@ -69,14 +69,14 @@ enum Claim {
 
 /// A list of alternatives such as `Running|Scaling*`, which may be negated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Words {
+struct Alternatives {
     is_excluding: bool,
     words: Vec<&'static str>,
 }
 
 /// The values that the tests of a line read.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scope<'a> {
+pub(super) struct RuleContext<'a> {
     pub(super) object: &'a Value,
     /// The current element of `each`, or else the object.
     pub(super) element: &'a Value,
@@ -101,7 +101,7 @@ impl Line {
     }
 
     /// Returns the line's health status and message if all its tests pass.
-    pub(super) fn assess(&self, scope: Scope<'_>) -> Option<Health> {
+    pub(super) fn assess(&self, scope: RuleContext<'_>) -> Option<Health> {
         let object = scope.object;
         // The matching conditions and list elements, from which the message is built.
         let mut elements: Vec<&Value> = Vec::new();
@@ -116,21 +116,23 @@ impl Line {
         }
         let message = match &self.message {
             Some(template) => template.fill(object, &elements),
-            None => self.words(object, &elements),
+            None => self.default_message(object, &elements),
         };
         Some(Health::new(self.status, message))
     }
 
     /// Returns the message for a line without a template. It comes from the matching elements, else from `status`, else
     /// from the tested field.
-    fn words(&self, object: &Value, elements: &[&Value]) -> String {
+    fn default_message(&self, object: &Value, elements: &[&Value]) -> String {
         let is_about_generation =
             |test: &Test| matches!(test.subject, Subject::Stale | Subject::Unseen | Subject::Outdated);
         if self.tests.iter().any(|test| !test.is_negated && is_about_generation(test)) {
             return "The newest change is not observed yet".to_owned();
         }
         let mut all: Vec<String> = Vec::new();
-        for words in elements.iter().map(|element| said(element).unwrap_or_else(|| named(element))) {
+        for words in
+            elements.iter().map(|element| status_message(element).unwrap_or_else(|| describe_condition(element)))
+        {
             if !words.is_empty() && !all.contains(&words) {
                 all.push(words);
             }
@@ -144,7 +146,7 @@ impl Line {
             .filter_map(|test| if let Subject::Field(place, _) = &test.subject { Some(place) } else { None })
             .find(|place| place.name() != "kind");
         let Some(field) = field else { return String::new() };
-        object.get("status").and_then(said).unwrap_or_else(|| {
+        object.get("status").and_then(status_message).unwrap_or_else(|| {
             let value = field.amount(object, object).to_string();
             if value.is_empty() { String::new() } else { format!("{}: {value}", field.name()) }
         })
@@ -157,12 +159,12 @@ pub(super) fn conditions_of(holder: &Value) -> &[Value] {
 }
 
 /// Returns the human-readable message of a condition, status or list element, if it has one.
-pub(super) fn said(holder: &Value) -> Option<String> {
-    WORDS.iter().map(|field| text(holder, &[field])).find(|words| !words.is_empty()).map(str::to_owned)
+pub(super) fn status_message(holder: &Value) -> Option<String> {
+    MESSAGE_FIELDS.iter().map(|field| text(holder, &[field])).find(|words| !words.is_empty()).map(str::to_owned)
 }
 
 /// Returns `type: status` for a condition that has no message or reason.
-fn named(condition: &Value) -> String {
+fn describe_condition(condition: &Value) -> String {
     match (text(condition, &["type"]), text(condition, &["status"])) {
         ("", _) | (_, "") => String::new(),
         (kind, status) => format!("{kind}: {status}"),
@@ -190,19 +192,19 @@ impl Subject {
             return Condition::parse(None, subject, claim).map(Self::Condition);
         }
         if let Some((holder, types)) = subject.split_once(':') {
-            let holder = Place::parse(holder).ok_or(PLACE)?;
+            let holder = FieldPath::parse(holder).ok_or(INVALID_PATH)?;
             return Condition::parse(Some(holder), types, claim).map(Self::Condition);
         }
         if let (Some(subject), "") = (subject.strip_suffix('?'), claim) {
-            return Ok(Self::Field(Place::parse(subject).ok_or(PLACE)?, Claim::IsSet));
+            return Ok(Self::Field(FieldPath::parse(subject).ok_or(INVALID_PATH)?, Claim::IsSet));
         }
-        Ok(Self::Field(Place::parse(subject).ok_or(PLACE)?, Claim::parse(claim)?))
+        Ok(Self::Field(FieldPath::parse(subject).ok_or(INVALID_PATH)?, FieldPredicate::parse(claim)?))
     }
 
     /// Returns the conditions or list elements that pass the test. If the tested value is not in a list, the match is
     /// the object itself.
-    fn find<'a>(&self, scope: Scope<'a>) -> Vec<&'a Value> {
-        let Scope { object, element, conditions } = scope;
+    fn find<'a>(&self, scope: RuleContext<'a>) -> Vec<&'a Value> {
+        let RuleContext { object, element, conditions } = scope;
         let generation = || json::at(object, &["metadata", "generation"]).and_then(generation_number);
         let observed = |holder: &Value| holder.get("observedGeneration").and_then(generation_number);
         let differs = |holder: &Value| observed(holder).zip(generation()).is_some_and(|(seen, newest)| seen != newest);
@@ -212,10 +214,10 @@ impl Subject {
             Self::Outdated => conditions.iter().any(differs),
             Self::Condition(condition) => return condition.find(scope),
             Self::Field(place, claim) if place.is_count() => {
-                claim.holds_for(&place.amount(object, element), object, element)
+                claim.matches_value(&place.amount(object, element), object, element)
             }
             Self::Field(place, claim) => {
-                let found = place.find(object, element).into_iter().filter(|found| claim.holds(found, object));
+                let found = place.find(object, element).into_iter().filter(|found| claim.matches(found, object));
                 return found.map(|found| found.element).collect();
             }
         };
@@ -224,7 +226,7 @@ impl Subject {
 }
 
 impl Condition {
-    fn parse(holder: Option<Place>, types: &'static str, claim: &'static str) -> Result<Self, &'static str> {
+    fn parse(holder: Option<FieldPath>, types: &'static str, claim: &'static str) -> Result<Self, &'static str> {
         let (types, reasons) = match types.split_once('(') {
             Some((types, reasons)) => {
                 (types, reasons.strip_suffix(')').ok_or("the list of reasons has no closing parenthesis")?)
@@ -238,11 +240,11 @@ impl Condition {
             Some(("!", _)) => claim,
             Some(_) => return Err("a condition test supports only the operators = and !="),
         };
-        let [types, reasons, statuses] = [types, reasons, statuses].map(Words::parse);
+        let [types, reasons, statuses] = [types, reasons, statuses].map(Alternatives::parse);
         Ok(Self { holder, is_missing, types, reasons, statuses })
     }
 
-    fn find<'a>(&self, scope: Scope<'a>) -> Vec<&'a Value> {
+    fn find<'a>(&self, scope: RuleContext<'a>) -> Vec<&'a Value> {
         let holders: Vec<(&Value, &[Value])> = match &self.holder {
             None => vec![(scope.element, scope.conditions)],
             Some(place) => {
@@ -264,7 +266,7 @@ impl Condition {
     }
 }
 
-impl Claim {
+impl FieldPredicate {
     fn parse(text: &'static str) -> Result<Self, &'static str> {
         let (operator, operand) = text.split_at(text.len() - text.trim_start_matches(OPERATORS).len());
         if operator.is_empty() {
@@ -275,7 +277,7 @@ impl Claim {
             "==" => Self::Same(Template::parse(operand).ok_or(BRACES)?),
             "=" if operand == "n/n" => Self::IsCompleteRatio,
             "=" | "!=" if !operand.contains('{') => {
-                Self::Among(Words { is_excluding: operator == "!=", ..Words::parse(operand) })
+                Self::Among(Alternatives { is_excluding: operator == "!=", ..Alternatives::parse(operand) })
             }
             _ => {
                 let accepted: &[Ordering] = match operator {
@@ -290,17 +292,17 @@ impl Claim {
         })
     }
 
-    fn holds(&self, found: &Found<'_>, object: &Value) -> bool {
+    fn matches(&self, found: &SelectedValue<'_>, object: &Value) -> bool {
         match self {
             Self::Exists => found.value.is_some_and(|value| !is_empty(value)),
             Self::IsSet => found.value.is_some(),
             Self::IsCompleteRatio | Self::Among(_) | Self::Same(_) | Self::Compares(..) => {
-                self.holds_for(&found.value.map_or(Amount::Nothing, Amount::of), object, found.element)
+                self.matches_value(&found.value.map_or(Amount::Nothing, FieldValue::of), object, found.element)
             }
         }
     }
 
-    fn holds_for(&self, amount: &Amount<'_>, object: &Value, element: &Value) -> bool {
+    fn matches_value(&self, amount: &FieldValue<'_>, object: &Value, element: &Value) -> bool {
         match self {
             Self::Exists | Self::IsSet => *amount != Amount::Nothing,
             Self::IsCompleteRatio => {
@@ -320,7 +322,7 @@ impl Claim {
     }
 }
 
-impl Words {
+impl Alternatives {
     fn parse(text: &'static str) -> Self {
         let (is_excluding, text) = text.strip_prefix('!').map_or((false, text), |rest| (true, rest));
         let text = text.strip_prefix('=').unwrap_or(text);
@@ -371,6 +373,6 @@ fn is_empty(value: &Value) -> bool {
 
 const OPERATORS: [char; 4] = ['=', '!', '<', '>'];
 const BRACES: &str = "a brace is not closed, or does not contain a valid field path";
-const PLACE: &str = "invalid field path; expected .name.name, with [] after a list";
+const INVALID_PATH: &str = "invalid field path; expected .name.name, with [] after a list";
 /// The fields in which controllers explain their status, in order of preference.
-const WORDS: [&str; 4] = ["message", "errorMessage", "error", "reason"];
+const MESSAGE_FIELDS: [&str; 4] = ["message", "errorMessage", "error", "reason"];

@@ -9,7 +9,7 @@ use serde_json::Value;
 /// `[]` selects all elements of a list or map, `[=text]` those that equal a string, `[0]` the first, `[-1]` the last, and `[name]` a
 /// key with dots. `.a|.b` falls back to `.b` if `.a` is empty. `.a+.b` selects both, so their amount is the sum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct FieldPath {
     /// Whether the path starts at the current list element (`{name}`, `@.name`) instead of the object
     /// (`{.metadata.name}`).
     is_relative: bool,
@@ -37,7 +37,7 @@ enum Segment {
 
 /// One value that a field path selects. `value` is `None` if the field is missing.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Found<'a> {
+pub(super) struct SelectedValue<'a> {
     /// The innermost list element on the path, or the object itself if the path has no list.
     pub(super) element: &'a Value,
     pub(super) value: Option<&'a Value>,
@@ -46,13 +46,13 @@ pub(super) struct Found<'a> {
 /// A field value in the form used for comparisons. A missing field equals both zero and the empty string, because
 /// Kubernetes omits those values.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Amount<'a> {
+pub(super) enum FieldValue<'a> {
     Nothing,
     Number(f64),
     Text(Cow<'a, str>),
 }
 
-impl Place {
+impl FieldPath {
     /// Parses a field path. Returns `None` if a bracket is not closed or a field name is empty.
     pub(super) fn parse(text: &'static str) -> Option<Self> {
         let (text, next) = match text.split_at(text.find(['|', '+']).unwrap_or(text.len())) {
@@ -105,11 +105,11 @@ impl Place {
             .unwrap_or("")
     }
 
-    pub(super) fn find<'a>(&self, object: &'a Value, element: &'a Value) -> Vec<Found<'a>> {
+    pub(super) fn find<'a>(&self, object: &'a Value, element: &'a Value) -> Vec<SelectedValue<'a>> {
         let mut found = Vec::new();
         let start = if self.is_relative { element } else { object };
         walk(&self.segments, start, start, &mut found);
-        let is_empty = |found: &Found<'_>| found.value.is_none_or(|value| value == "");
+        let is_empty = |found: &SelectedValue<'_>| found.value.is_none_or(|value| value == "");
         match &self.next {
             Some((Join::Sum, next)) => found.extend(next.find(object, element)),
             Some((Join::Fallback, next)) if found.iter().all(is_empty) => return next.find(object, element),
@@ -120,20 +120,20 @@ impl Place {
 
     /// Returns the selected values combined into one: their count for a `#` path, otherwise their sum or their joined
     /// strings.
-    pub(super) fn amount<'a>(&self, object: &'a Value, element: &'a Value) -> Amount<'a> {
+    pub(super) fn amount<'a>(&self, object: &'a Value, element: &'a Value) -> FieldValue<'a> {
         let found = self.find(object, element);
         let values = found.iter().filter_map(|it| it.value);
         if self.is_count {
             // Lists of a Kubernetes object are far from 2^32 elements.
             return Amount::Number(f64::from(u32::try_from(values.count()).unwrap_or(u32::MAX)));
         }
-        values.map(Amount::of).fold(Amount::Nothing, Amount::and)
+        values.map(FieldValue::of).fold(Amount::Nothing, FieldValue::and)
     }
 }
 
-fn walk<'a>(segments: &[Segment], value: &'a Value, element: &'a Value, found: &mut Vec<Found<'a>>) {
+fn walk<'a>(segments: &[Segment], value: &'a Value, element: &'a Value, found: &mut Vec<SelectedValue<'a>>) {
     let Some((segment, rest)) = segments.split_first() else {
-        found.push(Found { element, value: Some(value).filter(|value| !value.is_null()) });
+        found.push(SelectedValue { element, value: Some(value).filter(|value| !value.is_null()) });
         return;
     };
     match (segment, value) {
@@ -141,7 +141,7 @@ fn walk<'a>(segments: &[Segment], value: &'a Value, element: &'a Value, found: &
             Some(inner) => walk(rest, inner, element, found),
             // A missing list selects no values, whereas a missing field selects one missing value.
             None if rest.contains(&Segment::All) => {}
-            None => found.push(Found { element, value: None }),
+            None => found.push(SelectedValue { element, value: None }),
         },
         (Segment::All, Value::Array(list)) => list.iter().for_each(|inner| walk(rest, inner, inner, found)),
         (Segment::All, Value::Object(map)) => map.values().for_each(|inner| walk(rest, inner, inner, found)),
@@ -161,7 +161,7 @@ fn walk<'a>(segments: &[Segment], value: &'a Value, element: &'a Value, found: &
     }
 }
 
-impl<'a> Amount<'a> {
+impl<'a> FieldValue<'a> {
     pub(super) fn of(value: &'a Value) -> Self {
         match value {
             Value::String(text) => Self::read(Cow::Borrowed(text)),
@@ -208,7 +208,7 @@ impl<'a> Amount<'a> {
     }
 }
 
-impl std::fmt::Display for Amount<'_> {
+impl std::fmt::Display for FieldValue<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Nothing => Ok(()),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
-use super::place::{Amount, Place};
+use super::place::{FieldPath, FieldValue};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Template(Vec<Piece>);
@@ -12,7 +12,7 @@ pub(super) struct Template(Vec<Piece>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Text(&'static str),
-    Place(Place),
+    Place(FieldPath),
 }
 
 impl Template {
@@ -25,7 +25,7 @@ impl Template {
             if !before.is_empty() {
                 pieces.push(Piece::Text(before));
             }
-            pieces.push(Piece::Place(Place::parse(place)?));
+            pieces.push(Piece::Place(FieldPath::parse(place)?));
             rest = behind;
         }
         if !rest.is_empty() {
@@ -36,10 +36,10 @@ impl Template {
 
     /// Evaluates the template for a comparison. A template that is a single field path keeps the field's type, so that
     /// numbers compare numerically.
-    pub(super) fn amount<'a>(&self, object: &'a Value, element: &'a Value) -> Amount<'a> {
+    pub(super) fn amount<'a>(&self, object: &'a Value, element: &'a Value) -> FieldValue<'a> {
         match &*self.0 {
             [Piece::Place(place)] => place.amount(object, element),
-            _ => Amount::read(Cow::Owned(self.fill(object, &[element]))),
+            _ => FieldValue::read(Cow::Owned(self.fill(object, &[element]))),
         }
     }
 

@@ -65,13 +65,13 @@ pub(crate) struct Provider {
     group_claims: Vec<String>,
     addresses: Addresses,
     /// The result of the last successful OIDC discovery.
-    known: Mutex<Option<Arc<Discovered>>>,
+    known: Mutex<Option<Arc<ProviderDiscovery>>>,
     /// The time and error of the last failed discovery. The lock is held during discovery, so that concurrent requests
     /// share one attempt.
     asking: tokio::sync::Mutex<Option<(Instant, OidcError)>>,
 }
 
-struct Discovered {
+struct ProviderDiscovery {
     at: Instant,
     http: Http,
     metadata: ProviderMetadataWithLogout,
@@ -160,7 +160,7 @@ impl Provider {
         let wrong =
             |_| OidcError::Settings("argocd-cm: url must be the hub's address, starting with https://".to_owned());
         let redirect = RedirectUrl::new(redirect).map_err(wrong)?;
-        let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
+        let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
         let client = self.client(&discovered, frontend).set_redirect_uri(redirect.clone());
         let mut scopes: Vec<&str> = self.config.scopes.iter().map(String::as_str).collect();
         let mut offered = discovered.metadata.scopes_supported().into_iter().flatten();
@@ -186,7 +186,7 @@ impl Provider {
 
     /// Exchanges an authorization code for tokens and verifies the ID token.
     pub(crate) async fn finish(&self, flow: Flow, code: &str, now: u64) -> Result<Grant, OidcError> {
-        let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
+        let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
         let client = self.client(&discovered, flow.frontend).set_redirect_uri(flow.redirect);
         let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
         let request = request.map_err(|error| unavailable(&error))?;
@@ -204,7 +204,7 @@ impl Provider {
 
     pub(super) async fn refresh(&self, old: &Grant, now: u64) -> Result<Grant, OidcError> {
         let token = old.refresh_token.as_ref().ok_or_else(|| refused("there is no refresh token"))?;
-        let discovered = self.discovered(DISCOVERY_AGE_MAX).await?;
+        let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
         let client = self.client(&discovered, old.frontend);
         let request = client.exchange_refresh_token(token).map_err(|error| unavailable(&error))?;
         let answer = request.request_async(&discovered.http).await.map_err(of_token_request)?;
@@ -240,7 +240,7 @@ impl Provider {
             return Some(url.replace("{{token}}", token).replace("{{logoutRedirectURL}}", &percent::encode(home)));
         }
         // Send no redirect URL, because providers reject one that is not registered.
-        let discovered = self.discovered(DISCOVERY_AGE_MAX).await.ok()?;
+        let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await.ok()?;
         let mut url = discovered.metadata.additional_metadata().end_session_endpoint.as_ref()?.url().clone();
         url.query_pairs_mut().append_pair("id_token_hint", token);
         http::is_protected(&url).then(|| url.into())
@@ -262,17 +262,17 @@ impl Provider {
                 "the ID token is not valid yet: check the clocks of the hub and the identity provider",
             ));
         }
-        let mut checked = self.discovered(DISCOVERY_AGE_MAX).await?.check(&token);
+        let mut checked = self.cached_discovery(DISCOVERY_AGE_MAX).await?.check(&token);
         if matches!(checked, Err(ClaimsVerificationError::SignatureVerification(_))) {
             // The provider may have rotated its signing key.
-            checked = self.discovered(DISCOVERY_PAUSE).await?.check(&token);
+            checked = self.cached_discovery(DISCOVERY_PAUSE).await?.check(&token);
         }
         checked.map(|()| claims).map_err(|error| OidcError::Refused(error.to_string()))
     }
 
     /// Returns the provider's endpoints and keys, and fetches them again if they are older than `age_max`. If the
     /// provider is unreachable, the cached ones are returned.
-    async fn discovered(&self, age_max: Duration) -> Result<Arc<Discovered>, OidcError> {
+    async fn cached_discovery(&self, age_max: Duration) -> Result<Arc<ProviderDiscovery>, OidcError> {
         let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let fresh = || known().filter(|known| known.at.elapsed() < age_max);
         if let Some(fresh) = fresh() {
@@ -295,16 +295,16 @@ impl Provider {
         }
     }
 
-    async fn discover(&self) -> Result<Discovered, OidcError> {
+    async fn discover(&self) -> Result<ProviderDiscovery, OidcError> {
         let http = Http::new(self.config.root_ca.as_deref(), self.addresses.clone())?;
         let issuer = IssuerUrl::new(self.config.issuer.clone()).map_err(|error| unavailable(&error))?;
         let metadata = ProviderMetadataWithLogout::discover_async(issuer, &http).await;
-        Ok(Discovered { at: Instant::now(), metadata: metadata.map_err(|error| unavailable(&error))?, http })
+        Ok(ProviderDiscovery { at: Instant::now(), metadata: metadata.map_err(|error| unavailable(&error))?, http })
     }
 
     fn client(
         &self,
-        Discovered { metadata, .. }: &Discovered,
+        ProviderDiscovery { metadata, .. }: &ProviderDiscovery,
         frontend: Frontend,
     ) -> CoreClient<EndpointSet, EndpointNotSet, EndpointNotSet, EndpointNotSet, EndpointMaybeSet, EndpointMaybeSet>
     {
@@ -319,7 +319,7 @@ impl Provider {
     }
 }
 
-impl Discovered {
+impl ProviderDiscovery {
     /// Verifies an ID token's signature, issuer and expiry. The caller must check the audience and the nonce, which
     /// depend on how the token was obtained.
     fn check(&self, token: &CoreIdToken) -> Result<(), ClaimsVerificationError> {

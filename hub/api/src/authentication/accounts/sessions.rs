@@ -41,27 +41,27 @@ const REFRESH_SECONDS_MAX: u64 = 45;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub(crate) id: String,
-    pub(crate) basis: Basis,
+    pub(crate) basis: SessionCredential,
     pub(crate) ends_at: u64,
     owner: String,
 }
 
 /// The credential with which a session was created.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Basis {
+pub(crate) enum SessionCredential {
     Password { account: String, fingerprint: String },
     Token(TokenHash),
     Provider(Box<Grant>),
 }
 
 /// A credential that has just been verified, with its identity and expiry time.
-pub(crate) struct Proven {
+pub(crate) struct VerifiedCredential {
     pub(crate) identity: Identity,
-    pub(crate) basis: Basis,
+    pub(crate) basis: SessionCredential,
     pub(crate) expires_at: Option<u64>,
 }
 
-impl Proven {
+impl VerifiedCredential {
     pub(crate) fn by_provider(provider: &Provider, grant: Grant) -> Option<Self> {
         let (identity, expires_at) = (provider.identity(&grant)?, grant.ends_at());
         Some(Self { identity, expires_at, basis: Basis::Provider(Box::new(grant)) })
@@ -70,7 +70,11 @@ impl Proven {
 
 impl Session {
     /// Creates and stores a session. Returns `None` if the total session limit is reached.
-    pub(crate) async fn begin(vault: &Vault, settings: &Settings, proven: Proven) -> Result<Option<Self>, VaultError> {
+    pub(crate) async fn begin(
+        vault: &Vault,
+        settings: &Settings,
+        proven: VerifiedCredential,
+    ) -> Result<Option<Self>, VaultError> {
         let (state, owner) = (vault.replica.state(), owner(&proven.identity));
         let mut own: Vec<_> = all(&state).filter(|(_, _, of)| *of == owner).collect();
         own.sort_unstable();
@@ -82,7 +86,7 @@ impl Session {
         }
         let ends_at = (vault.now() + settings.session_seconds).min(proven.expires_at.unwrap_or(u64::MAX));
         let session = Self { id: vault.new_id()?, basis: proven.basis, ends_at, owner };
-        session.keep(vault, &state).await?;
+        session.save(vault, &state).await?;
         Ok(Some(session))
     }
 
@@ -136,7 +140,7 @@ impl Session {
         // this write and refreshes.
         grant.refresh_at = now + REFRESH_SECONDS_MAX;
         let old = grant.clone();
-        session.keep(vault, &state).await?;
+        session.save(vault, &state).await?;
         match provider.refresh(&old, now).await {
             Ok(grant) => session.basis = Basis::Provider(Box::new(grant)),
             Err(OidcError::Refused(_)) => return Self::end(vault, id).await,
@@ -147,10 +151,10 @@ impl Session {
         }
         let state = vault.replica.state();
         // Do not recreate a session whose user has signed out in the meantime.
-        if Self::find(vault, &state, id).is_some() { session.keep(vault, &state).await } else { Ok(()) }
+        if Self::find(vault, &state, id).is_some() { session.save(vault, &state).await } else { Ok(()) }
     }
 
-    async fn keep(&self, vault: &Vault, state: &State) -> Result<(), VaultError> {
+    async fn save(&self, vault: &Vault, state: &State) -> Result<(), VaultError> {
         let metadata = json!({"labels": {OWNER: self.owner, ENDS: self.ends_at.to_string()}});
         vault.put(Author::HUB, state, &secret_name(&self.id), metadata, self).await
     }
@@ -188,12 +192,12 @@ impl Ticket {
         let (content, proof) = text.strip_prefix(PREFIX)?.rsplit_once('.')?;
         let (session, until) = content.split_once('.')?;
         let ticket = Self { session: session.to_owned(), purpose, until: until.parse().ok()? };
-        vault.is_proven(purpose.name(), content, proof).then_some(ticket)
+        vault.verify_mac(purpose.name(), content, proof).then_some(ticket)
     }
 
     pub(crate) fn write(&self, vault: &Vault) -> Result<String, SealError> {
         let content = format!("{}.{}", self.session, self.until);
-        Ok(format!("{PREFIX}{content}.{}", vault.proof(self.purpose.name(), &content)?))
+        Ok(format!("{PREFIX}{content}.{}", vault.mac(self.purpose.name(), &content)?))
     }
 }
 

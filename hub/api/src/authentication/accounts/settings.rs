@@ -58,7 +58,7 @@ pub(crate) struct Account {
 
 impl Settings {
     pub(crate) fn read(state: &State, sealer: &Sealer, addresses: &Addresses) -> Result<Self, SealError> {
-        let mut reader = Reader { state, sealer, read: Vec::new(), problems: Vec::new() };
+        let mut reader = SettingsReader { state, sealer, read: Vec::new(), problems: Vec::new() };
         let config = reader.config_map("argocd-cm");
         let accounts = reader.accounts(&config)?;
         let duration = config.get("users.session.duration").map(|text| Millis::parse_duration(text));
@@ -92,7 +92,7 @@ impl Settings {
     }
 
     /// Returns whether these settings are still current in `state`, that is, none of their source objects has changed.
-    pub(crate) fn is_of(&self, state: &State) -> bool {
+    pub(crate) fn is_current(&self, state: &State) -> bool {
         self.read.iter().all(|(key, revision)| state.object(key).map(|record| record.revision) == *revision)
     }
 
@@ -121,14 +121,14 @@ pub(crate) fn account_key(account: &str, field: &str) -> String {
 }
 
 /// A reader of settings objects that records their revisions, so that later changes can be detected.
-struct Reader<'a> {
+struct SettingsReader<'a> {
     state: &'a State,
     sealer: &'a Sealer,
     read: Vec<(ObjectKey, Option<StateRevision>)>,
     problems: Vec<String>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> SettingsReader<'a> {
     fn object(&mut self, kind: Kind, name: &str) -> Option<&'a Arc<ObjectRecord>> {
         let key = ObjectKey::new(kind, CONTROL_NAMESPACE, name);
         let record = self.state.object(&key);

@@ -16,7 +16,7 @@ use windlass_source::Addresses;
 
 use super::{
     ACCOUNTS_SECRET,
-    sessions::{self, Basis, Session},
+    sessions::{self, Session, SessionCredential},
     settings::{SETTINGS_SECRET, Settings},
     tokens::{SECRET_PREFIX, Tokens},
     vault::{Vault, VaultError, secret_key, unchanged},
@@ -29,11 +29,11 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Deletes ended sessions and orphaned tokens periodically while this hub is the leader. Runs until `shutdown` is
 /// cancelled.
 pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: CancellationToken) {
-    let (vault, mut swept) = (Vault { replica, sealer }, Swept::default());
+    let (vault, mut swept) = (Vault { replica, sealer }, SweptRevisions::default());
     let passes = async {
         loop {
             tokio::time::sleep(PERIOD).await;
-            if vault.replica.leads()
+            if vault.replica.is_leader()
                 && let Err(error) = pass(&vault, &mut swept).await
             {
                 tracing::debug!(%error, "failed to delete expired sessions or orphaned tokens; retrying in the next pass");
@@ -45,12 +45,12 @@ pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: Cancellation
 
 /// The object revisions that the last cleanup pass saw, so that unchanged objects are not checked again.
 #[derive(Default)]
-struct Swept {
+struct SweptRevisions {
     holders: Vec<StateRevision>,
     passwords: [Option<StateRevision>; 2],
 }
 
-async fn pass(vault: &Vault, swept: &mut Swept) -> Result<(), VaultError> {
+async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultError> {
     let (state, now) = (vault.replica.state(), vault.now());
     let mut ended = Vec::new();
     let revisions = holders(&state);
@@ -81,7 +81,7 @@ async fn pass(vault: &Vault, swept: &mut Swept) -> Result<(), VaultError> {
     for (key, preconditions) in ended {
         vault.remove(key, preconditions).await?;
     }
-    *swept = Swept { holders: revisions, passwords };
+    *swept = SweptRevisions { holders: revisions, passwords };
     Ok(())
 }
 

@@ -64,7 +64,7 @@ impl Holder {
         match self {
             Self::Account(name) => settings.accounts.contains_key(name),
             Self::Role { project, role, .. } => {
-                Self::role(state, project, role).is_some_and(|now| now.place() == self.place())
+                Self::role(state, project, role).is_some_and(|now| now.digest() == self.digest())
             }
         }
     }
@@ -76,7 +76,7 @@ impl Holder {
         }
     }
 
-    fn place(&self) -> String {
+    fn digest(&self) -> String {
         match self {
             Self::Account(name) => short_digest(format!("account/{name}").as_bytes()),
             Self::Role { uid, role, .. } => short_digest(format!("role/{uid}/{role}").as_bytes()),
@@ -108,22 +108,22 @@ impl Token {
 
 impl Tokens {
     pub(crate) fn of(vault: &Vault, state: &State, holder: Holder) -> Self {
-        let kept = vault.get(state, &format!("{SECRET_PREFIX}{}", holder.place()));
+        let kept = vault.get(state, &format!("{SECRET_PREFIX}{}", holder.digest()));
         kept.unwrap_or(Self { holder, tokens: Vec::new() })
     }
 
     /// Adds a new token and returns it in plain text. Only its hash is stored, so it cannot be retrieved again.
     pub(crate) fn issue(&mut self, id: String, now: u64, expires_at: Option<u64>, random: [u8; 32]) -> String {
-        let text = format!("{PREFIX}{}_{}", self.holder.place(), URL_SAFE_NO_PAD.encode(random));
+        let text = format!("{PREFIX}{}_{}", self.holder.digest(), URL_SAFE_NO_PAD.encode(random));
         self.tokens.push(Token { id, issued_at: now, expires_at, hash: TokenHash::of(&text).hash });
         text
     }
 
-    pub(crate) async fn keep(&self, vault: &Vault, author: Author<'_>, state: &State) -> Result<(), VaultError> {
+    pub(crate) async fn save(&self, vault: &Vault, author: Author<'_>, state: &State) -> Result<(), VaultError> {
         let ids: Vec<&str> = self.tokens.iter().map(|token| token.id.as_str()).collect();
         let notes =
             json!({TOKEN_HOLDER_ANNOTATION: self.holder.identity().subject, TOKEN_IDS_ANNOTATION: ids.join(",")});
-        let name = format!("{SECRET_PREFIX}{}", self.holder.place());
+        let name = format!("{SECRET_PREFIX}{}", self.holder.digest());
         vault.put(author, state, &name, json!({"annotations": notes}), self).await
     }
 }

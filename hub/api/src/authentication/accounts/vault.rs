@@ -53,7 +53,7 @@ pub(crate) enum VaultError {
 
 impl VaultError {
     /// Returns whether the write failed because of a concurrent write to the same Secret.
-    pub(crate) const fn is_lost(&self) -> bool {
+    pub(crate) const fn is_conflict(&self) -> bool {
         matches!(
             self,
             Self::Command(CommandError::Rejected(
@@ -71,13 +71,13 @@ impl Vault {
 
     /// Returns a MAC of `content` for `purpose`, which only the hubs of this hub cluster can compute. `blake3::Hash`
     /// compares in constant time.
-    pub(crate) fn proof(&self, purpose: &str, content: &str) -> Result<blake3::Hash, SealError> {
+    pub(crate) fn mac(&self, purpose: &str, content: &str) -> Result<blake3::Hash, SealError> {
         let key = blake3::keyed_hash(&self.sealer.credentials()?, purpose.as_bytes());
         Ok(blake3::keyed_hash(key.as_bytes(), content.as_bytes()))
     }
 
-    pub(crate) fn is_proven(&self, purpose: &str, content: &str, proof: &str) -> bool {
-        self.proof(purpose, content).is_ok_and(|right| blake3::Hash::from_hex(proof).is_ok_and(|given| given == right))
+    pub(crate) fn verify_mac(&self, purpose: &str, content: &str, proof: &str) -> bool {
+        self.mac(purpose, content).is_ok_and(|right| blake3::Hash::from_hex(proof).is_ok_and(|given| given == right))
     }
 
     /// Returns a random 128-bit ID in hexadecimal.
@@ -89,7 +89,7 @@ impl Vault {
     pub(crate) fn get<T: DeserializeOwned>(&self, state: &State, name: &str) -> Option<T> {
         let data = texts(&self.sealer, state.object(&secret_key(name))?).ok()?;
         let content = data.get("content")?;
-        self.is_proven(name, content, data.get("proof")?).then(|| serde_json::from_str(content).ok())?
+        self.verify_mac(name, content, data.get("proof")?).then(|| serde_json::from_str(content).ok())?
     }
 
     /// Stores a value and its MAC in the Secret `name`. Fails if the Secret has changed since `state`.
@@ -102,7 +102,7 @@ impl Vault {
         content: &(impl Serialize + Sync),
     ) -> Result<(), VaultError> {
         let content = serde_json::to_string(content).map_err(|error| SealError::Content(error.to_string()))?;
-        let data = json!({"proof": self.proof(name, &content)?.to_string(), "content": content});
+        let data = json!({"proof": self.mac(name, &content)?.to_string(), "content": content});
         self.write(author, state, name, json!({"type": TYPE, "metadata": metadata, "stringData": data})).await
     }
 

@@ -31,8 +31,10 @@ pub(super) fn of_group(dialect: Dialect, group: &str) -> Map<String, Value> {
             paths.insert(format!("{object}/status"), operations.path(OF_STATUS, Place::Status));
         }
         if info.namespaced {
-            paths
-                .insert(format!("{root}/{}/{}", info.version, info.plural), operations.path(OF_ALL, Place::Everywhere));
+            paths.insert(
+                format!("{root}/{}/{}", info.version, info.plural),
+                operations.path(OF_ALL, Place::AllNamespaces),
+            );
         }
         paths.insert(object, operations.path(OF_OBJECT, Place::Object));
         paths.insert(collection, operations.path(OF_COLLECTION, Place::Collection));
@@ -41,8 +43,8 @@ pub(super) fn of_group(dialect: Dialect, group: &str) -> Map<String, Value> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    Everywhere,
+enum PathScope {
+    AllNamespaces,
     Collection,
     Object,
     Status,
@@ -54,12 +56,12 @@ struct Operations<'a> {
 }
 
 impl Operations<'_> {
-    fn path(&self, operations: &[(&str, &str, &str)], place: Place) -> Value {
+    fn path(&self, operations: &[(&str, &str, &str)], place: PathScope) -> Value {
         let mut parameters = Vec::new();
         if matches!(place, Place::Object | Place::Status) {
             parameters.push(self.parameter("name", "path", "string", &format!("name of the {}", self.info.name)));
         }
-        if self.info.namespaced && place != Place::Everywhere {
+        if self.info.namespaced && place != Place::AllNamespaces {
             let description = "object name and auth scope, such as for teams and projects";
             parameters.push(self.parameter("namespace", "path", "string", description));
         }
@@ -70,17 +72,17 @@ impl Operations<'_> {
         path
     }
 
-    fn operation(&self, action: &str, verb: &str, place: Place) -> Value {
+    fn operation(&self, action: &str, verb: &str, place: PathScope) -> Value {
         let parameters: Vec<Value> = QUERY
             .iter()
             .filter(|(_, _, actions, _)| actions.contains(&action))
             .map(|(name, kind, _, description)| self.parameter(name, "query", kind, description))
             .collect();
         let group: String = self.info.group.split('.').map(capital).collect();
-        let scope = if self.info.namespaced && place != Place::Everywhere { "Namespaced" } else { "" };
+        let scope = if self.info.namespaced && place != Place::AllNamespaces { "Namespaced" } else { "" };
         let group = if group.is_empty() { "Core".to_owned() } else { group };
         let end = match place {
-            Place::Everywhere => "ForAllNamespaces",
+            Place::AllNamespaces => "ForAllNamespaces",
             Place::Status => "Status",
             Place::Collection | Place::Object => "",
         };
@@ -189,7 +191,7 @@ fn capital(word: &str) -> String {
     letters.next().map(|first| first.to_uppercase().collect::<String>() + letters.as_str()).unwrap_or_default()
 }
 
-fn describe(action: &str, kind: &str, place: Place) -> String {
+fn describe(action: &str, kind: &str, place: PathScope) -> String {
     let part = if place == Place::Status { "status of the specified" } else { "the specified" };
     match action {
         "list" => format!("list or watch objects of kind {kind}"),

@@ -70,7 +70,7 @@ fn documents_can_be_cached_by_hash_and_etag() {
     let ask = |hash: Option<&str>, headers: &HeaderMap| v3_of("argoproj.io", "v1alpha1", hash, headers).unwrap();
     let mut headers = HeaderMap::new();
     let fresh = ask(Some(&document.hash), &headers);
-    assert_eq!((fresh.status().as_u16(), fresh.headers()[header::CACHE_CONTROL].clone()), (200, FOR_EVER));
+    assert_eq!((fresh.status().as_u16(), fresh.headers()[header::CACHE_CONTROL].clone()), (200, CACHE_FOREVER));
     headers.insert(header::IF_NONE_MATCH, fresh.headers()[header::ETAG].clone());
     assert_eq!(ask(None, &headers).status().as_u16(), 304);
     let old = ask(Some("old"), &headers);

@@ -18,7 +18,8 @@ use windlass_hub_state::replica::Replica;
 use windlass_protocol::{
     application_status::{ApplicationStatus, ConditionView},
     ask::{
-        ActionOffer, AskError, AskFailure, AskRequest, AskedAssignment, LiveObject, LogLine, TreeNode, involved_object,
+        ActionOffer, AskError, AskFailure, AskRequest, LiveObject, LogLine, RequestedApplication, TreeNode,
+        involved_object,
     },
     ids::{Digest, NamespacedName},
     manifest::ResourceKey,
@@ -29,10 +30,10 @@ use windlass_protocol::{
 
 use super::{failure, records::Records};
 use crate::{
-    Answer, ScopedRequest,
+    AgentResponseStream, ScopedRequest,
     kubernetes::read::off_thread,
     server::{
-        entry::{ApiServer, Asked},
+        entry::{ApiRequest, ApiServer},
         error::ApiError,
     },
 };
@@ -54,7 +55,7 @@ struct Placement {
 
 /// An agent's response. Its content is available only through methods that filter it.
 pub(super) struct AgentResponse {
-    parts: Answer,
+    parts: AgentResponseStream,
     application: NamespacedName,
     placement: Placement,
     replica: Replica,
@@ -77,11 +78,11 @@ impl ApiServer {
     /// Sends a request to the agent of an Application's cluster, if the project permits it, and logs the request.
     pub(super) async fn request_from_agent(
         &self,
-        api_request: &Asked,
+        api_request: &ApiRequest,
         namespace: &str,
         name: &str,
         object: &ResourceKey,
-        request: impl FnOnce(AskedAssignment) -> AskRequest,
+        request: impl FnOnce(RequestedApplication) -> AskRequest,
     ) -> Result<AgentResponse, ApiError> {
         let (state, _) = self.read_state(None).await?;
         let application = NamespacedName::new(namespace, name);
@@ -89,12 +90,12 @@ impl ApiServer {
         let detail = state.on_agent(&application).and_then(|assignment| assignment.receipt.as_ref()?.detail);
         // The Application may have moved to another project since the route was authorized.
         let view = self.view_of(api_request, state);
-        if !api_request
-            .has(&view.guarded(|objects| objects.on_application(Resource::Applications, "get", &application)))
-        {
+        if !api_request.has_permission(
+            &view.guarded(|objects| objects.on_application(Resource::Applications, "get", &application)),
+        ) {
             return Err(ApiError::not_found(&ObjectKey::application(&application)));
         }
-        let request = request(AskedAssignment { application: application.clone(), uid: placement.uid.clone() });
+        let request = request(RequestedApplication { application: application.clone(), uid: placement.uid.clone() });
         let reported = self.reported_objects(detail).await?;
         let scope = placement.access.check(&request, &reported);
         let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;

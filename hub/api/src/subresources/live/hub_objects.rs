@@ -8,7 +8,7 @@ use tokio::{
     sync::broadcast::error::RecvError,
     time::{Instant, timeout_at},
 };
-use windlass_engine::{Apply, ApplyMode, DryRun, action::Validation, sync::Managed};
+use windlass_engine::{Apply, ApplyMode, DryRun, action::Validation, sync::ManagedObject};
 use windlass_hub_core::{
     ObjectKey, State,
     access::hub_objects::check_hub_object,
@@ -29,12 +29,12 @@ const PREDICTIONS_MAX: usize = 200;
 
 /// How long a diff request waits for the agent to compare the latest manifests, which it may not have done right after
 /// a commit.
-const COMPARED_WITHIN: Duration = Duration::from_secs(10);
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ApiServer {
-    /// Waits up to `COMPARED_WITHIN` until the Application's latest manifests have been compared with the live state.
-    pub(super) async fn compared(&self, application: &NamespacedName) {
-        let until = Instant::now() + COMPARED_WITHIN;
+    /// Waits up to `COMPARISON_TIMEOUT` until the Application's latest manifests have been compared with the live state.
+    pub(super) async fn wait_for_comparison(&self, application: &NamespacedName) {
+        let until = Instant::now() + COMPARISON_TIMEOUT;
         let mut effects = self.context.replica.live().effects();
         while !is_compared(&self.context.replica.state(), application) {
             match timeout_at(until, effects.recv()).await {
@@ -62,7 +62,7 @@ impl ApiServer {
             let mut predicted = None;
             if managed.modified && denial.is_none() && managed.withheld.is_empty() && predictions < PREDICTIONS_MAX {
                 predictions += 1;
-                predicted = self.predicted(application, &key, &managed).await;
+                predicted = self.predict_state(application, &key, &managed).await;
             }
             let object = managed.shown(predicted.as_ref(), &scripts);
             objects.extend(shown_object(object, denial, &tracking_name, &annotations));
@@ -72,7 +72,12 @@ impl ApiServer {
 
     /// Returns the result of a dry-run apply of an object. Returns `None` if the apply fails, since the sync reports
     /// that error.
-    async fn predicted(&self, application: &NamespacedName, key: &ObjectKey, managed: &Managed) -> Option<Value> {
+    async fn predict_state(
+        &self,
+        application: &NamespacedName,
+        key: &ObjectKey,
+        managed: &ManagedObject,
+    ) -> Option<Value> {
         let apply = Apply {
             key: managed.key.clone(),
             manifest: Arc::new(managed.target.as_ref()?.parse()),

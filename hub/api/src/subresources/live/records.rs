@@ -4,27 +4,27 @@ use std::collections::VecDeque;
 
 use futures::stream::{BoxStream, StreamExt as _, unfold};
 use serde::de::DeserializeOwned;
-use windlass_protocol::ask::{AskError, AskFailure, Lines};
+use windlass_protocol::ask::{AskError, AskFailure, LineSplitter};
 
 use super::failure;
-use crate::{Answer, server::error::ApiError};
+use crate::{AgentResponseStream, server::error::ApiError};
 
 /// The maximum number of lines in a buffered agent response. A longer response fails the request.
 pub(super) const LINES_MAX: usize = 10_000;
 /// The maximum size of a buffered agent response. An agent that respects its own limit never reaches it.
-const BYTES_MAX: usize = 4 * windlass_protocol::ask::ANSWER_BYTES_MAX;
+const BYTES_MAX: usize = 4 * windlass_protocol::ask::AGENT_RESPONSE_BYTES_MAX;
 
 /// A reader that parses each line of an agent's response as a JSON value.
 pub(super) struct Records {
-    parts: Answer,
-    lines: Lines,
+    parts: AgentResponseStream,
+    lines: LineSplitter,
     waiting: VecDeque<Vec<u8>>,
     bytes: usize,
 }
 
 impl Records {
-    pub(super) fn of(parts: Answer) -> Self {
-        Self { parts, lines: Lines::default(), waiting: VecDeque::new(), bytes: 0 }
+    pub(super) fn of(parts: AgentResponseStream) -> Self {
+        Self { parts, lines: LineSplitter::default(), waiting: VecDeque::new(), bytes: 0 }
     }
 
     async fn next<T: DeserializeOwned>(&mut self) -> Option<Result<T, AskError>> {

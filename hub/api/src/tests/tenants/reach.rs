@@ -59,7 +59,7 @@ async fn objects_cannot_be_created_in_or_moved_to_another_tenant() {
     hub.refuses("POST", APPLICATIONS, &app("new", "bank"), "bank/new").await;
     hub.refuses("POST", &format!("{own}/manifests"), &app("shop", "bank"), "bank/shop").await;
     hub.refuses("POST", &format!("{ARGO}/namespaces/bank/applications"), &app("new", "shop"), "denied").await;
-    let uid = hub.make(SETS, &set("bank", &json!({"list": {"elements": []}}))).await["metadata"]["uid"].clone();
+    let uid = hub.create(SETS, &set("bank", &json!({"list": {"elements": []}}))).await["metadata"]["uid"].clone();
     let owner = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "name": "other", "uid": uid});
     hub.refuses("PATCH", &own, &json!({"metadata": {"ownerReferences": [owner]}}), "ownerReferences").await;
     hub.refuses("POST", &format!("{SETS}/set/undelete"), &json!({}), "denied").await;

@@ -44,7 +44,7 @@ async fn writes_refusals_and_reads_of_secrets_are_chained_records_without_secret
 #[tokio::test(flavor = "multi_thread")]
 async fn audit_records_show_changes_to_access() {
     let hub = Hub::shared(&[]).await;
-    hub.make(SETTINGS, &json!({"metadata": {"name": "argocd-cm"}, "data": {"accounts.bob.enabled": "false"}})).await;
+    hub.create(SETTINGS, &json!({"metadata": {"name": "argocd-cm"}, "data": {"accounts.bob.enabled": "false"}})).await;
     let all = hub.get(RECORDS).await.body.to_string().replace('\\', "");
     for said in ["spec.sourceNamespaces: +[bank]", "spec.project: null -> \"bank\"", "bob.enabled: null -> \"false\""] {
         assert!(all.contains(said), "{said}: {all}");

@@ -35,7 +35,7 @@ pub(super) async fn update(client: &Client, options: UpdatePassword, output: &mu
     let own = super::whoami(client).await?.0;
     let name = options.account.unwrap_or_else(|| own.clone());
     let current = match options.current_password {
-        None if name == own => secret_input::ask(output, "current password")?.ok_or_else(|| {
+        None if name == own => secret_input::prompt(output, "current password")?.ok_or_else(|| {
             Failure::usage("cannot prompt for the current password without a terminal: pass --current-password")
         })?,
         given => given.unwrap_or_default(),
@@ -43,7 +43,8 @@ pub(super) async fn update(client: &Client, options: UpdatePassword, output: &mu
     let question = json!({"currentPassword": current, "newPassword": new_password(options.new_password, output)?});
     client.replace(&super::at(&name, "/password"), &question).await?;
     if name == own {
-        output.say("all sessions that used the old password have ended: log in again with `windlass relogin`");
+        output
+            .print_message("all sessions that used the old password have ended: log in again with `windlass relogin`");
     }
     output.line("Password updated")
 }
@@ -61,8 +62,10 @@ fn new_password(given: Option<String>, output: &mut Output) -> Result<String> {
     if let Some(given) = given {
         return Ok(given);
     }
-    let Some(typed) = secret_input::ask(output, "new password")? else { return secret_input::from_stdin("password") };
-    if secret_input::ask(output, "repeat the new password")?.as_ref() != Some(&typed) {
+    let Some(typed) = secret_input::prompt(output, "new password")? else {
+        return secret_input::from_stdin("password");
+    };
+    if secret_input::prompt(output, "repeat the new password")?.as_ref() != Some(&typed) {
         return Err(Failure::new("the passwords do not match").into());
     }
     Ok(typed)

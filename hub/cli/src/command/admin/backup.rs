@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use http_body_util::BodyExt as _;
 use serde_json::Value;
 use windlass_protocol::{
-    backup::{Header, Outside, check, file_name},
+    backup::{BackupFileInfo, Header, check, file_name},
     json,
     resource::{CONTROL_NAMESPACE, Kind},
 };
@@ -39,7 +39,7 @@ const PROGRESS: Duration = Duration::from_millis(200);
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct Backup {
     #[command(subcommand)]
-    command: Option<Look>,
+    command: Option<BackupCommand>,
     /// File or directory to write to, or - for standard output; in a directory, the file is named
     /// YYYYMMDD-HHMMSS.windlass-backup
     #[arg(value_name = "FILE|DIR|-", default_value = ".")]
@@ -51,7 +51,7 @@ pub(crate) struct Backup {
 
 /// The subcommands that inspect existing backups.
 #[derive(Debug, Subcommand)]
-enum Look {
+enum BackupCommand {
     /// Check that a backup file is complete and intact
     ///
     /// With --operator-key-file, the command also decrypts the backup and verifies its contents.
@@ -59,7 +59,7 @@ enum Look {
     /// List the scheduled backups and show the result of the latest one
     ///
     /// Exits with 1 if the latest scheduled backup failed.
-    List(List),
+    List(ListBackups),
 }
 
 #[derive(Args, Debug)]
@@ -77,7 +77,7 @@ struct Verify {
 }
 
 #[derive(Args, Debug)]
-struct List {
+struct ListBackups {
     /// Print the backup status ConfigMap as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
@@ -97,13 +97,13 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
             !io::stdout().is_terminal(),
             Failure::usage("cannot write a binary backup to a terminal: specify a file, or redirect the output")
         );
-        let bytes = pour(client, &mut io::stdout()).await?;
-        output.say(format!("{bytes} bytes written to standard output"));
+        let bytes = download(client, &mut io::stdout()).await?;
+        output.print_message(format!("{bytes} bytes written to standard output"));
         return Ok(());
     }
     let named = !to.is_dir();
     if named {
-        refuse(to, force)?;
+        check_overwrite(to, force)?;
     }
     let folder = if named { to.parent().filter(|parent| !parent.as_os_str().is_empty()) } else { Some(to) };
     let folder = folder.unwrap_or_else(|| Path::new("."));
@@ -118,7 +118,7 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
     let partial = folder.join(format!(".{name}.{}{PARTIAL}", std::process::id()));
     let saved = save(client, &partial).await.and_then(|(file, outside)| {
         let path = if named { to.to_owned() } else { folder.join(file_name(outside.header.created_at)) };
-        refuse(&path, force)?;
+        check_overwrite(&path, force)?;
         file.sync_all().with_context(|| format!("cannot sync {}", partial.display()))?;
         fs::rename(&partial, &path).with_context(|| format!("cannot rename {}", partial.display()))?;
         File::open(folder)
@@ -137,10 +137,10 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
 }
 
 /// Downloads the backup to the file `partial`, then reads the file back to verify it.
-async fn save(client: &Client, partial: &Path) -> Result<(File, Outside)> {
+async fn save(client: &Client, partial: &Path) -> Result<(File, BackupFileInfo)> {
     let cannot = || format!("cannot write {}", partial.display());
     let mut file = private::create_draft(partial).with_context(cannot)?;
-    let received = pour(client, &mut file).await?;
+    let received = download(client, &mut file).await?;
     let written = File::open(partial).with_context(cannot)?;
     let outside = check(BufReader::new(written)).context("the downloaded backup is incomplete or corrupt")?;
     ensure!(
@@ -153,11 +153,11 @@ async fn save(client: &Client, partial: &Path) -> Result<(File, Outside)> {
 }
 
 /// Streams the backup from the hub to `out` and returns its size. Shows progress if stderr is a terminal.
-async fn pour(client: &Client, out: &mut (impl Write + Send)) -> Result<u64> {
+async fn download(client: &Client, out: &mut (impl Write + Send)) -> Result<u64> {
     let mut body = client.stream(BACKUP).await?;
     let watched = io::stderr().is_terminal();
     let (mut bytes, mut shown) = (0_u64, Instant::now());
-    while let Some(frame) = client.in_time(body.frame()).await? {
+    while let Some(frame) = client.with_timeout(body.frame()).await? {
         let frame = frame.with_context(|| {
             format!("the backup download from {} was interrupted after {bytes} bytes", client.server())
         })?;
@@ -176,7 +176,7 @@ async fn pour(client: &Client, out: &mut (impl Write + Send)) -> Result<u64> {
     Ok(bytes)
 }
 
-fn refuse(path: &Path, force: bool) -> Result<()> {
+fn check_overwrite(path: &Path, force: bool) -> Result<()> {
     if path.exists() && !force {
         let message = format!("{} already exists: specify another file, or overwrite it with --force", path.display());
         return Err(Failure::usage(message).into());
@@ -190,7 +190,7 @@ fn verify(options: Verify, output: &mut Output) -> Result<()> {
         let mut words = vec!["verify-backup".to_owned(), "--backup".to_owned(), text(options.file)];
         words.extend(["--operator-key-file".to_owned(), text(key)]);
         words.extend(options.flags);
-        return Err(program::become_hub(&words));
+        return Err(program::exec_hub_binary(&words));
     }
     let path = options.file;
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
@@ -198,7 +198,9 @@ fn verify(options: Verify, output: &mut Output) -> Result<()> {
     output.field("Path", &path.display().to_string())?;
     output.field("Size", &format!("{} ({} bytes)", size(outside.bytes), outside.bytes))?;
     print(&outside.header, output)?;
-    output.say("The backup file is intact. Pass --operator-key-file to also decrypt it and verify its state hash.");
+    output.print_message(
+        "The backup file is intact. Pass --operator-key-file to also decrypt it and verify its state hash.",
+    );
     Ok(())
 }
 
@@ -212,7 +214,7 @@ fn print(header: &Header, output: &mut Output) -> Result<()> {
     output.field("Operator Key", &header.key_id)
 }
 
-async fn list(client: &Client, options: &List, output: &mut Output) -> Result<()> {
+async fn list(client: &Client, options: &ListBackups, output: &mut Output) -> Result<()> {
     let Some(object) = client.find(&path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), Some(STATUS))).await? else {
         let message = "no scheduled backup has run yet: to enable scheduled backups, set `schedule` and either `directory` \
              or `s3` in the [backup] section of the hub's configuration";

@@ -52,7 +52,7 @@ pub(crate) struct Import {
 /// user.
 const ACCOUNTS: &str = "windlass-accounts";
 /// The paths of the fields that the hub manages, which are removed from exported objects.
-const OF_THE_HUB: &[&[&str]] = &[
+const HUB_MANAGED_FIELDS: &[&[&str]] = &[
     &["status"],
     &["operation"],
     &["metadata", "uid"],
@@ -97,9 +97,9 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
             .and_then(|file| private::write(file, &text))
             .with_context(|| format!("cannot write {}", options.out.display()))?;
     }
-    output.say(format!("exported {} objects", all.len()));
+    output.print_message(format!("exported {} objects", all.len()));
     if secrets > 0 {
-        output.say(format!("skipped {secrets} Secrets; pass --with-secrets to export them unencrypted"));
+        output.print_message(format!("skipped {secrets} Secrets; pass --with-secrets to export them unencrypted"));
     }
     Ok(())
 }
@@ -121,7 +121,7 @@ pub(super) async fn import(client: &Client, options: Import, output: &mut Output
     });
     let mut failures = Vec::new();
     let mut kept = BTreeSet::new();
-    for Manifest { object, place } in read.manifests {
+    for Manifest { object, location: place } in read.manifests {
         let Some(kind) = kind(&object) else {
             failures
                 .push(format!("{place}: the hub does not store objects of kind {}", json::text(&object, &["kind"])));
@@ -181,7 +181,7 @@ async fn prune(client: &Client, options: &Import, kept: &BTreeSet<String>, outpu
     }
     let question = format!("Are you sure you want to delete {} objects that are not in the file?", gone.len());
     if !gone.is_empty() && !options.dry_run && !options.yes && !output.confirm(&question)? {
-        output.say("cancelled: no objects were deleted");
+        output.print_message("cancelled: no objects were deleted");
         return Ok(());
     }
     for (kind, object) in gone {
@@ -198,7 +198,7 @@ async fn prune(client: &Client, options: &Import, kept: &BTreeSet<String>, outpu
 }
 
 fn strip(object: &mut Value) {
-    for path in OF_THE_HUB {
+    for path in HUB_MANAGED_FIELDS {
         drop(json::remove(object, path));
     }
 }

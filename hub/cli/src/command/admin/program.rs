@@ -16,7 +16,7 @@ const PROGRAM: &str = "windlass-hub";
 /// Replaces this process with `windlass-hub`, called with the arguments `words`. Returns only if that fails.
 ///
 /// Output, exit code and signal handling are then those of `windlass-hub`.
-pub(super) fn become_hub(words: &[String]) -> anyhow::Error {
+pub(super) fn exec_hub_binary(words: &[String]) -> anyhow::Error {
     let beside = env::current_exe().ok().and_then(|path| Some(path.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();
     let Some(program) = find(beside.as_deref(), env::split_paths(&path)) else {

@@ -90,10 +90,10 @@ pub(super) async fn run(global: &Global, command: &Rbac, output: &mut Output) ->
             let rights = Rights::new(Arc::clone(&policy), &Identity::named(&can.subject, can.groups.clone()));
             let is_allowed = match Need::parse(&can.resource, &can.action, &can.object) {
                 Err(unknown) if can.strict => return Err(Failure::usage(unknown.to_string()).into()),
-                need => need.is_ok_and(|need| rights.suffice(&need)),
+                need => need.is_ok_and(|need| rights.can_perform(&need)),
             };
             if !can.quiet {
-                problems.for_each(|problem| output.say(format!("warning: {problem}")));
+                problems.for_each(|problem| output.print_message(format!("warning: {problem}")));
                 output.line(if is_allowed { "Yes" } else { "No" })?;
             }
             is_allowed

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 use windlass_engine::{
     Customizations,
-    actions::{self, Deed},
+    actions::{self, ActionWrite},
     diff::IgnoreRules,
     health,
 };
@@ -43,15 +43,15 @@ pub(crate) enum Settings {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Overrides {
     /// Print the health status of a resource
-    Health(Given),
+    Health(OverrideInputs),
     /// Print the fields of a resource that are ignored in diffs
-    IgnoreDifferences(Given),
+    IgnoreDifferences(OverrideInputs),
     /// List the actions that are available for a resource
-    ListActions(Given),
+    ListActions(OverrideInputs),
     /// Print the changes that an action would make to a resource
     RunAction {
         #[command(flatten)]
-        given: Given,
+        given: OverrideInputs,
         /// Name of the action
         #[arg(value_name = "ACTION")]
         action: String,
@@ -62,7 +62,7 @@ pub(crate) enum Overrides {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Given {
+pub(crate) struct OverrideInputs {
     /// File with the live resource, as YAML or JSON
     #[arg(value_name = "FILE")]
     object: PathBuf,
@@ -86,13 +86,13 @@ pub(crate) fn run(command: &Overrides, output: &mut Output) -> Result<()> {
 }
 
 /// A resource under test, with the customization scripts to apply to it.
-struct Trial {
+struct ResourceUnderTest {
     object: Value,
     scripts: Scripts,
 }
 
-impl Given {
-    fn read(&self) -> Result<Trial> {
+impl OverrideInputs {
+    fn read(&self) -> Result<ResourceUnderTest> {
         let object = document(&self.object)?;
         if manifest::kind(&object).is_empty() {
             return Err(Failure::usage(format!(
@@ -111,11 +111,14 @@ impl Given {
                 return Err(Failure::usage(customizations.problems().join("\n")).into());
             }
         }
-        Ok(Trial { object, scripts: Scripts::new(Arc::new(customizations), Arc::new(Interpreter::default())) })
+        Ok(ResourceUnderTest {
+            object,
+            scripts: Scripts::new(Arc::new(customizations), Arc::new(Interpreter::default())),
+        })
     }
 }
 
-impl Trial {
+impl ResourceUnderTest {
     /// Returns the resource's `group/Kind`, as Argo CD prints it.
     fn kind(&self) -> String {
         format!("{}/{}", manifest::group_version(&self.object).0, manifest::kind(&self.object))
@@ -134,7 +137,7 @@ fn document(path: &Path) -> Result<Value> {
     yaml::value(&text).with_context(|| path.display().to_string())
 }
 
-fn health(trial: &Trial, output: &mut Output) -> Result<()> {
+fn health(trial: &ResourceUnderTest, output: &mut Output) -> Result<()> {
     match health::assess(&trial.object, &trial.scripts) {
         Some((health, _)) => {
             output.line(format!("STATUS: {}", health.status))?;
@@ -144,7 +147,7 @@ fn health(trial: &Trial, output: &mut Output) -> Result<()> {
     }
 }
 
-fn ignored(trial: &Trial, output: &mut Output) -> Result<()> {
+fn ignored(trial: &ResourceUnderTest, output: &mut Output) -> Result<()> {
     let ignored = IgnoreRules::new(trial.scripts.customizations().ignored()).of(&ResourceKey::of(&trial.object));
     if ignored.is_empty() {
         return output.line(format!("Ignore differences are not configured for '{}'", trial.kind()));
@@ -158,8 +161,8 @@ fn ignored(trial: &Trial, output: &mut Output) -> Result<()> {
     trial.print_changes(&left, output)
 }
 
-fn list(trial: &Trial, output: &mut Output) -> Result<()> {
-    let built_in = actions::offers(&ResourceKey::of(&trial.object), &trial.object);
+fn list(trial: &ResourceUnderTest, output: &mut Output) -> Result<()> {
+    let built_in = actions::available_actions(&ResourceKey::of(&trial.object), &trial.object);
     let offers = match trial.scripts.customizations().actions(&trial.object) {
         None => built_in,
         Some(own) => {
@@ -179,12 +182,12 @@ fn list(trial: &Trial, output: &mut Output) -> Result<()> {
     output.table(&table)
 }
 
-fn act(trial: &Trial, action: &str, parameters: &[(String, String)], output: &mut Output) -> Result<()> {
+fn act(trial: &ResourceUnderTest, action: &str, parameters: &[(String, String)], output: &mut Output) -> Result<()> {
     let own = trial.scripts.customizations().actions(&trial.object);
     let changes = match own.and_then(|own| own.scripts.get(action)) {
         Some(script) => trial.scripts.act(script, &trial.object, &parameters.iter().cloned().collect())?,
         None => {
-            let deed = actions::deed(&ResourceKey::of(&trial.object), &trial.object, action, parameters, now());
+            let deed = actions::plan_action(&ResourceKey::of(&trial.object), &trial.object, action, parameters, now());
             vec![match deed.map_err(Failure::usage)? {
                 Deed::Job(job) => Change::Create(job),
                 Deed::Patch(mut patch) => {

@@ -21,14 +21,14 @@ use crate::{
 pub(crate) enum Actions {
     /// List the actions available for an Application's resources
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListActions),
     /// Run an action on a resource, such as restarting a Deployment
-    Run(Run),
+    Run(RunAction),
 }
 
 /// Flags that select resources of one Application. A resource must match all given flags.
 #[derive(Args, Clone, Debug, Default)]
-pub(super) struct Chosen {
+pub(super) struct ResourceSelection {
     /// Select resources in this API group
     #[arg(long, value_name = "GROUP")]
     pub(super) group: Option<String>,
@@ -44,24 +44,24 @@ pub(super) struct Chosen {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListActions {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: ResourceSelection,
     /// Print JSON or YAML instead of a table
     #[arg(short, long, visible_alias = "out", value_enum)]
     output: Option<Document>,
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Run {
+pub(crate) struct RunAction {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     /// Name of the action, as shown by `windlass app actions list`
     action: String,
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: ResourceSelection,
     /// Run the action on every matching resource
     #[arg(long)]
     all: bool,
@@ -73,13 +73,13 @@ pub(crate) struct Run {
 pub(super) async fn run(client: &Client, command: Actions, output: &mut Output) -> Result<()> {
     match command {
         Actions::List(options) => list(client, options, output).await,
-        Actions::Run(options) => act(client, options, output).await,
+        Actions::Run(options) => run_action(client, options, output).await,
     }
 }
 
-impl Chosen {
+impl ResourceSelection {
     /// Returns the entries of the Application's `status.resources` that match the flags. Hooks are excluded.
-    pub(super) fn of<'a>(&self, app: &'a Value) -> Vec<&'a Value> {
+    pub(super) fn matching_resources<'a>(&self, app: &'a Value) -> Vec<&'a Value> {
         let fits = |wanted: &Option<String>, resource: &Value, field: &str| {
             wanted.as_deref().is_none_or(|wanted| json::text(resource, &[field]) == wanted)
         };
@@ -101,11 +101,11 @@ pub(super) fn query(resource: &Value, name: &str) -> String {
     format!("group={}&kind={}&namespace={}&{name}={}", text("group"), text("kind"), text("namespace"), text("name"))
 }
 
-async fn list(client: &Client, options: List, output: &mut Output) -> Result<()> {
+async fn list(client: &Client, options: ListActions, output: &mut Output) -> Result<()> {
     let address = app_path(&client.qualified(&options.name));
     let app = client.get(&address).await?;
     let mut offers: Vec<Value> = Vec::new();
-    for resource in options.chosen.of(&app) {
+    for resource in options.chosen.matching_resources(&app) {
         // A resource that does not exist in the cluster has no actions.
         if HealthView::of_resource(resource).status() == Some(HealthStatus::Missing) {
             continue;
@@ -131,10 +131,10 @@ async fn list(client: &Client, options: List, output: &mut Output) -> Result<()>
     output.table(&table)
 }
 
-async fn act(client: &Client, options: Run, output: &mut Output) -> Result<()> {
+async fn run_action(client: &Client, options: RunAction, output: &mut Output) -> Result<()> {
     let address = app_path(&client.qualified(&options.name));
     let app = client.get(&address).await?;
-    let chosen = options.chosen.of(&app);
+    let chosen = options.chosen.matching_resources(&app);
     if options.chosen.kind.is_none() && !options.all {
         return Err(Failure::usage(
             "no resource selected: use --kind (optionally with --resource-name), or --all for every resource",
@@ -160,7 +160,7 @@ async fn act(client: &Client, options: Run, output: &mut Output) -> Result<()> {
             "resourceName": text("name"), "action": options.action, "parameters": parameters,
         });
         client.create(&format!("{address}/actions"), &body).await?;
-        output.say(format!("{}/{} {}: {}", text("group"), text("kind"), text("name"), options.action));
+        output.print_message(format!("{}/{} {}: {}", text("group"), text("kind"), text("name"), options.action));
     }
     Ok(())
 }

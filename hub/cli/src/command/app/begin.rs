@@ -9,7 +9,7 @@ use anyhow::{Error, Result};
 use serde_json::{Value, json};
 use windlass_protocol::{application_status::ApplicationStatus, json, status::HOOK_AWAITED};
 
-use super::{app_path, gives_way, is_deleting, is_operating, key};
+use super::{app_path, can_replace_operation, is_deleting, is_operating, key};
 use crate::{
     client::{ApiError, Client},
     view,
@@ -17,7 +17,7 @@ use crate::{
 
 /// The reason why a new operation cannot start on an Application.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refused {
+pub(super) enum StartError {
     #[error("{0} is being deleted")]
     Deleting(String),
     #[error(
@@ -28,18 +28,19 @@ pub(super) enum Refused {
 }
 
 /// Returns whether the error means that the Application is being deleted or no longer exists.
-pub(super) fn is_leaving(error: &Error) -> bool {
+pub(super) fn is_deletion_error(error: &Error) -> bool {
     matches!(error.downcast_ref(), Some(Refused::Deleting(_)))
         || error.downcast_ref().is_some_and(ApiError::is_not_found)
 }
 
 /// Checks that a new operation can start on all of these Applications: none is being deleted or is running an operation
 /// that blocks it.
-pub(super) fn judge(apps: &[Value], is_dry_run: bool) -> Result<(), Refused> {
+pub(super) fn check_can_start(apps: &[Value], is_dry_run: bool) -> Result<(), StartError> {
     if let Some(app) = apps.iter().find(|app| is_deleting(app)) {
         return Err(Refused::Deleting(view::qualified(app)));
     }
-    let busy: Vec<&Value> = apps.iter().filter(|app| is_operating(app) && !gives_way(app, is_dry_run)).collect();
+    let busy: Vec<&Value> =
+        apps.iter().filter(|app| is_operating(app) && !can_replace_operation(app, is_dry_run)).collect();
     let names: Vec<String> = busy.iter().map(|app| view::qualified(app)).collect();
     let one = match names.as_slice() {
         [] => return Ok(()),
@@ -56,9 +57,9 @@ pub(super) fn judge(apps: &[Value], is_dry_run: bool) -> Result<(), Refused> {
 /// changes between the check and the write, it is read and checked again.
 ///
 /// # Errors
-/// Returns [`Refused`] if the Application is being deleted or busy, including with an operation that another user has
+/// Returns [`StartError`] if the Application is being deleted or busy, including with an operation that another user has
 /// just started. Also fails if `operation` fails or the hub rejects the request.
-pub(super) async fn begin(
+pub(super) async fn start_operation(
     client: &Client,
     mut app: Value,
     is_dry_run: bool,
@@ -67,15 +68,15 @@ pub(super) async fn begin(
     let address = app_path(&key(&app));
     let mut attempt = 1;
     loop {
-        judge(std::slice::from_ref(&app), is_dry_run)?;
+        check_can_start(std::slice::from_ref(&app), is_dry_run)?;
         let version = json::text(&app, &["metadata", "resourceVersion"]);
         let patch = json!({"metadata": {"resourceVersion": version}, "operation": operation(&app).await?});
-        match client.change(&address, &patch).await {
+        match client.patch_without_response(&address, &patch).await {
             Ok(()) => return Ok(app),
             Err(error) if error.is_conflict() && attempt < ATTEMPTS_MAX => attempt += 1,
             Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         app = client.get(&address).await?;
     }
 }
@@ -90,4 +91,4 @@ const HOOK_HINT: &str = ". The operation is waiting for a hook. If the hook cann
 /// conflict, and a busy Application has several per second.
 const ATTEMPTS_MAX: u32 = 100;
 /// The delay between two attempts. A hub that lags behind the leader briefly serves the old resource version.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);

@@ -7,7 +7,7 @@ use serde_json::Value;
 use windlass_protocol::json;
 
 use super::{
-    actions::{Chosen, query},
+    actions::{ResourceSelection, query},
     app_path,
 };
 use crate::{client::Client, failure::Failure, output::Output};
@@ -17,7 +17,7 @@ pub(crate) struct DeleteResource {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: ResourceSelection,
     /// Delete every matching resource
     #[arg(long)]
     all: bool,
@@ -34,7 +34,7 @@ pub(crate) struct PatchResource {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: ResourceSelection,
     /// Patch every matching resource
     #[arg(long)]
     all: bool,
@@ -50,7 +50,7 @@ pub(crate) struct PatchResource {
 pub(super) async fn delete(client: &Client, options: DeleteResource, output: &mut Output) -> Result<()> {
     let address = app_path(&client.qualified(&options.name));
     let app = client.get(&address).await?;
-    for resource in picked(&options.chosen, &app, options.all)? {
+    for resource in selected_resources(&options.chosen, &app, options.all)? {
         let (orphan, force) = (options.orphan, options.force);
         let query = format!("{}&orphan={orphan}&force={force}", query(resource, "resourceName"));
         client.delete(&format!("{address}/managedresources?{query}"), &Value::Null).await?;
@@ -64,7 +64,7 @@ pub(super) async fn patch(client: &Client, options: PatchResource, output: &mut 
         .map_err(|error| Failure::usage(format!("--patch is not valid JSON: {error}")))?;
     let address = app_path(&client.qualified(&options.name));
     let app = client.get(&address).await?;
-    for resource in picked(&options.chosen, &app, options.all)? {
+    for resource in selected_resources(&options.chosen, &app, options.all)? {
         let target = format!("{address}/managedresources?{}", query(resource, "resourceName"));
         client.patch_as(&target, &options.patch_type, &patch).await?;
         output.line(format!("Resource '{}' patched", json::text(resource, &["name"])))?;
@@ -74,14 +74,14 @@ pub(super) async fn patch(client: &Client, options: PatchResource, output: &mut 
 
 /// Returns the resources that the flags select. Fails with Argo CD's wording if none matches, or if several match
 /// without `--all`.
-fn picked<'a>(chosen: &Chosen, app: &'a Value, all: bool) -> Result<Vec<&'a Value>> {
+fn selected_resources<'a>(chosen: &ResourceSelection, app: &'a Value, all: bool) -> Result<Vec<&'a Value>> {
     if chosen.kind.is_none() {
         return Err(Failure::usage(
             "--kind is required: select the resource with --kind, and add --resource-name or --all",
         )
         .into());
     }
-    let found = chosen.of(app);
+    let found = chosen.matching_resources(app);
     match found.len() {
         0 => Err(Failure::new("No matching resource found").into()),
         1 => Ok(found),

@@ -25,9 +25,11 @@ pub(super) async fn clusters(client: &Client) -> Vec<Value> {
 }
 
 /// Prints a notice for each Application whose requested operation cannot start because its cluster's agent is not connected.
-pub(super) fn tell_absent(clusters: &[Value], apps: &[Value], output: &mut Output) {
+pub(super) fn warn_disconnected(clusters: &[Value], apps: &[Value], output: &mut Output) {
     for hint in apps.iter().filter_map(|app| disconnected_hint(app, clusters)) {
-        output.say(format!("{hint}. The operation starts when the agent connects; use --timeout to limit the wait"));
+        output.print_message(format!(
+            "{hint}. The operation starts when the agent connects; use --timeout to limit the wait"
+        ));
     }
 }
 

@@ -96,11 +96,11 @@ impl Create {
             if kind != "Application" {
                 problems.push(format!(
                     "{}: expected an Application, found {kind}; use `windlass apply -f` for other kinds",
-                    manifest.place
+                    manifest.location
                 ));
             } else if name.is_some_and(|name| !own.is_empty() && name.rsplit('/').next() != Some(own)) {
                 let name = name.unwrap_or_default();
-                problems.push(format!("{}: app name '{name}' does not match metadata.name '{own}'", manifest.place));
+                problems.push(format!("{}: app name '{name}' does not match metadata.name '{own}'", manifest.location));
             } else {
                 apps.push(self.object(client, name, manifest.object)?);
             }
@@ -135,7 +135,7 @@ impl Create {
             }
         }
         if self.set_finalizer {
-            let mut kept = super::spec::texts(&app, &["metadata", "finalizers"]);
+            let mut kept = super::spec::string_list(&app, &["metadata", "finalizers"]);
             if !kept.iter().any(|name| name == RESOURCES_FINALIZER) {
                 kept.push(RESOURCES_FINALIZER.to_owned());
             }

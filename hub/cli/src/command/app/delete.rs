@@ -12,7 +12,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    Targets, app_path, key,
+    TargetApps, app_path, key,
     wait::{limit, until},
 };
 use crate::{client::Client, follow::Key, output::Output, view};
@@ -20,7 +20,7 @@ use crate::{client::Client, follow::Key, output::Output, view};
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(flatten)]
-    targets: Targets,
+    targets: TargetApps,
     /// Delete the deployed resources too: true means foreground deletion, false keeps them in the cluster
     #[arg(
         long, value_enum, default_value = "true", default_missing_value = "true", num_args = 0..=1, require_equals = true,
@@ -84,7 +84,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
     for app in &apps {
         let name = view::qualified(app);
         if !options.yes && !output.confirm(&format!("Are you sure you want to delete {name} {what}?"))? {
-            output.say(format!("{name} was not deleted"));
+            output.print_message(format!("{name} was not deleted"));
             continue;
         }
         let address = app_path(&key(app));
@@ -99,13 +99,13 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
             Err(error) => return Err(error.into()),
         }
         if options.wait {
-            output.say(format!("application '{name}' is being deleted"));
+            output.print_message(format!("application '{name}' is being deleted"));
         } else {
             output.line(format!("application '{name}' deleted"))?;
         }
         let silence = ApplicationStatus::of(app).health().message();
         if options.finalizer().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {
-            output.say(format!(
+            output.print_message(format!(
                 "{name}: its resources cannot be deleted until its cluster is reachable again: {silence}"
             ));
         }

@@ -18,7 +18,7 @@ use windlass_protocol::{
     yaml,
 };
 
-use super::{app_path, elsewhere::Elsewhere, get, overlay::overlay, unified};
+use super::{app_path, elsewhere::SourceOverride, get, overlay::overlay, unified};
 use crate::{client::Client, failure::Failure, output::Output, view};
 
 #[derive(Args, Debug, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct Diff {
     #[arg(long, conflicts_with = "refresh")]
     hard_refresh: bool,
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: SourceOverride,
     /// Exit with --diff-exit-code if there are differences; set to false to exit with 0
     #[arg(
         long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true,
@@ -69,7 +69,7 @@ pub(super) struct Change {
 pub(super) async fn run(client: &Client, options: Diff, output: &mut Output) -> Result<()> {
     match compare(client, &options, output).await {
         // As in Argo CD, exit code 1 means "differences found", so errors need another code.
-        Err(error) => Err(Failure::with_code(ERROR, format!("{error:#}")).into()),
+        Err(error) => Err(Failure::with_code(ERROR_EXIT_CODE, format!("{error:#}")).into()),
         Ok(changes) => {
             show(&changes, output)?;
             if changes.is_empty() || !options.exit_code {
@@ -86,16 +86,16 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
     let address = app_path(&key);
     if options.refresh || options.hard_refresh {
         let kind = if options.hard_refresh { "hard" } else { "normal" };
-        let app = get::refresh(client, &address, kind, REFRESH, output).await?;
+        let app = get::refresh(client, &address, kind, REFRESH_TIMEOUT, output).await?;
         let problems = messages(&app, &[conditions::COMPARISON_ERROR]);
         if !problems.is_empty() {
             return Err(Failure::new(problems.join("\n")).into());
         }
     }
     let app = client.get(&address).await?;
-    if !options.elsewhere.is_asked_for() {
-        unrendered(&app)?;
-        warn_unread(&app, output);
+    if !options.elsewhere.is_set() {
+        require_rendered(&app)?;
+        warn_comparison_errors(&app, output);
     }
     // The cluster is unreachable, and an empty diff would wrongly suggest that nothing differs.
     let silence = ApplicationStatus::of(&app).health().message();
@@ -106,7 +106,7 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
     warn_withheld(&found, output);
     Ok(match options.elsewhere.manifests(client, &key, output).await? {
         None => view::items(&found, &["items"]).filter_map(change).collect(),
-        Some(wanted) => against(&found, wanted, output),
+        Some(wanted) => changes_against(&found, wanted, output),
     })
 }
 
@@ -115,21 +115,21 @@ pub(super) fn warn_withheld(found: &Value, output: &mut Output) {
     for item in view::items(found, &["items"]) {
         let ([_, kind, _, name], reason) = (key(item), json::text(item, &["withheld"]));
         if !reason.is_empty() {
-            output.say(format!("Warning: the live state of {kind} {name} is not shown: {reason}"));
+            output.print_message(format!("Warning: the live state of {kind} {name} is not shown: {reason}"));
         }
     }
 }
 
 /// Prints the Application's `ComparisonError` conditions as warnings, because Git may have newer manifests than those
 /// shown.
-pub(super) fn warn_unread(app: &Value, output: &mut Output) {
+pub(super) fn warn_comparison_errors(app: &Value, output: &mut Output) {
     for problem in messages(app, &[conditions::COMPARISON_ERROR]) {
-        output.say(format!("Warning: {problem}"));
+        output.print_message(format!("Warning: {problem}"));
     }
 }
 
 /// Fails with the Application's error conditions if its manifests could not be rendered.
-pub(super) fn unrendered(app: &Value) -> Result<()> {
+pub(super) fn require_rendered(app: &Value) -> Result<()> {
     let problems = messages(app, &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR]);
     if problems.is_empty() || ApplicationStatus::of(app).sync().status() != Some(SyncStatus::Unknown) {
         return Ok(());
@@ -138,12 +138,12 @@ pub(super) fn unrendered(app: &Value) -> Result<()> {
 }
 
 fn messages<'a>(app: &'a Value, types: &'a [&str]) -> Vec<&'a str> {
-    problems(app, types).map(ConditionView::message).collect()
+    blocking_conditions(app, types).map(ConditionView::message).collect()
 }
 
 /// Returns the Application's conditions of the given types, except the one that reports a disconnected agent. The agent
 /// may reconnect, so that condition is not a lasting error.
-pub(super) fn problems<'a>(app: &'a Value, types: &'a [&str]) -> impl Iterator<Item = ConditionView<'a>> {
+pub(super) fn blocking_conditions<'a>(app: &'a Value, types: &'a [&str]) -> impl Iterator<Item = ConditionView<'a>> {
     let silence = ApplicationStatus::of(app).health().message();
     let is_silent = view::health(app) == "Unknown" && !silence.is_empty();
     ApplicationStatus::of(app)
@@ -167,7 +167,7 @@ pub(super) fn change(item: &Value) -> Option<Change> {
 
 /// Returns the changes that syncing the `wanted` manifests would make to the live resources in `found`. Hooks and
 /// Secrets are not compared.
-pub(super) fn against(found: &Value, wanted: Vec<Value>, output: &mut Output) -> Vec<Change> {
+pub(super) fn changes_against(found: &Value, wanted: Vec<Value>, output: &mut Output) -> Vec<Change> {
     let mut items: BTreeMap<[String; 4], &Value> = BTreeMap::new();
     for item in view::items(found, &["items"]).filter(|item| item.get("hook") != Some(&Value::Bool(true))) {
         items.insert(key(item), item);
@@ -189,17 +189,18 @@ pub(super) fn against(found: &Value, wanted: Vec<Value>, output: &mut Output) ->
         }
         let item = place.as_ref().and_then(|place| items.remove(place));
         if kind == "Secret" && group.is_empty() {
-            output
-                .say(format!("Warning: Secret {namespace}/{name} is not compared: its values never leave the cluster"));
+            output.print_message(format!(
+                "Warning: Secret {namespace}/{name} is not compared: its values never leave the cluster"
+            ));
             continue;
         }
-        let live = item.map(|item| unmarked(state(item, "normalizedLiveState"))).unwrap_or_default();
-        let last = item.map(|item| unmarked(state(item, "targetState"))).unwrap_or_default();
+        let live = item.map(|item| without_tracking_metadata(state(item, "normalizedLiveState"))).unwrap_or_default();
+        let last = item.map(|item| without_tracking_metadata(state(item, "targetState"))).unwrap_or_default();
         // Merge into the state that a sync to the current target revision would produce.
-        let next = item.map(|item| unmarked(state(item, "predictedLiveState"))).unwrap_or_default();
+        let next = item.map(|item| without_tracking_metadata(state(item, "predictedLiveState"))).unwrap_or_default();
         let base = if next.is_null() { &live } else { &next };
         let mut target = if live.is_null() { object.clone() } else { overlay(&last, &object, base) };
-        aim_ports(&mut target, &object);
+        default_target_ports(&mut target, &object);
         if live != target {
             changes.push(Change { key: place.unwrap_or(own), live, target });
         }
@@ -217,7 +218,7 @@ pub(super) fn against(found: &Value, wanted: Vec<Value>, output: &mut Output) ->
 
 /// Sets `targetPort` to `port` for each Service port whose manifest omits `targetPort`. This mirrors the Kubernetes
 /// default, which would otherwise keep the old number when the port changes.
-fn aim_ports(service: &mut Value, manifest: &Value) {
+fn default_target_ports(service: &mut Value, manifest: &Value) {
     let wanted: Vec<&Value> = view::items(manifest, &["spec", "ports"]).collect();
     let ports = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten().filter(|port| port.get("targetPort").is_some()) {
@@ -231,7 +232,7 @@ fn aim_ports(service: &mut Value, manifest: &Value) {
 
 /// Removes the tracking annotation and owner label that the agent adds to every resource, because manifests do not
 /// contain them.
-fn unmarked(mut object: Value) -> Value {
+fn without_tracking_metadata(mut object: Value) -> Value {
     for (field, mark) in [("annotations", TRACKING_ANNOTATION), ("labels", OWNER_LABEL)] {
         drop(json::remove(&mut object, &["metadata", field, mark]));
         if json::at(&object, &["metadata", field]).and_then(Value::as_object).is_some_and(serde_json::Map::is_empty) {
@@ -288,14 +289,15 @@ fn external(program: &str, name: &str, live: &str, target: &str, output: &mut Ou
     command.args(words).arg(file("live")).arg(file("target"));
     let ended = command.output().with_context(|| format!("cannot run `{program}` (KUBECTL_EXTERNAL_DIFF)"))?;
     output.raw(&ended.stdout)?;
-    output.say(String::from_utf8_lossy(&ended.stderr).trim_end());
+    output.print_message(String::from_utf8_lossy(&ended.stderr).trim_end());
     match ended.status.code() {
         // Diff tools exit with 1 when the files differ.
         Some(0 | 1) => Ok(()),
-        _ => {
-            Err(Failure::with_code(ERROR, format!("`{program}` (KUBECTL_EXTERNAL_DIFF) failed: {}", ended.status))
-                .into())
-        }
+        _ => Err(Failure::with_code(
+            ERROR_EXIT_CODE,
+            format!("`{program}` (KUBECTL_EXTERNAL_DIFF) failed: {}", ended.status),
+        )
+        .into()),
     }
 }
 
@@ -315,9 +317,9 @@ fn object_key(object: &Value) -> [String; 4] {
 }
 
 /// The exit code of `app diff` for errors. Exit code 1 is reserved for "differences found".
-const ERROR: u8 = 20;
+const ERROR_EXIT_CODE: u8 = 20;
 /// How long to wait for the hub to refresh an Application before a diff or sync.
-pub(super) const REFRESH: std::time::Duration = std::time::Duration::from_secs(60);
+pub(super) const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
@@ -372,7 +374,7 @@ mod tests {
         let (mut output, _, _) = captured();
         let mut wanted = map("a", "2");
         drop(json::remove(&mut wanted, &["metadata", "namespace"]));
-        let changes = against(&found, vec![wanted], &mut output);
+        let changes = changes_against(&found, vec![wanted], &mut output);
         assert_eq!(changes.len(), 2);
         assert_eq!(changes[0].target["data"], json!({"k": "2"}));
         assert_eq!(changes[0].target["metadata"], live["metadata"]);
@@ -389,8 +391,8 @@ mod tests {
         let (mut output, _, _) = captured();
         let hooks = [("helm.sh/hook", "pre-install"), ("helm.sh/hook", "test"), ("argocd.argoproj.io/hook", "Sync")];
         let wanted = hooks.iter().map(|(annotation, value)| hook(annotation, value)).collect();
-        assert_eq!(against(&json!({"items": []}), wanted, &mut output), []);
+        assert_eq!(changes_against(&json!({"items": []}), wanted, &mut output), []);
         // Argo CD treats a `crd-install` hook as an ordinary resource.
-        assert_eq!(against(&json!({}), vec![hook("helm.sh/hook", "crd-install")], &mut output).len(), 1);
+        assert_eq!(changes_against(&json!({}), vec![hook("helm.sh/hook", "crd-install")], &mut output).len(), 1);
     }
 }

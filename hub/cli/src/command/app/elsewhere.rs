@@ -13,7 +13,7 @@ use crate::{client::Client, follow::Key, output::Output, view};
 
 /// Flags that replace the Application's target revision with another revision or a local directory.
 #[derive(Args, Debug, Default)]
-pub(super) struct Elsewhere {
+pub(super) struct SourceOverride {
     /// Use the manifests of this branch, tag or commit instead of the target revision
     #[arg(long, value_name = "REVISION")]
     revision: Option<String>,
@@ -27,8 +27,8 @@ pub(super) struct Elsewhere {
     local_repo_root: Option<PathBuf>,
 }
 
-impl Elsewhere {
-    pub(super) const fn is_asked_for(&self) -> bool {
+impl SourceOverride {
+    pub(super) const fn is_set(&self) -> bool {
         self.revision.is_some() || self.local.is_some() || !self.revisions.is_empty()
     }
 

@@ -90,7 +90,7 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
     // The table of conditions shows `AgentPending`, so a hint would repeat it.
     if !ApplicationStatus::of(&app).conditions().any(|condition| condition.kind() == AGENT_PENDING) {
         for hint in missing_agent_hints(client, vec![&app]).await {
-            output.say(format!("Warning: {hint}"));
+            output.print_message(format!("Warning: {hint}"));
         }
     }
     let deleted = json::text(&app, &["metadata", "deletionTimestamp"]);
@@ -119,7 +119,7 @@ fn parameters(app: &Value, choice: &SourceChoice, output: &mut Output) -> Result
     let sources = view::sources(spec);
     let index = match sources.len() {
         0 | 1 => 0,
-        count => index_of(spec, count, choice.place())?,
+        count => index_of(spec, count, choice.source_ref())?,
     };
     let Some(source) = sources.get(index) else { return Ok(()) };
     let mut table = Table::new(&["NAME", "VALUE"]);
@@ -154,7 +154,7 @@ pub(super) async fn refresh(
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: kind}}});
     let asked = client.patch(address, &patch).await?;
     if is_deleting(&asked) {
-        output.say(format!(
+        output.print_message(format!(
             "{} is being deleted and was not refreshed; showing its last known state",
             view::qualified(&asked)
         ));

@@ -9,9 +9,9 @@ use windlass_protocol::{
 
 use super::{
     app_path,
-    begin::{begin, judge},
-    connection::{clusters, tell_absent},
-    outcome::{Before, follow, sync_failed},
+    begin::{check_can_start, start_operation},
+    connection::{clusters, warn_disconnected},
+    outcome::{OperationTracker, follow, sync_failed},
 };
 use crate::{
     client::Client,
@@ -122,11 +122,11 @@ pub(super) fn id(entry: &Value) -> String {
 pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
     let app = client.get(&app_path(&key)).await?;
-    judge(std::slice::from_ref(&app), false)?;
+    check_can_start(std::slice::from_ref(&app), false)?;
     let entry = find(&app, options.to.as_deref())?;
     if options.to.is_none() {
         let (name, revision) = (view::qualified(&app), json::text(entry, &["revision"]));
-        output.say(format!("{name}: rolling back to deployment {}, revision {revision}", id(entry)));
+        output.print_message(format!("{name}: rolling back to deployment {}, revision {revision}", id(entry)));
     }
     let mut sync = json!({"revision": json::text(entry, &["revision"]), "syncStrategy": {"apply": {}}});
     for field in ["source", "sources", "revisions"] {
@@ -143,9 +143,9 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
     let operation = json!({"sync": sync, "info": [{"name": HISTORY_ID_INFO, "value": id(entry)}]});
     // The rollback target stays the same even if another deployment is added to the history before the request is
     // accepted.
-    let asked = begin(client, app.clone(), false, async |_| Ok(operation.clone())).await?;
-    tell_absent(&clusters(client).await, std::slice::from_ref(&asked), output);
-    let before = std::iter::once((key, Before::of(&asked))).collect();
+    let asked = start_operation(client, app.clone(), false, async |_| Ok(operation.clone())).await?;
+    warn_disconnected(&clusters(client).await, std::slice::from_ref(&asked), output);
+    let before = std::iter::once((key, OperationTracker::of(&asked))).collect();
     let again = format!("run `windlass app rollback {} {}` again with", options.name, id(entry));
     follow(client, before, options.timeout, options.output, Some(&again), output).await
 }
@@ -156,7 +156,7 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
     let name = view::qualified(app);
     let entries: Vec<&Value> = ApplicationStatus::of(app).history().iter().collect();
     let Some(to) = to else {
-        if let Some(last) = entries.last().filter(|last| is_left_halfway(app, last)) {
+        if let Some(last) = entries.last().filter(|last| has_unfinished_sync(app, last)) {
             return Ok(last);
         }
         // The current revision can appear several times, after manual syncs or a rollback. Choose the entry before its
@@ -188,7 +188,7 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
 
 /// Returns whether a sync to a revision other than the `last` history entry has failed or is still running. In that
 /// case `last` itself is the rollback target.
-fn is_left_halfway(app: &Value, last: &Value) -> bool {
+fn has_unfinished_sync(app: &Value, last: &Value) -> bool {
     let state = ApplicationStatus::of(app).operation_state();
     let revision = state.sync_result().revision();
     if state.is_dry_run() {

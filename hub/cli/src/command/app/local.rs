@@ -13,7 +13,7 @@ use windlass_protocol::{
     json, manifest,
     resource::{CONTROL_NAMESPACE, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
 };
-use windlass_render::{BuildEnvironment, Chance, Circumstances, Limits, Rendered, Request, Tree};
+use windlass_render::{BuildEnvironment, Limits, Randomness, RenderedSource, Request, TimeAndSeed, Tree};
 
 use super::app_path;
 use crate::{
@@ -47,42 +47,42 @@ pub(super) async fn render(
         Some(root) => {
             fs::canonicalize(root).with_context(|| format!("cannot read the directory {}", root.display()))?
         }
-        None => checkout(&absolute),
+        None => checkout_root(&absolute),
     };
     let Ok(path) = absolute.strip_prefix(&root) else {
         let message = format!("{} is not inside --local-repo-root {}", directory.display(), root.display());
         return Err(Failure::usage(message).into());
     };
     let path = path.iter().map(|name| name.to_string_lossy()).collect::<Vec<_>>().join("/");
-    let environment = with_hub(client, &app).await;
+    let environment = hub_environment(client, &app).await;
     let rendered = rendered(&app, &root, &path, &environment).await;
     let rendered = rendered.with_context(|| format!("{} cannot be rendered", directory.display()))?;
     for warning in &rendered.warnings {
-        output.say(format!("Warning: {warning}"));
+        output.print_message(format!("Warning: {warning}"));
     }
     let mut manifests = rendered.manifests;
     if rendered.has_charts
-        && let Some(chance) = another(environment.chance)
+        && let Some(chance) = different_randomness(environment.chance)
     {
         // Values that differ between two renderings are random or time-dependent. Only the hub knows which ones it
         // generated, so copy them from its manifests.
         let other = self::rendered(&app, &root, &path, &BuildEnvironment { chance, ..environment }).await?;
         let present = client.find(&format!("{}/manifests", app_path(key))).await?.unwrap_or_default();
         let present: Vec<&Value> = view::items(&present, &["items"]).collect();
-        keep(&mut manifests, &other.manifests, &present);
+        reuse_random_values(&mut manifests, &other.manifests, &present);
     }
     Ok(manifests)
 }
 
 /// Returns the root of the Git checkout that contains `directory`, or the file system root if there is none. Helm file
 /// paths that start with a slash are resolved against it.
-fn checkout(directory: &Path) -> PathBuf {
+fn checkout_root(directory: &Path) -> PathBuf {
     let is_root = |directory: &&Path| directory.join(".git").exists();
     let root = directory.ancestors().find(is_root).or_else(|| directory.ancestors().last());
     root.unwrap_or(directory).to_owned()
 }
 
-async fn rendered(app: &Value, root: &Path, path: &str, environment: &BuildEnvironment) -> Result<Rendered> {
+async fn rendered(app: &Value, root: &Path, path: &str, environment: &BuildEnvironment) -> Result<RenderedSource> {
     let limits = Limits::default();
     let disk = Disk::at(root.to_owned(), limits.source_file_bytes);
     let mut source = one_source(app)?;
@@ -101,7 +101,7 @@ async fn rendered(app: &Value, root: &Path, path: &str, environment: &BuildEnvir
 
 /// Returns the build environment that the hub would use for the Application. Settings and cluster details that the user
 /// may not read are left out.
-async fn with_hub(client: &Client, app: &Value) -> BuildEnvironment {
+async fn hub_environment(client: &Client, app: &Value) -> BuildEnvironment {
     let settings = client::path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), Some(SETTINGS_CONFIG_MAP));
     let settings = client.find(&settings).await.ok().flatten().unwrap_or_default();
     let options = json::text(&settings, &["data", "kustomize.buildOptions"]).to_owned();
@@ -126,18 +126,18 @@ async fn cluster(client: &Client, spec: &Value) -> Option<Value> {
 
 /// Returns a different random seed and time for the second rendering, or `None` if the first had no source of
 /// randomness.
-fn another(chance: Chance) -> Option<Chance> {
-    let (Chance::Fresh(Circumstances { now_millis, seed }) | Chance::Kept(Circumstances { now_millis, seed })) = chance
+fn different_randomness(chance: Randomness) -> Option<Randomness> {
+    let (Chance::Fresh(TimeAndSeed { now_millis, seed }) | Chance::Kept(TimeAndSeed { now_millis, seed })) = chance
     else {
         return None;
     };
     let now_millis = now_millis.checked_sub(ANOTHER_TIME_MILLIS)?;
-    Some(Chance::Fresh(Circumstances { now_millis, seed: seed.map(|byte| !byte) }))
+    Some(Chance::Fresh(TimeAndSeed { now_millis, seed: seed.map(|byte| !byte) }))
 }
 
 /// Replaces each value that differs between two renderings (`manifests` and `other`) with its value in the hub's
 /// manifests (`present`).
-fn keep(manifests: &mut [Value], other: &[Value], present: &[&Value]) {
+fn reuse_random_values(manifests: &mut [Value], other: &[Value], present: &[&Value]) {
     for (object, other) in manifests.iter_mut().zip(other) {
         let id = |object: &Value| {
             let (group, _) = manifest::group_version(object);
@@ -152,23 +152,23 @@ fn keep(manifests: &mut [Value], other: &[Value], present: &[&Value]) {
         // The hub masks the values of Secrets.
         let is_secret = own[0].is_empty() && own[1] == "Secret";
         if let Some(present) = present.iter().find(is_it).filter(|_| !is_secret) {
-            take(object, other, present);
+            copy_differing_values(object, other, present);
         }
     }
 }
 
-fn take(object: &mut Value, other: &Value, present: &Value) {
+fn copy_differing_values(object: &mut Value, other: &Value, present: &Value) {
     match (object, other, present) {
         (Value::Object(object), Value::Object(other), Value::Object(present)) => {
             for (key, value) in object {
                 if let (Some(other), Some(present)) = (other.get(key), present.get(key)) {
-                    take(value, other, present);
+                    copy_differing_values(value, other, present);
                 }
             }
         }
         (Value::Array(object), Value::Array(other), Value::Array(present)) if object.len() == present.len() => {
             for ((value, other), present) in object.iter_mut().zip(other).zip(present) {
-                take(value, other, present);
+                copy_differing_values(value, other, present);
             }
         }
         (object, other, present) if object != other => object.clone_from(present),
@@ -193,7 +193,7 @@ mod tests {
         let other = [web("2", "web:2"), secret("b"), json!({"kind": "ConfigMap", "data": "4"})];
         let mut present = web("kept", "web:1");
         json::set(&mut present, &["metadata", "namespace"], json!("shop"));
-        keep(&mut manifests, &other, &[&secret("++++"), &present]);
+        reuse_random_values(&mut manifests, &other, &[&secret("++++"), &present]);
         assert_eq!(manifests, [web("kept", "web:2"), secret("a"), json!({"kind": "ConfigMap", "data": "3"})]);
     }
 }

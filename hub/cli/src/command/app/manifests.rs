@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_protocol::{json, yaml};
 
-use super::{app_path, diff, elsewhere::Elsewhere};
+use super::{app_path, diff, elsewhere::SourceOverride};
 use crate::{
     client::Client,
     failure::Failure,
@@ -21,7 +21,7 @@ pub(crate) struct Manifests {
     #[arg(long, value_enum, default_value = "git")]
     source: Source,
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: SourceOverride,
     /// Output format
     #[arg(short, long, value_enum, default_value = "yaml")]
     output: Document,
@@ -40,7 +40,7 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
     let key = client.qualified(&options.name);
     let address = app_path(&key);
     let objects = match options.source {
-        Source::Live if options.elsewhere.is_asked_for() => {
+        Source::Live if options.elsewhere.is_set() => {
             return Err(Failure::usage("--revision, --revisions and --local cannot be used with --source live").into());
         }
         Source::Live => live(client, &address, output).await?,
@@ -48,8 +48,8 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
             Some(manifests) => manifests,
             None => {
                 let app = client.get(&address).await?;
-                diff::unrendered(&app)?;
-                diff::warn_unread(&app, output);
+                diff::require_rendered(&app)?;
+                diff::warn_comparison_errors(&app, output);
                 let list = client.get(&format!("{address}/manifests")).await?;
                 view::items(&list, &["items"]).cloned().collect()
             }

@@ -11,12 +11,12 @@ use crate::{client::Client, failure::Failure, output::Output};
 
 /// Options of `app terminate-op` and `app confirm-deletion`.
 #[derive(Args, Debug)]
-pub(crate) struct Named {
+pub(crate) struct AppName {
     /// Application name, as NAME or NAMESPACE/NAME
     name: String,
 }
 
-pub(super) async fn terminate(client: &Client, options: Named, output: &mut Output) -> Result<()> {
+pub(super) async fn terminate(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
     let app = client.get(&app_path(&key)).await?;
     if !is_operating(&app) {
@@ -29,7 +29,7 @@ pub(super) async fn terminate(client: &Client, options: Named, output: &mut Outp
     output.line(format!("Application '{}' operation terminating", key.1))
 }
 
-pub(super) async fn confirm_deletion(client: &Client, options: Named, output: &mut Output) -> Result<()> {
+pub(super) async fn confirm_deletion(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
     update(client, &key, |app| {
         // An approval older than the deletion request is ignored, and the local clock may be behind the hub's.

@@ -16,7 +16,7 @@ use windlass_protocol::{
 
 use super::{
     is_operating, key,
-    wait::{Waited, limit, print, until},
+    wait::{WaitResult, limit, print, until},
 };
 use crate::{
     client::Client,
@@ -32,7 +32,7 @@ use crate::{
 /// partial syncs and dry runs.
 pub(super) async fn follow(
     client: &Client,
-    mut before: BTreeMap<Key, Before>,
+    mut before: BTreeMap<Key, OperationTracker>,
     timeout: u64,
     format: Option<Document>,
     again: Option<&str>,
@@ -41,7 +41,7 @@ pub(super) async fn follow(
     let keys: Vec<Key> = before.keys().cloned().collect();
     let asked = before.clone();
     let rows = |app: &Value| {
-        let is_ours = asked.get(&key(app)).is_some_and(|before| before.is_told(app));
+        let is_ours = asked.get(&key(app)).is_some_and(|before| before.has_new_results(app));
         if is_ours { view::operation_rows(app) } else { Vec::new() }
     };
     let done = |app: Option<&Value>| match app {
@@ -50,36 +50,36 @@ pub(super) async fn follow(
             .get_mut(&key(app))
             .is_some_and(|before| before.is_done(app) && (again.is_none() || before.is_settled(app)))),
     };
-    let Waited { last, ended } = until(client, keys, limit(timeout), output, rows, done).await;
+    let WaitResult { last, ended } = until(client, keys, limit(timeout), output, rows, done).await;
     print(&last, format, view::operation_rows, output)?;
     ended?;
-    last.values().flatten().filter_map(kept).for_each(|line| output.say(line));
+    last.values().flatten().filter_map(protected_resources_notice).for_each(|line| output.print_message(line));
     let overtaken = last.iter().filter(|(key, app)| {
         let before = before.get(*key);
-        app.as_ref().zip(before).is_some_and(|(app, before)| before.is_overtaken(app))
+        app.as_ref().zip(before).is_some_and(|(app, before)| before.is_superseded(app))
     });
     let overtaken: BTreeSet<&Key> = overtaken.map(|(key, _)| key).collect();
-    verdict(last.values().flatten(), &overtaken, again)
+    check_results(last.values().flatten(), &overtaken, again)
 }
 
 /// Tracks one requested operation. It records the Application's operation state before the request, to tell the new
 /// operation from older ones.
 #[derive(Clone, Debug)]
-pub(super) struct Before {
+pub(super) struct OperationTracker {
     number: u64,
     started: String,
     results: Vec<Value>,
     /// The number that the hub assigned to the requested operation, once it has been seen.
-    ours: Option<u64>,
+    requested_number: Option<u64>,
     /// The time at which the requested operation was first seen as finished.
     ended: Option<Instant>,
 }
 
-impl Before {
+impl OperationTracker {
     /// Records the operation state of an Application that was read before the request.
     pub(super) fn of(app: &Value) -> Self {
         let (number, started) = (number(app).unwrap_or_default(), started(app).to_owned());
-        Self { number, started, results: results(app).to_vec(), ours: None, ended: None }
+        Self { number, started, results: results(app).to_vec(), requested_number: None, ended: None }
     }
 
     /// Returns whether the requested operation has finished.
@@ -87,15 +87,15 @@ impl Before {
     /// The hub numbers requested operations, so a higher number belongs to this request or a later one. A rejected
     /// request may have no number; it is recognised by a new start time and by not being automated.
     fn is_done(&mut self, app: &Value) -> bool {
-        self.ours = self.ours.or_else(|| number(app).filter(|number| *number > self.number));
+        self.requested_number = self.requested_number.or_else(|| number(app).filter(|number| *number > self.number));
         if is_operating(app) || started(app).is_empty() {
             return false;
         }
         // An automated sync that starts right after the requested one has no number and replaces it in the status.
-        self.is_newer(app) || (self.ours.is_some() && number(app).is_none())
+        self.is_newer(app) || (self.requested_number.is_some() && number(app).is_none())
     }
 
-    /// Returns whether the sync status reflects the finished operation, or `SETTLES` has passed. Pruned resources
+    /// Returns whether the sync status reflects the finished operation, or `SETTLE_TIMEOUT` has passed. Pruned resources
     /// disappear shortly after the operation ends.
     fn is_settled(&mut self, app: &Value) -> bool {
         let ended = *self.ended.get_or_insert_with(Instant::now);
@@ -103,8 +103,8 @@ impl Before {
         let is_due = failed(app).is_none()
             && view::sync_status(app) != "Synced"
             && synced == ApplicationStatus::of(app).sync().revision()
-            && skipped(app).next().is_none();
-        !is_due || ended.elapsed() >= SETTLES
+            && skipped_prunes(app).next().is_none();
+        !is_due || ended.elapsed() >= SETTLE_TIMEOUT
     }
 
     /// Returns whether the Application shows an operation that was requested after this snapshot was taken.
@@ -119,19 +119,19 @@ impl Before {
 
     /// Returns whether the per-resource results belong to the new operation. Until it has planned its tasks, the agent
     /// still reports the previous results.
-    fn is_told(&self, app: &Value) -> bool {
+    fn has_new_results(&self, app: &Value) -> bool {
         self.is_newer(app) && (!is_operating(app) || results(app) != self.results.as_slice())
     }
 
     /// Returns whether a later operation has replaced the requested one, which happens when one of its hooks cannot
     /// start.
-    fn is_overtaken(&self, app: &Value) -> bool {
-        self.ours.is_some_and(|ours| number(app).is_some_and(|shown| shown > ours))
+    fn is_superseded(&self, app: &Value) -> bool {
+        self.requested_number.is_some_and(|ours| number(app).is_some_and(|shown| shown > ours))
     }
 }
 
 /// How long to wait for the sync status to catch up after an operation has finished.
-const SETTLES: Duration = Duration::from_secs(3);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn results(app: &Value) -> &[Value] {
     ApplicationStatus::of(app).operation_state().sync_result().resources()
@@ -147,7 +147,11 @@ fn started(app: &Value) -> &str {
 }
 
 /// Fails with exit code 1 if an operation did not succeed, or if a full sync left resources that require pruning.
-fn verdict<'a>(apps: impl Iterator<Item = &'a Value>, overtaken: &BTreeSet<&Key>, again: Option<&str>) -> Result<()> {
+fn check_results<'a>(
+    apps: impl Iterator<Item = &'a Value>,
+    overtaken: &BTreeSet<&Key>,
+    again: Option<&str>,
+) -> Result<()> {
     let mut problems = Vec::new();
     for app in apps {
         let name = view::qualified(app);
@@ -162,10 +166,10 @@ fn verdict<'a>(apps: impl Iterator<Item = &'a Value>, overtaken: &BTreeSet<&Key>
         } else if let Some(again) = again
             && view::sync_status(app) != "Synced"
         {
-            problems.extend(unpruned(app, again).map(|left| format!("{name}: {left}")));
-        } else if again.is_none() && skipped(app).any(|(_, message)| message.contains("--approve-prune")) {
+            problems.extend(pending_prune_message(app, again).map(|left| format!("{name}: {left}")));
+        } else if again.is_none() && skipped_prunes(app).any(|(_, message)| message.contains("--approve-prune")) {
             // The selected resources were to be pruned, but the deletion safeguard requires approval.
-            problems.extend(unpruned(app, "sync them again with").map(|left| format!("{name}: {left}")));
+            problems.extend(pending_prune_message(app, "sync them again with").map(|left| format!("{name}: {left}")));
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join("\n")).into()) }
@@ -179,7 +183,7 @@ pub(super) fn failed(app: &Value) -> Option<String> {
     let colon = if message.is_empty() { "" } else { ": " };
     let has_failed = !is_operating(app) && matches!(phase, "Failed" | "Error");
     has_failed.then(|| {
-        let whole = if message.contains('…') { refused(app) } else { String::new() };
+        let whole = if message.contains('…') { failed_resource_lines(app) } else { String::new() };
         format!("operation has completed with phase {phase}{colon}{message}{whole}")
     })
 }
@@ -205,27 +209,27 @@ pub(super) fn sync_failed(app: &Value) -> Option<String> {
 }
 
 /// Returns one line per failed resource with its error, for use when the operation's message was truncated.
-fn refused(app: &Value) -> String {
+fn failed_resource_lines(app: &Value) -> String {
     let text = |resource: &Value, field: &str| json::text(resource, &[field]).to_owned();
     let has_failed =
         |resource: &&Value| text(resource, "status") == "SyncFailed" || text(resource, "hookPhase") == "Failed";
     let line = |resource: &Value| {
-        let words: String = text(resource, "message").chars().take(WORDS_MAX).collect();
+        let words: String = text(resource, "message").chars().take(MESSAGE_CHARS_MAX).collect();
         format!("\n  {}/{}: {words}", text(resource, "kind"), text(resource, "name"))
     };
     let resources = results(app).iter().filter(has_failed);
-    resources.take(REFUSED_MAX).map(line).collect()
+    resources.take(FAILED_RESOURCES_MAX).map(line).collect()
 }
 
 /// The maximum number of failed resources listed in an error message. The resource table shows all of them.
-const REFUSED_MAX: usize = 5;
+const FAILED_RESOURCES_MAX: usize = 5;
 /// The maximum number of characters of each failed resource's message in an error message.
-const WORDS_MAX: usize = 400;
+const MESSAGE_CHARS_MAX: usize = 400;
 
 /// Returns a message with the number of resources that still require pruning and the next step, or `None` if there are
 /// none.
-fn unpruned(app: &Value, again: &str) -> Option<String> {
-    let messages: Vec<&str> = skipped(app).map(|(_, message)| message).filter(|it| !it.contains(KEPT)).collect();
+fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
+    let messages: Vec<&str> = skipped_prunes(app).map(|(_, message)| message).filter(|it| !it.contains(KEPT)).collect();
     let count = messages.len();
     let says = |words: &str| messages.iter().any(|message| message.contains(words));
     // Large deletions need --approve-prune, and no flag helps while the desired manifests are incomplete.
@@ -246,11 +250,12 @@ fn unpruned(app: &Value, again: &str) -> Option<String> {
 
 /// Returns a notice about resources that were removed from Git but are protected from pruning, or `None` if there are
 /// none.
-fn kept(app: &Value) -> Option<String> {
-    let kept: Vec<&Value> = skipped(app).filter(|(_, message)| message.contains(KEPT)).map(|(it, _)| it).collect();
+fn protected_resources_notice(app: &Value) -> Option<String> {
+    let kept: Vec<&Value> =
+        skipped_prunes(app).filter(|(_, message)| message.contains(KEPT)).map(|(it, _)| it).collect();
     let name = |it: &&Value| format!("{} {}", json::text(it, &["kind"]), json::text(it, &["name"]));
-    let names: Vec<String> = kept.iter().take(NAMED_MAX).map(name).collect();
-    let more = match kept.len().saturating_sub(NAMED_MAX) {
+    let names: Vec<String> = kept.iter().take(PROTECTED_RESOURCES_MAX).map(name).collect();
+    let more = match kept.len().saturating_sub(PROTECTED_RESOURCES_MAX) {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
@@ -264,7 +269,7 @@ fn kept(app: &Value) -> Option<String> {
 }
 
 /// Returns each resource that the operation did not prune, with the reason.
-fn skipped(app: &Value) -> impl Iterator<Item = (&Value, &str)> {
+fn skipped_prunes(app: &Value) -> impl Iterator<Item = (&Value, &str)> {
     results(app)
         .iter()
         .filter(|result| json::text(result, &["status"]) == "PruneSkipped")
@@ -276,7 +281,7 @@ const KEPT: &str = "no prune";
 /// The text in the agent's result when pruning was skipped because the desired manifests are incomplete.
 const INCOMPLETE: &str = "bundle is incomplete";
 /// The maximum number of protected resources named in the notice. The resource table shows all of them.
-const NAMED_MAX: usize = 5;
+const PROTECTED_RESOURCES_MAX: usize = 5;
 
 #[cfg(test)]
 mod tests {
@@ -292,12 +297,12 @@ mod tests {
             let info = json!([{"name": OPERATION_INFO, "value": number.to_string()}]);
             app(json!({"phase": phase, "startedAt": "t1", "operation": {"info": info}}))
         };
-        let mut before = Before::of(&numbered(7, "Succeeded"));
+        let mut before = OperationTracker::of(&numbered(7, "Succeeded"));
         assert!(!before.is_done(&numbered(7, "Succeeded")));
         assert!(!before.is_done(&numbered(8, "Running")));
         assert!(before.is_done(&numbered(8, "Failed")), "even if it starts in the same second as the previous one");
-        assert!(!before.is_overtaken(&numbered(8, "Failed")));
-        assert!(before.is_done(&numbered(9, "Succeeded")) && before.is_overtaken(&numbered(9, "Succeeded")));
+        assert!(!before.is_superseded(&numbered(8, "Failed")));
+        assert!(before.is_done(&numbered(9, "Succeeded")) && before.is_superseded(&numbered(9, "Succeeded")));
         let mut waiting = numbered(8, "Succeeded");
         json::set(&mut waiting, &["operation"], json!({"sync": {}}));
         assert!(!before.is_done(&waiting));
@@ -307,10 +312,10 @@ mod tests {
         };
         assert!(before.is_done(&refused("t2", false)));
         assert!(before.is_done(&refused("t2", true)), "an automated sync replaced the requested one");
-        let mut before = Before::of(&numbered(7, "Succeeded"));
+        let mut before = OperationTracker::of(&numbered(7, "Succeeded"));
         assert!(!before.is_done(&refused("t2", true)), "a self-heal sync is not the result of the request");
         assert!(!before.is_done(&refused("t1", false)));
-        assert!(!Before::of(&json!({})).is_done(&json!({})));
+        assert!(!OperationTracker::of(&json!({})).is_done(&json!({})));
     }
 
     #[test]
@@ -318,19 +323,19 @@ mod tests {
         let result = json!({"resources": [{"status": "PruneSkipped"}, {"status": "Synced"}]});
         let mut app = json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"sync": {"status": "OutOfSync"},
             "operationState": {"phase": "Succeeded", "syncResult": result}}});
-        let error = verdict(std::iter::once(&app), &BTreeSet::new(), Some("sync again with")).unwrap_err();
+        let error = check_results(std::iter::once(&app), &BTreeSet::new(), Some("sync again with")).unwrap_err();
         assert_eq!(error.to_string(), "argocd/a: 1 resources require pruning: sync again with --prune");
         let own = key(&app);
-        let error = verdict(std::iter::once(&app), &BTreeSet::from([&own]), None).unwrap_err();
+        let error = check_results(std::iter::once(&app), &BTreeSet::from([&own]), None).unwrap_err();
         assert!(error.to_string().contains("a later operation"), "{error}");
-        assert!(verdict(std::iter::once(&app), &BTreeSet::new(), None).is_ok());
+        assert!(check_results(std::iter::once(&app), &BTreeSet::new(), None).is_ok());
         let message = "ignored (pruning 28 of 30 objects at once needs --approve-prune)";
         json::set(
             &mut app,
             &["status", "operationState", "syncResult", "resources"],
             json!([{"status": "PruneSkipped", "message": message}]),
         );
-        let error = verdict(std::iter::once(&app), &BTreeSet::new(), Some("sync again with")).unwrap_err();
+        let error = check_results(std::iter::once(&app), &BTreeSet::new(), Some("sync again with")).unwrap_err();
         assert!(error.to_string().ends_with("sync again with --approve-prune"), "{error}");
     }
 
@@ -341,10 +346,10 @@ mod tests {
             json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"sync": {"status": "OutOfSync"},
                 "operationState": {"phase": "Succeeded", "syncResult": {"resources": results}}}})
         };
-        let end = |app: &Value| verdict(std::iter::once(app), &BTreeSet::new(), Some("sync again with"));
+        let end = |app: &Value| check_results(std::iter::once(app), &BTreeSet::new(), Some("sync again with"));
         let only_kept = app(json!([skipped("old", "ignored (no prune)")]));
         assert!(end(&only_kept).is_ok());
-        let said = kept(&only_kept).unwrap();
+        let said = protected_resources_notice(&only_kept).unwrap();
         assert!(said.starts_with("argocd/a: no longer in Git, but kept: ConfigMap old (Prune=false"), "{said}");
         let both = app(json!([skipped("old", "ignored (no prune)"), skipped("b", "ignored (requires pruning)")]));
         assert_eq!(
@@ -353,6 +358,6 @@ mod tests {
         );
         let unplaced = app(json!([skipped("b", "ignored (bundle is incomplete)")]));
         assert!(!end(&unplaced).unwrap_err().to_string().contains("--prune"), "--prune would not help");
-        assert_eq!(kept(&unplaced), None);
+        assert_eq!(protected_resources_notice(&unplaced), None);
     }
 }

@@ -86,17 +86,17 @@ async fn edit_with(
     let mut body = yaml::to_yaml(app.get("spec").unwrap_or(&Value::Null));
     let file = Draft::new(&key.1)?;
     let mut complaint: Option<String> = None;
-    for _ in 0..TRIES {
+    for _ in 0..EDIT_ATTEMPTS_MAX {
         file.write(&format!("{}{body}", heading(key, complaint.as_deref())))?;
         open(&file.path)?;
         let text = without_comments(&file.read()?);
         if text == without_comments(&body) {
             return match complaint {
                 None => {
-                    output.say("Edit cancelled, no changes made.");
+                    output.print_message("Edit cancelled, no changes made.");
                     file.remove()
                 }
-                Some(complaint) => Err(file.kept(&complaint)),
+                Some(complaint) => Err(file.error_with_path(&complaint)),
             };
         }
         body = text;
@@ -109,12 +109,12 @@ async fn edit_with(
         };
         complaint = Some(format!("{refused:#}"));
         if refused.downcast_ref::<crate::client::ApiError>().is_some_and(crate::client::ApiError::is_conflict) {
-            return Err(
-                file.kept("the Application was modified while you were editing it: run `windlass app edit` again")
-            );
+            return Err(file.error_with_path(
+                "the Application was modified while you were editing it: run `windlass app edit` again",
+            ));
         }
     }
-    Err(file.kept(complaint.as_deref().unwrap_or_default()))
+    Err(file.error_with_path(complaint.as_deref().unwrap_or_default()))
 }
 
 async fn submit(client: &Client, address: &str, app: &Value, text: &str) -> Result<()> {
@@ -177,13 +177,13 @@ impl Draft {
         fs::remove_file(&self.path).with_context(|| format!("cannot remove {}", self.path.display()))
     }
 
-    fn kept(&self, complaint: &str) -> anyhow::Error {
+    fn error_with_path(&self, complaint: &str) -> anyhow::Error {
         Failure::new(format!("{complaint}\nyour changes are kept in {}", self.path.display())).into()
     }
 }
 
 /// The maximum number of times that `app edit` opens the editor.
-const TRIES: usize = 10;
+const EDIT_ATTEMPTS_MAX: usize = 10;
 
 #[cfg(test)]
 mod tests {

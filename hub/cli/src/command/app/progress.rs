@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The condition types that explain why an Application is not reaching the awaited state.
-pub(super) const HOLDS: [&str; 7] = [
+pub(super) const BLOCKING_CONDITIONS: [&str; 7] = [
     conditions::AGENT_UPGRADE_REQUIRED,
     conditions::COMPARISON_ERROR,
     conditions::DELETION_ERROR,
@@ -25,59 +25,59 @@ pub(super) const HOLDS: [&str; 7] = [
 
 /// The progress printer, which writes one line to stderr for each change of a resource.
 pub(super) struct Progress {
-    told: BTreeMap<(String, [String; 4], String), ResourceRow>,
+    printed: BTreeMap<(String, [String; 4], String), ResourceRow>,
     /// The time at which each blocking condition was first seen, by Application name and condition type; `None` once it
     /// has been printed.
-    holds: BTreeMap<(String, String), Option<Instant>>,
+    blocked_since: BTreeMap<(String, String), Option<Instant>>,
     several: bool,
     header: bool,
 }
 
 /// How long a blocking condition must last before it is printed. Most conditions clear sooner.
-const TOLD_AFTER: Duration = Duration::from_secs(4);
+const REPORT_DELAY: Duration = Duration::from_secs(4);
 
 impl Progress {
     pub(super) fn new(several: bool) -> Self {
-        Self { told: BTreeMap::new(), holds: BTreeMap::new(), several, header: false }
+        Self { printed: BTreeMap::new(), blocked_since: BTreeMap::new(), several, header: false }
     }
 
-    pub(super) fn tell(&mut self, app: &Value, rows: Vec<ResourceRow>, output: &mut Output) {
+    pub(super) fn report(&mut self, app: &Value, rows: Vec<ResourceRow>, output: &mut Output) {
         let name = json::text(app, &["metadata", "name"]).to_owned();
         for row in rows {
             // A hook of two phases has a line for each.
             let place = (name.clone(), row.key.clone(), row.hook.clone());
-            if self.told.get(&place) == Some(&row) {
+            if self.printed.get(&place) == Some(&row) {
                 continue;
             }
-            self.told.insert(place, row.clone());
+            self.printed.insert(place, row.clone());
             if !std::mem::replace(&mut self.header, true) {
-                output.say(self.line(
+                output.print_message(self.line(
                     "TIMESTAMP",
                     "APPLICATION",
                     view::RESOURCE_COLUMNS.iter().map(|name| (*name).to_owned()),
                 ));
             }
             let text = self.line(&now().rfc3339(), &name, row.cells());
-            output.say(text);
+            output.print_message(text);
         }
-        self.tell_holds(app, &name, output);
+        self.report_blocking_conditions(app, &name, output);
     }
 
     /// Prints each lasting blocking condition once, such as a disconnected agent, so that a wait without a timeout does
     /// not hang silently.
-    fn tell_holds(&mut self, app: &Value, name: &str, output: &mut Output) {
+    fn report_blocking_conditions(&mut self, app: &Value, name: &str, output: &mut Output) {
         let conditions = ApplicationStatus::of(app).conditions();
         let standing: BTreeMap<&str, &str> = conditions
             .map(|condition| (condition.kind(), condition.message()))
-            .filter(|(kind, _)| HOLDS.contains(kind))
+            .filter(|(kind, _)| BLOCKING_CONDITIONS.contains(kind))
             .collect();
-        self.holds.retain(|(of, kind), _| of != name || standing.contains_key(kind.as_str()));
+        self.blocked_since.retain(|(of, kind), _| of != name || standing.contains_key(kind.as_str()));
         for (kind, message) in standing {
             let place = (name.to_owned(), kind.to_owned());
-            let since = self.holds.entry(place).or_insert_with(|| Some(Instant::now()));
-            if since.is_some_and(|since| since.elapsed() >= TOLD_AFTER) {
+            let since = self.blocked_since.entry(place).or_insert_with(|| Some(Instant::now()));
+            if since.is_some_and(|since| since.elapsed() >= REPORT_DELAY) {
                 *since = None;
-                output.say(format!("{name}: {message}"));
+                output.print_message(format!("{name}: {message}"));
             }
         }
     }
@@ -110,17 +110,17 @@ mod tests {
         let (mut output, _, talk) = crate::tests::captured();
         let mut progress = Progress::new(false);
         let mut look = |app: Value| {
-            progress.tell(&app, Vec::new(), &mut output);
+            progress.report(&app, Vec::new(), &mut output);
             talk.text()
         };
         assert_eq!(look(app(&[&silent])), "", "a new condition is not printed yet");
-        tokio::time::advance(TOLD_AFTER).await;
+        tokio::time::advance(REPORT_DELAY).await;
         let told = "shop: no word from the agent of cluster north\n";
         assert_eq!(look(app(&[&silent])), told);
         assert_eq!(look(app(&[&silent])), told, "once");
         look(app(&[]));
         look(app(&[&silent]));
-        tokio::time::advance(TOLD_AFTER).await;
+        tokio::time::advance(REPORT_DELAY).await;
         assert_eq!(look(app(&[&silent])), told.repeat(2), "the condition cleared and returned");
     }
 }

@@ -62,6 +62,6 @@ impl Revisions {
 
     /// Returns the revisions of all sources joined into the single string that the hub's API expects.
     pub(super) fn joined(&self, app: &Value) -> Result<String> {
-        Ok(sources::join_asked(&self.of(app)?))
+        Ok(sources::join_requested(&self.of(app)?))
     }
 }

@@ -7,7 +7,7 @@ use windlass_protocol::json;
 
 use super::{
     source::{drop_if_empty, image_name},
-    spec::{SourceChoice, SourcePlace, SpecOptions, Validate, source_mut},
+    spec::{SourceChoice, SourceRef, SpecOptions, Validate, source_mut},
     update,
 };
 use crate::{client::Client, failure::Failure, output::Output};
@@ -31,12 +31,12 @@ pub(crate) struct Unset {
     #[command(flatten)]
     choice: SourceChoice,
     #[command(flatten)]
-    fields: Fields,
+    fields: UnsetFields,
 }
 
 /// The source settings that `app unset` removes.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
-struct Fields {
+struct UnsetFields {
     /// Remove the Kustomize name prefix
     #[arg(long)]
     nameprefix: bool,
@@ -82,7 +82,7 @@ struct Fields {
 }
 
 pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> Result<()> {
-    let place = options.choice.place();
+    let place = options.choice.source_ref();
     if options.spec.is_empty() {
         return Err(Failure::usage("please set at least one option to update (see `windlass app set --help`)").into());
     }
@@ -99,24 +99,24 @@ pub(super) async fn set(client: &Client, options: Set, output: &mut Output) -> R
         super::create::check(client, &wanted).await?;
     }
     update(client, &key, change).await?;
-    output.say(format!("application '{}/{}' updated", key.0, key.1));
+    output.print_message(format!("application '{}/{}' updated", key.0, key.1));
     Ok(())
 }
 
 pub(super) async fn unset(client: &Client, options: Unset, output: &mut Output) -> Result<()> {
-    if options.fields == Fields::default() {
+    if options.fields == UnsetFields::default() {
         let message = "please name at least one field to unset (see `windlass app unset --help`)";
         return Err(Failure::usage(message).into());
     }
     let key = client.qualified(&options.name);
-    let changed = update(client, &key, |app| options.fields.take(app, options.choice.place())).await?;
+    let changed = update(client, &key, |app| options.fields.remove_from(app, options.choice.source_ref())).await?;
     let what = if changed { "updated" } else { "unchanged: none of these fields was set" };
-    output.say(format!("application '{}/{}' {what}", key.0, key.1));
+    output.print_message(format!("application '{}/{}' {what}", key.0, key.1));
     Ok(())
 }
 
-impl Fields {
-    fn take(&self, app: &mut Value, place: Option<SourcePlace>) -> Result<()> {
+impl UnsetFields {
+    fn remove_from(&self, app: &mut Value, place: Option<SourceRef>) -> Result<()> {
         let Some(spec) = app.get_mut("spec") else { return Ok(()) };
         let source = source_mut(spec, place)?;
         for (wanted, path) in [
@@ -203,16 +203,16 @@ pub(super) async fn add_source(client: &Client, options: AddSource, output: &mut
         Ok(())
     })
     .await?;
-    tell_sources(client, &key, output).await
+    report_source_change(client, &key, output).await
 }
 
 /// Prints that the Application was updated, with a warning if it now fails to render. The change is saved anyway,
 /// because the next command may add a source that this one refers to.
-async fn tell_sources(client: &Client, key: &(String, String), output: &mut Output) -> Result<()> {
+async fn report_source_change(client: &Client, key: &(String, String), output: &mut Output) -> Result<()> {
     let path = super::app_path(key);
     let rendered = client.create(&format!("{path}/manifests"), &client.get(&path).await?).await;
     if let Err(crate::client::ApiError::Refused { code: 422, message, .. }) = rendered {
-        output.say(format!(
+        output.print_message(format!(
             "Warning: the change was saved, but nothing is deployed until this error is fixed: {message}"
         ));
     }
@@ -220,13 +220,13 @@ async fn tell_sources(client: &Client, key: &(String, String), output: &mut Outp
 }
 
 pub(super) async fn remove_source(client: &Client, options: RemoveSource, output: &mut Output) -> Result<()> {
-    let Some(place) = options.choice.place() else {
+    let Some(place) = options.choice.source_ref() else {
         return Err(Failure::usage("specify the source to remove with --source-position or --source-name").into());
     };
     let key = client.qualified(&options.name);
     let question = format!("Are you sure you want to delete the source of {}/{}?", key.0, key.1);
     if !options.yes && !output.confirm(&question)? {
-        output.say("The command to delete the source was cancelled");
+        output.print_message("The command to delete the source was cancelled");
         return Ok(());
     }
     update(client, &key, |app| {
@@ -243,7 +243,7 @@ pub(super) async fn remove_source(client: &Client, options: RemoveSource, output
         Ok(())
     })
     .await?;
-    tell_sources(client, &key, output).await
+    report_source_change(client, &key, output).await
 }
 
 #[cfg(test)]
@@ -254,17 +254,17 @@ mod tests {
     fn fields_are_removed_by_name() {
         let mut app = json!({"spec": {"source": {"repoURL": "r", "ref": "x", "kustomize": {"nameSuffix": "-x",
             "images": ["node:8", "mysql=mariadb"], "replicas": [{"name": "web", "count": 1}]}}}});
-        let fields = Fields {
+        let fields = UnsetFields {
             namesuffix: true,
             reference: true,
             images: vec!["node".to_owned()],
             replicas: vec!["web".to_owned()],
-            ..Fields::default()
+            ..UnsetFields::default()
         };
-        fields.take(&mut app, None).unwrap();
+        fields.remove_from(&mut app, None).unwrap();
         assert_eq!(app["spec"]["source"], json!({"repoURL": "r", "kustomize": {"images": ["mysql=mariadb"]}}));
-        let fields = Fields { images: vec!["mysql".to_owned()], ..Fields::default() };
-        fields.take(&mut app, None).unwrap();
+        let fields = UnsetFields { images: vec!["mysql".to_owned()], ..UnsetFields::default() };
+        fields.remove_from(&mut app, None).unwrap();
         assert_eq!(app["spec"]["source"], json!({"repoURL": "r"}));
     }
 }

@@ -114,7 +114,7 @@ impl SpecOptions {
     ///
     /// # Errors
     /// Fails if the selected source does not exist or a flag has an invalid value.
-    pub(super) fn apply(&self, spec: &mut Value, place: Option<SourcePlace>) -> Result<()> {
+    pub(super) fn apply(&self, spec: &mut Value, place: Option<SourceRef>) -> Result<()> {
         if !self.source.is_empty() {
             self.source.apply(source_mut(spec, place)?)?;
         }
@@ -148,7 +148,7 @@ impl SyncPolicyOptions {
             json::set(spec, &["syncPolicy", "automated", field], json!(flag));
         }
         if !self.options.is_empty() {
-            let mut kept: Vec<String> = texts(spec, &["syncPolicy", "syncOptions"]);
+            let mut kept: Vec<String> = string_list(spec, &["syncPolicy", "syncOptions"]);
             for option in &self.options {
                 let name = option.trim_start_matches('!');
                 kept.retain(|known| known != name);
@@ -191,7 +191,7 @@ impl SyncRetry {
 
 /// A reference to one source of a multi-source Application.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SourcePlace {
+pub(super) enum SourceRef {
     /// The source's position in `spec.sources`, starting at 1.
     Position(usize),
     /// The source's `name` field.
@@ -210,7 +210,7 @@ pub(super) struct SourceChoice {
 }
 
 impl SourceChoice {
-    pub(super) fn place(&self) -> Option<SourcePlace> {
+    pub(super) fn source_ref(&self) -> Option<SourceRef> {
         let name = self.source_name.clone().map(SourcePlace::Name);
         self.source_position.map(|position| SourcePlace::Position(position.into())).or(name)
     }
@@ -220,7 +220,7 @@ impl SourceChoice {
 ///
 /// # Errors
 /// Fails if the spec has `sources` and `place` is missing or matches none of them.
-pub(super) fn source_mut(spec: &mut Value, place: Option<SourcePlace>) -> Result<&mut Value> {
+pub(super) fn source_mut(spec: &mut Value, place: Option<SourceRef>) -> Result<&mut Value> {
     let count = view::items(spec, &["sources"]).count();
     if count == 0 {
         if !spec.get("source").is_some_and(Value::is_object) {
@@ -235,7 +235,7 @@ pub(super) fn source_mut(spec: &mut Value, place: Option<SourcePlace>) -> Result
 }
 
 /// Returns the index in `spec.sources` of the source that `place` selects, or a usage error.
-pub(super) fn index_of(spec: &Value, count: usize, place: Option<SourcePlace>) -> Result<usize> {
+pub(super) fn index_of(spec: &Value, count: usize, place: Option<SourceRef>) -> Result<usize> {
     let failure = match place {
         None => format!("the Application has {count} sources: select one with --source-position or --source-name"),
         Some(SourcePlace::Position(position)) if (1..=count).contains(&position) => return Ok(position - 1),
@@ -253,7 +253,7 @@ pub(super) fn index_of(spec: &Value, count: usize, place: Option<SourcePlace>) -
     Err(Failure::usage(failure).into())
 }
 
-pub(super) fn texts(value: &Value, path: &[&str]) -> Vec<String> {
+pub(super) fn string_list(value: &Value, path: &[&str]) -> Vec<String> {
     view::items(value, path).filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
@@ -283,7 +283,7 @@ mod tests {
     fn applied(line: &str, before: Value) -> Result<Value> {
         let parsed = Line::try_parse_from(std::iter::once("x").chain(line.split_whitespace())).unwrap();
         let mut spec = before;
-        parsed.spec.apply(&mut spec, parsed.choice.place())?;
+        parsed.spec.apply(&mut spec, parsed.choice.source_ref())?;
         Ok(spec)
     }
 

@@ -13,16 +13,16 @@ use windlass_protocol::{
 };
 
 use super::{
-    Targets, app_path,
-    begin::{begin, is_leaving, judge},
-    connection::{clusters, tell_absent},
+    TargetApps, app_path,
+    begin::{check_can_start, is_deletion_error, start_operation},
+    connection::{clusters, warn_disconnected},
     diff,
     elsewhere::at_revision,
     get, is_deleting, key,
-    outcome::{Before, follow},
+    outcome::{OperationTracker, follow},
     revisions::Revisions,
     source::pair,
-    spec::{duration, texts},
+    spec::{duration, string_list},
 };
 use crate::{
     client::Client,
@@ -36,7 +36,7 @@ use crate::{
 #[derive(Args, Debug)]
 pub(crate) struct Sync {
     #[command(flatten)]
-    targets: Targets,
+    targets: TargetApps,
     /// Request the sync and exit without waiting for the result
     #[arg(long)]
     r#async: bool,
@@ -146,7 +146,7 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
         apps.retain(|app| {
             let stays = !is_deleting(app);
             if !stays {
-                pass_over(app, output);
+                warn_skipped(app, output);
             }
             stays
         });
@@ -154,23 +154,24 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
             return Err(Failure::new("nothing to sync: all selected Applications are being deleted").into());
         }
     }
-    judge(&apps, options.dry_run)?;
+    check_can_start(&apps, options.dry_run)?;
     if options.approve_prune {
-        apps = seen_by_its_author(client, apps, output).await?;
+        apps = refresh_for_approval(client, apps, output).await?;
     }
-    if options.preview_changes && !options.is_agreed(client, &apps, output).await? {
-        output.say("sync cancelled");
+    if options.preview_changes && !options.preview_and_confirm(client, &apps, output).await? {
+        output.print_message("sync cancelled");
         return Ok(());
     }
-    let (began, clusters) = tokio::join!(options.begin_each(client, apps, output), clusters(client));
+    let (began, clusters) = tokio::join!(options.start_each(client, apps, output), clusters(client));
     let (begun, refused) = began?;
-    tell_absent(&clusters, &begun, output);
+    warn_disconnected(&clusters, &begun, output);
     if !options.dry_run {
-        tell_early(&begun, output);
+        warn_rollout_bypassed(&begun, output);
     }
-    let before: BTreeMap<Key, Before> = begun.iter().map(|app| (key(app), Before::of(app))).collect();
+    let before: BTreeMap<Key, OperationTracker> =
+        begun.iter().map(|app| (key(app), OperationTracker::of(app))).collect();
     let followed = if options.r#async {
-        before.keys().for_each(|key| output.say(format!("{}/{}: sync requested", key.0, key.1)));
+        before.keys().for_each(|key| output.print_message(format!("{}/{}: sync requested", key.0, key.1)));
         Ok(())
     } else {
         let is_whole = !options.dry_run && !options.is_partial();
@@ -184,21 +185,21 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
 }
 
 /// Warns about each Application that this manual sync updates before its rollout step.
-fn tell_early(apps: &[Value], output: &mut Output) {
+fn warn_rollout_bypassed(apps: &[Value], output: &mut Output) {
     for app in apps {
         let mut conditions = ApplicationStatus::of(app).conditions();
         if let Some(waits) = conditions.find(|it| it.kind() == conditions::ROLLOUT_PENDING) {
             let (name, why) = (view::qualified(app), waits.message());
-            output.say(format!("Warning: this manual sync of {name} bypasses its rollout: {why}"));
+            output.print_message(format!("Warning: this manual sync of {name} bypasses its rollout: {why}"));
         }
     }
 }
 
 /// Warns that a selected Application is skipped because it is being deleted.
-fn pass_over(app: &Value, output: &mut Output) {
+fn warn_skipped(app: &Value, output: &mut Output) {
     let is_held = manifest::finalizers(app).contains(&HELD_FINALIZER);
     let name = view::qualified(app);
-    output.say(if is_held {
+    output.print_message(if is_held {
         format!(
             "Warning: skipping {name}: its ApplicationSet no longer generates it, and it is held for undelete \
              (see `windlass appset undelete`)"
@@ -214,14 +215,14 @@ fn pass_over(app: &Value, output: &mut Output) {
 
 /// Refreshes the Applications for `--approve-prune`, and fails if the refresh changes their manifests. The approval
 /// covers only manifests that the user could have reviewed. A newer commit that renders the same manifests is accepted.
-async fn seen_by_its_author(client: &Client, apps: Vec<Value>, output: &mut Output) -> Result<Vec<Value>> {
+async fn refresh_for_approval(client: &Client, apps: Vec<Value>, output: &mut Output) -> Result<Vec<Value>> {
     let mut read = Vec::with_capacity(apps.len());
     for app in apps {
         let revision = |app: &Value| ApplicationStatus::of(app).sync().revision().to_owned();
         let (seen, address) = (revision(&app), app_path(&key(&app)));
         // Name the revision explicitly, because the hub may have found a newer one in the meantime.
         let known = manifests(client, &address, &seen).await;
-        let fresh = get::refresh(client, &address, "normal", diff::REFRESH, output).await?;
+        let fresh = get::refresh(client, &address, "normal", diff::REFRESH_TIMEOUT, output).await?;
         let newest = revision(&fresh);
         let is_same = newest == seen || known.is_some() && known == manifests(client, &address, &newest).await;
         if !is_same {
@@ -248,7 +249,7 @@ impl Sync {
     ///
     /// If a request fails after others succeeded, its error is returned too, so that the caller can still wait for the
     /// started syncs.
-    async fn begin_each(
+    async fn start_each(
         &self,
         client: &Client,
         apps: Vec<Value>,
@@ -260,9 +261,9 @@ impl Sync {
             let seen = Some(ApplicationStatus::of(&app).sync().revision().to_owned());
             let seen = seen.filter(|revision| self.approve_prune && !revision.is_empty());
             let operation = async |app: &Value| self.operation(client, app, seen.as_deref()).await;
-            match begin(client, app.clone(), self.dry_run, operation).await {
+            match start_operation(client, app.clone(), self.dry_run, operation).await {
                 Ok(app) => begun.push(app),
-                Err(error) if self.targets.is_selection() && is_leaving(&error) => pass_over(&app, output),
+                Err(error) if self.targets.is_selection() && is_deletion_error(&error) => warn_skipped(&app, output),
                 Err(error) if begun.is_empty() => return Err(error),
                 Err(error) => return Ok((begun, Some(error))),
             }
@@ -276,7 +277,7 @@ impl Sync {
 
     /// Prints the differences for `--preview-changes` and returns whether the sync should proceed, prompting if there
     /// are any.
-    async fn is_agreed(&self, client: &Client, apps: &[Value], output: &mut Output) -> Result<bool> {
+    async fn preview_and_confirm(&self, client: &Client, apps: &[Value], output: &mut Output) -> Result<bool> {
         let mut count = 0_usize;
         for app in apps {
             let name = view::qualified(app);
@@ -291,20 +292,20 @@ impl Sync {
                     Some(at_revision(client, &key(app), &self.revisions.joined(app)?).await?)
                 }
                 None => {
-                    get::refresh(client, &address, "normal", diff::REFRESH, output).await?;
+                    get::refresh(client, &address, "normal", diff::REFRESH_TIMEOUT, output).await?;
                     None
                 }
             };
             let found = client.get(&format!("{address}/managedresources")).await?;
             let changes: Vec<diff::Change> = match wanted {
-                Some(wanted) => diff::against(&found, wanted, output),
+                Some(wanted) => diff::changes_against(&found, wanted, output),
                 None => view::items(&found, &["items"]).filter_map(diff::change).collect(),
             };
             diff::show(&changes, output)?;
             count += changes.len();
         }
         if count == 0 {
-            output.say("====== No Differences found ======");
+            output.print_message("====== No Differences found ======");
             return Ok(true);
         }
         Ok(self.assume_yes
@@ -336,14 +337,14 @@ impl Sync {
             (self.approve_prune, APPROVE_PRUNE_OPTION),
             (self.r#override, OVERRIDE_OPTION),
         ];
-        let mut options = texts(app, &["spec", "syncPolicy", "syncOptions"]);
+        let mut options = string_list(app, &["spec", "syncPolicy", "syncOptions"]);
         let kept = options.len();
         options.extend(own.into_iter().filter(|(wanted, _)| *wanted).map(|(_, option)| option.to_owned()));
         if options.len() > kept {
             json::set(&mut sync, &["syncOptions"], json!(options));
         }
         if self.is_partial() {
-            json::set(&mut sync, &["resources"], Value::Array(self.chosen(client, app).await?));
+            json::set(&mut sync, &["resources"], Value::Array(self.selected_resources(client, app).await?));
         }
         let mut operation = json!({"sync": sync});
         if !self.infos.is_empty() {
@@ -358,14 +359,14 @@ impl Sync {
     }
 
     /// Returns the resources selected by `--resource` and `--label`.
-    async fn chosen(&self, client: &Client, app: &Value) -> Result<Vec<Value>> {
+    async fn selected_resources(&self, client: &Client, app: &Value) -> Result<Vec<Value>> {
         let mut listed: Vec<Value> = ApplicationStatus::of(app).resources().to_vec();
         if !self.labels.is_empty() {
             let labels = self.labels.iter().map(|text| pair(text)).collect::<Result<Vec<_>>>()?;
             let manifests = client.get(&format!("{}/manifests", app_path(&key(app)))).await?;
             let wanted: Vec<&Value> =
                 view::items(&manifests, &["items"]).filter(|object| is_labelled(object, &labels)).collect();
-            listed.retain(|resource| wanted.iter().any(|object| is_of(object, resource)));
+            listed.retain(|resource| wanted.iter().any(|object| is_same_resource(object, resource)));
         }
         // --resource may name resources that are new in Git. With --label, only resources in the status can match.
         let chosen = if self.labels.is_empty() {
@@ -407,7 +408,7 @@ fn is_labelled(object: &Value, labels: &[(String, String)]) -> bool {
     labels.iter().all(|(key, value)| json::text(object, &["metadata", "labels", key]) == value)
 }
 
-fn is_of(object: &Value, resource: &Value) -> bool {
+fn is_same_resource(object: &Value, resource: &Value) -> bool {
     let version = json::text(object, &["apiVersion"]);
     let group = version.split_once('/').map(|(group, _)| group).unwrap_or_default();
     let namespace = json::text(object, &["metadata", "namespace"]);

@@ -55,7 +55,7 @@ fn walk<'a>(
 /// Returns a resource's age in kubectl's format, or `<unknown>` if it has no creation time.
 pub(super) fn age(node: &Value, now: Millis) -> String {
     match Millis::parse_rfc3339(json::text(node, &["createdAt"])) {
-        Some(created) => now.since(created).for_people(),
+        Some(created) => now.since(created).human_duration(),
         None => "<unknown>".to_owned(),
     }
 }

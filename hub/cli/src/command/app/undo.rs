@@ -13,7 +13,7 @@ use windlass_protocol::{
 
 use super::{
     app_path,
-    diff::problems,
+    diff::blocking_conditions,
     history::{self, Rollback},
     is_operating,
     outcome::sync_failed,
@@ -29,7 +29,7 @@ use crate::{
 /// The exit code when the deployment failed and the Application was rolled back.
 const ROLLED_BACK: u8 = 1;
 /// The exit code when the deployment failed and there is no earlier deployment to roll back to.
-const NOTHING_BEFORE: u8 = 2;
+const NO_EARLIER_DEPLOYMENT: u8 = 2;
 const TIMED_OUT: u8 = 3;
 /// The exit code when the deployment failed before changing the cluster, such as on a render error. No rollback is
 /// needed.
@@ -39,19 +39,19 @@ const UNKNOWN: u8 = 20;
 
 /// The default for `--timeout`, and the time limit for the rollback. A disconnected agent must not block a pipeline
 /// forever.
-const LIMIT: Duration = Duration::from_secs(300);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an Application must stay Degraded or Missing before it is rolled back. A single container restart must not
 /// trigger a rollback.
-const DEGRADED: Duration = Duration::from_secs(10);
+const DEGRADED_GRACE: Duration = Duration::from_secs(10);
 
 /// The result of the deployment that the command waited for.
 #[derive(Debug)]
-enum Verdict {
-    Well,
+enum DeploymentResult {
+    Healthy,
     Unchanged(String),
     Failed(String),
     /// The revision is already quarantined, so no further rollback is started. Contains the exit code and the reason.
-    Held(u8, String),
+    Quarantined(u8, String),
 }
 
 /// Waits for one Application's deployment and rolls it back if it fails.
@@ -70,17 +70,17 @@ async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<
         return Ok(Some(Failure::usage("--rollback-on-failure requires exactly one Application")));
     };
     let name = format!("{}/{}", only.0, only.1);
-    let (limit, begun) = (wait::limit(options.timeout).unwrap_or(LIMIT), Instant::now());
-    wait::ask_for_comparison(client, &keys, Some(limit), output).await;
+    let (limit, begun) = (wait::limit(options.timeout).unwrap_or(DEFAULT_TIMEOUT), Instant::now());
+    wait::request_refresh(client, &keys, Some(limit), output).await;
     let (verdict, mut degraded, mut looked) = (RefCell::new(None), None, Instant::now());
     let done = |app: Option<&Value>| {
         // After a gap without updates from the hub, the Application may have recovered in between, so restart the
         // timer.
-        if std::mem::replace(&mut looked, Instant::now()).elapsed() >= DEGRADED {
+        if std::mem::replace(&mut looked, Instant::now()).elapsed() >= DEGRADED_GRACE {
             degraded = None;
         }
         let app = app.ok_or_else(|| Failure::new("the Application does not exist"))?;
-        let found = judge(app, &mut degraded);
+        let found = evaluate_deployment(app, &mut degraded);
         let is_over = found.is_some();
         *verdict.borrow_mut() = found;
         Ok(is_over)
@@ -89,7 +89,7 @@ async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<
     let waited = wait::until(client, keys.clone(), Some(left), output, view::resource_rows, done).await;
     let verdict = verdict.take();
     if let (Ok(()), Some(Verdict::Failed(why))) = (&waited.ended, &verdict) {
-        return undo(client, &name, why, options.output, output).await.map(Some);
+        return roll_back(client, &name, why, options.output, output).await.map(Some);
     }
     wait::print(&waited.last, options.output, view::resource_rows, output)?;
     match (waited.ended, verdict) {
@@ -98,28 +98,28 @@ async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<
         (Ok(()), Some(Verdict::Unchanged(why))) => {
             Ok(Some(Failure::with_code(UNCHANGED, format!("{name}: {why}; nothing was changed"))))
         }
-        (Ok(()), Some(Verdict::Held(code, why))) => Ok(Some(Failure::with_code(code, format!("{name}: {why}")))),
+        (Ok(()), Some(Verdict::Quarantined(code, why))) => Ok(Some(Failure::with_code(code, format!("{name}: {why}")))),
         (Ok(()), _) => Ok(None),
     }
 }
 
 /// Returns the result of the deployment, or `None` while it is in progress. `degraded` tracks since when the
 /// Application has been unhealthy.
-fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
-    if wait::is_comparing(app) {
+fn evaluate_deployment(app: &Value, degraded: &mut Option<Instant>) -> Option<DeploymentResult> {
+    if wait::is_refreshing(app) {
         return None;
     }
-    if let Some(problems) = wait::hopeless(app) {
+    if let Some(problems) = wait::render_errors(app) {
         return Some(Verdict::Unchanged(problems));
     }
     // While the hub cannot read Git, the deployed manifests may belong to an older commit.
-    if problems(app, &[conditions::COMPARISON_ERROR]).next().is_some() || is_operating(app) {
+    if blocking_conditions(app, &[conditions::COMPARISON_ERROR]).next().is_some() || is_operating(app) {
         return None;
     }
-    if let Some(held) = problems(app, &[conditions::QUARANTINED]).next() {
-        return judge_held(app, held.message());
+    if let Some(held) = blocking_conditions(app, &[conditions::QUARANTINED]).next() {
+        return evaluate_quarantined(app, held.message());
     }
-    if wait::has_next(app) {
+    if wait::has_pending_auto_sync(app) {
         return None;
     }
     if let Some(failure) = sync_failed(app) {
@@ -128,24 +128,24 @@ fn judge(app: &Value, degraded: &mut Option<Instant>) -> Option<Verdict> {
     let health = view::health(app);
     if !matches!(health, "Degraded" | "Missing") {
         *degraded = None;
-        return (view::sync_status(app) == "Synced" && health == "Healthy").then_some(Verdict::Well);
+        return (view::sync_status(app) == "Synced" && health == "Healthy").then_some(Verdict::Healthy);
     }
     let why = ApplicationStatus::of(app).health().message();
     let why = if why.is_empty() { health.to_owned() } else { format!("{health}: {why}") };
-    (degraded.get_or_insert_with(Instant::now).elapsed() >= DEGRADED).then_some(Verdict::Failed(why))
+    (degraded.get_or_insert_with(Instant::now).elapsed() >= DEGRADED_GRACE).then_some(Verdict::Failed(why))
 }
 
 /// Returns the result for an Application whose latest revision is quarantined, or `None` while its rollback is in
 /// progress.
-fn judge_held(app: &Value, why: &str) -> Option<Verdict> {
+fn evaluate_quarantined(app: &Value, why: &str) -> Option<DeploymentResult> {
     let last = ApplicationStatus::of(app).operation_state().sync_result().revision();
     let is_of_held = last == ApplicationStatus::of(app).sync().revision();
     if is_of_held && view::sync_status(app) == "Synced" {
         return None;
     }
     match sync_failed(app).filter(|_| !is_of_held) {
-        Some(failure) => Some(Verdict::Held(UNKNOWN, format!("{why}; the last sync failed: {failure}"))),
-        None => (view::health(app) == "Healthy").then(|| Verdict::Held(ROLLED_BACK, why.to_owned())),
+        Some(failure) => Some(Verdict::Quarantined(UNKNOWN, format!("{why}; the last sync failed: {failure}"))),
+        None => (view::health(app) == "Healthy").then(|| Verdict::Quarantined(ROLLED_BACK, why.to_owned())),
     }
 }
 
@@ -157,7 +157,7 @@ fn has_changed(app: &Value) -> bool {
 }
 
 /// Rolls back to the previous deployment and returns the message and exit code for the command.
-async fn undo(
+async fn roll_back(
     client: &Client,
     name: &str,
     why: &str,
@@ -168,18 +168,18 @@ async fn undo(
     let app = client.get(&path).await?;
     let Ok(entry) = history::find(&app, None) else {
         return Ok(Failure::with_code(
-            NOTHING_BEFORE,
+            NO_EARLIER_DEPLOYMENT,
             format!("{name}: {why}; there is no earlier deployment to roll back to"),
         ));
     };
     let revision = json::text(entry, &["revision"]);
-    output.say(format!("{name}: {why}; rolling back to {revision}"));
-    let back = Rollback::to(name, history::id(entry), LIMIT.as_secs(), format);
+    output.print_message(format!("{name}: {why}; rolling back to {revision}"));
+    let back = Rollback::to(name, history::id(entry), DEFAULT_TIMEOUT.as_secs(), format);
     let ended = history::rollback(client, back, output).await;
     let more = ended.as_ref().err().map(|error| format!("; {error:#}")).unwrap_or_default();
     // The rollback also fails if resources of the newer commit still require pruning. That is reported, but the old
     // revision is running.
-    let is_back = ended.is_ok() || runs(&client.get(&path).await?, revision);
+    let is_back = ended.is_ok() || has_synced_revision(&client.get(&path).await?, revision);
     Ok(if is_back {
         Failure::with_code(ROLLED_BACK, format!("{name}: {why}; rolled back to {revision}{more}"))
     } else {
@@ -188,7 +188,7 @@ async fn undo(
 }
 
 /// Returns whether the last operation successfully synced this revision.
-fn runs(app: &Value, revision: &str) -> bool {
+fn has_synced_revision(app: &Value, revision: &str) -> bool {
     let state = ApplicationStatus::of(app).operation_state();
     state.phase() == Some(OperationPhase::Succeeded) && state.sync_result().revision() == revision
 }

@@ -20,18 +20,18 @@ use windlass_protocol::{
 };
 
 use super::{
-    Targets, app_path,
+    TargetApps, app_path,
     connection::{is_missing, missing_agent_hints},
-    diff::problems,
+    diff::blocking_conditions,
     is_deleting, is_operating,
     outcome::sync_failed,
-    progress::{HOLDS, Progress},
+    progress::{BLOCKING_CONDITIONS, Progress},
     undo,
 };
 use crate::{
     client::Client,
     failure::Failure,
-    follow::{AGAIN, Follow, Key, PATIENCE, Patience},
+    follow::{Follow, Key, RETRY_DELAY, RETRY_TIME_MIN, RetryBudget},
     output::{Document, Output},
     resource_filter::{ResourceFilter, picks},
     view::{self, ResourceRow},
@@ -41,7 +41,7 @@ use crate::{
 #[derive(Args, Debug)]
 pub(crate) struct Wait {
     #[command(flatten)]
-    pub(super) targets: Targets,
+    pub(super) targets: TargetApps,
     #[command(flatten)]
     states: States,
     /// Wait only for these resources (repeatable)
@@ -96,17 +96,17 @@ impl States {
     }
 
     /// Returns whether a sync or health state is awaited, which requires that the Application is being reconciled.
-    const fn look(self) -> bool {
+    const fn needs_reconciliation(self) -> bool {
         self.sync || self.health || self.suspended || self.degraded
     }
 
     /// Returns whether the Application, or each resource that `filters` selects, is in the awaited state.
-    fn hold(self, app: &Value, filters: &[ResourceFilter]) -> bool {
+    fn are_reached(self, app: &Value, filters: &[ResourceFilter]) -> bool {
         if self.delete || (self.operation && is_operating(app)) {
             return false;
         }
         if filters.is_empty() {
-            return self.fit(view::sync_status(app), view::health(app));
+            return self.accepts(view::sync_status(app), view::health(app));
         }
         let mut chosen =
             ApplicationStatus::of(app).resources().iter().filter(|resource| picks(filters, resource)).peekable();
@@ -115,11 +115,11 @@ impl States {
             && chosen.all(|resource| {
                 let health = HealthView::of_resource(resource).status_text();
                 // Kinds without a health check are treated as healthy.
-                self.fit(json::text(resource, &["status"]), if health.is_empty() { "Healthy" } else { health })
+                self.accepts(json::text(resource, &["status"]), if health.is_empty() { "Healthy" } else { health })
             })
     }
 
-    fn fit(self, sync: &str, health: &str) -> bool {
+    fn accepts(self, sync: &str, health: &str) -> bool {
         let wanted = [(self.health, "Healthy"), (self.suspended, "Suspended"), (self.degraded, "Degraded")];
         let any = wanted.iter().any(|(wanted, _)| *wanted);
         let healthy = !any || wanted.iter().any(|(wanted, word)| *wanted && *word == health);
@@ -128,9 +128,9 @@ impl States {
 }
 
 /// The maximum number of concurrent refresh requests.
-const ASKED_AT_ONCE: usize = 16;
+const CONCURRENT_REFRESHES: usize = 16;
 /// How long to wait for a missing Application to be created before failing.
-const APPEARS: Duration = Duration::from_secs(5);
+const CREATION_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> Result<()> {
     if options.rollback_on_failure {
@@ -142,7 +142,7 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
     let left = || limit.map(|limit| limit.saturating_sub(Duration::from_secs(asked.elapsed().as_secs())));
     let keys = find(client, &options.targets, limit, output).await?;
     if states.sync {
-        ask_for_comparison(client, &keys, left(), output).await;
+        request_refresh(client, &keys, left(), output).await;
     }
     let limit = left();
     let begun = tokio::time::Instant::now();
@@ -151,28 +151,30 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
     let what = |app: Option<&Value>| match app {
         None if states.delete => Ok(true),
         // An ApplicationSet that was just applied needs a moment to create its Applications.
-        None if begun.elapsed() < APPEARS => Ok(false),
+        None if begun.elapsed() < CREATION_GRACE => Ok(false),
         None => Err(Failure::new("the Application does not exist or was deleted during the wait")),
-        Some(app) if states.look() && is_skipped(app) => {
+        Some(app) if states.needs_reconciliation() && is_skipped(app) => {
             let why = "so its sync and health status are not updated; remove the annotation to resume";
             Err(Failure::new(format!("reconciliation is skipped ({SKIP_RECONCILE_ANNOTATION}), {why}")))
         }
         Some(app)
-            if states.look()
-                && let Some(paused) = problems(app, &[RECONCILE_SKIPPED]).next() =>
+            if states.needs_reconciliation()
+                && let Some(paused) = blocking_conditions(app, &[RECONCILE_SKIPPED]).next() =>
         {
             Err(Failure::new(paused.message()))
         }
-        Some(app) if states.sync && is_comparing(app) => Ok(false),
-        Some(app) => match (hopeless(app), sync_failed(app)) {
+        Some(app) if states.sync && is_refreshing(app) => Ok(false),
+        Some(app) => match (render_errors(app), sync_failed(app)) {
             (Some(problems), _) if states.sync => Err(Failure::new(problems)),
-            (_, Some(failure)) if states.operation && !(states.sync && has_next(app)) => Err(Failure::new(failure)),
+            (_, Some(failure)) if states.operation && !(states.sync && has_pending_auto_sync(app)) => {
+                Err(Failure::new(failure))
+            }
             // The latest revision is unknown, so a Synced status may be out of date.
-            _ if states.sync && problems(app, &[conditions::COMPARISON_ERROR]).next().is_some() => Ok(false),
+            _ if states.sync && blocking_conditions(app, &[conditions::COMPARISON_ERROR]).next().is_some() => Ok(false),
             _ => {
                 let mut resources = ApplicationStatus::of(app).resources().iter();
                 is_unmatched.set(!filters.is_empty() && !resources.any(|resource| picks(filters, resource)));
-                Ok(states.hold(app, filters))
+                Ok(states.are_reached(app, filters))
             }
         },
     };
@@ -186,15 +188,15 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
 }
 
 /// Resolves the targets to Application keys. If the hub is unreachable, retries until the timeout.
-async fn find(client: &Client, targets: &Targets, limit: Option<Duration>, output: &mut Output) -> Result<Vec<Key>> {
-    let mut patience = Patience::new(limit.unwrap_or(PATIENCE).saturating_sub(AGAIN));
+async fn find(client: &Client, targets: &TargetApps, limit: Option<Duration>, output: &mut Output) -> Result<Vec<Key>> {
+    let mut patience = RetryBudget::new(limit.unwrap_or(RETRY_TIME_MIN).saturating_sub(RETRY_DELAY));
     loop {
         let error = match targets.keys(client).await {
             Ok(keys) => return Ok(keys),
             Err(error) => error,
         };
         match error.downcast_ref() {
-            Some(refused) if patience.bears(client, refused, output).await => {}
+            Some(refused) if patience.should_retry(client, refused, output).await => {}
             _ => return Err(error),
         }
     }
@@ -205,7 +207,7 @@ async fn find(client: &Client, targets: &Targets, limit: Option<Duration>, outpu
 ///
 /// Only conditions with a transition time are considered, because those come from the hub. The agent's conditions have
 /// none and may be temporary, such as during an API server restart.
-pub(super) fn hopeless(app: &Value) -> Option<String> {
+pub(super) fn render_errors(app: &Value) -> Option<String> {
     if ApplicationStatus::of(app).sync().status() != Some(SyncStatus::Unknown) {
         return None;
     }
@@ -214,7 +216,7 @@ pub(super) fn hopeless(app: &Value) -> Option<String> {
         "" => &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR],
         _ => &[conditions::COMPARISON_ERROR],
     };
-    let noted = problems(app, types).filter(|condition| condition.last_transition_time().is_some());
+    let noted = blocking_conditions(app, types).filter(|condition| condition.last_transition_time().is_some());
     let problems: Vec<&str> = noted.map(ConditionView::message).collect();
     // A repository that the hub cannot reach may still contain valid manifests.
     let is_known = !problems.iter().any(|problem| problem.contains(UNREAD));
@@ -223,19 +225,21 @@ pub(super) fn hopeless(app: &Value) -> Option<String> {
 
 /// Requests a refresh of each Application, so that Synced refers to the latest commit rather than the last polled one.
 /// The hub removes the refresh annotation when it has finished or cannot reach Git.
-pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Option<Duration>, output: &mut Output) {
+pub(super) async fn request_refresh(client: &Client, keys: &[Key], limit: Option<Duration>, output: &mut Output) {
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
-    let mut patience = Patience::new(limit.unwrap_or(PATIENCE).min(PATIENCE).saturating_sub(AGAIN));
+    let mut patience =
+        RetryBudget::new(limit.unwrap_or(RETRY_TIME_MIN).min(RETRY_TIME_MIN).saturating_sub(RETRY_DELAY));
     let mut left: Vec<&Key> = keys.iter().collect();
     while !left.is_empty() {
-        let asking = stream::iter(left).map(async |key| (key, client.change(&app_path(key), &patch).await));
-        let answers: Vec<_> = asking.buffer_unordered(ASKED_AT_ONCE).collect().await;
+        let asking =
+            stream::iter(left).map(async |key| (key, client.patch_without_response(&app_path(key), &patch).await));
+        let answers: Vec<_> = asking.buffer_unordered(CONCURRENT_REFRESHES).collect().await;
         let mut unheard = Vec::new();
         for (key, answer) in answers {
             match answer {
                 Err(error) if error.is_not_found() => {
-                    let seconds = APPEARS.as_secs();
-                    output.say(format!(
+                    let seconds = CREATION_GRACE.as_secs();
+                    output.print_message(format!(
                         "{}/{} does not exist; waiting up to {seconds} s for it to be created",
                         key.0, key.1
                     ));
@@ -245,16 +249,16 @@ pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Opt
             }
         }
         // Retry if the hub was unreachable, or these Applications would be compared with an older commit.
-        let is_borne = match unheard.iter().find(|(_, error)| error.is_passing()) {
-            Some((_, error)) => patience.bears(client, error, output).await,
+        let is_borne = match unheard.iter().find(|(_, error)| error.is_transient()) {
+            Some((_, error)) => patience.should_retry(client, error, output).await,
             None => false,
         };
         left = Vec::new();
         for (key, error) in unheard {
-            if is_borne && error.is_passing() {
+            if is_borne && error.is_transient() {
                 left.push(key);
             } else {
-                output.say(format!(
+                output.print_message(format!(
                     "Warning: cannot refresh {}/{}, so its sync status may refer to an older commit: {error}",
                     key.0, key.1
                 ));
@@ -264,7 +268,7 @@ pub(super) async fn ask_for_comparison(client: &Client, keys: &[Key], limit: Opt
 }
 
 /// Returns whether an automated sync is about to start because the target revision differs from the last synced one.
-pub(super) fn has_next(app: &Value) -> bool {
+pub(super) fn has_pending_auto_sync(app: &Value) -> bool {
     let automated = json::at(app, &["spec", "syncPolicy", "automated"]).filter(|automated| !automated.is_null());
     let is_on = automated.is_some_and(|automated| automated.get("enabled") != Some(&Value::Bool(false)));
     let last = ApplicationStatus::of(app).operation_state().sync_result().revision();
@@ -272,7 +276,7 @@ pub(super) fn has_next(app: &Value) -> bool {
     is_on && view::sync_status(app) != "Synced" && last != ApplicationStatus::of(app).sync().revision()
 }
 
-pub(super) fn is_comparing(app: &Value) -> bool {
+pub(super) fn is_refreshing(app: &Value) -> bool {
     json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_some()
 }
 
@@ -309,7 +313,7 @@ pub(super) fn limit(seconds: u64) -> Option<Duration> {
 }
 
 /// The result of waiting for Applications.
-pub(super) struct Waited {
+pub(super) struct WaitResult {
     /// The last version received of each Application, or `None` if it does not exist.
     pub(super) last: BTreeMap<Key, Option<Value>>,
     /// The error that ended the wait early, if any: a failed check, the timeout or an unreachable hub.
@@ -324,10 +328,10 @@ pub(super) async fn until(
     output: &mut Output,
     rows: impl Fn(&Value) -> Vec<ResourceRow>,
     done: impl FnMut(Option<&Value>) -> Result<bool, Failure>,
-) -> Waited {
+) -> WaitResult {
     let mut last = BTreeMap::new();
     let ended = follow(client, &keys, &mut last, limit, output, rows, done).await;
-    Waited { last, ended }
+    WaitResult { last, ended }
 }
 
 async fn follow(
@@ -340,7 +344,7 @@ async fn follow(
     mut done: impl FnMut(Option<&Value>) -> Result<bool, Failure>,
 ) -> Result<()> {
     let mut waiting: BTreeSet<Key> = keys.iter().cloned().collect();
-    let mut follow = Follow::new(client, Kind::Application, waiting.clone()).patient(limit);
+    let mut follow = Follow::new(client, Kind::Application, waiting.clone()).with_retry_limit(limit);
     let mut progress = Progress::new(keys.len() > 1);
     let deadline = limit.map(|limit| tokio::time::Instant::now() + limit);
     let mut has_checked_agents = false;
@@ -350,7 +354,7 @@ async fn follow(
             None => Ok(next.await),
             Some(deadline) => tokio::time::timeout_at(deadline, next).await,
         };
-        if follow.take_break() {
+        if follow.take_interruption() {
             // States from before the connection was lost may be outdated, so check all Applications again.
             waiting.extend(keys.iter().cloned());
             last.clear();
@@ -365,7 +369,7 @@ async fn follow(
                 continue;
             }
             if let Some(app) = &app {
-                progress.tell(app, rows(app), output);
+                progress.report(app, rows(app), output);
             }
             let held = done(app.as_ref());
             let name = format!("{}/{}", key.0, key.1);
@@ -381,7 +385,7 @@ async fn follow(
             missing.retain(|app| is_missing(app) && !is_operating(app));
             has_checked_agents = !missing.is_empty();
             for hint in missing_agent_hints(client, missing).await {
-                output.say(format!("Warning: {hint}"));
+                output.print_message(format!("Warning: {hint}"));
             }
         }
     }
@@ -427,7 +431,7 @@ fn timed_out(
                 let said = if said.is_empty() { String::new() } else { format!(": {said}") };
                 let errors = ApplicationStatus::of(app)
                     .conditions()
-                    .filter(|condition| HOLDS.contains(&condition.kind()))
+                    .filter(|condition| BLOCKING_CONDITIONS.contains(&condition.kind()))
                     .map(|condition| format!("\n    {}", condition.message()));
                 let errors: String = errors.collect();
                 format!(
@@ -463,17 +467,17 @@ mod tests {
     fn states_match_argo_cd() {
         let default = States::default().or_default();
         let none: &[ResourceFilter] = &[];
-        assert!(default.hold(&app("Synced", "Healthy", "Succeeded"), none));
-        assert!(!default.hold(&app("Synced", "Healthy", "Running"), none));
-        assert!(!default.hold(&app("OutOfSync", "Healthy", "Succeeded"), none));
-        assert!(!default.hold(&app("Synced", "Progressing", "Succeeded"), none));
+        assert!(default.are_reached(&app("Synced", "Healthy", "Succeeded"), none));
+        assert!(!default.are_reached(&app("Synced", "Healthy", "Running"), none));
+        assert!(!default.are_reached(&app("OutOfSync", "Healthy", "Succeeded"), none));
+        assert!(!default.are_reached(&app("Synced", "Progressing", "Succeeded"), none));
         let health = States { health: true, ..States::default() }.or_default();
-        assert!(health.hold(&app("OutOfSync", "Healthy", "Running"), none));
+        assert!(health.are_reached(&app("OutOfSync", "Healthy", "Running"), none));
         let either = States { suspended: true, degraded: true, ..States::default() }.or_default();
-        assert!(either.hold(&app("OutOfSync", "Degraded", "Failed"), none));
-        assert!(!either.hold(&app("Synced", "Healthy", "Succeeded"), none));
+        assert!(either.are_reached(&app("OutOfSync", "Degraded", "Failed"), none));
+        assert!(!either.are_reached(&app("Synced", "Healthy", "Succeeded"), none));
         let gone = States { delete: true, ..States::default() }.or_default();
-        assert!(!gone.hold(&app("Synced", "Healthy", "Succeeded"), none));
+        assert!(!gone.are_reached(&app("Synced", "Healthy", "Succeeded"), none));
     }
 
     #[test]
@@ -481,9 +485,9 @@ mod tests {
         let default = States::default().or_default();
         let app = app("OutOfSync", "Degraded", "");
         let filters = |text: &str| vec![text.parse::<ResourceFilter>().unwrap()];
-        assert!(default.hold(&app, &filters("apps:Deployment:a")));
-        assert!(!default.hold(&app, &filters(":ConfigMap:c")));
-        assert!(!default.hold(&app, &filters(":ConfigMap:not-yet")));
+        assert!(default.are_reached(&app, &filters("apps:Deployment:a")));
+        assert!(!default.are_reached(&app, &filters(":ConfigMap:c")));
+        assert!(!default.are_reached(&app, &filters(":ConfigMap:not-yet")));
     }
 
     #[test]
@@ -496,11 +500,14 @@ mod tests {
             app
         };
         let now = Some("2026-01-01T00:00:00Z");
-        assert_eq!(hopeless(&blind("Deployment: the API server cannot be reached: connection refused", None)), None);
+        assert_eq!(
+            render_errors(&blind("Deployment: the API server cannot be reached: connection refused", None)),
+            None
+        );
         let unread = "repository https://git/x cannot be reached: timeout; the hub goes on trying";
-        assert_eq!(hopeless(&blind(unread, now)), None);
+        assert_eq!(render_errors(&blind(unread, now)), None);
         let gone = "path shop does not exist in commit 0123456";
-        assert_eq!(hopeless(&blind(gone, now)).as_deref(), Some(gone));
+        assert_eq!(render_errors(&blind(gone, now)).as_deref(), Some(gone));
     }
 
     #[test]

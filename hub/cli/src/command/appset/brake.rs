@@ -42,17 +42,17 @@ pub(super) async fn approve(client: &Client, options: Approve, output: &mut Outp
     let set = client.get(&address).await?;
     let withheld = json::text(&set, &["metadata", "annotations", WITHHELD_ANNOTATION]);
     if withheld.is_empty() {
-        output.say(format!("ApplicationSet {namespace}/{name} has no deletions pending approval"));
+        output.print_message(format!("ApplicationSet {namespace}/{name} has no deletions pending approval"));
         return Ok(());
     }
     let mut errors =
         view::items(&set, &["status", "conditions"]).filter(|it| json::text(it, &["type"]) == "ErrorOccurred");
-    output.say(errors.next().map(|it| json::text(it, &["message"])).unwrap_or_default());
+    output.print_message(errors.next().map(|it| json::text(it, &["message"])).unwrap_or_default());
     if !options.yes
         && !output
             .confirm(&format!("Are you sure you want to approve these changes of ApplicationSet {namespace}/{name}?"))?
     {
-        output.say(format!("cancelled: {namespace}/{name} is still waiting for approval"));
+        output.print_message(format!("cancelled: {namespace}/{name} is still waiting for approval"));
         return Ok(());
     }
     // The annotation identifies the change that was shown, so a different change is not approved by accident.
@@ -66,7 +66,7 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
     let address = format!("{}/undelete", path(Kind::ApplicationSet, Some(&namespace), Some(&name)));
     let names = if options.applications.is_empty() {
         let known = client.get(&address).await?;
-        chosen(&known, options.all).map_err(|why| Failure::new(format!("{namespace}/{name}: {why}")))?
+        default_applications(&known, options.all).map_err(|why| Failure::new(format!("{namespace}/{name}: {why}")))?
     } else {
         options.applications
     };
@@ -101,7 +101,7 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
 
 /// Returns the Applications to restore if the user names none: those whose resources still run or, with `all`, every
 /// deleted one.
-fn chosen(known: &Value, all: bool) -> Result<Vec<String>, String> {
+fn default_applications(known: &Value, all: bool) -> Result<Vec<String>, String> {
     let of = |states: &[&str]| -> Vec<String> {
         let items = view::items(known, &["items"]).filter(|item| states.contains(&json::text(item, &["state"])));
         items.map(|item| json::text(item, &["application"]).to_owned()).collect()
@@ -133,10 +133,10 @@ mod tests {
             json!({"items": items.collect::<Vec<_>>()})
         };
         let both = known(&[("a", "Held"), ("b", "Deleted"), ("c", "Replaced")]);
-        assert_eq!(chosen(&both, false), Ok(vec!["a".to_owned()]));
-        assert_eq!(chosen(&both, true), Ok(vec!["a".to_owned(), "b".to_owned()]));
-        let gone = chosen(&known(&[("b", "Deleted")]), false).unwrap_err();
+        assert_eq!(default_applications(&both, false), Ok(vec!["a".to_owned()]));
+        assert_eq!(default_applications(&both, true), Ok(vec!["a".to_owned(), "b".to_owned()]));
+        let gone = default_applications(&known(&[("b", "Deleted")]), false).unwrap_err();
         assert!(gone.ends_with("--all: b"), "{gone}");
-        assert!(chosen(&known(&[]), true).is_err());
+        assert!(default_applications(&known(&[]), true).is_err());
     }
 }

@@ -10,9 +10,9 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 use windlass_generate::{
-    ClusterView, GenerateLimits, Generated, ProviderError, Selection, SourceFile, SourceUnavailable, Sources,
-    generate_again,
-    provider::{Answer, Request},
+    ClusterView, GenerateLimits, GeneratedApplication, ProviderError, Selection, SourceFile, SourceUnavailable,
+    Sources, generate_again,
+    provider::{ProviderResponse, Request},
 };
 use windlass_protocol::{
     ids::NamespacedName,
@@ -59,7 +59,10 @@ impl Offline {
             offline.clusters.extend(secrets.into_values().map(ClusterView::from));
             if offline.clusters.is_empty() {
                 let local = ClusterView::local().name;
-                output.say(format!("{} contains no clusters, so the generators see only {local}", path.display()));
+                output.print_message(format!(
+                    "{} contains no clusters, so the generators see only {local}",
+                    path.display()
+                ));
             }
         }
         let is_complete = offline.objects.iter().any(|object| json::text(object, &["kind"]) == "Cluster");
@@ -107,10 +110,10 @@ impl Offline {
     ) -> Result<Vec<Value>> {
         let spec = set.object.get("spec").unwrap_or(&Value::Null);
         let spec = parse::<ApplicationSetSpec>("spec", spec)
-            .map_err(|error| Failure::new(format!("{}: {error}", set.place)))?;
+            .map_err(|error| Failure::new(format!("{}: {error}", set.location)))?;
         for field in &spec.unknown {
             let hint = suggest::hint(suggest_field(Kind::ApplicationSet, field));
-            output.say(format!("Warning: {}: unknown field {field:?} is ignored{hint}", set.place));
+            output.print_message(format!("Warning: {}: unknown field {field:?} is ignored{hint}", set.location));
         }
         let name = NamespacedName::new(namespace, json::text(&set.object, &["metadata", "name"]));
         let offline = Arc::clone(self);
@@ -121,14 +124,14 @@ impl Offline {
         });
         let run = generated.await.context("the ApplicationSet generators stopped unexpectedly")?;
         for note in self.repositories.take_notes() {
-            output.say(note);
+            output.print_message(note);
         }
         let notes = run.notes();
-        let generated = run.result.map_err(|error| Failure::new(format!("{}: {error}", set.place)))?;
+        let generated = run.result.map_err(|error| Failure::new(format!("{}: {error}", set.location)))?;
         for note in notes {
-            output.say(format!("Warning: {}: {note}", set.place));
+            output.print_message(format!("Warning: {}: {note}", set.location));
         }
-        Ok(generated.iter().map(Generated::to_application).collect())
+        Ok(generated.iter().map(GeneratedApplication::to_application).collect())
     }
 }
 
@@ -193,8 +196,8 @@ impl Sources for Offline {
         Some(self.objects.iter().filter(is_one).cloned().collect())
     }
 
-    fn provider(&self, request: &Request) -> Result<Answer, ProviderError> {
-        providers::ask(&self.objects, request)
+    fn provider(&self, request: &Request) -> Result<ProviderResponse, ProviderError> {
+        providers::query(&self.objects, request)
     }
 }
 
@@ -225,14 +228,14 @@ fn join(root: &str, path: &str) -> String {
 }
 
 /// A file tree with the path of the repository root inside it, or an error message.
-type Found = Result<(Arc<dyn Tree>, String), String>;
+type FetchedTree = Result<(Arc<dyn Tree>, String), String>;
 
 /// Fetches and caches the repositories that generators refer to.
 struct Repositories {
     /// The directory to read if a repository cannot be fetched (`--repo`).
     directory: Option<PathBuf>,
     fetcher: fetch::Fetcher,
-    found: Mutex<BTreeMap<(String, String), Found>>,
+    found: Mutex<BTreeMap<(String, String), FetchedTree>>,
     notes: Mutex<Vec<String>>,
 }
 
@@ -263,7 +266,7 @@ impl Repositories {
         result.map_err(|message| SourceUnavailable { repo_url, revision, message })
     }
 
-    fn find(&self, repo_url: &str, revision: &str) -> Found {
+    fn find(&self, repo_url: &str, revision: &str) -> FetchedTree {
         let problem = match self.fetch(repo_url, revision) {
             Ok(tree) => return Ok((tree, String::new())),
             Err(problem) => problem,
@@ -275,7 +278,7 @@ impl Repositories {
         let root = std::fs::canonicalize(directory).map_err(|error| format!("cannot read {shown}: {error}"))?;
         let note = format!("reading {repo_url} at {revision} from {shown}, because it cannot be fetched: {problem}");
         self.notes.lock().unwrap_or_else(PoisonError::into_inner).push(note);
-        let (disk, start) = Disk::holding(&root, Limits::default().source_file_bytes);
+        let (disk, start) = Disk::containing(&root, Limits::default().source_file_bytes);
         Ok((Arc::new(disk), start))
     }
 
@@ -298,7 +301,7 @@ mod fetch {
 
     /// The timeout for fetching a repository. It is short because the user is waiting and `--repo` may provide a
     /// fallback.
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
     #[derive(Default)]
     pub(super) struct Fetcher {
@@ -321,9 +324,9 @@ mod fetch {
                 let commit = sources.resolve(&repository, revision).await?;
                 sources.tree(&repository, &commit).await
             };
-            match Handle::current().block_on(async { tokio::time::timeout(PATIENCE, fetching).await }) {
+            match Handle::current().block_on(async { tokio::time::timeout(FETCH_TIMEOUT, fetching).await }) {
                 Ok(tree) => tree.map_err(|error| error.to_string()),
-                Err(_) => Err(format!("the repository did not respond within {} s", PATIENCE.as_secs())),
+                Err(_) => Err(format!("the repository did not respond within {} s", FETCH_TIMEOUT.as_secs())),
             }
         }
     }

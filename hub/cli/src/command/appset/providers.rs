@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use windlass_generate::{
     ProviderError,
-    provider::{Answer, Chosen, Objects, Request},
+    provider::{Objects, ProviderResponse, Request, SecretChooser},
 };
 use windlass_protocol::{json, resource::SecretRef};
 
@@ -15,15 +15,15 @@ use windlass_protocol::{json, resource::SecretRef};
 const TOKEN: &str = "WINDLASS_PROVIDER_TOKEN";
 
 /// Runs one query against an SCM provider or plugin. Must be called on a thread that may block.
-pub(super) fn ask(objects: &[Value], request: &Request) -> Result<Answer, ProviderError> {
-    let given = Given(objects);
-    tokio::runtime::Handle::current().block_on(windlass_source::providers::ask_once(request, &given))
+pub(super) fn query(objects: &[Value], request: &Request) -> Result<ProviderResponse, ProviderError> {
+    let given = FileObjects(objects);
+    tokio::runtime::Handle::current().block_on(windlass_source::providers::query_once(request, &given))
 }
 
 /// The objects of the `--clusters` file, in which providers look up Secrets and ConfigMaps.
-struct Given<'a>(&'a [Value]);
+struct FileObjects<'a>(&'a [Value]);
 
-impl Given<'_> {
+impl FileObjects<'_> {
     fn find(&self, kind: &str, namespace: &str, name: &str) -> Option<&Value> {
         self.0.iter().find(|object| {
             let own = json::text(object, &["metadata", "namespace"]);
@@ -34,8 +34,13 @@ impl Given<'_> {
     }
 }
 
-impl Objects for Given<'_> {
-    fn secret(&self, _: Chosen, namespace: &str, reference: &SecretRef) -> Result<Option<String>, ProviderError> {
+impl Objects for FileObjects<'_> {
+    fn secret(
+        &self,
+        _: SecretChooser,
+        namespace: &str,
+        reference: &SecretRef,
+    ) -> Result<Option<String>, ProviderError> {
         let SecretRef { secret_name, key } = reference;
         let Some(secret) = self.find("Secret", namespace, secret_name) else {
             let token = std::env::var(TOKEN).ok().filter(|token| !token.is_empty());

@@ -38,7 +38,7 @@ pub(super) fn check_against_file(set: &Value, clusters: &[ClusterView], output: 
 
 /// Warns that `set` generated nothing, for the cases in which no single selector explains it.
 pub(super) fn warn_about_empty_result(set: &Value, output: &mut Output) {
-    output.say(clean(&format!(
+    output.print_message(clean(&format!(
         "Warning: ApplicationSet {} generates no Applications. Check the selectors, paths and filters of its generators",
         json::text(set, &["metadata", "name"])
     )));
@@ -50,7 +50,9 @@ fn warn_about_unmatched(set: &Value, clusters: &[ClusterView], advice: &str, out
     let name = json::text(set, &["metadata", "name"]);
     for (field, selector) in &unmatched {
         let selector = serde_json::to_string(selector).unwrap_or_default();
-        output.say(clean(&format!("Warning: ApplicationSet {name}: {field} {selector} matches no cluster {advice}")));
+        output.print_message(clean(&format!(
+            "Warning: ApplicationSet {name}: {field} {selector} matches no cluster {advice}"
+        )));
     }
     !unmatched.is_empty()
 }

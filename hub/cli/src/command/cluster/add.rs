@@ -85,15 +85,18 @@ async fn show(client: &Client, name: &str, verb: &str, options: TokenOptions, ou
     }
     let join = Join::of(name, &token)?;
     let expires = json::text(&token, &["status", "expirationTimestamp"]);
-    output.say(format!("cluster '{name}' {verb}; the join token can enrol one agent and expires at {expires}"));
+    output
+        .print_message(format!("cluster '{name}' {verb}; the join token can enrol one agent and expires at {expires}"));
     if let Some(format) = options.output {
         return output.document(format, &token);
     }
     if options.manifest {
-        output.say("apply these manifests to the cluster: windlass cluster add ... --manifest | kubectl apply -f -");
+        output.print_message(
+            "apply these manifests to the cluster: windlass cluster add ... --manifest | kubectl apply -f -",
+        );
         return output.raw(&join.manifest(&options.image)?);
     }
-    output.say("run this command on a host that can reach the cluster's API server and the hub (over UDP):");
+    output.print_message("run this command on a host that can reach the cluster's API server and the hub (over UDP):");
     output.line(join.command())
 }
 

@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 /// Helm flags that are accepted and ignored, because they do not affect the rendering of a local chart.
 #[derive(Debug)]
-pub(super) struct Idle;
+pub(super) struct IgnoredHelmFlags;
 
 const SWITCHES: [&str; 22] = [
     "atomic",
@@ -61,7 +61,7 @@ const VALUES: [&str; 24] = [
     "version",
 ];
 
-impl Args for Idle {
+impl Args for IgnoredHelmFlags {
     fn augment_args(command: Command) -> Command {
         let new = |name: &'static str| Arg::new(name).long(name).hide(true);
         let switches = SWITCHES.map(|name| match name {
@@ -81,7 +81,7 @@ impl Args for Idle {
     }
 }
 
-impl FromArgMatches for Idle {
+impl FromArgMatches for IgnoredHelmFlags {
     fn from_arg_matches(_: &ArgMatches) -> Result<Self, clap::Error> {
         Ok(Self)
     }
@@ -93,7 +93,7 @@ impl FromArgMatches for Idle {
 
 /// Helm flags that are rejected, because they need a cluster, a download or an external tool.
 #[derive(Args, Debug)]
-pub(super) struct Refused {
+pub(super) struct UnsupportedHelmFlags {
     #[arg(long, hide = true)]
     validate: bool,
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "client")]
@@ -106,7 +106,7 @@ pub(super) struct Refused {
     verify: bool,
 }
 
-impl Refused {
+impl UnsupportedHelmFlags {
     /// Returns an error that names an alternative if one of the unsupported flags is set.
     pub(super) fn check(&self) -> Result<(), String> {
         let is_given = |option: &Option<String>| option.as_ref().is_some_and(|value| !value.is_empty());

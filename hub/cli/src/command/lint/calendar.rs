@@ -8,7 +8,7 @@ use jiff::{Timestamp, tz::TimeZone};
 use windlass_hub_core::windows::Calendar;
 use windlass_protocol::{resource::SyncWindow, time::Millis};
 
-pub(super) struct Almanac;
+pub(super) struct CronCalendar;
 
 fn find(window: &SyncWindow, from: Millis, direction: Direction) -> Result<Option<Millis>, String> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
@@ -24,7 +24,7 @@ fn find(window: &SyncWindow, from: Millis, direction: Direction) -> Result<Optio
     Ok(found.and_then(|at| u64::try_from(at.timestamp().as_millisecond()).ok()).map(Millis))
 }
 
-impl Calendar for Almanac {
+impl Calendar for CronCalendar {
     fn next(&self, window: &SyncWindow, after: Millis) -> Result<Option<Millis>, String> {
         find(window, after, Direction::Forward)
     }

@@ -1,7 +1,7 @@
 //! Machine-readable lint output: JSON, and SARIF 2.1.0, which code review tools show next to the source lines.
 
 use serde_json::{Value, json};
-use windlass_hub_core::gating::{Extent, Reach};
+use windlass_hub_core::gating::{BlastRadius, FleetShare};
 use windlass_lint::{Edit, Finding, Fix, PolicyReach, Severity, rules};
 use windlass_protocol::percent;
 
@@ -26,8 +26,9 @@ pub(super) fn json(runs: &[Run]) -> String {
 /// The amounts are numbers if the Applications are known, and otherwise strings such as `10 %`.
 fn reach(run: &Run, policy: &PolicyReach) -> Value {
     let PolicyReach { file, line, name, among, steps } = policy;
-    let extent = |extent: &Extent| extent.number().map_or_else(|| json!(extent.to_string()), |number| json!(number));
-    let step = |Reach { step, members, never_healthy, healthy_at_first }: &Reach| {
+    let extent =
+        |extent: &FleetShare| extent.number().map_or_else(|| json!(extent.to_string()), |number| json!(number));
+    let step = |BlastRadius { step, members, never_healthy, healthy_at_first }: &BlastRadius| {
         json!({"name": step, "members": extent(members), "neverHealthy": extent(never_healthy),
             "healthyAtFirst": extent(healthy_at_first)})
     };
@@ -100,7 +101,7 @@ fn result(finding: &Finding, index: Option<usize>) -> Value {
     result
 }
 
-fn region(place: windlass_protocol::yaml::Place) -> Value {
+fn region(place: windlass_protocol::yaml::SourceRange) -> Value {
     json!({"startLine": place.line, "startColumn": place.column, "endLine": place.end_line, "endColumn": place.end_column})
 }
 

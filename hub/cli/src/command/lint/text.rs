@@ -1,7 +1,7 @@
 //! Readable lint output: each finding with its location, message, source line and suggested fix.
 
 use anyhow::Result;
-use windlass_hub_core::gating::Reach;
+use windlass_hub_core::gating::BlastRadius;
 use windlass_lint::{Finding, PolicyReach, Severity, rules};
 
 use super::Run;
@@ -29,14 +29,14 @@ pub(super) fn print(runs: &[Run], output: &mut Output) -> Result<()> {
         }
         output.flush()?;
         for note in &run.report.notes {
-            output.say(format!("note: {}", clean(note)));
+            output.print_message(format!("note: {}", clean(note)));
         }
     }
     let findings: Vec<&Finding> = runs.iter().flat_map(|run| &run.report.findings).collect();
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     let files: usize = runs.iter().map(|run| run.report.files).sum();
     let (errors, warnings, rest) = (count(Severity::Error), count(Severity::Warning), count(Severity::Info));
-    output.say(format!(
+    output.print_message(format!(
         "{}: {}, {}, {}",
         many(files, "file"),
         many(errors, "error"),
@@ -46,8 +46,10 @@ pub(super) fn print(runs: &[Run], output: &mut Output) -> Result<()> {
     let fixable = |safe| findings.iter().filter_map(|one| one.fix.as_ref()).filter(|fix| fix.safe == safe).count();
     match (fixable(true), fixable(false)) {
         (0, 0) => {}
-        (safe, 0) => output.say(format!("{safe} can be fixed with --fix")),
-        (safe, more) => output.say(format!("{safe} can be fixed with --fix, {more} more with --fix --unsafe-fixes")),
+        (safe, 0) => output.print_message(format!("{safe} can be fixed with --fix")),
+        (safe, more) => {
+            output.print_message(format!("{safe} can be fixed with --fix, {more} more with --fix --unsafe-fixes"))
+        }
     }
     Ok(())
 }
@@ -63,7 +65,7 @@ fn reach(run: &Run, policy: &PolicyReach, output: &mut Output) -> Result<()> {
              {reached}{of}"
     ))?;
     let mut table = Table::new(&["  STEP", "MEMBERS", "NEVER HEALTHY", "HEALTHY AT FIRST"]);
-    for Reach { step, members, never_healthy, healthy_at_first } in steps {
+    for BlastRadius { step, members, never_healthy, healthy_at_first } in steps {
         table.row([format!("  {step}"), members.to_string(), never_healthy.to_string(), healthy_at_first.to_string()]);
     }
     output.table(&table)?;

@@ -54,11 +54,11 @@ pub(super) async fn authorize(client: &Client, browser: &Browser, output: &mut O
     let listener =
         listener.with_context(|| format!("cannot listen on localhost:{port}: choose another port with --sso-port"))?;
     let question = json!({"port": listener.local_addr()?.port()});
-    let begun = client.create("/auth/login", &question).await.map_err(super::of_sign_in)?;
+    let begun = client.create("/auth/login", &question).await.map_err(super::sign_in_error)?;
     let [url, state, flow] = ["url", "state", "flow"].map(|field| json::text(&begun, &[field]));
-    output.say(format!("log in with your browser at\n{}", clean(url)));
+    output.print_message(format!("log in with your browser at\n{}", clean(url)));
     if browser.sso_launch_browser && !launch(url) {
-        output.say("cannot start a browser: open the URL above manually");
+        output.print_message("cannot start a browser: open the URL above manually");
     }
     let late = |_| Failure::new(format!("single sign-on timed out after {} minutes", WAIT_MAX.as_secs() / 60));
     let query = timeout(WAIT_MAX, callback(&listener, state)).await.map_err(late)??;
@@ -85,7 +85,7 @@ async fn callback(listener: &TcpListener, state: &str) -> Result<String> {
         tokio::select! {
             accepted = listener.accept(), if requests.len() < CONNECTIONS_MAX => {
                 let (stream, _) = accepted.context("cannot accept the browser's connection")?;
-                requests.spawn(timeout(REQUEST_TIME_MAX, answer(stream, state.to_owned())));
+                requests.spawn(timeout(REQUEST_TIME_MAX, handle_callback(stream, state.to_owned())));
             }
             Some(done) = requests.join_next() => {
                 if let Ok(Ok(Some(query))) = done {
@@ -96,7 +96,7 @@ async fn callback(listener: &TcpListener, state: &str) -> Result<String> {
     }
 }
 
-async fn answer(mut stream: TcpStream, state: String) -> Option<String> {
+async fn handle_callback(mut stream: TcpStream, state: String) -> Option<String> {
     let mut lines = BufReader::new((&mut stream).take(HEAD_BYTES_MAX)).lines();
     let first = lines.next_line().await.ok()??;
     while !lines.next_line().await.ok()??.is_empty() {}

@@ -121,7 +121,7 @@ fn read(file: &std::path::Path, output: &mut Output) -> Result<Value> {
     };
     let kind = json::text(&manifest.object, &["kind"]);
     if kind != Kind::AppProject.info().name {
-        return Err(Failure::usage(format!("{}: expected an AppProject, found {kind:?}", manifest.place)).into());
+        return Err(Failure::usage(format!("{}: expected an AppProject, found {kind:?}", manifest.location)).into());
     }
     Ok(manifest.object)
 }

@@ -81,7 +81,7 @@ pub(super) async fn run(client: &Client, options: Edit, output: &mut Output) -> 
         return Err(Failure::new("the project was not changed, because the edited spec is not a YAML map").into());
     }
     if after == before {
-        output.say("no changes");
+        output.print_message("no changes");
         return Ok(());
     }
     let mut wanted = project;

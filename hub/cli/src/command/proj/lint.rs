@@ -44,7 +44,7 @@ pub(crate) struct Lint {
 }
 
 pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> Result<()> {
-    let projects = chosen(client, &options, output).await?;
+    let projects = selected_projects(client, &options, output).await?;
     let applications = client.list(Kind::Application, None, &Query::default()).await?;
     let clusters = destinations(client).await?;
     let mut found: Vec<[String; 3]> = Vec::new();
@@ -66,13 +66,13 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         let new = applications.iter().filter(|app| application::project(app) == name && is_to_create_namespace(app));
         for app in new.take_while(|_| at_hub.check("", "Namespace", Scope::Cluster, "").is_err()) {
             let app = view::qualified(app);
-            output.say(format!(
+            output.print_message(format!(
                 "warning: project {name} does not allow Namespace resources, so CreateNamespace=true in \
                  Application {app} will fail unless the namespace already exists"
             ));
         }
         if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, CONTROL_NAMESPACE).is_ok() {
-            output.say(format!(
+            output.print_message(format!(
                 "warning: project {name} can deploy to the hub's own namespace {CONTROL_NAMESPACE}; grant access \
                  to this project only to administrators"
             ));
@@ -83,7 +83,7 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
             found.iter().map(|[project, app, rule]| json!({"project": project, "application": app, "message": rule}));
         output.document(format, &items.collect())?;
     } else if found.is_empty() {
-        output.say("no project rule violations found");
+        output.print_message("no project rule violations found");
     } else {
         let mut table = Table::new(&["PROJECT", "APPLICATION", "DENIED"]);
         found.iter().for_each(|row| table.row(row.clone()));
@@ -97,7 +97,7 @@ fn is_to_create_namespace(app: &Value) -> bool {
         && view::items(app, &["spec", "syncPolicy", "syncOptions"]).any(|it| it == "CreateNamespace=true")
 }
 
-async fn chosen(client: &Client, options: &Lint, output: &mut Output) -> Result<Vec<Value>> {
+async fn selected_projects(client: &Client, options: &Lint, output: &mut Output) -> Result<Vec<Value>> {
     let mut projects = Vec::new();
     if let Some(file) = &options.file {
         let mut read = crate::manifest::read(std::slice::from_ref(file), Depth::Flat, output)?;

@@ -64,7 +64,7 @@ pub(crate) struct ServiceAccount {
 
 /// The values of `--list`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum List {
+enum KindList {
     #[value(alias = "white")]
     Allow,
     #[value(alias = "black")]
@@ -81,7 +81,7 @@ pub(crate) struct ClusterKind {
     kind: String,
     /// List to change: the project's allow list or its deny list
     #[arg(short, long, value_enum, default_value = "allow")]
-    list: List,
+    list: KindList,
 }
 
 #[derive(Args, Debug)]
@@ -94,7 +94,7 @@ pub(crate) struct NamespacedKind {
     kind: String,
     /// List to change: the project's allow list or its deny list
     #[arg(short, long, value_enum, default_value = "deny")]
-    list: List,
+    list: KindList,
 }
 
 #[derive(Args, Debug)]
@@ -269,7 +269,7 @@ pub(super) async fn namespaced_kind(
 struct Kinds<'a> {
     project: &'a str,
     field: &'a str,
-    list: List,
+    list: KindList,
     scope: &'a str,
 }
 

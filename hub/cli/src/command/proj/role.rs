@@ -18,14 +18,14 @@ use crate::{
 pub(crate) enum Role {
     /// List the roles of a project
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListRoles),
     /// Show a project role with its policies and groups
     Get(Get),
     /// Create a role in a project
     Create(Create),
     /// Delete a project role and revoke its tokens
     #[command(visible_alias = "rm")]
-    Delete(Named),
+    Delete(DeleteRole),
     /// Add a policy to a project role
     AddPolicy(Policy),
     /// Remove a policy from a project role
@@ -43,7 +43,7 @@ pub(crate) enum Role {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListRoles {
     /// Name of the project
     project: String,
     /// Output format
@@ -63,7 +63,7 @@ pub(crate) struct Get {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Named {
+pub(crate) struct DeleteRole {
     /// Name of the project
     project: String,
     /// Name of the role
@@ -139,7 +139,7 @@ async fn roles(client: &Client, project: &str) -> Result<Vec<Value>> {
     Ok(view::items(&project, &["spec", "roles"]).cloned().collect())
 }
 
-async fn list(client: &Client, options: List, output: &mut Output) -> Result<()> {
+async fn list(client: &Client, options: ListRoles, output: &mut Output) -> Result<()> {
     let roles = roles(client, &options.project).await?;
     match options.output {
         ListFormat::Json => output.document(Document::Json, &Value::Array(roles)),
@@ -198,8 +198,8 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
     output.line(format!("Role '{}' {did}", options.role))
 }
 
-async fn delete(client: &Client, options: Named, output: &mut Output) -> Result<()> {
-    tokens::end_of_role(client, &options.project, &options.role).await?;
+async fn delete(client: &Client, options: DeleteRole, output: &mut Output) -> Result<()> {
+    tokens::revoke_all_of_role(client, &options.project, &options.role).await?;
     let mut change = Change::None;
     edit::project(client, &options.project, |project| {
         let list = edit::list(project, "roles")?;
@@ -223,7 +223,11 @@ async fn policy(client: &Client, options: Policy, add: bool, output: &mut Output
     })
     .await?;
     if change == Change::None {
-        output.say(if add { "the role already has this policy" } else { "the role does not have this policy" });
+        output.print_message(if add {
+            "the role already has this policy"
+        } else {
+            "the role does not have this policy"
+        });
     }
     Ok(())
 }

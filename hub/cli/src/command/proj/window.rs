@@ -19,7 +19,7 @@ use crate::{
 pub(crate) enum Windows {
     /// List the sync windows of a project and whether each is active
     #[command(visible_alias = "ls")]
-    List(List),
+    List(ListWindows),
     /// Add a sync window to a project
     Add(Box<Add>),
     /// Delete a sync window from a project
@@ -28,13 +28,13 @@ pub(crate) enum Windows {
     /// Change the schedule, duration or scope of a sync window
     Update(Box<Update>),
     /// Allow manual syncs when a sync window blocks syncing
-    EnableManualSync(Numbered),
+    EnableManualSync(WindowId),
     /// Make a sync window block manual syncs as well as automated syncs
-    DisableManualSync(Numbered),
+    DisableManualSync(WindowId),
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListWindows {
     /// Name of the project
     project: String,
     /// Output format
@@ -44,7 +44,7 @@ pub(crate) struct List {
 
 /// The arguments that identify a sync window: its project and its index.
 #[derive(Args, Debug)]
-pub(crate) struct Numbered {
+pub(crate) struct WindowId {
     /// Name of the project
     project: String,
     /// ID of the sync window, as shown by `windlass proj windows list`
@@ -54,7 +54,7 @@ pub(crate) struct Numbered {
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(flatten)]
-    window: Numbered,
+    window: WindowId,
     /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
@@ -106,7 +106,7 @@ pub(crate) struct Add {
 #[derive(Args, Debug)]
 pub(crate) struct Update {
     #[command(flatten)]
-    window: Numbered,
+    window: WindowId,
     /// Start of the window as a five-field cron schedule, such as "0 22 * * *"
     #[arg(long, value_name = "CRON", value_parser = schedule)]
     schedule: Option<String>,
@@ -131,7 +131,7 @@ pub(super) async fn run(client: &Client, command: Windows, output: &mut Output) 
     }
 }
 
-async fn list(client: &Client, options: List, output: &mut Output) -> Result<()> {
+async fn list(client: &Client, options: ListWindows, output: &mut Output) -> Result<()> {
     let (_, name) = client.qualified(&options.project);
     let found = client.get(&format!("/api/v1/projects/{}/syncwindows", percent::encode(&name))).await?;
     let mut windows: Vec<Value> = view::items(&found, &["windows"]).cloned().collect();
@@ -258,9 +258,9 @@ async fn add(client: &Client, options: Add) -> Result<()> {
 }
 
 async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
-    let Numbered { project: name, id } = &options.window;
+    let WindowId { project: name, id } = &options.window;
     if !options.yes && !output.confirm(&format!("Are you sure you want to delete sync window {id} of {name}?"))? {
-        output.say("cancelled: the sync window was not deleted");
+        output.print_message("cancelled: the sync window was not deleted");
         return Ok(());
     }
     // IDs shift if another window is deleted concurrently, so a retry deletes only the window that was seen first.
@@ -304,7 +304,7 @@ async fn update(client: &Client, options: Update) -> Result<()> {
     .await
 }
 
-async fn manual(client: &Client, window: Numbered, enabled: bool) -> Result<()> {
+async fn manual(client: &Client, window: WindowId, enabled: bool) -> Result<()> {
     change(client, &window, |window| {
         json::set(window, &["manualSync"], json!(enabled));
         Ok(())
@@ -312,7 +312,7 @@ async fn manual(client: &Client, window: Numbered, enabled: bool) -> Result<()> 
     .await
 }
 
-async fn change(client: &Client, place: &Numbered, change: impl Fn(&mut Value) -> Result<()>) -> Result<()> {
+async fn change(client: &Client, place: &WindowId, change: impl Fn(&mut Value) -> Result<()>) -> Result<()> {
     edit::project(client, &place.project, |project| {
         let window = edit::list(project, "syncWindows")?.get_mut(place.id).ok_or_else(|| unknown(place.id))?;
         change(window)?;

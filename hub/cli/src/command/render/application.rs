@@ -17,7 +17,7 @@ use windlass_protocol::{
     message::tracking_name,
     resource::{ApplicationSource, CONTROL_NAMESPACE, allows_unresolved_secrets},
 };
-use windlass_render::{BuildEnvironment, Built, Chance, Limits, Mounted, Request, Tree};
+use windlass_render::{BuildEnvironment, KustomizeOutput, Limits, MountedTree, Randomness, Request, Tree};
 
 use super::{Disk, with_remotes};
 use crate::{
@@ -34,7 +34,7 @@ pub(super) async fn render(
     repositories: &[PathBuf],
     kustomize_build_options: String,
     output: &mut Output,
-) -> Result<Built> {
+) -> Result<KustomizeOutput> {
     let read = manifest::read(&[file.to_owned()], Depth::Flat, output)?;
     if let Some(problem) = read.problems.first() {
         return Err(Failure::new(problem).into());
@@ -48,11 +48,9 @@ pub(super) async fn render(
     let roots = checkouts(&sources, repositories)?;
     let disk = |root: &PathBuf| Arc::new(Disk::at(root.clone(), limits.source_file_bytes));
     let common = BuildEnvironment { kustomize_build_options, ..environment(app) };
-    let mut built = Built { manifests: Vec::new(), warnings: Vec::new() };
-    for (source, root) in
-        sources.iter().zip(&roots).filter(|(source, _)| sources.len() == 1 || !source.is_only_referred())
-    {
-        let mut tree = Mounted::new(disk(root));
+    let mut built = KustomizeOutput { manifests: Vec::new(), warnings: Vec::new() };
+    for (source, root) in sources.iter().zip(&roots).filter(|(source, _)| sources.len() == 1 || !source.is_ref_only()) {
+        let mut tree = MountedTree::new(disk(root));
         let mut environment = BuildEnvironment { revision: revision(root), ..common.clone() };
         for (other, root) in sources.iter().zip(&roots).filter(|(other, _)| !other.reference.is_empty()) {
             environment

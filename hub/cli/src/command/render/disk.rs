@@ -26,7 +26,7 @@ impl Disk {
     }
 
     /// Creates a tree for the whole file system, and returns it with the path of the absolute `directory` in that tree.
-    pub(crate) fn holding(directory: &Path, file_max: u64) -> (Self, String) {
+    pub(crate) fn containing(directory: &Path, file_max: u64) -> (Self, String) {
         let (mut root, mut names) = (PathBuf::new(), Vec::new());
         for part in directory.components() {
             match part {
@@ -38,7 +38,7 @@ impl Disk {
     }
 
     /// Returns the real path and the metadata of a file or directory, or `None` if it does not exist.
-    fn look(&self, path: &str) -> Result<Option<(PathBuf, fs::Metadata)>, TreeError> {
+    fn resolve(&self, path: &str) -> Result<Option<(PathBuf, fs::Metadata)>, TreeError> {
         let place = if path.is_empty() { self.root.clone() } else { self.root.join(path) };
         match fs::canonicalize(&place).and_then(|place| Ok((fs::metadata(&place)?, place))) {
             Ok((_, place)) if !place.starts_with(&self.root) => {
@@ -54,7 +54,7 @@ impl Disk {
 
 impl Tree for Disk {
     fn read(&self, path: &str) -> Result<Option<Arc<[u8]>>, TreeError> {
-        let Some((place, metadata)) = self.look(path)? else { return Ok(None) };
+        let Some((place, metadata)) = self.resolve(path)? else { return Ok(None) };
         if !metadata.is_file() {
             return Ok(None);
         }
@@ -66,7 +66,7 @@ impl Tree for Disk {
     }
 
     fn list(&self, path: &str) -> Result<Option<Vec<Entry>>, TreeError> {
-        let Some((place, metadata)) = self.look(path)? else { return Ok(None) };
+        let Some((place, metadata)) = self.resolve(path)? else { return Ok(None) };
         if !metadata.is_dir() {
             return Ok(None);
         }
@@ -87,11 +87,11 @@ impl Tree for Disk {
 
     fn object_id(&self, path: &str) -> Result<Option<String>, TreeError> {
         // Local renderings are not cached, so the ID only needs to exist when the file does.
-        Ok(self.look(path)?.map(|_| path.to_owned()))
+        Ok(self.resolve(path)?.map(|_| path.to_owned()))
     }
 
     fn without_links(&self, path: &str) -> Result<Option<String>, TreeError> {
-        let Some((place, _)) = self.look(path)? else { return Ok(None) };
+        let Some((place, _)) = self.resolve(path)? else { return Ok(None) };
         let names = place.strip_prefix(&self.root).unwrap_or(&place).iter().map(|name| name.to_string_lossy());
         let real = names.collect::<Vec<_>>().join("/");
         Ok((real != path).then_some(real))
@@ -113,7 +113,7 @@ mod tests {
         fs::create_dir(root.join("deep")).unwrap();
         fs::write(root.join("deep/file"), "12345").unwrap();
         fs::write(root.join("small"), "1").unwrap();
-        let (disk, start) = Disk::holding(&root, 4);
+        let (disk, start) = Disk::containing(&root, 4);
         let names = disk.list(&start).unwrap().unwrap();
         let names: Vec<(&str, EntryKind)> = names.iter().map(|entry| (entry.name.as_str(), entry.kind)).collect();
         assert_eq!(names, [("deep", EntryKind::Directory), ("small", EntryKind::File)]);

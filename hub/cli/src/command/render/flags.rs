@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{ArgAction, Args, ValueEnum};
-use windlass_render::{Chance, KustomizeFlags, KustomizeHelm, LoadRestrictions, Reorder};
+use windlass_render::{KustomizeFlags, KustomizeHelm, LoadRestrictions, Randomness, Reorder};
 
 use crate::{command::helm::circumstances, failure::Failure, output::Output};
 
@@ -29,14 +29,14 @@ pub(super) struct Flags {
     #[arg(long, value_name = "VERSION")]
     helm_api_versions: Vec<String>,
     #[command(flatten)]
-    refused: Refused,
+    refused: UnsupportedKustomizeFlags,
     #[command(flatten)]
-    idle: Idle,
+    idle: IgnoredKustomizeFlags,
 }
 
 /// Kustomize flags that are rejected when set to true, because they would run external code.
 #[derive(Args, Debug)]
-struct Refused {
+struct UnsupportedKustomizeFlags {
     /// Not supported: plugins that run executables or containers are never run
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_possible_values = true, hide_default_value = true, value_name = "BOOL")]
     enable_alpha_plugins: bool,
@@ -49,7 +49,7 @@ struct Refused {
 /// Kustomize flags that are accepted and ignored, because they only affect plugins or the `helm` binary. Pipelines may
 /// still pass them.
 #[derive(Args, Debug)]
-struct Idle {
+struct IgnoredKustomizeFlags {
     /// Accepted for kustomize compatibility; ignored because KRM functions are never run
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
@@ -92,7 +92,7 @@ enum Order {
 impl Flags {
     /// Rejects unsupported flags, and prints kustomize's warnings for deprecated flags.
     pub(super) fn check(&self, output: &mut Output) -> Result<()> {
-        let Refused { enable_alpha_plugins, enable_exec, enable_star } = self.refused;
+        let UnsupportedKustomizeFlags { enable_alpha_plugins, enable_exec, enable_star } = self.refused;
         let never_run = "Windlass never runs plugin executables or containers; commit their output to Git instead";
         let refused = [
             ("--enable-alpha-plugins", enable_alpha_plugins),
@@ -103,12 +103,12 @@ impl Flags {
             return Err(Failure::new(format!("{flag} is not supported: {never_run}")).into());
         }
         if self.reorder.is_some() {
-            output.say(
+            output.print_message(
                 "Flag --reorder has been deprecated, use the new 'sortOptions' field in kustomization.yaml instead.",
             );
         }
         if self.enable_managedby_label {
-            output.say("Flag --enable-managedby-label has been deprecated, use the 'managedByLabel' option in the 'buildMetadata' field instead.");
+            output.print_message("Flag --enable-managedby-label has been deprecated, use the 'managedByLabel' option in the 'buildMetadata' field instead.");
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use http_body_util::{BodyExt as _, Limited};
 use kube::client::Body;
 use tempfile::TempDir;
 use tokio::process::Command;
-use windlass_render::{GitDirectory, Limits, Mounted, RenderError, Tree, is_web_address};
+use windlass_render::{GitDirectory, Limits, MountedTree, RenderError, Tree, is_web_address};
 
 use super::{Disk, refused};
 
@@ -26,7 +26,7 @@ pub(crate) async fn with_remotes<T>(
     tree: Arc<dyn Tree>,
     render: impl Fn(&dyn Tree) -> Result<T, RenderError>,
 ) -> Result<T> {
-    let mut mounted = Mounted::new(tree);
+    let mut mounted = MountedTree::new(tree);
     // The temporary clones are deleted when this function returns.
     let mut clones = Vec::new();
     loop {
@@ -45,7 +45,7 @@ pub(crate) async fn with_remotes<T>(
     }
 }
 
-async fn mount(url: &str, mounted: &mut Mounted) -> Result<Option<TempDir>> {
+async fn mount(url: &str, mounted: &mut MountedTree) -> Result<Option<TempDir>> {
     let directory = GitDirectory::parse(url);
     if is_web_address(url) {
         let read = tokio::time::timeout(FILE_TIME, read_file(url)).await;

@@ -13,7 +13,7 @@ use windlass_protocol::{
     status::conditions,
 };
 
-use super::{find, owned, owner_text};
+use super::{find, owner_and_applications, owner_text};
 use crate::{
     client::{ApiError, Client, path},
     failure::Failure,
@@ -76,7 +76,7 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
     if !json::text(whole, &["why"]).is_empty() {
         lines.push(clean(json::text(whole, &["why"])));
     }
-    lines.extend(ways(whole).map(|way| format!("    {way}")));
+    lines.extend(suggested_commands(whole).map(|way| format!("    {way}")));
     lines.push(String::new());
     lines.extend(steps(status).render(false).lines().map(str::to_owned));
     let (checks, left) = checks(status, most);
@@ -99,7 +99,7 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
 
 /// Returns the commands that the hub suggests for a blocked rollout or Application, each with its effect as a shell
 /// comment.
-fn ways(wait: &Value) -> impl Iterator<Item = String> {
+fn suggested_commands(wait: &Value) -> impl Iterator<Item = String> {
     view::items(wait, &["ways"]).map(|way| {
         let (command, effect) = (json::text(way, &["command"]), json::text(way, &["effect"]));
         clean(if effect.is_empty() { command.to_owned() } else { format!("{command}    # {effect}") }.as_str())
@@ -174,7 +174,7 @@ fn members(status: &Value, most: usize) -> Vec<String> {
             continue;
         }
         lines.push(format!("    {}", clean(why)));
-        let mut commands: Vec<String> = same.iter().take(most).flat_map(|member| ways(member)).collect();
+        let mut commands: Vec<String> = same.iter().take(most).flat_map(|member| suggested_commands(member)).collect();
         let mut known = BTreeSet::new();
         commands.retain(|command| known.insert(command.clone()));
         lines.extend(commands.into_iter().map(|way| format!("        {way}")));
@@ -195,7 +195,7 @@ pub(super) fn waiting(applications: &[Value], kinds: &[&str]) -> Vec<(String, St
 /// Explains why the named object has no Rollout, using the conditions of its Applications.
 async fn without_rollout(client: &Client, options: &Explain, output: &mut Output) -> Result<()> {
     let (namespace, name) = client.qualified(&options.name);
-    let (set, applications) = owned(client, &namespace, &name).await?;
+    let (set, applications) = owner_and_applications(client, &namespace, &name).await?;
     if applications.is_empty() && set.is_none() {
         let message = format!(
             "no rollout, ApplicationSet, Application or AppProject is named {namespace}/{name}: see `windlass \
@@ -213,7 +213,7 @@ async fn without_rollout(client: &Client, options: &Explain, output: &mut Output
             .first()
             .map(|app| path(Kind::AppProject, Some(CONTROL_NAMESPACE), Some(application::project(app))));
         let project = match project {
-            Some(project) => super::or_nothing(client.find(&project).await)?,
+            Some(project) => super::empty_if_forbidden(client.find(&project).await)?,
             None => None,
         };
         let policy = applications

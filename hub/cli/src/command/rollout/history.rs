@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use windlass_protocol::json;
 
-use super::{is_over, name_of, of_name, owned};
+use super::{is_finished, name_of, of_name, owner_and_applications};
 use crate::{
     client::Client,
     command::audit,
@@ -39,27 +39,27 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
     let mut owners: BTreeSet<String> = finished.iter().map(owner).collect();
     let own = format!("{namespace}/{name}");
     owners.remove(&own);
-    finished.retain(is_over);
+    finished.retain(is_finished);
     finished.sort_by_cached_key(|rollout| std::cmp::Reverse(ended(rollout)));
     if let Some(format) = options.output {
         return output.document(format, &json!(finished));
     }
-    let mut decisions = audit::known(client, &own).await?;
+    let mut decisions = audit::decisions_of_owner(client, &own).await?;
     for owner in owners {
         // Add the decisions about Rollouts of the ApplicationSet or project that include this Application.
-        let others = audit::known(client, &owner).await?.into_iter();
+        let others = audit::decisions_of_owner(client, &owner).await?.into_iter();
         decisions.extend(others.filter(|link| names.contains(&link.decision.rollout.to_string())));
     }
     decisions.sort_by_key(|link| link.number);
     if finished.is_empty() && decisions.is_empty() {
-        let (set, applications) = owned(client, &namespace, &name).await?;
+        let (set, applications) = owner_and_applications(client, &namespace, &name).await?;
         if set.is_none() && applications.is_empty() {
             return Err(Failure::new(format!(
                 "no ApplicationSet, Application or AppProject is named {namespace}/{name}"
             ))
             .into());
         }
-        output.say(format!(
+        output.print_message(format!(
             "{namespace}/{name} has no finished rollout; `windlass rollout list` shows rollouts in progress"
         ));
         return Ok(());

@@ -24,7 +24,7 @@ const COLUMNS: Columns = Columns {
 };
 
 #[derive(Args, Debug)]
-pub(crate) struct List {
+pub(crate) struct ListRollouts {
     #[command(flatten)]
     options: ListOptions,
     /// After listing the rollouts, watch them and print a row for each change
@@ -41,7 +41,11 @@ pub(crate) struct Get {
     watch: bool,
 }
 
-pub(super) async fn list(client: &Client, List { options, watch }: List, output: &mut Output) -> Result<()> {
+pub(super) async fn list(
+    client: &Client,
+    ListRollouts { options, watch }: ListRollouts,
+    output: &mut Output,
+) -> Result<()> {
     let mut rollouts = options.fetch(client, Kind::Rollout).await?;
     rollouts.sort_by_cached_key(|rollout| {
         (json::text(rollout, &["metadata", "creationTimestamp"]).to_owned(), view::qualified(rollout))
@@ -105,7 +109,7 @@ async fn changes(
             Change::Event(WatchEvent::Added(rollout) | WatchEvent::Modified(rollout)) => rollout,
             Change::Event(_) => continue,
             Change::Moved(text) => {
-                output.say(format!("Warning: {text}"));
+                output.print_message(format!("Warning: {text}"));
                 continue;
             }
         };
@@ -194,7 +198,7 @@ async fn page(client: &Client, rollout: &Value, output: &mut Output) -> Result<(
     for name in &failed {
         output.line(format!("- {}", clean(name)))?;
     }
-    let clusters = super::or_nothing(client.list(Kind::Cluster, None, &Query::default()).await)?;
+    let clusters = super::empty_if_forbidden(client.list(Kind::Cluster, None, &Query::default()).await)?;
     let cluster = |uid: &str| {
         let known = clusters.iter().find(|cluster| json::text(cluster, &["metadata", "uid"]) == uid);
         known.map_or_else(|| uid.to_owned(), list::plain_name)

@@ -14,20 +14,20 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{OVER, explain, find, find_or_fail, is_over, owned};
+use super::{TERMINAL_PHASES, explain, find, find_or_fail, is_finished, owner_and_applications};
 use crate::{
     client::{ApiError, Client, path},
     command::now,
     failure::Failure,
-    follow::{PATIENCE, Patience},
+    follow::{RETRY_TIME_MIN, RetryBudget},
     output::{Output, clean},
     view,
 };
 
 /// The polling interval. An explanation cannot be watched, because it also changes with time and with other objects.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time to wait for the hub to read a new commit and start its rollout.
-const BEGINS: Duration = Duration::from_secs(15);
+const ROLLOUT_START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Two reported end times that differ by at most this much are treated as equal. The hubs' logical clock drifts from
 /// wall-clock time between ticks.
 const SAME_END: Millis = Millis::from_secs(10);
@@ -49,14 +49,14 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
     // Reject stale reads, so that outdated data from a hub without a leader cannot end the watch.
     let client = &client.strict();
     let limit = Some(Duration::from_secs(options.timeout)).filter(|limit| !limit.is_zero());
-    let (begun, mut patience) = (Instant::now(), Patience::new(limit.unwrap_or(PATIENCE).min(PATIENCE)));
+    let (begun, mut patience) = (Instant::now(), RetryBudget::new(limit.unwrap_or(RETRY_TIME_MIN).min(RETRY_TIME_MIN)));
     let rollout = loop {
         let error = match newest(client, &options.name, output).await {
             Ok(rollout) => break rollout,
             Err(error) => error,
         };
         match error.downcast_ref() {
-            Some(refused) if patience.bears(client, refused, output).await => {}
+            Some(refused) if patience.should_retry(client, refused, output).await => {}
             _ => return Err(error),
         }
     };
@@ -75,8 +75,8 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
         match looked {
             Ok(Some(Ok(()))) => return Ok(()),
             Ok(Some(Err(failure))) => return Err(failure.into()),
-            Ok(None) => patience.end(),
-            Err(error) if patience.bears(client, &error, output).await => screen.leave(),
+            Ok(None) => patience.reset(),
+            Err(error) if patience.should_retry(client, &error, output).await => screen.leave(),
             Err(error) => return Err(error.into()),
         }
         if limit.is_some_and(|limit| begun.elapsed() >= limit) {
@@ -87,7 +87,7 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
             );
             return Err(Failure::new(message).into());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -146,7 +146,7 @@ async fn end(
 ) -> Result<Option<Result<(), Failure>>, ApiError> {
     let status = explanation.get("status").unwrap_or(&Value::Null);
     let phase = json::text(status, &["phase"]);
-    if !OVER.contains(&phase) {
+    if !TERMINAL_PHASES.contains(&phase) {
         return Ok(None);
     }
     let held = |status: &Value| {
@@ -156,14 +156,14 @@ async fn end(
             why(status)
         ))))
     };
-    if owner.is_some() && is_held(explanation) {
+    if owner.is_some() && is_newer_commit_blocked(explanation) {
         return Ok(held(status));
     }
     if phase != "Succeeded" {
         return Ok(Some(Err(Failure::quiet(1))));
     }
     let Some(owner) = owner else { return Ok(Some(Ok(()))) };
-    let is_newer = |other: &Value| view::qualified(other) != view::qualified(rollout) && !is_over(other);
+    let is_newer = |other: &Value| view::qualified(other) != view::qualified(rollout) && !is_finished(other);
     if let Some(newer) = find(client, owner).await?.filter(is_newer) {
         let explanation = explain::fetch(client, &newer).await?;
         let status = explanation.get("status").unwrap_or(&Value::Null);
@@ -173,20 +173,21 @@ async fn end(
         return Ok(if is_waiting { held(status) } else { Some(Ok(())) });
     }
     let (namespace, name) = client.qualified(owner);
-    let (_, applications) = owned(client, &namespace, &name).await?;
+    let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
     // A newer commit that was waiting for this Rollout to finish is about to start its own.
-    let is_due = applications.iter().any(waits) && over.get_or_insert_with(Instant::now).elapsed() < BEGINS;
+    let is_due = applications.iter().any(is_rollout_due)
+        && over.get_or_insert_with(Instant::now).elapsed() < ROLLOUT_START_TIMEOUT;
     Ok((!is_due).then_some(Ok(())))
 }
 
 /// Returns whether a newer commit is blocked from starting a rollout, for example by an invalid RolloutPolicy.
-fn is_held(explanation: &Value) -> bool {
+fn is_newer_commit_blocked(explanation: &Value) -> bool {
     json::at(explanation, &["status", "held"]).is_some()
 }
 
 /// Returns whether a rollout is about to start for an Application. This excludes unreachable Applications and those
 /// that need a manual sync.
-fn waits(app: &Value) -> bool {
+fn is_rollout_due(app: &Value) -> bool {
     let is_due = |condition: ConditionView<'_>| {
         condition.kind() == conditions::ROLLOUT_PENDING && !condition.message().contains("windlass app sync")
     };
@@ -197,36 +198,36 @@ fn waits(app: &Value) -> bool {
 /// commit's Rollout to start.
 async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Value> {
     let (namespace, name) = client.qualified(named);
-    let (_, applications) = owned(client, &namespace, &name).await?;
+    let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
     let Some(first) = applications.first() else { return find_or_fail(client, named).await };
     let begun = Instant::now();
     let address = path(Kind::Application, Some(&namespace), Some(json::text(first, &["metadata", "name"])));
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
     match client.patch(&address, &patch).await {
-        Err(error) if error.is_passing() => return Err(error.into()),
-        Err(error) => output.say(format!(
+        Err(error) if error.is_transient() => return Err(error.into()),
+        Err(error) => output.print_message(format!(
             "Warning: cannot refresh from Git, so this may not be the rollout of the latest commit: {error}"
         )),
         Ok(_) => {}
     }
     loop {
         // After the hub has read a commit, its rollout takes a moment to start.
-        let (_, applications) = owned(client, &namespace, &name).await?;
+        let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
         let is_read = |app: &Value| json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_none();
         let found = find(client, named).await?;
         let is_begun = match &found {
-            Some(rollout) if is_over(rollout) && applications.iter().any(waits) => {
-                explain::fetch(client, rollout).await.is_ok_and(|explanation| is_held(&explanation))
+            Some(rollout) if is_finished(rollout) && applications.iter().any(is_rollout_due) => {
+                explain::fetch(client, rollout).await.is_ok_and(|explanation| is_newer_commit_blocked(&explanation))
             }
             found => found.is_some(),
         };
-        if applications.iter().all(is_read) && is_begun || begun.elapsed() > BEGINS {
+        if applications.iter().all(is_read) && is_begun || begun.elapsed() > ROLLOUT_START_TIMEOUT {
             return match found {
                 Some(rollout) => Ok(rollout),
                 None => find_or_fail(client, named).await,
             };
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -312,9 +313,9 @@ mod tests {
     #[test]
     fn the_watch_does_not_wait_for_a_rollout_that_cannot_start() {
         let app = |health: &str, message: &str| json!({"status": {"health": {"status": health}, "conditions": [{"type": "RolloutPending", "message": message}]}});
-        assert!(waits(&app("Healthy", "commit 1 waits for its rollout to begin")));
-        assert!(!waits(&app("Unknown", "commit 1 waits for its rollout to begin")));
-        assert!(!waits(&app("Healthy", "commit 1 waits for a sync by hand: `windlass app sync a`")));
+        assert!(is_rollout_due(&app("Healthy", "commit 1 waits for its rollout to begin")));
+        assert!(!is_rollout_due(&app("Unknown", "commit 1 waits for its rollout to begin")));
+        assert!(!is_rollout_due(&app("Healthy", "commit 1 waits for a sync by hand: `windlass app sync a`")));
     }
 
     #[test]

@@ -23,7 +23,7 @@ const RESUME_BYTES_MAX: usize = 768 * 1024;
 
 impl Transaction {
     /// Creates the cluster record that represents the hub itself, when the first Application is assigned to the hub.
-    pub(in crate::apply) fn know_hub_cluster(&mut self, cluster: &str) {
+    pub(in crate::apply) fn ensure_hub_cluster(&mut self, cluster: &str) {
         if cluster == app_of_apps::CLUSTER && self.state.cluster(cluster).is_none() {
             self.state.clusters.insert_mut(cluster.to_owned(), Arc::new(ClusterRecord::default()));
         }
@@ -135,7 +135,7 @@ impl Transaction {
     pub(in crate::apply) fn end_part(&mut self, application: &NamespacedName, cascade: Cascade) {
         let Some(record) = self.state.parent(application).cloned() else { return };
         let Some(part) = &record.part else { return };
-        self.bury(application, part, cascade);
+        self.add_tombstone(application, part, cascade);
         self.put_parent(application, ParentRecord { part: None, ..(*record).clone() });
     }
 

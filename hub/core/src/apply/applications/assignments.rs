@@ -19,14 +19,14 @@ use crate::{
     command::{Rejection, TargetChange},
     feature::Feature,
     state::{AssignmentRecord, ClusterRecord, ObjectKey},
-    status::{self, operation::Reported},
+    status::{self, operation::OperationUpdate},
 };
 
 /// The maximum number of Applications on one cluster. An agent keeps all of its assignments in memory.
 const ASSIGNMENTS_PER_CLUSTER_MAX: usize = 1_000;
 
 /// An updated assignment that has not been stored yet.
-pub(in crate::apply) struct Draft {
+pub(in crate::apply) struct AssignmentDraft {
     before: Option<Arc<AssignmentRecord>>,
     pub(in crate::apply) record: AssignmentRecord,
     /// Whether the digest of the target has changed.
@@ -78,9 +78,9 @@ impl Transaction {
 
     /// Returns the assignment with the planner's change applied, or `None` if the destination is not a registered
     /// cluster.
-    pub(in crate::apply) fn draft(&mut self, change: &TargetChange) -> Result<Option<Draft>, Rejection> {
+    pub(in crate::apply) fn draft(&mut self, change: &TargetChange) -> Result<Option<AssignmentDraft>, Rejection> {
         let Some(cluster) = &change.cluster else { return Ok(None) };
-        self.know_hub_cluster(cluster);
+        self.ensure_hub_cluster(cluster);
         if self.state.cluster(cluster).is_none() {
             return Ok(None);
         }
@@ -118,15 +118,15 @@ impl Transaction {
             // A prune approval applies to one target only. A new target needs its own approval.
             record.policy.prune_approval = approval;
         }
-        Ok(Some(Draft { before, record, is_new }))
+        Ok(Some(AssignmentDraft { before, record, is_new }))
     }
 
-    pub(in crate::apply) fn keep_draft(&mut self, application: &NamespacedName, draft: Draft) {
+    pub(in crate::apply) fn keep_draft(&mut self, application: &NamespacedName, draft: AssignmentDraft) {
         if draft.is_new {
             // The new target now identifies the newest commit.
             self.state.tried.remove_mut(application);
             let before = draft.before.as_ref().and_then(|before| before.target.as_ref());
-            self.hand_on_quarantine(application, before, &draft.record);
+            self.carry_over_quarantine(application, before, &draft.record);
             self.update_rendering(application, &draft.record);
         }
         if draft.before.as_deref() != Some(&draft.record) {
@@ -152,8 +152,8 @@ impl Transaction {
     }
 
     /// Marks the agent that deploys an Application, or part of it, as needing updated rules.
-    pub(in crate::apply) fn tell_rules(&mut self, application: &NamespacedName) {
-        self.ruled.extend(self.state.on_agent(application).map(|record| record.cluster.clone()));
+    pub(in crate::apply) fn mark_rules_changed(&mut self, application: &NamespacedName) {
+        self.clusters_with_new_rules.extend(self.state.on_agent(application).map(|record| record.cluster.clone()));
     }
 
     pub(in crate::apply) fn next_generation(&mut self, cluster: &str) -> Generation {
@@ -172,11 +172,16 @@ impl Transaction {
         self.state.remove_assignment(application);
         self.state.candidates.remove_mut(application);
         self.remove_member(application, &record);
-        self.bury(application, &record, cascade);
+        self.add_tombstone(application, &record, cascade);
         self.end_part(application, cascade);
     }
 
-    pub(in crate::apply) fn bury(&mut self, application: &NamespacedName, record: &AssignmentRecord, cascade: Cascade) {
+    pub(in crate::apply) fn add_tombstone(
+        &mut self,
+        application: &NamespacedName,
+        record: &AssignmentRecord,
+        cascade: Cascade,
+    ) {
         let generation = self.next_generation(&record.cluster);
         if let Some(cluster) = self.state.cluster(&record.cluster).cloned() {
             let mut cluster = (*cluster).clone();
@@ -214,13 +219,13 @@ impl Transaction {
             self.end_assignment(application, Cascade::Orphan);
         }
         if self.state.has(Feature::GivenUpEnds) {
-            self.give_up_end(application, uid);
+            self.orphan_pending_deletion(application, uid);
         }
     }
 
     /// Changes a pending cascading deletion so that it orphans the remaining resources. This happens when a user
     /// removes the finalizer or deletes again with `--cascade=orphan`.
-    fn give_up_end(&mut self, application: &NamespacedName, uid: &str) {
+    fn orphan_pending_deletion(&mut self, application: &NamespacedName, uid: &str) {
         let is_left = |tombstone: &Tombstone| {
             tombstone.uid == uid && tombstone.application == *application && tombstone.cascade != Cascade::Orphan
         };
@@ -251,7 +256,7 @@ impl Transaction {
         let now = self.wall.rfc3339();
         let version = self.state.meta.version;
         self.edit_status(&ObjectKey::application(&change.application), |value| {
-            status::planned(value, change, version, &now)
+            status::apply_planned_change(value, change, version, &now)
         });
     }
 
@@ -263,9 +268,9 @@ impl Transaction {
         let mut value = record.value();
         let is_held = record.deleting && self.is_held(&value);
         if is_held && !self.state.has(Feature::WholeHeldStatus) {
-            status::held(&mut value, self.held_for(application), &self.wall.rfc3339());
+            status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
         } else if record.deleting && !is_held {
-            let waits_for = self.tombstone_holder(application, &record.uid);
+            let waits_for = self.are_deleting_agents_connected(application, &record.uid);
             let Some(online) = waits_for else {
                 drop_resource_finalizers(&mut value);
                 if manifest::finalizers(&value).is_empty() {
@@ -282,11 +287,11 @@ impl Transaction {
         } else {
             if let Some(change) = self.planned.remove(application) {
                 let mut planned = value.get("status").cloned().unwrap_or_else(|| json!({}));
-                status::planned(&mut planned, &change, self.state.meta.version, &self.wall.rfc3339());
+                status::apply_planned_change(&mut planned, &change, self.state.meta.version, &self.wall.rfc3339());
                 json::set(&mut value, &["status"], planned);
             }
             let mut reported = self.reported.remove(application).unwrap_or_default();
-            let is_answer = |one: &Reported| one.report.id.is_some() && one.report.phase.is_final();
+            let is_answer = |one: &OperationUpdate| one.report.id.is_some() && one.report.phase.is_final();
             if let Some(last) =
                 reported.iter().rposition(is_answer).filter(|_| self.state.has(Feature::ShownOperations))
             {
@@ -294,9 +299,9 @@ impl Transaction {
                 // agent's next report.
                 reported.truncate(last + 1);
             }
-            status::application(&mut value, &self.state.standing(application, &record.uid), &reported, self.wall);
+            status::application(&mut value, &self.state.status_inputs(application, &record.uid), &reported, self.wall);
             if is_held {
-                status::held(&mut value, self.held_for(application), &self.wall.rfc3339());
+                status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
             }
         }
         self.put(&key, value, record.sealed.clone());
@@ -304,7 +309,7 @@ impl Transaction {
 
     /// Returns whether all agents that still have to process this Application's deletion are connected, or `None` if
     /// there are no such agents.
-    fn tombstone_holder(&self, application: &NamespacedName, uid: &str) -> Option<bool> {
+    fn are_deleting_agents_connected(&self, application: &NamespacedName, uid: &str) -> Option<bool> {
         let holds = |tombstone: &Tombstone| tombstone.uid == uid && tombstone.application == *application;
         let clusters = self.state.clusters.iter();
         let mut holders = clusters.filter(|(_, record)| record.tombstones.values().any(holds));

@@ -16,7 +16,7 @@ use crate::{
     effect::Effect,
     feature::Feature,
     state::{AssignmentRecord, ObjectKey},
-    status::operation::{self, Begun},
+    status::operation::{self, OperationStart},
 };
 
 /// The subject of the commands that the planner proposes.
@@ -40,7 +40,7 @@ impl Transaction {
         }
         let no_assignment = || Rejection::Precondition(format!("{key} has no assignment yet: see its conditions"));
         let mut record = (*known.ok_or_else(no_assignment)?).clone();
-        if let Some(why) = self.objection_to(application, &record, operation) {
+        if let Some(why) = self.manual_sync_rejection(application, &record, operation) {
             return self.refuse_operation(application, uid, &why);
         }
         let mut operation = operation.clone();
@@ -57,7 +57,7 @@ impl Transaction {
             let now = self.wall.rfc3339();
             self.edit_status(&key, |status| end(status, &now));
         }
-        self.aim(application, &record, &mut operation);
+        self.select_partial_sync_bundle(application, &record, &mut operation);
         let approves = operation.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION);
         if approves {
             let bundle = operation.bundle.as_ref().or(record.released.as_ref());
@@ -82,7 +82,7 @@ impl Transaction {
         operation: &Operation,
     ) -> Result<(), Rejection> {
         let now = self.wall.rfc3339();
-        let waits = self.state.standing(application, uid).waits_for();
+        let waits = self.state.status_inputs(application, uid).pending_operation_message();
         let unreported = record.receipt.as_ref().is_none_or(|receipt| receipt.operation.is_none());
         self.edit_application(application, uid, |value| {
             let mut asked = json::remove(value, &["operation"]).unwrap_or_default();
@@ -91,8 +91,8 @@ impl Transaction {
                 if json::text(&asked, &["initiatedBy", "username"]).is_empty() {
                     json::set(&mut asked, &["initiatedBy"], json!({"username": operation.initiated_by}));
                 }
-                operation::ask(&mut status, asked, operation.id, &Begun::Waits(&waits), &now);
-            } else if unreported || operation::is_unheard(&status) {
+                operation::record_request(&mut status, asked, operation.id, &Begun::Waits(&waits), &now);
+            } else if unreported || operation::awaits_first_report(&status) {
                 // The agent has not started an operation, so it would never report the termination.
                 end(&mut status, &now);
             }
@@ -102,12 +102,12 @@ impl Transaction {
 
     /// Marks a pending operation as terminated when a write removes it from the Application, so that waiting clients
     /// see a result. Returns whether it did so.
-    pub(in crate::apply) fn take_back_operation(&self, key: &ObjectKey, old: &Value, new: &mut Value) -> bool {
+    pub(in crate::apply) fn cancel_pending_operation(&self, key: &ObjectKey, old: &Value, new: &mut Value) -> bool {
         if key.kind != Kind::Application || !self.state.has(Feature::ShownOperations) {
             return false;
         }
         if self.subject == HUB {
-            keep_asked(old, new);
+            keep_user_requests(old, new);
             return false;
         }
         let is_asked = |value: &Value| value.get("operation").is_some_and(Value::is_object);
@@ -118,7 +118,7 @@ impl Transaction {
         let id = self.next_operation(&key.name, known.as_deref());
         let asked = old.get("operation").cloned().unwrap_or_default();
         let mut status = new.get("status").cloned().unwrap_or_else(|| json!({}));
-        operation::ask(&mut status, asked, id, &Begun::Terminated, &self.wall.rfc3339());
+        operation::record_request(&mut status, asked, id, &Begun::Terminated, &self.wall.rfc3339());
         json::set(new, &["status"], status);
         true
     }
@@ -149,7 +149,7 @@ impl Transaction {
             self.edit_application(application, uid, |value| {
                 let asked = json::remove(value, &["operation"]).unwrap_or_default();
                 let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
-                operation::ask(&mut status, asked, id, &Begun::Refused(message), &now);
+                operation::record_request(&mut status, asked, id, &Begun::Refused(message), &now);
                 json::set(value, &["status"], status);
             })?;
             self.release_after_refusal(application);
@@ -204,7 +204,7 @@ impl Transaction {
 
 /// Copies the pending operation and refresh request from `old` to `new`. An ApplicationSet writes a copy that it read
 /// earlier, which must not undo a user's request.
-fn keep_asked(old: &Value, new: &mut Value) {
+fn keep_user_requests(old: &Value, new: &mut Value) {
     for path in [&["operation"][..], &["metadata", "annotations", REFRESH_ANNOTATION]] {
         match json::at(old, path) {
             Some(asked) => json::set(new, path, asked.clone()),

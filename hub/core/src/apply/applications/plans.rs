@@ -21,9 +21,9 @@ use windlass_protocol::{
 
 use crate::{
     apply::{Transaction, within_limit},
-    command::{Planned, Rejection, TargetChange},
+    command::{PlannedChange, Rejection, TargetChange},
     feature::Feature,
-    planner::asks_to_go_back,
+    planner::has_rollback_request,
     state::{MemberState, ObjectKey, PlanRecord},
 };
 
@@ -47,7 +47,12 @@ pub(in crate::apply) struct Activation<'a> {
 }
 
 impl Transaction {
-    pub(in crate::apply) fn stage(&mut self, plan: &str, part: u32, changes: &[Planned]) -> Result<(), Rejection> {
+    pub(in crate::apply) fn stage(
+        &mut self,
+        plan: &str,
+        part: u32,
+        changes: &[PlannedChange],
+    ) -> Result<(), Rejection> {
         within_limit(changes.len())?;
         if part >= PLAN_PARTS_MAX {
             return Err(Rejection::Invalid(format!("part {part} of a plan; the limit is {PLAN_PARTS_MAX} parts")));
@@ -65,7 +70,11 @@ impl Transaction {
         Ok(())
     }
 
-    pub(in crate::apply) fn activate(&mut self, plan: &Activation<'_>, changes: &[Planned]) -> Result<(), Rejection> {
+    pub(in crate::apply) fn activate(
+        &mut self,
+        plan: &Activation<'_>,
+        changes: &[PlannedChange],
+    ) -> Result<(), Rejection> {
         within_limit(changes.len())?;
         let mut parts = Vec::new();
         for part in 0..plan.parts {
@@ -75,7 +84,7 @@ impl Transaction {
             parts.push(staged.ok_or_else(missing)?);
         }
         let all = parts.iter().flat_map(|part| part.iter()).chain(changes);
-        let revision = |planned: &Planned| planned.change.target.as_ref().map(|bundle| bundle.revision.clone());
+        let revision = |planned: &PlannedChange| planned.change.target.as_ref().map(|bundle| bundle.revision.clone());
         let revision = all.clone().find_map(revision).unwrap_or_default();
         let mut members = Vec::new();
         for planned in all {
@@ -155,7 +164,7 @@ impl Transaction {
     }
 
     /// Returns whether the Application and its target are unchanged since the planner read them.
-    fn is_current(&self, planned: &Planned) -> bool {
+    fn is_current(&self, planned: &PlannedChange) -> bool {
         let change = &planned.change;
         let object = self.state.object(&ObjectKey::application(&change.application));
         let target = self.state.assignment(&change.application).and_then(|record| record.target.as_ref());
@@ -167,7 +176,7 @@ impl Transaction {
 
     /// Returns the Rollout member for a planned change, or `None` if the change is outdated or has no new bundle to
     /// deploy.
-    fn member(&self, planned: &Planned) -> Option<RolloutMember> {
+    fn member(&self, planned: &PlannedChange) -> Option<RolloutMember> {
         let change = &planned.change;
         let (cluster, target) = (change.cluster.as_ref()?, change.target.as_ref()?);
         let known = self.state.assignment(&change.application);
@@ -182,7 +191,7 @@ impl Transaction {
         })
     }
 
-    fn carry_out(&mut self, rollout: Option<&NamespacedName>, changes: &[Planned]) {
+    fn carry_out(&mut self, rollout: Option<&NamespacedName>, changes: &[PlannedChange]) {
         let mut done = Vec::new();
         for planned in changes {
             let change = &planned.change;
@@ -231,7 +240,7 @@ impl Transaction {
             let Some(name) = rollout else { return Ok(None) };
             let object = self.state.object(&ObjectKey::application(&change.application));
             let record = &mut draft.record;
-            if self.state.has(Feature::GoingBack) && object.is_some_and(|object| asks_to_go_back(object)) {
+            if self.state.has(Feature::GoingBack) && object.is_some_and(|object| has_rollback_request(object)) {
                 // A user has requested a rollback, which takes precedence. If the rollback is rejected, this target is
                 // deployed then.
                 state = Some(MemberState::Superseded);

@@ -8,11 +8,11 @@ use windlass_protocol::{
 
 use crate::{
     app_of_apps,
-    apply::{Transaction, rollout::checks::Said},
+    apply::{Transaction, rollout::checks::CheckResultReport},
     command::{ENVELOPE_OBJECTS_MAX, Rejection},
     feature::Feature,
     state::{AssignmentRecord, ObjectKey, Stage},
-    status::operation::Reported,
+    status::operation::OperationUpdate,
 };
 
 /// The maximum number of orphaned assignments that are recorded for one cluster.
@@ -43,7 +43,7 @@ impl Transaction {
             // Reset the counter, or they would be dropped as duplicates.
             record.incarnation = incarnation;
             record.receipts = ReceiptSeq::ZERO;
-            self.begin_anew(cluster);
+            self.reset_reported_status(cluster);
         }
         if up_to <= record.receipts {
             // The agent has sent these reports again because the acknowledgement was lost.
@@ -61,7 +61,7 @@ impl Transaction {
                     self.end_failed(cluster, application, uid, message);
                 }
                 Receipt::Checked { application, uid, ordinal, check, answer } => {
-                    self.note_check(cluster, Said { application, uid, ordinal: *ordinal, check, answer });
+                    self.note_check(cluster, CheckResultReport { application, uid, ordinal: *ordinal, check, answer });
                 }
             }
         }
@@ -106,7 +106,7 @@ impl Transaction {
         if proven && is_decided && receipt.applied == released {
             if gates.is_some() && record.last_good != record.released {
                 // The agent's rules include the bundle to roll back to.
-                self.tell_rules(&receipt.application);
+                self.mark_rules_changed(&receipt.application);
             }
             record.last_good.clone_from(&record.released);
             self.state.replaced.remove_mut(&receipt.application);
@@ -128,7 +128,7 @@ impl Transaction {
             let asked = asked.filter(|_| self.state.has(Feature::ShownOperations));
             let revision = asked.and_then(|asked| asked.bundle.as_ref()).map(|bundle| bundle.revision.clone());
             let reported =
-                Reported { report: report.clone(), applied, revision, is_known, sent_at: receipt.observed_at };
+                OperationUpdate { report: report.clone(), applied, revision, is_known, sent_at: receipt.observed_at };
             self.reported.entry(receipt.application.clone()).or_default().push(reported);
         }
     }

@@ -20,7 +20,7 @@ use windlass_protocol::{
 
 use crate::{
     apply::{Transaction, not_found, objects::json_of, within_limit},
-    brake::{self, Allowance},
+    brake::{self, SafeguardSettings},
     command::{ENVELOPE_OBJECTS_MAX, Part, Rejection, TargetChange, Undeletion, Withdrawal, Write},
     feature::Feature,
     planner::owners,
@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The position of one command within a batch of deletions and moves that is approved as a whole.
-pub(in crate::apply) struct Scope<'a> {
+pub(in crate::apply) struct WithdrawalScope<'a> {
     pub(in crate::apply) parts: &'a [Digest],
     pub(in crate::apply) part: u32,
     pub(in crate::apply) total: u64,
@@ -39,7 +39,7 @@ impl Transaction {
         &mut self,
         key: &ObjectKey,
         uid: &str,
-        scope: &Scope<'_>,
+        scope: &WithdrawalScope<'_>,
         changes: &[Withdrawal],
     ) -> Result<(), Rejection> {
         within_limit(changes.len())?;
@@ -50,7 +50,8 @@ impl Transaction {
         }
         // Skip Applications that a user has deleted, restored or detached since the planner read them.
         let owned = |change: &&Withdrawal| {
-            let record = self.state.object(&beside(key, &change.name)).filter(|record| record.uid == change.uid);
+            let record =
+                self.state.object(&application_key_in(key, &change.name)).filter(|record| record.uid == change.uid);
             record.is_some_and(|record| {
                 let kept = change.body.is_none() && brake::is_undeleted(record);
                 record.owners.contains(&set.uid) && !record.deleting && !kept
@@ -64,21 +65,21 @@ impl Transaction {
         let approved =
             json::text(&value, &["metadata", "annotations", APPROVED_ANNOTATION]) == brake::approval(scope.parts);
         if !approved {
-            let objections = brake::objections(&self.state, key, &set, &current, scope.total);
+            let objections = brake::approval_reasons(&self.state, key, &set, &current, scope.total);
             if !objections.is_empty() {
                 let reasons = objections.join("; ");
                 return Err(Rejection::Precondition(format!("{key} needs an approval: {reasons}")));
             }
         }
-        let hold = Allowance::of(&self.state, &value).hold;
+        let hold = SafeguardSettings::of(&self.state, &value).hold;
         let mut spent = 0;
         for change in &current {
-            let runs = self.state.assignment(&beside(key, &change.name).name).is_some();
+            let runs = self.state.assignment(&application_key_in(key, &change.name).name).is_some();
             let counted = runs && !approved;
             spent += u64::from(counted);
             match &change.body {
-                Some(body) => self.write(&replace(&beside(key, &change.name), body.clone()))?,
-                None => self.take_away(&beside(key, &change.name), uid, counted, hold)?,
+                Some(body) => self.write(&replace(&application_key_in(key, &change.name), body.clone()))?,
+                None => self.start_withdrawal(&application_key_in(key, &change.name), uid, counted, hold)?,
             }
         }
         if spent > 0 {
@@ -89,7 +90,7 @@ impl Transaction {
     }
 
     /// Starts deleting an Application. Its resources keep running for the undelete period `hold`.
-    fn take_away(&mut self, key: &ObjectKey, set: &str, counted: bool, hold: Millis) -> Result<(), Rejection> {
+    fn start_withdrawal(&mut self, key: &ObjectKey, set: &str, counted: bool, hold: Millis) -> Result<(), Rejection> {
         let object = self.state.object(key).cloned().ok_or_else(|| not_found(key))?;
         let assignment = self.state.assignment(&key.name).map(|record| Box::new((**record).clone()));
         let at = self.state.meta.now;
@@ -144,13 +145,13 @@ impl Transaction {
                 .insert_mut(name.clone(), Arc::new(WithdrawnRecord { held_until: None, ..(*record).clone() }));
             let object = self.state.object(&ObjectKey::application(&name)).filter(|object| object.uid == record.uid);
             if let Some(object) = object.cloned() {
-                self.let_go(&ObjectKey::application(&name), &object);
+                self.end_undelete_period(&ObjectKey::application(&name), &object);
             }
         }
     }
 
     /// Ends an Application's undelete period, so that its deletion continues normally.
-    pub(in crate::apply) fn let_go(&mut self, key: &ObjectKey, object: &ObjectRecord) {
+    pub(in crate::apply) fn end_undelete_period(&mut self, key: &ObjectKey, object: &ObjectRecord) {
         let mut value = object.value();
         without_hold(&mut value);
         // This cannot be rejected: the object exists, and its JSON was produced here.
@@ -168,7 +169,7 @@ impl Transaction {
         self.living_set(key, uid)?;
         let mut changes = Vec::new();
         for one in applications {
-            let application = beside(key, &one.name);
+            let application = application_key_in(key, &one.name);
             let moves = one.uid.is_empty() && self.state.has(Feature::MovesBetweenSets);
             let record = self.state.withdrawn(&application.name).filter(|record| record.set == uid || moves);
             let Some(record) = record.cloned() else { continue };
@@ -176,7 +177,9 @@ impl Transaction {
                 Some(object) if object.uid == record.uid && self.is_held(&object.value()) => {
                     self.restore(&application, &object, &record, (key, uid), !one.uid.is_empty());
                 }
-                None if !one.uid.is_empty() => changes.extend(self.make_again(&application, &record, &one.uid)?),
+                None if !one.uid.is_empty() => {
+                    changes.extend(self.recreate_application(&application, &record, &one.uid)?)
+                }
                 // Its resources are already being deleted, or another Application has taken its name.
                 _ => {}
             }
@@ -216,7 +219,7 @@ impl Transaction {
     }
 
     /// Recreates a deleted Application, and returns the change that deploys the bundle that it last ran.
-    fn make_again(
+    fn recreate_application(
         &mut self,
         key: &ObjectKey,
         record: &WithdrawnRecord,
@@ -269,7 +272,7 @@ impl Transaction {
     /// Rejects a direct deletion of a generated Application by one of the hub's own tasks. They must use
     /// [`crate::Command::Withdraw`], which enforces the deletion budget.
     pub(in crate::apply) fn check_own_delete(&self, key: &ObjectKey) -> Result<(), Rejection> {
-        if !self.guarded || !self.belongs_to_set(key) {
+        if !self.is_hub_write || !self.belongs_to_set(key) {
             return Ok(());
         }
         Err(Rejection::Forbidden(format!("{key} belongs to an ApplicationSet: only a withdrawal may delete it")))
@@ -285,8 +288,8 @@ impl Transaction {
     ) -> Result<(), Rejection> {
         let approval = |value: &Value| json::text(value, &["metadata", "annotations", APPROVED_ANNOTATION]).to_owned();
         let refused = match key.kind {
-            _ if !self.guarded => false,
-            Kind::Application => brake::moves(old, new) && self.belongs_to_set(key),
+            _ if !self.is_hub_write => false,
+            Kind::Application => brake::changes_placement(old, new) && self.belongs_to_set(key),
             Kind::ApplicationSet => !approval(new).is_empty() && approval(new) != approval(old),
             _ => false,
         };
@@ -311,7 +314,7 @@ impl Transaction {
 }
 
 /// Returns the key of the Application `name` in the namespace of an ApplicationSet.
-pub(in crate::apply) fn beside(set: &ObjectKey, name: &str) -> ObjectKey {
+pub(in crate::apply) fn application_key_in(set: &ObjectKey, name: &str) -> ObjectKey {
     ObjectKey::new(Kind::Application, set.name.namespace.as_str(), name)
 }
 

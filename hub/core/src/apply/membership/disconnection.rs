@@ -11,12 +11,12 @@ use windlass_protocol::{
 use crate::{
     app_of_apps::ParentRecord,
     apply::{Transaction, within_limit},
-    command::{Rejection, Silence},
-    state::{AssignmentRecord, SilenceRecord},
+    command::{ReachabilityChange, Rejection},
+    state::{AssignmentRecord, DisconnectionRecord},
 };
 
 impl Transaction {
-    pub(in crate::apply) fn silence(&mut self, changes: &[Silence]) -> Result<(), Rejection> {
+    pub(in crate::apply) fn silence(&mut self, changes: &[ReachabilityChange]) -> Result<(), Rejection> {
         within_limit(changes.len())?;
         for change in changes {
             let (Silence::Begins { cluster, .. } | Silence::Ends { cluster }) = change;
@@ -24,7 +24,7 @@ impl Transaction {
             let Some(record) = self.state.cluster(cluster).cloned() else { continue };
             let is_true = match change {
                 Silence::Begins { since, .. } if record.session.is_none() => {
-                    self.state.silent.insert_mut(cluster.clone(), Arc::new(SilenceRecord { since: *since }));
+                    self.state.silent.insert_mut(cluster.clone(), Arc::new(DisconnectionRecord { since: *since }));
                     true
                 }
                 Silence::Ends { .. } if record.session.is_some() => self.state.silent.remove_mut(cluster),
@@ -42,16 +42,16 @@ impl Transaction {
 
     /// Resets the reported status of a disconnected cluster's Applications when a new agent process connects. The new
     /// process must report all of them again.
-    pub(in crate::apply) fn begin_anew(&mut self, cluster: &str) {
+    pub(in crate::apply) fn reset_reported_status(&mut self, cluster: &str) {
         if !self.state.silent.contains_key(cluster) {
             return;
         }
         let names: Vec<NamespacedName> = self.state.assignments_of(cluster).map(|(name, _)| name.clone()).collect();
         for name in names {
             if let Some(record) = self.state.assignment(&name).filter(|record| record.cluster == cluster).cloned() {
-                self.keep_assignment(&name, without_word(&record));
+                self.keep_assignment(&name, with_unknown_status(&record));
             } else if let Some(parent) = self.state.parent(&name).cloned() {
-                let part = parent.part.as_ref().map(without_word);
+                let part = parent.part.as_ref().map(with_unknown_status);
                 self.put_parent(&name, ParentRecord { part, ..(*parent).clone() });
             }
         }
@@ -59,7 +59,7 @@ impl Transaction {
 }
 
 /// Returns the assignment with its sync and health status set to Unknown. The deployed bundle is kept.
-fn without_word(record: &AssignmentRecord) -> AssignmentRecord {
+fn with_unknown_status(record: &AssignmentRecord) -> AssignmentRecord {
     let receipt = record.receipt.clone().map(|receipt| AssignmentReceipt {
         sync: SyncStatus::Unknown,
         health: HealthStatus::Unknown,

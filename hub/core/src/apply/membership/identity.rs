@@ -183,7 +183,7 @@ impl Transaction {
                     return;
                 }
                 if record.session.is_none() && self.state.has(Feature::Silences) {
-                    self.hear_again(cluster);
+                    self.handle_reconnect(cluster);
                 }
                 if *incarnation > record.incarnation || record.session != Some(hub) {
                     self.effects.push(Effect::Admitted { cluster: cluster.clone() });
@@ -191,7 +191,7 @@ impl Transaction {
                 let mut record = (*record).clone();
                 if *incarnation > record.incarnation {
                     record.receipts = windlass_protocol::ids::ReceiptSeq::ZERO;
-                    self.begin_anew(cluster);
+                    self.reset_reported_status(cluster);
                 }
                 record.incarnation = *incarnation;
                 record.session = Some(hub);

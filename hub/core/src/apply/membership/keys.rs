@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::{
     apply::Transaction,
-    command::{ENVELOPE_OBJECTS_MAX, KeyChange, Rejection, Resealed},
+    command::{ENVELOPE_OBJECTS_MAX, KeyChange, ReencryptedSecret, Rejection},
     effect::Effect,
     state::{GroupKey, HeldKeys, ObjectRecord, TrustRecord},
 };
@@ -66,14 +66,14 @@ impl Transaction {
 
     /// Replaces the ciphertext of Secrets that were re-encrypted, skipping those that have been written since. No watch
     /// event is sent, because the content is the same.
-    pub(in crate::apply) fn reseal(&mut self, secrets: &[Resealed]) -> Result<(), Rejection> {
+    pub(in crate::apply) fn reseal(&mut self, secrets: &[ReencryptedSecret]) -> Result<(), Rejection> {
         if secrets.len() > ENVELOPE_OBJECTS_MAX {
             let count = secrets.len();
             return Err(Rejection::Invalid(format!(
                 "{count} Secrets in one command; the limit is {ENVELOPE_OBJECTS_MAX}"
             )));
         }
-        for Resealed { key, uid, revision, sealed } in secrets {
+        for ReencryptedSecret { key, uid, revision, sealed } in secrets {
             let Some(record) = self.state.object(key) else { continue };
             if record.uid == *uid && record.revision == *revision && record.sealed.is_some() {
                 let record = ObjectRecord { sealed: Some(sealed.clone()), ..(**record).clone() };

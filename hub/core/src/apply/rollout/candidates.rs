@@ -16,9 +16,9 @@ use crate::{
     apply::Transaction,
     command::Rejection,
     feature::Feature,
-    gating::{Governed, Member, Policy, Role, StepRules, lead},
+    gating::{MemberRole, Policy, PolicyIndex, StepCandidate, StepRules, lead},
     planner,
-    state::{AssignmentRecord, GatesRecord, ObjectKey, Origin, Owner, RolloutRecord, Stage, Testimony},
+    state::{AssignmentRecord, GatesRecord, ObjectKey, Origin, Owner, RolloutRecord, Stage, UnchangedMemberEffect},
 };
 
 impl Transaction {
@@ -39,8 +39,8 @@ impl Transaction {
         self.governed().of_application(&self.state, application).is_some()
     }
 
-    fn governed(&mut self) -> Arc<Governed> {
-        self.governed.get_or_insert_with(|| Arc::new(Governed::of(&self.state))).clone()
+    fn governed(&mut self) -> Arc<PolicyIndex> {
+        self.governed.get_or_insert_with(|| Arc::new(PolicyIndex::of(&self.state))).clone()
     }
 
     /// Queues an Application for the next Rollout of `owner`.
@@ -66,16 +66,17 @@ impl Transaction {
         if startable.applications.iter().any(|application| self.state.is_uncompared(application)) {
             return Err(refuse("has something that is yet to be compared with a failure"));
         }
-        let policy = Governed::of(&self.state).policy_for(&self.state, first);
+        let policy = PolicyIndex::of(&self.state).policy_for(&self.state, first);
         let policy = policy.map_err(|why| Rejection::Precondition(why.to_string()))?;
         // The Applications that the replaced Rollouts did not update are queued again.
-        startable.replaces.iter().for_each(|older| self.leave(older, Stage::Superseded));
+        startable.replaces.iter().for_each(|older| self.end_rollout_early(older, Stage::Superseded));
         let applications = self.state.startable(owner).applications;
         let members = self.state.members_of(owner);
         let objects = members.iter().filter_map(|name| self.state.object(&ObjectKey::application(name)));
-        let added = Governed::of(&self.state).added(&self.state, &applications);
+        let added = PolicyIndex::of(&self.state).added(&self.state, &applications);
         let added = added.map_err(|why| Rejection::Precondition(why.to_string()))?;
-        let by_itself = policy.releases_by_itself() && added.iter().all(|(policy, _)| policy.releases_by_itself());
+        let by_itself =
+            policy.updates_automatically() && added.iter().all(|(policy, _)| policy.updates_automatically());
         let (policy, added) = match by_itself && self.state.are_joining(owner, &applications) {
             true => (Policy::open(), Vec::new()),
             false => (policy.sized(objects.map(|object| &object.labels)), added),
@@ -101,10 +102,10 @@ impl Transaction {
             paused_at: Millis(0),
             reason: String::new(),
             frozen,
-            unwell: self.unwell(&applications),
+            unwell: self.unhealthy_applications(&applications),
             stalled: None,
         };
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
         for application in &applications {
             self.state.candidates.remove_mut(application);
             self.dirty_applications.insert(application.clone());
@@ -114,7 +115,10 @@ impl Transaction {
     }
 
     /// Returns the Applications that are currently not Healthy, with their health.
-    fn unwell(&self, applications: &[NamespacedName]) -> RedBlackTreeMapSync<NamespacedName, HealthStatus> {
+    fn unhealthy_applications(
+        &self,
+        applications: &[NamespacedName],
+    ) -> RedBlackTreeMapSync<NamespacedName, HealthStatus> {
         let health = |name: &NamespacedName| Some(self.state.assignment(name)?.receipt.as_ref()?.health);
         let known = applications.iter().filter_map(|name| Some((name.clone(), health(name)?)));
         known.filter(|(_, health)| *health != HealthStatus::Healthy).collect()
@@ -129,21 +133,20 @@ impl Transaction {
     ) -> (Vec<RolloutStep>, Vec<StepRules>, String) {
         let nothing = BTreeMap::new();
         let labels = |key: &ObjectKey| self.state.object(key).map(|record| &record.labels);
-        let witnesses = self.state.witnesses(owner, applications);
+        let witnesses = self.state.relevant_unchanged_members(owner, applications);
         let others = witnesses.iter().map(|(name, testimony)| {
             let role = match testimony {
-                Testimony::Doubtful => Role::Doubtful,
-                Testimony::Held(why) => Role::Held(why),
+                Testimony::Doubtful => Role::MustRecover,
+                Testimony::Held(why) => Role::RolledBack(why),
                 Testimony::Missing(why) => Role::Missing(why),
             };
             (name, role)
         });
         let changes = applications.iter().map(|name| {
-            let is_sick = self
-                .state
-                .assignment(name)
-                .is_some_and(|record| is_sick_unproven(record) && !self.state.was_sick_anyway(name, record));
-            (name, if is_sick { Role::Doubtful } else { Role::Changes })
+            let is_sick = self.state.assignment(name).is_some_and(|record| {
+                is_degraded_and_unverified(record) && !self.state.succeeded_with_preexisting_failures(name, record)
+            });
+            (name, if is_sick { Role::MustRecover } else { Role::Changes })
         });
         let known: Vec<_> =
             changes.chain(others).map(|(name, role)| (name, role, self.state.assignment(name))).collect();
@@ -154,7 +157,7 @@ impl Transaction {
                 record.receipt.as_ref().is_some_and(|receipt| receipt.health == HealthStatus::Healthy)
                     && self.state.silent(&record.cluster).is_none()
             };
-            Member {
+            StepCandidate {
                 cluster: cluster.unwrap_or(&nothing),
                 application: labels(&ObjectKey::application(name)).unwrap_or(&nothing),
                 is_healthy: record.is_some_and(|record| is_healthy(record)),
@@ -165,7 +168,7 @@ impl Transaction {
             let mut clusters = self.state.objects(Kind::Cluster, None);
             clusters.any(|(_, record)| selector.matches(|key| record.labels.get(key).map(String::as_str)))
         };
-        let members: Vec<Member<'_>> = members.collect();
+        let members: Vec<StepCandidate<'_>> = members.collect();
         let mut cohorts = policy.cohorts(&members, exists);
         added.iter().for_each(|(policy, named)| policy.add_to(&mut cohorts, &members, named));
         if applications.iter().any(|name| self.state.is_suspect(name)) {
@@ -192,9 +195,9 @@ impl Transaction {
     }
 
     /// Ends a Rollout early in the given stage, and queues the Applications that it did not update for the next one.
-    pub(in crate::apply) fn leave(&mut self, name: &NamespacedName, stage: Stage) {
+    pub(in crate::apply) fn end_rollout_early(&mut self, name: &NamespacedName, stage: Stage) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
-        if gates.is_over() {
+        if gates.is_finished() {
             return;
         }
         let gates = GatesRecord { stage, frozen: Arc::default(), open: Default::default(), ..gates.clone() };
@@ -207,10 +210,10 @@ impl Transaction {
             let is_rerendered =
                 record.rollout.as_ref() == Some(name) && self.state.has_held_target(&member.application);
             if !is_held && !is_rerendered && target != record.released.as_ref().map(|released| released.digest) {
-                self.await_again(&member.application, &rollout);
+                self.requeue_application(&member.application, &rollout);
             }
         }
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
     }
 
     /// Handles the deletion of an ApplicationSet. Its Rollouts end, and each remaining Application follows its
@@ -223,7 +226,7 @@ impl Transaction {
             |rollout: &RolloutRecord| rollout.spec.owner == set.name && rollout.spec.owner_kind == set.kind.info().name;
         let running = self.state.gated().filter(|(_, _, rollout)| is_its(rollout));
         let running: Vec<NamespacedName> = running.map(|(name, ..)| name.clone()).collect();
-        running.iter().for_each(|name| self.leave(name, Stage::Superseded));
+        running.iter().for_each(|name| self.end_rollout_early(name, Stage::Superseded));
         let waiting = self.state.candidates().filter(|(_, owner)| owner.key == *set);
         let waiting: Vec<NamespacedName> = waiting.map(|(application, _)| application.clone()).collect();
         for application in waiting {
@@ -235,7 +238,7 @@ impl Transaction {
             let goes_too = object.is_none_or(|object| self.state.goes_with_its_set(&key, object));
             if let Some(project) = of_project.filter(|owner| owner.key.kind == Kind::AppProject) {
                 self.await_rollout(&application, project);
-            } else if goes_too || object.is_some_and(|object| planner::syncs_itself(&object.value())) {
+            } else if goes_too || object.is_some_and(|object| planner::has_automated_sync(&object.value())) {
                 self.await_rollout(&application, key.into());
             } else if let Some(target) = record.target.clone() {
                 // The next manual sync deploys this target. No sync is started here.
@@ -249,7 +252,7 @@ impl Transaction {
     }
 
     /// Queues an Application that a Rollout did not update for the next Rollout of its current owner.
-    pub(in crate::apply) fn await_again(&mut self, application: &NamespacedName, rollout: &RolloutRecord) {
+    pub(in crate::apply) fn requeue_application(&mut self, application: &NamespacedName, rollout: &RolloutRecord) {
         let set = ObjectKey { kind: Kind::ApplicationSet, name: rollout.spec.owner.clone() };
         let is_of_set = rollout.spec.owner_kind == set.kind.info().name;
         let owner = if is_of_set { set.into() } else { self.owner_of(application) };
@@ -299,7 +302,7 @@ impl Transaction {
 
 /// Returns whether an Application is Degraded on a bundle that was never verified, as after an aborted Rollout. It is
 /// already broken, so the next Rollout updates it first.
-fn is_sick_unproven(record: &AssignmentRecord) -> bool {
+fn is_degraded_and_unverified(record: &AssignmentRecord) -> bool {
     let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
     let is_unproven = record.last_good.is_some() && digest(&record.last_good) != digest(&record.released);
     is_unproven && record.receipt.as_ref().is_some_and(|receipt| receipt.health == HealthStatus::Degraded)

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use windlass_protocol::{
-    checks::CheckAnswer,
+    checks::CheckResult,
     ids::{NamespacedName, Ordinal},
     time::Millis,
 };
@@ -16,22 +16,22 @@ use crate::{
     apply::Transaction,
     explain::duration,
     gating::StepRules,
-    state::{Checked, CheckedRecord, GatesRecord, MemberState, Stage, Stall},
+    state::{CheckProgress, CheckedRecord, GatesRecord, MemberState, Stage, Stall},
 };
 
 /// The result of one check, as an agent reported it.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::apply) struct Said<'a> {
+pub(in crate::apply) struct CheckResultReport<'a> {
     pub application: &'a NamespacedName,
     pub uid: &'a str,
     pub ordinal: Ordinal,
     pub check: &'a str,
-    pub answer: &'a CheckAnswer,
+    pub answer: &'a CheckResult,
 }
 
 impl Transaction {
     /// Starts the current step's checks for an Application that has become healthy at the new revision.
-    pub(in crate::apply) fn ask_checks(&mut self, name: &NamespacedName, application: &NamespacedName) {
+    pub(in crate::apply) fn start_checks(&mut self, name: &NamespacedName, application: &NamespacedName) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
         let Some(rules) = gates.rule(rollout.step).filter(|rules| !rules.checks.is_empty()) else { return };
         let Some(record) = self.state.assignment(application) else { return };
@@ -42,8 +42,8 @@ impl Transaction {
         let is_in_step = matches!(gates.stage, Stage::Releasing | Stage::Halted | Stage::Unhealthy);
         let is_due = is_in_step && rollout.step_of(application) == Some(rollout.step);
         if is_due && has_agent && !self.state.checked.contains_key(&key) {
-            let checks = vec![Checked::asked(self.state.meta.now); rules.checks.len()];
-            self.ruled.insert(record.cluster.clone());
+            let checks = vec![CheckProgress::started_at(self.state.meta.now); rules.checks.len()];
+            self.clusters_with_new_rules.insert(record.cluster.clone());
             self.state.checked.insert_mut(key, Arc::new(CheckedRecord { checks }));
         }
     }
@@ -51,7 +51,8 @@ impl Transaction {
     /// Stops the checks of one Application.
     pub(in crate::apply) fn forget_checks_of(&mut self, name: &NamespacedName, application: &NamespacedName) {
         if self.state.checked.remove_mut(&(name.clone(), application.clone())) {
-            self.ruled.extend(self.state.assignment(application).map(|record| record.cluster.clone()));
+            self.clusters_with_new_rules
+                .extend(self.state.assignment(application).map(|record| record.cluster.clone()));
         }
     }
 
@@ -68,8 +69,8 @@ impl Transaction {
     }
 
     /// Records a check result, and marks the Application as failed or recovered if the result changes that.
-    pub(in crate::apply) fn note_check(&mut self, cluster: &str, said: Said<'_>) {
-        let Said { application, uid, ordinal, check, answer } = said;
+    pub(in crate::apply) fn note_check(&mut self, cluster: &str, said: CheckResultReport<'_>) {
+        let CheckResultReport { application, uid, ordinal, check, answer } = said;
         let record = self.state.assignment(application);
         let record = record.filter(|it| it.cluster == cluster && it.uid == uid && it.ordinal == ordinal);
         let Some(name) = record.and_then(|record| record.rollout.clone()).filter(|_| answer.is_short()) else { return };
@@ -84,20 +85,20 @@ impl Transaction {
         let found = index.and_then(|index| Some((rules.checks.get(index)?, known.checks.get_mut(index)?)));
         let Some((rules, checked)) = found else { return };
         let (now, mut gates) = (self.state.meta.now, gates.clone());
-        checked.learn(answer, rules.judge(answer), now);
-        let words = checked.words(rules, now);
+        checked.record_result(answer, rules.evaluate(answer), now);
+        let words = checked.message(rules, now);
         let (has_failed, is_good) = (known.has_failed(), known.is_good(now));
         self.state.checked.insert_mut(key, Arc::new(known));
         self.dirty_gates.insert(name.clone());
         if has_failed && !before.has_failed() {
-            gates.failures += usize::from(self.counts(application, &rollout));
+            gates.failures += usize::from(self.failure_counts(application, &rollout));
             gates.note_failure(application, words);
-            self.put_gates(&name, gates);
+            self.save_progress(&name, gates);
             self.move_member(&name, application, Some(MemberState::Failed));
         } else if is_good && before.has_failed() {
             gates.failed.remove_mut(application);
             gates.calm_since = now;
-            self.put_gates(&name, gates);
+            self.save_progress(&name, gates);
             self.move_member(&name, application, Some(MemberState::Proven));
         }
     }
@@ -127,24 +128,24 @@ impl Transaction {
 
     /// Halts the Rollout if a check has had no usable result for longer than the step's deadline. An Application on a
     /// disconnected cluster is waited for or skipped instead, as the policy specifies.
-    pub(in crate::apply) fn lapse_checks(&mut self, name: &NamespacedName) {
+    pub(in crate::apply) fn expire_check_deadlines(&mut self, name: &NamespacedName) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
         let is_waiting = gates.stage == Stage::Releasing && gates.paused_by.is_empty() && !gates.is_promoted;
         let Some(rules) = gates.rule(rollout.step).filter(|rules| is_waiting && !rules.checks.is_empty()) else {
             return;
         };
         let now = self.state.meta.now;
-        let is_open = |check: &Checked| !check.is_good(now) && !check.is_outside(now);
-        let is_late = |check: &Checked| is_open(check) && check.good_at.plus(rules.deadline) <= now;
+        let is_open = |check: &CheckProgress| !check.is_good(now) && !check.is_outside(now);
+        let is_late = |check: &CheckProgress| is_open(check) && check.good_at.plus(rules.deadline) <= now;
         let late = self.state.checked_by(name).filter(|(_, record)| !record.has_failed());
         let late = late.filter(|(_, record)| record.checks.iter().any(is_late));
         let (away, here): (Vec<_>, Vec<_>) =
-            late.map(|(name, _)| name.clone()).partition(|name| self.state.is_away(name));
+            late.map(|(name, _)| name.clone()).partition(|name| self.state.is_unreachable(name));
         let (skips, deadline) = (rules.skips_unreachable, rules.deadline);
         if !here.is_empty() {
             let why = self.state.stalled_by(name, &rules.checks).unwrap_or_default();
             let reason = format!("step {} has stood still for {}: {why}", rules.name, duration(deadline));
-            return self.put_gates(name, GatesRecord { stage: Stage::Halted, reason, ..gates.clone() });
+            return self.save_progress(name, GatesRecord { stage: Stage::Halted, reason, ..gates.clone() });
         }
         for application in away.into_iter().filter(|_| skips) {
             self.forget_checks_of(name, &application);

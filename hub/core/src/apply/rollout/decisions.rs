@@ -11,8 +11,8 @@ use windlass_protocol::{
 use crate::{
     apply::Transaction,
     command::Rejection,
-    gating::Failure,
-    state::{DECISIONS_MAX, Decided, GatesRecord, ObjectKey, Stage},
+    gating::FailureAction,
+    state::{DECISIONS_MAX, DecisionRecord, GatesRecord, ObjectKey, Stage},
 };
 
 impl Transaction {
@@ -39,8 +39,8 @@ impl Transaction {
         if let Some(mut gates) = self.state.gates(&key.name).cloned() {
             let excess = gates.decisions.len().saturating_sub(DECISIONS_MAX - 1);
             gates.decisions.drain(..excess);
-            gates.decisions.push(Decided { decision, by, at: self.wall });
-            self.put_gates(&key.name, gates);
+            gates.decisions.push(DecisionRecord { decision, by, at: self.wall });
+            self.save_progress(&key.name, gates);
         }
         Ok(())
     }
@@ -80,7 +80,7 @@ impl Transaction {
                 return Ok(());
             }
         }
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
         Ok(())
     }
 
@@ -107,7 +107,7 @@ impl Transaction {
             self.open_step(gates);
         }
         if decision == Decision::Emergency {
-            self.hurry(name, gates);
+            self.merge_remaining_steps(name, gates);
         } else {
             gates.is_promoted = true;
         }
@@ -132,10 +132,10 @@ impl Transaction {
                 self.state.quarantined.remove_mut(&(owner.clone(), candidate));
             }
             if is_awaited {
-                self.await_again(application, &rollout);
+                self.requeue_application(application, &rollout);
                 self.dirty_applications.insert(application.clone());
             }
         }
-        self.leave(name, Stage::Superseded);
+        self.end_rollout_early(name, Stage::Superseded);
     }
 }

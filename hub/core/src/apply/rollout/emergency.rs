@@ -19,18 +19,18 @@ use crate::{
 impl Transaction {
     /// Merges the remaining steps of a Rollout into one whose only gate is health. If no Application is verified yet,
     /// one is updated first.
-    pub(in crate::apply) fn hurry(&mut self, name: &NamespacedName, gates: &mut GatesRecord) {
+    pub(in crate::apply) fn merge_remaining_steps(&mut self, name: &NamespacedName, gates: &mut GatesRecord) {
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         let known = || rollout.spec.steps.iter().cloned().zip(gates.rules.iter().cloned());
         let mut joined = join(known().skip(rollout.step));
         if let Some((step, rules)) = joined.first_mut().filter(|_| rollout.done.count(MemberState::Proven) == 0) {
             if gates.next == 0 {
-                let first = step.members.iter().position(|member| self.can_prove(member)).unwrap_or_default();
+                let first = step.members.iter().position(|member| self.is_suitable_canary(member)).unwrap_or_default();
                 step.members.get_mut(..=first).into_iter().for_each(|members| members.rotate_right(1));
             }
             let others = step.members.split_off(gates.next.max(1).min(step.members.len()));
             if !others.is_empty() {
-                let after = StepRules { name: EVERYBODY.to_owned(), ..rules.clone() };
+                let after = StepRules { name: EMERGENCY_STEP.to_owned(), ..rules.clone() };
                 rules.blocked_by.clear();
                 rules.name = gates.rule(rollout.step).map(|first| first.name.clone()).unwrap_or_default();
                 joined.insert(1, (RolloutStep { members: others }, after));
@@ -52,15 +52,15 @@ impl Transaction {
     }
 
     /// Returns whether an Application is suitable as a canary: its cluster is connected, and it is currently Healthy.
-    fn can_prove(&self, member: &RolloutMember) -> bool {
+    fn is_suitable_canary(&self, member: &RolloutMember) -> bool {
         let receipt = self.state.assignment(&member.application).and_then(|record| record.receipt.as_ref());
-        !self.state.is_away(&member.application)
+        !self.state.is_unreachable(&member.application)
             && receipt.is_some_and(|receipt| receipt.health == HealthStatus::Healthy)
     }
 }
 
 /// The name of the merged step.
-const EVERYBODY: &str = "emergency";
+const EMERGENCY_STEP: &str = "emergency";
 
 /// Removes all gates except health from the steps and merges them. A manual step (`maxUpdate: 0`) stays separate, and a
 /// blocked step is not merged with the next.
@@ -71,7 +71,7 @@ fn join(steps: impl Iterator<Item = (RolloutStep, StepRules)>) -> Vec<(RolloutSt
         let last = joined.last_mut().filter(|(_, last)| last.blocked_by.is_empty() && is_free(last) && is_free(&rules));
         if let Some((members, last)) = last {
             members.members.extend(step.members);
-            EVERYBODY.clone_into(&mut last.name);
+            EMERGENCY_STEP.clone_into(&mut last.name);
             last.max_failures = last.max_failures.min(rules.max_failures);
             last.blocked_by = rules.blocked_by;
             continue;

@@ -18,24 +18,24 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::releases::{PART, is_released, runs_what_it_has};
+use super::releases::{PART, is_healthy_on_released, is_released};
 use crate::{
     apply::Transaction,
     command::Rejection,
-    gating::{Failure, Opening, StepRules},
+    gating::{FailureAction, Opening, StepRules},
     state::{AssignmentRecord, GatesRecord, MemberState, ObjectKey, RolloutRecord, Stage},
 };
 
 /// The maximum number of failed Applications that a message names.
 const NAMED_MAX: usize = 5;
 /// The maximum number of characters of an agent's message that the Rollout's message quotes.
-const WORDS_MAX: usize = 300;
+const QUOTED_CHARS_MAX: usize = 300;
 
 impl Transaction {
     /// Evaluates a Rollout and moves it to its next stage if the conditions for that are met.
-    pub(in crate::apply) fn weigh(&mut self, name: &NamespacedName) {
+    pub(in crate::apply) fn evaluate_rollout(&mut self, name: &NamespacedName) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
-        if gates.is_over() || !gates.paused_by.is_empty() {
+        if gates.is_finished() || !gates.paused_by.is_empty() {
             return;
         }
         let mut gates = gates.clone();
@@ -43,8 +43,8 @@ impl Transaction {
             return self.fail(name, gates, format!("commit {revision} reverts it"), Failure::Rollback);
         }
         match gates.stage {
-            Stage::Releasing => self.weigh_step(name, &rollout, gates),
-            Stage::Returning if gates.open.is_empty() && gates.room(&rollout) == 0 => {
+            Stage::Releasing => self.evaluate_step(name, &rollout, gates),
+            Stage::Returning if gates.open.is_empty() && gates.available_slots(&rollout) == 0 => {
                 if gates.failures > 0 {
                     gates.stage = Stage::Stranded;
                     gates.reason =
@@ -53,26 +53,26 @@ impl Transaction {
                     gates.stage = Stage::RolledBack;
                     gates.frozen = Arc::default();
                 }
-                self.put_gates(name, gates);
+                self.save_progress(name, gates);
             }
             Stage::Stranded if gates.open.is_empty() && !self.has_failed(&rollout) => {
                 gates.stage = Stage::RolledBack;
                 gates.frozen = Arc::default();
-                self.put_gates(name, gates);
+                self.save_progress(name, gates);
             }
             Stage::Unhealthy if !self.has_failed(&rollout) => {
                 gates.failures = 0;
                 self.open_step(&mut gates);
-                self.put_gates(name, gates);
+                self.save_progress(name, gates);
             }
-            Stage::Halted if self.has_news(&gates, &rollout) => {
+            Stage::Halted if self.can_auto_resume(&gates, &rollout) => {
                 self.open_step(&mut gates);
-                self.put_gates(name, gates);
+                self.save_progress(name, gates);
             }
             Stage::Window => {
                 if gates.opening.as_ref().is_some_and(|opening| opening.is_open(self.state.meta.wall)) {
                     self.open_step(&mut gates);
-                    self.put_gates(name, gates);
+                    self.save_progress(name, gates);
                 } else {
                     self.fail_while_waiting(name, &rollout, gates);
                 }
@@ -90,11 +90,11 @@ impl Transaction {
     }
 
     /// Evaluates the step that is updating its Applications, and fails or completes it if its outcome is known.
-    fn weigh_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord) {
+    fn evaluate_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord) {
         let Some(rules) = gates.rule(rollout.step).cloned() else { return };
         let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
         if self.note_stall(name, &mut gates, &rules) {
-            return self.put_gates(name, gates);
+            return self.save_progress(name, gates);
         }
         let is_stalled = !gates.is_promoted && gates.stalled.is_some();
         let is_decided = gates.next >= step.len() && gates.open.is_empty() && !is_stalled;
@@ -105,7 +105,7 @@ impl Transaction {
         }
         if rules.max_update == Some(0) && step.get(gates.next).is_some_and(|next| self.is_decided(name, next)) {
             gates.next += 1;
-            return self.put_gates(name, gates);
+            return self.save_progress(name, gates);
         }
         if !is_done {
             return;
@@ -122,7 +122,7 @@ impl Transaction {
 
     /// Returns whether a halted Rollout can resume automatically: it halted only because too few Applications were
     /// verified, and some have since become verified or are in progress again.
-    fn has_news(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
+    fn can_auto_resume(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> bool {
         let (Some(rules), Some(step)) = (gates.rule(rollout.step), rollout.spec.steps.get(rollout.step)) else {
             return false;
         };
@@ -130,15 +130,17 @@ impl Transaction {
             || gates.stalled.is_some()
             || !rules.blocked_by.is_empty()
             || gates.decisions.iter().any(|it| it.decision == Decision::Rollback);
-        let is_proven =
-            || self.unproven(rollout, &step.members).is_none() && self.silence_among(rollout, &step.members).is_none();
+        let is_proven = || {
+            self.unproven(rollout, &step.members).is_none()
+                && self.disconnected_majority(rollout, &step.members).is_none()
+        };
         !has_other_cause && (!gates.open.is_empty() || is_proven())
     }
 
     /// Returns whether a Rollout has a failed Application whose failure counts against it.
     fn has_failed(&self, rollout: &RolloutRecord) -> bool {
         let mut failed = rollout.done.iter().filter(|(_, state)| *state == MemberState::Failed);
-        failed.any(|(application, _)| self.counts(application, rollout))
+        failed.any(|(application, _)| self.failure_counts(application, rollout))
     }
 
     /// Fails the Rollout if Applications of earlier steps fail while the next step waits for approval or its window. A
@@ -157,10 +159,10 @@ impl Transaction {
         let step = steps.filter_map(|(name, _)| rollout.step_of(name)).max();
         let step = step.and_then(|step| gates.rule(step)).unwrap_or(rules);
         let reason = format!("step {} failed on {}", step.name, failed(rollout, &gates));
-        let elsewhere = self.fails_elsewhere(name, rollout, &gates, rules.max_failures);
+        let elsewhere = self.unrelated_failure_message(name, rollout, &gates, rules.max_failures);
         if let Some(elsewhere) = elsewhere.filter(|_| rules.failure != Failure::Wait) {
             (gates.reason, gates.stage) = (format!("{reason}; {elsewhere}"), Stage::Halted);
-            return self.put_gates(name, gates);
+            return self.save_progress(name, gates);
         }
         self.fail(name, gates, reason, rules.failure);
     }
@@ -170,21 +172,21 @@ impl Transaction {
     fn end_step(&mut self, name: &NamespacedName, rollout: &RolloutRecord, mut gates: GatesRecord, rules: &StepRules) {
         let step = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
         let soaked = rules.soak > Millis(0) && !gates.is_promoted;
-        if let Some(silence) = self.silence_among(rollout, step).filter(|_| soaked) {
+        if let Some(silence) = self.disconnected_majority(rollout, step).filter(|_| soaked) {
             let is_lasting = rules.skips_unreachable && silence.is_longer_than(rules.deadline);
-            gates.reason = format!("step {}: {}", rules.name, silence.words());
+            gates.reason = format!("step {}: {}", rules.name, silence.message());
             gates.stage = if is_lasting { Stage::Halted } else { Stage::Releasing };
-            return self.put_gates(name, gates);
+            return self.save_progress(name, gates);
         }
         if let Some(what) = self.unproven(rollout, step) {
             gates.reason = format!("step {}: {what}", rules.name);
             gates.stage = Stage::Halted;
-            return self.put_gates(name, gates);
+            return self.save_progress(name, gates);
         }
         if !rules.blocked_by.is_empty() && rollout.step.saturating_add(1) < gates.rules.len() {
             gates.reason = format!("step {}: {}", rules.name, rules.blocked_by);
             gates.stage = Stage::Halted;
-            return self.put_gates(name, gates);
+            return self.save_progress(name, gates);
         }
         self.next_step(name, rollout, gates);
     }
@@ -204,7 +206,7 @@ impl Transaction {
         proves_nothing.then(|| format!("only {proven} of {members} members have proven it"))
     }
 
-    /// Stores the opening times of a step's window, which the leader has calculated. [`Self::weigh`] decides whether
+    /// Stores the opening times of a step's window, which the leader has calculated. [`Self::evaluate_rollout`] decides whether
     /// the window is open now.
     pub(in crate::apply) fn note_opening(
         &mut self,
@@ -217,7 +219,7 @@ impl Transaction {
         let Some(gates) = waiting.cloned() else {
             return Err(Rejection::Precondition(format!("rollout {name} waits for no window there: plan again")));
         };
-        self.put_gates(name, GatesRecord { opening: Some(opening.clone()), ..gates });
+        self.save_progress(name, GatesRecord { opening: Some(opening.clone()), ..gates });
         Ok(())
     }
 
@@ -231,7 +233,7 @@ impl Transaction {
 
     /// Returns whether an Application's failure counts against the Rollout. The failure of a newly added Application
     /// does not, unless the whole Rollout is a first install.
-    pub(in crate::apply) fn counts(&self, application: &NamespacedName, rollout: &RolloutRecord) -> bool {
+    pub(in crate::apply) fn failure_counts(&self, application: &NamespacedName, rollout: &RolloutRecord) -> bool {
         let has_before = self.state.assignment(application).is_some_and(|record| record.last_good.is_some());
         has_before || rollout.is_first_install()
     }
@@ -241,7 +243,7 @@ impl Transaction {
         let Some(rules) = gates.rule(step) else {
             gates.stage = Stage::Succeeded;
             gates.frozen = Arc::default();
-            self.put_gates(name, gates);
+            self.save_progress(name, gates);
             self.await_skipped(rollout);
             return self.move_last_good(name, rollout);
         };
@@ -253,8 +255,8 @@ impl Transaction {
         self.forget_checks(name);
         let names =
             [rollout.step, step].map(|step| gates.rule(step).map(|rules| rules.name.clone()).unwrap_or_default());
-        self.note_step(name, &gates, &names[0], &names[1]);
-        self.put_gates(name, gates);
+        self.audit_step_completion(name, &gates, &names[0], &names[1]);
+        self.save_progress(name, gates);
         self.put_rollout(name, RolloutRecord { step, ..rollout.clone() });
     }
 
@@ -281,7 +283,7 @@ impl Transaction {
                 Some(MemberState::Skipped) => self
                     .state
                     .assignment(application)
-                    .is_some_and(|record| is_released(name, member, record) && runs_what_it_has(record)),
+                    .is_some_and(|record| is_released(name, member, record) && is_healthy_on_released(record)),
                 // An unreachable Application was not verified, but it may still have been given the change.
                 Some(MemberState::Unreached) => {
                     self.state.assignment(application).is_some_and(|record| is_released(name, member, record))
@@ -291,7 +293,7 @@ impl Transaction {
             let record = self.state.assignment(application).filter(|record| record.rollout.as_ref() == Some(name));
             if let Some(record) = record.filter(|_| has_it).cloned() {
                 // The agent's rules name the bundle to roll back to, which no longer applies.
-                self.tell_rules(application);
+                self.mark_rules_changed(application);
                 let last_good = record.released.clone();
                 if let Some(good) = &last_good {
                     // This bundle is verified, so the part of a failed change that it contains was not the cause.
@@ -309,13 +311,13 @@ impl Transaction {
         name: &NamespacedName,
         mut gates: GatesRecord,
         reason: String,
-        failure: Failure,
+        failure: FailureAction,
     ) {
         gates.reason = reason;
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         if failure != Failure::Rollback || rollout.is_first_install() {
             gates.stage = if failure == Failure::Wait { Stage::Unhealthy } else { Stage::Halted };
-            return self.put_gates(name, gates);
+            return self.save_progress(name, gates);
         }
         gates.stage = Stage::Returning;
         (gates.next, gates.failures) = (0, 0);
@@ -326,8 +328,8 @@ impl Transaction {
         let failed: Vec<&RolloutMember> = failed.take(PART).collect();
         let is_back = |state: &MemberState| matches!(state, MemberState::Proven | MemberState::Gone);
         let states: Vec<_> =
-            failed.iter().map(|member| self.take_back(name, member, &mut gates).filter(is_back)).collect();
-        self.put_gates(name, gates);
+            failed.iter().map(|member| self.roll_back_member(name, member, &mut gates).filter(is_back)).collect();
+        self.save_progress(name, gates);
         failed.iter().zip(states).for_each(|(member, state)| self.move_member(name, &member.application, state));
     }
 
@@ -337,7 +339,7 @@ impl Transaction {
         let Some(gates) = self.state.gates(name).filter(|gates| gates.open.contains_key(application)) else { return };
         let mut gates = gates.clone();
         gates.open.remove_mut(application);
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
     }
 
     /// Sets the state of a Rollout member. `None` means that it is in progress.
@@ -359,14 +361,14 @@ impl Transaction {
     }
 
     /// Stores the progress of a gated Rollout, and schedules it for evaluation at the end of the envelope.
-    pub(in crate::apply) fn put_gates(&mut self, name: &NamespacedName, gates: GatesRecord) {
+    pub(in crate::apply) fn save_progress(&mut self, name: &NamespacedName, gates: GatesRecord) {
         if self.state.gates(name) == Some(&gates) {
             return;
         }
-        if gates.is_over() || gates.stage == Stage::Returning {
+        if gates.is_finished() || gates.stage == Stage::Returning {
             self.forget_checks(name);
         }
-        self.note_turn(name, self.state.gates(name).map(|before| before.stage), &gates);
+        self.audit_stage_change(name, self.state.gates(name).map(|before| before.stage), &gates);
         self.state.gates.insert_mut(name.clone(), Arc::new(gates));
         self.dirty_gates.insert(name.clone());
         if let Some(rollout) = self.state.rollout(name).cloned() {
@@ -384,7 +386,7 @@ fn failed(rollout: &RolloutRecord, gates: &GatesRecord) -> String {
     let names = if more == 0 { names } else { format!("{names} and {more} more") };
     // One message is enough here. `explain` shows all of them.
     match failed().find_map(|name| gates.failed.get(name).filter(|words| !words.is_empty())) {
-        Some(words) => format!("{names} ({})", words.chars().take(WORDS_MAX).collect::<String>()),
+        Some(words) => format!("{names} ({})", words.chars().take(QUOTED_CHARS_MAX).collect::<String>()),
         None => names,
     }
 }

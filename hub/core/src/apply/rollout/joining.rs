@@ -6,24 +6,24 @@ use windlass_protocol::ids::NamespacedName;
 
 use crate::{
     apply::{Transaction, within_limit},
-    command::{Joined, Rejection},
-    state::{Newcomer, ObjectKey},
+    command::{InitialBundle, Rejection},
+    state::{NewApplication, ObjectKey},
 };
 
 impl Transaction {
     /// Deploys to each new Application the last commit that its ApplicationSet rolled out successfully. It then waits
     /// for the newest commit like the other Applications.
-    pub(in crate::apply) fn join(&mut self, joined: &[Joined]) -> Result<(), Rejection> {
+    pub(in crate::apply) fn join(&mut self, joined: &[InitialBundle]) -> Result<(), Rejection> {
         within_limit(joined.len())?;
         let newcomers = self.state.newcomers(joined.iter().map(|one| &one.application)).into_iter();
-        let newcomers: BTreeMap<NamespacedName, Newcomer> =
+        let newcomers: BTreeMap<NamespacedName, NewApplication> =
             newcomers.map(|newcomer| (newcomer.application.clone(), newcomer)).collect();
-        for Joined { application, uid, bundle } in joined {
+        for InitialBundle { application, uid, bundle } in joined {
             // Skip a bundle for another commit or for an earlier Application of this name. The planner will propose it
             // again.
             let newcomer = newcomers.get(application).filter(|newcomer| newcomer.revision == bundle.revision);
             let record = self.state.assignment(application).filter(|record| record.uid == *uid).cloned();
-            let Some((Newcomer { rollout, .. }, record)) = newcomer.zip(record) else { continue };
+            let Some((NewApplication { rollout, .. }, record)) = newcomer.zip(record) else { continue };
             if record.target.as_ref().is_some_and(|target| target.digest == bundle.digest) {
                 // The newest commit renders the same bundle, so there is nothing left to wait for.
                 self.state.candidates.remove_mut(application);

@@ -197,7 +197,7 @@ impl Transaction {
         let awaited = gone.filter(|(_, gates, rollout)| {
             let steps = rollout.spec.steps.iter().skip(rollout.step);
             let mut ahead = steps.flat_map(|step| &step.members).skip(gates.next);
-            !gates.is_returning() && ahead.any(|it| it.application == *application && !self.state.is_gone(it))
+            !gates.is_rolling_back() && ahead.any(|it| it.application == *application && !self.state.is_gone(it))
         });
         let awaited: Vec<NamespacedName> = awaited.map(|(name, ..)| name.clone()).collect();
         awaited.iter().for_each(|name| self.move_member(name, application, None));

@@ -33,7 +33,7 @@ impl Transaction {
         let owner = ObjectKey::application(application);
         let gates = record.rollout.as_ref().and_then(|name| self.state.gates(name));
         // A rollout step has updated this Application and is waiting for it to become healthy.
-        let leaves_step = gates.is_some_and(|gates| !gates.is_over() && !gates.is_returning())
+        let leaves_step = gates.is_some_and(|gates| !gates.is_finished() && !gates.is_rolling_back())
             && record.released.as_ref().is_some_and(|released| released.digest != chosen.digest);
         if is_back && (record.policy.automated.is_some() || leaves_step) {
             let (uid, by) = (record.uid.clone(), operation.initiated_by.clone());
@@ -65,11 +65,11 @@ impl Transaction {
         }
         if record.released.as_ref().is_none_or(|released| released.digest != chosen.digest) {
             match frozen_by {
-                Some(rollout) => self.release_by_hand(&rollout, application, record, chosen),
+                Some(rollout) => self.release_manually(&rollout, application, record, chosen),
                 None => {
                     self.release_bundle(application, record, chosen, None);
                     if let Some(rollout) = record.rollout.as_ref().filter(|_| is_back) {
-                        self.note_way_back(rollout, application, &operation.initiated_by);
+                        self.record_manual_rollback(rollout, application, &operation.initiated_by);
                     }
                 }
             }
@@ -78,7 +78,7 @@ impl Transaction {
 
     /// Sets the bundle of a dry run or partial sync to the target that a full sync would deploy. Such operations do not
     /// change the bundle that the agent may apply, so they must name it.
-    pub(in crate::apply) fn aim(
+    pub(in crate::apply) fn select_partial_sync_bundle(
         &self,
         application: &NamespacedName,
         record: &AssignmentRecord,
@@ -100,15 +100,15 @@ impl Transaction {
     }
 
     /// Marks an Application as failed in its running Rollout, because a user has rolled it back manually.
-    fn note_way_back(&mut self, name: &NamespacedName, application: &NamespacedName, by: &str) {
+    fn record_manual_rollback(&mut self, name: &NamespacedName, application: &NamespacedName, by: &str) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
-        if gates.is_over() || gates.stage == Stage::Returning || !rollout.has(application) {
+        if gates.is_finished() || gates.stage == Stage::Returning || !rollout.has(application) {
             return;
         }
         let mut gates = gates.clone();
-        gates.failures += usize::from(self.counts(application, &rollout));
+        gates.failures += usize::from(self.failure_counts(application, &rollout));
         gates.note_failure(application, format!("{by} went back from it"));
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
         self.move_member(name, application, Some(MemberState::Failed));
     }
 
@@ -128,7 +128,7 @@ impl Transaction {
 
     /// Updates an Application's quarantine for its new target. If a Rollout rolled back the previous target, the new
     /// one is marked for comparison with the failed change.
-    pub(in crate::apply) fn hand_on_quarantine(
+    pub(in crate::apply) fn carry_over_quarantine(
         &mut self,
         application: &NamespacedName,
         before: Option<&BundleRef>,
@@ -156,7 +156,7 @@ impl Transaction {
 
     /// Returns the reason to reject a manual sync that would deploy a change which a Rollout rolled back. This keeps a
     /// CI pipeline that syncs after each commit from redeploying the failure.
-    pub(in crate::apply) fn objection_to(
+    pub(in crate::apply) fn manual_sync_rejection(
         &self,
         application: &NamespacedName,
         record: &AssignmentRecord,

@@ -27,7 +27,7 @@ impl Transaction {
     ) -> Result<(), Rejection> {
         let behind = || Rejection::Precondition(format!("rollout {name} is not there any more: plan again"));
         let (gates, rollout) = self.state.gates(name).zip(self.state.rollout(name).cloned()).ok_or_else(behind)?;
-        let (mut gates, room) = (gates.clone(), gates.room(&rollout));
+        let (mut gates, room) = (gates.clone(), gates.available_slots(&rollout));
         if rollout.step != step || gates.next != next || room == 0 {
             return Err(behind());
         }
@@ -40,20 +40,20 @@ impl Transaction {
         let mut states = Vec::new();
         for member in &members {
             let state = match gates.stage {
-                Stage::Returning => self.take_back(name, member, &mut gates),
+                Stage::Returning => self.roll_back_member(name, member, &mut gates),
                 _ => self.release_member((name, &rollout), member, &mut gates),
             };
             states.push((&member.application, state));
         }
         gates.next = gates.next.saturating_add(members.len());
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
         let (on_way, decided): (Vec<_>, Vec<_>) = states.into_iter().partition(|(_, state)| state.is_none());
         let decided = decided.into_iter().filter_map(|(application, state)| Some((application.clone(), state?)));
         let decided: Vec<(NamespacedName, MemberState)> = decided.collect();
         self.note_members(name, decided.clone());
         // An Application that a user synced before its step began must still pass the step's checks.
         let proven = decided.iter().filter(|(_, state)| *state == MemberState::Proven);
-        proven.for_each(|(application, _)| self.ask_checks(name, application));
+        proven.for_each(|(application, _)| self.start_checks(name, application));
         on_way.into_iter().for_each(|(application, _)| self.move_member(name, application, None));
         Ok(())
     }
@@ -81,7 +81,7 @@ impl Transaction {
         }
         let skips = gates.rule(rollout.step).is_some_and(|rules| rules.skips_unreachable);
         if skips && self.state.silent(&member.cluster).is_some() {
-            self.await_again(application, rollout);
+            self.requeue_application(application, rollout);
             return Some(MemberState::Unreached);
         }
         let mut record = (*record).clone();
@@ -139,7 +139,7 @@ impl Transaction {
         bundle: BundleRef,
         gates: &mut GatesRecord,
     ) {
-        if self.ran_before(application, record) {
+        if self.is_rollback_target(application, record) {
             let before = record.released.clone().filter(|before| before.digest != bundle.digest);
             record.last_good = before.or_else(|| record.last_good.take());
         }
@@ -148,7 +148,7 @@ impl Transaction {
     }
 
     /// Returns whether an Application's current bundle is a valid rollback target, even if no Rollout has verified it.
-    fn ran_before(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
+    fn is_rollback_target(&self, application: &NamespacedName, record: &AssignmentRecord) -> bool {
         let last = record.rollout.as_ref().and_then(|name| self.state.gates(name).zip(self.state.rollout(name)));
         let Some((gates, rollout)) = last else {
             // No gated Rollout deployed this bundle, so any failure on it predates this change.
@@ -161,12 +161,12 @@ impl Transaction {
             return gates.stage == Stage::Succeeded || rollout.done.get(application) == Some(MemberState::Proven);
         }
         // A user aborted the Rollout and the Application is healthy with the change, so the change was meant to stay.
-        gates.stage == Stage::Aborted && runs_what_it_has(record)
+        gates.stage == Stage::Aborted && is_healthy_on_released(record)
     }
 
     /// Handles a manual sync of an Application that is waiting for its step. Syncing the Rollout's bundle counts as its
     /// update, and syncing another bundle removes it from the Rollout.
-    pub(in crate::apply) fn release_by_hand(
+    pub(in crate::apply) fn release_manually(
         &mut self,
         name: &NamespacedName,
         application: &NamespacedName,
@@ -184,12 +184,12 @@ impl Transaction {
         let by = self.subject.strip_prefix("user:").unwrap_or(&self.subject).to_owned();
         self.record(name, &gates, ("sync", &by), format!("a person released it to {application}"));
         self.hand_over(name, application, record, bundle, &mut gates);
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
     }
 
     /// Quarantines the failed change for a member, and rolls the member back if the Rollout has updated it. Returns its
     /// new state, or `None` while it is in progress.
-    pub(in crate::apply) fn take_back(
+    pub(in crate::apply) fn roll_back_member(
         &mut self,
         name: &NamespacedName,
         member: &RolloutMember,
@@ -206,7 +206,7 @@ impl Transaction {
         }
         let mut record = (*record).clone();
         let digest = |bundle: Option<&BundleRef>| bundle.map(|bundle| bundle.digest);
-        self.condemn(name, member, &record);
+        self.quarantine_failed_change(name, member, &record);
         self.dirty_applications.insert(application.clone());
         // The change may come from this Rollout or from an earlier attempt with the same commit.
         let revision = self.state.rollout(name).map(|rollout| rollout.spec.revision.clone());
@@ -217,7 +217,7 @@ impl Transaction {
         let is_lost = stands == Some(MemberState::Failed)
             && record.rollout.as_ref() == Some(name)
             && digest(record.released.as_ref()) == digest(record.last_good.as_ref());
-        if is_lost && runs_what_it_has(&record) {
+        if is_lost && is_healthy_on_released(&record) {
             // A user has already completed the rollback manually.
             return Some(MemberState::Proven);
         }
@@ -241,7 +241,7 @@ impl Transaction {
 }
 
 /// Returns whether the agent has reported that the Application is Healthy on the bundle that it should run.
-pub(in crate::apply) fn runs_what_it_has(record: &AssignmentRecord) -> bool {
+pub(in crate::apply) fn is_healthy_on_released(record: &AssignmentRecord) -> bool {
     let released = record.released.as_ref().map(|bundle| bundle.digest);
     record.receipt.as_ref().is_some_and(|receipt| {
         let is_its = receipt.ordinal == record.ordinal && receipt.applied == released;

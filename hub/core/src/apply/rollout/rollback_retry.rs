@@ -8,19 +8,19 @@ use crate::{
 };
 
 /// The interval between rollback attempts. Each attempt also uses the Application's own retry strategy.
-const AGAIN: Millis = Millis::from_secs(60);
+const ROLLBACK_RETRY_INTERVAL: Millis = Millis::from_secs(60);
 
 impl Transaction {
     /// Starts another sync for each Application whose rollback has failed and is due for a retry. Retries stop at the
     /// step's deadline.
-    pub(in crate::apply) fn return_again(&mut self, name: &NamespacedName, elapsed: Millis) {
+    pub(in crate::apply) fn retry_failed_rollbacks(&mut self, name: &NamespacedName, elapsed: Millis) {
         let Some(gates) = self.state.gates(name) else { return };
         if gates.stage != Stage::Returning || !gates.paused_by.is_empty() {
             return;
         }
         let now = self.state.meta.now;
         let is_due = |open: &OpenMember| {
-            let attempts = |at: Millis| at.since(open.since).0 / AGAIN.0;
+            let attempts = |at: Millis| at.since(open.since).0 / ROLLBACK_RETRY_INTERVAL.0;
             attempts(now) > attempts(Millis(now.0.saturating_sub(elapsed.0)))
         };
         let has_failed = |record: &AssignmentRecord| {

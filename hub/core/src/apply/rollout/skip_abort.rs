@@ -44,7 +44,7 @@ impl Transaction {
         for (application, _) in skipped {
             let Some(record) = self.state.assignment(application) else { continue };
             if digest(&record.target) != digest(&record.released) {
-                self.await_again(application, rollout);
+                self.requeue_application(application, rollout);
             }
         }
     }
@@ -81,8 +81,8 @@ impl Transaction {
             self.state.yet_to_apply(&gates)
         );
         gates.paused_by.clear();
-        self.put_gates(name, gates);
-        self.leave(name, Stage::Aborted);
+        self.save_progress(name, gates);
+        self.end_rollout_early(name, Stage::Aborted);
     }
 }
 

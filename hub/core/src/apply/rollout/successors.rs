@@ -10,8 +10,8 @@ use windlass_protocol::{
 
 use crate::{
     apply::{Transaction, within_limit},
-    command::{Compared, Rejection},
-    gating::Failure,
+    command::{Rejection, RepetitionResult},
+    gating::FailureAction,
     planner::Repetition,
     state::{AssignmentRecord, GatesRecord, ObjectKey, QuarantineRecord, RolloutRecord},
 };
@@ -20,7 +20,7 @@ impl Transaction {
     /// Returns the commit that reverts the change for all members, if there is one. This does not apply to plain
     /// RollingSync steps, which never roll back.
     pub(in crate::apply) fn reverted_by(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> Option<String> {
-        gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait && !gates.is_returning())?;
+        gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait && !gates.is_rolling_back())?;
         let changed = rollout.members().filter(|member| member.previous.is_some_and(|it| it != member.digest));
         let mut revision = None;
         for member in changed.filter(|member| !self.state.is_gone(member)) {
@@ -41,7 +41,7 @@ impl Transaction {
 
     /// Quarantines the change that a Rollout is rolling back for one member. If the member already has a newer target,
     /// that target is marked for comparison with the failed change.
-    pub(in crate::apply) fn condemn(
+    pub(in crate::apply) fn quarantine_failed_change(
         &mut self,
         name: &NamespacedName,
         member: &RolloutMember,
@@ -70,9 +70,9 @@ impl Transaction {
 
     /// Stores the leader's comparisons of new targets with failed changes. Results that are no longer needed are
     /// ignored.
-    pub(in crate::apply) fn note_compared(&mut self, compared: &[Compared]) -> Result<(), Rejection> {
+    pub(in crate::apply) fn note_compared(&mut self, compared: &[RepetitionResult]) -> Result<(), Rejection> {
         within_limit(compared.len())?;
-        for Compared { application, candidate, repetition } in compared {
+        for RepetitionResult { application, candidate, repetition } in compared {
             self.note_repetition(application, *candidate, *repetition);
         }
         Ok(())

@@ -8,17 +8,17 @@ use windlass_protocol::{ids::NamespacedName, resource::RolloutMember, status::He
 use super::releases::is_released;
 use crate::{
     apply::Transaction,
-    state::{GatesRecord, MemberState, RolloutRecord, complaint},
+    state::{GatesRecord, MemberState, RolloutRecord, failure_message},
 };
 
 /// The fraction of a group of Applications that fail in one particular way.
 #[derive(Clone, Copy, Debug, Default)]
-struct Share {
+struct FailureFraction {
     failing: usize,
     of: usize,
 }
 
-impl Share {
+impl FailureFraction {
     /// Returns whether this fraction is above zero and at least as large as `other`.
     const fn reaches(self, other: Self) -> bool {
         self.failing > 0 && self.failing.saturating_mul(other.of) >= other.failing.saturating_mul(self.of)
@@ -30,7 +30,7 @@ impl Transaction {
     ///
     /// That requires an equal or larger fraction of the Applications without the change to have started failing on the
     /// same resource for the same reason. The remaining failures must be within `budget`.
-    pub(in crate::apply) fn fails_elsewhere(
+    pub(in crate::apply) fn unrelated_failure_message(
         &self,
         name: &NamespacedName,
         rollout: &RolloutRecord,
@@ -52,13 +52,13 @@ impl Transaction {
                 continue;
             }
             has_not += 1;
-            if let Some(one) = self.newly_says(member, gates).and_then(|words| signature(&words)) {
+            if let Some(one) = self.new_failure_message(member, gates).and_then(|words| signature(&words)) {
                 *without.entry(one).or_default() += 1;
             }
         }
         let is_elsewhere = |(reason, failing): &(&String, &usize)| {
-            let there = Share { failing: without.get(*reason).copied().unwrap_or_default(), of: has_not };
-            there.reaches(Share { failing: **failing, of: has_it })
+            let there = FailureFraction { failing: without.get(*reason).copied().unwrap_or_default(), of: has_not };
+            there.reaches(FailureFraction { failing: **failing, of: has_it })
         };
         let shared: Vec<&String> = with.iter().filter(is_elsewhere).map(|(reason, _)| reason).collect();
         let count = |of: &BTreeMap<String, usize>| shared.iter().filter_map(|reason| of.get(*reason)).sum::<usize>();
@@ -70,11 +70,11 @@ impl Transaction {
     }
 
     /// Returns the failure message of a member that was healthy when the Rollout began and no longer is.
-    fn newly_says(&self, member: &RolloutMember, gates: &GatesRecord) -> Option<String> {
+    fn new_failure_message(&self, member: &RolloutMember, gates: &GatesRecord) -> Option<String> {
         let record = self.state.assignment(&member.application)?;
         let receipt = record.receipt.as_ref().filter(|_| !gates.unwell.contains_key(&member.application))?;
         let released = record.released.as_ref().map(|bundle| bundle.digest);
-        (receipt.health != HealthStatus::Healthy).then(|| complaint(receipt, released))
+        (receipt.health != HealthStatus::Healthy).then(|| failure_message(receipt, released))
     }
 }
 
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn failures_are_compared_as_fractions() {
-        let share = |failing: usize, of: usize| Share { failing, of };
+        let share = |failing: usize, of: usize| FailureFraction { failing, of };
         assert!(share(99, 99).reaches(share(1, 1)) && share(5, 90).reaches(share(1, 20)));
         assert!(!share(60, 99).reaches(share(1, 1)) && !share(0, 99).reaches(share(0, 1)));
     }

@@ -7,14 +7,14 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::releases::runs_what_it_has;
+use super::releases::is_healthy_on_released;
 use crate::{
     app_of_apps,
     apply::Transaction,
     command::Rejection,
     explain,
     state::{
-        AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, awaits_consent, complaint,
+        AssignmentRecord, GatesRecord, MemberState, OpenMember, RolloutRecord, awaits_consent, failure_message,
         has_sync_failed,
     },
 };
@@ -30,14 +30,14 @@ impl Transaction {
         let Some((name, gates)) = record.rollout.as_ref().and_then(|name| Some((name, self.state.gates(name)?))) else {
             return;
         };
-        if gates.is_over() || gates.excused.get(application) == release {
+        if gates.is_finished() || gates.excused.get(application) == release {
             return;
         }
         let excused = match release {
             Some(release) => gates.excused.insert(application.clone(), release.clone()),
             None => gates.excused.remove(application),
         };
-        self.put_gates(name, GatesRecord { excused, ..gates.clone() });
+        self.save_progress(name, GatesRecord { excused, ..gates.clone() });
     }
 
     /// Updates the state of a member of a gated Rollout after a status report.
@@ -49,20 +49,20 @@ impl Transaction {
         receipt: &AssignmentReceipt,
     ) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name)) else { return };
-        if gates.is_over() || receipt.ordinal != record.ordinal {
+        if gates.is_finished() || receipt.ordinal != record.ordinal {
             return;
         }
         let (mut gates, now) = (gates.clone(), self.state.meta.now);
         let (before, open) = (rollout.done.get(application), gates.open.get(application).copied());
         let released = record.released.as_ref().map(|bundle| bundle.digest);
-        let is_returning = gates.is_returning();
+        let is_returning = gates.is_rolling_back();
         let has_left =
             matches!(before, Some(MemberState::Failed | MemberState::Superseded | MemberState::Gone)) && !is_returning;
         if has_left && released.is_none_or(|released| !gates.frozen.contains(&released)) {
             // The Application runs another bundle, so its health is no evidence about this change.
             return;
         }
-        let receipt = &*gates.charged(application, receipt);
+        let receipt = &*gates.without_preexisting_failures(application, receipt);
         let state = if is_fine(receipt, released) {
             if self.fails_checks(name, application) {
                 return;
@@ -77,8 +77,8 @@ impl Transaction {
             Some(MemberState::Proven)
         } else if !is_returning && has_sync_failed(receipt, released) && before != Some(MemberState::Failed) {
             gates.open.remove_mut(application);
-            gates.failures += usize::from(self.counts(application, rollout));
-            gates.note_failure(application, complaint(receipt, released));
+            gates.failures += usize::from(self.failure_counts(application, rollout));
+            gates.note_failure(application, failure_message(receipt, released));
             Some(MemberState::Failed)
         } else if matches!(before, Some(MemberState::Failed | MemberState::Skipped | MemberState::Manual)) {
             // The Rollout does not wait for Applications that have failed, were skipped or need a manual sync.
@@ -93,12 +93,12 @@ impl Transaction {
             gates.open.insert_mut(application.clone(), OpenMember { degraded, ..known });
             None
         };
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
         self.move_member(name, application, state);
         match state {
             // Checks are already running for a verified Application, and are not run for a skipped one.
             Some(MemberState::Proven) if matches!(before, Some(MemberState::Proven | MemberState::Skipped)) => {}
-            Some(MemberState::Proven) => self.ask_checks(name, application),
+            Some(MemberState::Proven) => self.start_checks(name, application),
             // The checks restart when the Application becomes healthy again.
             _ => self.forget_checks_of(name, application),
         }
@@ -106,15 +106,15 @@ impl Transaction {
 
     /// Processes deadlines, rollback retries and soaks of all gated Rollouts on a tick. `elapsed` is zero on a new
     /// leader's first tick.
-    pub(in crate::apply) fn pass_gates(&mut self, elapsed: Millis) {
+    pub(in crate::apply) fn tick_rollouts(&mut self, elapsed: Millis) {
         let running: Vec<NamespacedName> = self.state.gated().map(|(name, ..)| name.clone()).collect();
         for name in running {
             if elapsed == Millis(0) {
-                self.await_everybody(&name);
+                self.extend_deadlines_for_new_leader(&name);
             }
-            self.end_patience(&name);
-            self.return_again(&name, elapsed);
-            self.lapse_checks(&name);
+            self.expire_deadlines(&name);
+            self.retry_failed_rollbacks(&name, elapsed);
+            self.expire_check_deadlines(&name);
             self.dirty_gates.insert(name);
         }
     }
@@ -125,7 +125,7 @@ impl Transaction {
         name: &NamespacedName,
         members: &[(NamespacedName, Millis)],
     ) -> Result<(), Rejection> {
-        let known = self.state.gates(name).filter(|gates| !gates.is_over()).cloned();
+        let known = self.state.gates(name).filter(|gates| !gates.is_finished()).cloned();
         let mut gates =
             known.ok_or_else(|| Rejection::Precondition(format!("rollout {name} is over or gone: plan again")))?;
         for (application, until) in members {
@@ -133,37 +133,37 @@ impl Transaction {
                 gates.open.insert_mut(application.clone(), OpenMember { closed_until: Some(*until), ..open });
             }
         }
-        self.put_gates(name, gates);
+        self.save_progress(name, gates);
         Ok(())
     }
 
-    fn end_patience(&mut self, name: &NamespacedName) {
+    fn expire_deadlines(&mut self, name: &NamespacedName) {
         let (Some(gates), Some(rollout)) = (self.state.gates(name), self.state.rollout(name).cloned()) else { return };
         let Some(rules) = gates.rule(rollout.step).filter(|_| gates.paused_by.is_empty()) else { return };
         let now = self.state.meta.now;
         let is_late = |(application, open): &(&NamespacedName, &OpenMember)| {
             let cluster = self.state.assignment(application).map(|record| record.cluster.as_str());
-            if cluster.is_some_and(|it| self.state.silent(it).is_some() && self.state.is_unheard(it)) {
+            if cluster.is_some_and(|it| self.state.silent(it).is_some() && self.state.has_no_session(it)) {
                 // The policy specifies whether an unreachable Application is waited for or skipped at once.
                 return rules.skips_unreachable;
             }
-            if !rules.skips_unreachable && self.state.is_away(application) {
+            if !rules.skips_unreachable && self.state.is_unreachable(application) {
                 return false;
             }
             // During a rollback only the deadline applies, because the previous revision may need time to recover.
-            !gates.is_returning() && open.fails_at().is_some_and(|at| at <= now)
-                || open.patience_ends(rules.deadline, &self.state.meta) <= now
+            !gates.is_rolling_back() && open.fails_at().is_some_and(|at| at <= now)
+                || open.deadline_at(rules.deadline, &self.state.meta) <= now
         };
         let late: Vec<NamespacedName> = gates.open.iter().filter(is_late).map(|(name, _)| name.clone()).collect();
         if late.is_empty() {
             return;
         }
-        let has_witness = self.has_witness(&rollout);
+        let has_witness = self.has_healthy_member(&rollout);
         let deadline = rules.deadline;
         let (mut gates, mut proven) = (gates.clone(), Vec::new());
         for application in late {
             let is_in_time =
-                gates.open.get(&application).is_some_and(|it| it.patience_ends(deadline, &self.state.meta) > now);
+                gates.open.get(&application).is_some_and(|it| it.deadline_at(deadline, &self.state.meta) > now);
             if let Some(open) = gates.open.get(&application).filter(|_| self.awaits_others(&application)).copied() {
                 // This can take hours, and does not count toward the deadline.
                 let closed_until = Some(self.state.meta.wall);
@@ -171,39 +171,42 @@ impl Transaction {
                 continue;
             }
             gates.open.remove_mut(&application);
-            let state = self.judge_late(&gates, &application);
+            let state = self.state_after_deadline(&gates, &application);
             if state == MemberState::Failed {
-                let is_alone = has_witness && self.is_sick_as_before(&gates, &application);
-                gates.failures += usize::from(self.counts(&application, &rollout) && !is_alone);
+                let is_alone = has_witness && self.runs_with_only_preexisting_failures(&gates, &application);
+                gates.failures += usize::from(self.failure_counts(&application, &rollout) && !is_alone);
                 let record = self.state.assignment(&application);
                 let released = record.and_then(|record| record.released.as_ref()).map(|bundle| bundle.digest);
                 let receipt = record.and_then(|record| record.receipt.as_ref());
-                let words = receipt.map(|it| complaint(&gates.charged(&application, it), released)).unwrap_or_default();
+                let words = receipt
+                    .map(|it| failure_message(&gates.without_preexisting_failures(&application, it), released))
+                    .unwrap_or_default();
                 let within = format!("not healthy within {}: {words}", explain::duration(deadline));
                 gates.note_failure(&application, if is_in_time { words } else { within });
             }
             proven.extend((state == MemberState::Proven).then(|| application.clone()));
             self.note_members(name, vec![(application, state)]);
         }
-        self.put_gates(name, gates);
-        proven.iter().for_each(|application| self.ask_checks(name, application));
+        self.save_progress(name, gates);
+        proven.iter().for_each(|application| self.start_checks(name, application));
     }
 
     /// Returns whether at least one member is Healthy with the change.
-    fn has_witness(&self, rollout: &RolloutRecord) -> bool {
+    fn has_healthy_member(&self, rollout: &RolloutRecord) -> bool {
         rollout.members().any(|member| {
             self.state.assignment(&member.application).is_some_and(|record| {
-                record.released.as_ref().is_some_and(|it| it.digest == member.digest) && runs_what_it_has(record)
+                record.released.as_ref().is_some_and(|it| it.digest == member.digest) && is_healthy_on_released(record)
             })
         })
     }
 
     /// Returns whether a member runs the change and has only failures that it had before. One broken cluster must not
     /// roll back every change.
-    fn is_sick_as_before(&self, gates: &GatesRecord, application: &NamespacedName) -> bool {
+    fn runs_with_only_preexisting_failures(&self, gates: &GatesRecord, application: &NamespacedName) -> bool {
         let Some(record) = self.state.assignment(application) else { return false };
         let released = record.released.as_ref().map(|bundle| bundle.digest);
-        gates.is_as_before(application) && record.receipt.as_ref().is_some_and(|now| runs(now, released))
+        gates.has_only_preexisting_failures(application)
+            && record.receipt.as_ref().is_some_and(|now| runs(now, released))
     }
 
     /// Returns whether a member is waiting for a user to confirm pruning, or for the Rollouts of its child
@@ -223,15 +226,15 @@ impl Transaction {
     }
 
     /// Returns the state to assign to a member whose deadline has expired.
-    fn judge_late(&self, gates: &GatesRecord, application: &NamespacedName) -> MemberState {
+    fn state_after_deadline(&self, gates: &GatesRecord, application: &NamespacedName) -> MemberState {
         let Some(record) = self.state.assignment(application) else { return MemberState::Gone };
-        if self.state.is_away(application) {
+        if self.state.is_unreachable(application) {
             // An unreachable Application is no evidence for or against the change.
             return MemberState::Unreached;
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
         let receipt = record.receipt.as_ref().filter(|receipt| receipt.ordinal == record.ordinal);
-        if receipt.is_some_and(|receipt| is_fine(&gates.charged(application, receipt), released)) {
+        if receipt.is_some_and(|receipt| is_fine(&gates.without_preexisting_failures(application, receipt), released)) {
             MemberState::Proven
         } else {
             MemberState::Failed

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_generate::{Generated, GeneratorCount, GeneratorRun};
+use windlass_generate::{GeneratedApplication, GeneratorCount, GeneratorRun};
 use windlass_protocol::resource::{
     APPROVED_ANNOTATION, ApplicationSetSpec, GENERATORS_ANNOTATION, UNDELETED_ANNOTATION, WITHHELD_ANNOTATION,
 };
@@ -19,8 +19,8 @@ fn set_key() -> ObjectKey {
     ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet")
 }
 
-fn made(name: &str, namespace: &str) -> Generated {
-    Generated {
+fn made(name: &str, namespace: &str) -> GeneratedApplication {
+    GeneratedApplication {
         name: name.to_owned(),
         namespace: "argocd".to_owned(),
         labels: BTreeMap::new(),
@@ -60,11 +60,11 @@ impl Fleet {
         fleet
     }
 
-    fn plan(&mut self, generated: &[Generated], counts: &[GeneratorCount]) -> SetPlan {
+    fn plan(&mut self, generated: &[GeneratedApplication], counts: &[GeneratorCount]) -> SetPlan {
         self.plan_for(&set_key(), generated, counts)
     }
 
-    fn plan_for(&mut self, key: &ObjectKey, generated: &[Generated], counts: &[GeneratorCount]) -> SetPlan {
+    fn plan_for(&mut self, key: &ObjectKey, generated: &[GeneratedApplication], counts: &[GeneratorCount]) -> SetPlan {
         let set = self.hub.state.object(key).unwrap().clone();
         let (state, spec, wall) = (&self.hub.state, ApplicationSetSpec::default(), Millis::from_secs(1_000));
         let uids = &mut self.uids;
@@ -91,7 +91,7 @@ impl Fleet {
     }
 
     fn generate(&mut self, names: &[String]) {
-        let generated: Vec<Generated> = names.iter().map(|name| made(name, "shop")).collect();
+        let generated: Vec<GeneratedApplication> = names.iter().map(|name| made(name, "shop")).collect();
         let plan = self.plan(&generated, &[]);
         self.carry_out(plan);
     }
@@ -234,7 +234,7 @@ fn the_last_of_a_set_of_a_cluster_and_of_a_project_need_an_approval() {
 #[test]
 fn changing_the_destination_uses_the_budget() {
     let mut fleet = Fleet::new(4, json!({}));
-    let to = |moved: usize| -> Vec<Generated> {
+    let to = |moved: usize| -> Vec<GeneratedApplication> {
         let place = |index: usize| if index < moved { "elsewhere" } else { "shop" };
         names(4).iter().enumerate().map(|(index, name)| made(name, place(index))).collect()
     };
@@ -255,7 +255,7 @@ fn changing_the_destination_uses_the_budget() {
 fn a_generator_that_turned_empty_changes_nothing() {
     let mut fleet = Fleet::new(3, json!({}));
     let count = |count: u64| vec![GeneratorCount { generator: "generators[0].merge[1].git".to_owned(), count }];
-    let generated: Vec<Generated> = names(3).iter().map(|name| made(name, "shop")).collect();
+    let generated: Vec<GeneratedApplication> = names(3).iter().map(|name| made(name, "shop")).collect();
     let plan = fleet.plan(&generated, &count(3));
     fleet.carry_out(plan);
     let known = fleet.annotation(GENERATORS_ANNOTATION);

@@ -33,7 +33,7 @@ use windlass_protocol::{message::ReleaseHealth, resource::DECISION_ANNOTATION, s
 
 use super::*;
 use crate::{
-    planner::{self, Found, PlanLimits, Plans},
+    planner::{self, PlanLimits, Plans, SourceResolution},
     state::Stage,
 };
 
@@ -68,7 +68,7 @@ impl Hub {
         let mut plans = Plans::new(&self.state, RolloutCause::Commit, PlanLimits::default());
         for (key, record) in self.state.objects(Kind::Application, None) {
             let change = change(&key.name.name, &record.uid, content, automated);
-            if let Some(planned) = planner::news(&self.state, record, change) {
+            if let Some(planned) = planner::change_to_propose(&self.state, record, change) {
                 let uid = format!("plan-{content}");
                 assert_eq!(plans.add(record, planned, |_| (app(&uid), uid.clone())), None);
             }
@@ -81,7 +81,8 @@ impl Hub {
     fn commit_one(&mut self, name: &str, content: &str) {
         let (key, uid) = (ObjectKey { kind: Kind::Application, name: app(name) }, format!("one-{}", self.requests));
         let record = self.state.object(&key).unwrap().clone();
-        let planned = planner::news(&self.state, &record, change(name, &record.uid, content, true)).unwrap();
+        let planned =
+            planner::change_to_propose(&self.state, &record, change(name, &record.uid, content, true)).unwrap();
         let mut plans = Plans::new(&self.state, RolloutCause::Commit, PlanLimits::default());
         assert_eq!(plans.add(&record, planned, |_| (app(&uid), uid.clone())), None);
         plans.finish().into_iter().for_each(|command| drop(self.apply(command).unwrap()));
@@ -89,13 +90,13 @@ impl Hub {
     }
 
     /// Reports that the planner could not render an Application.
-    fn cannot_read(&mut self, name: &str, words: &str, found: &Found) {
+    fn cannot_read(&mut self, name: &str, words: &str, found: &SourceResolution) {
         let record = self.state.object(&ObjectKey::application(&app(name))).unwrap().clone();
         let conditions = vec![Condition::new("ComparisonError", words)];
         let change = TargetChange { target: None, conditions, ..change(name, &record.uid, "", true) };
         let tried = planner::tried(&self.state, &change, found).map(|tried| (app(name), tried));
         let mut plans = Plans::new(&self.state, RolloutCause::Commit, PlanLimits::default());
-        let planned = planner::news(&self.state, &record, change).unwrap();
+        let planned = planner::change_to_propose(&self.state, &record, change).unwrap();
         assert_eq!(plans.add(&record, planned, |_| (app("unread"), "unread".to_owned())), None);
         plans.finish().into_iter().for_each(|command| drop(self.apply(command).unwrap()));
         self.apply(Command::Tried { tried: tried.into_iter().collect() }).unwrap();
@@ -132,11 +133,11 @@ impl Hub {
     }
 
     /// Sends a status report that an Application runs its current bundle with this health.
-    fn says(&mut self, name: &str, health: HealthStatus) {
-        self.says_of_release(name, health, None);
+    fn report_health(&mut self, name: &str, health: HealthStatus) {
+        self.report_release_health(name, health, None);
     }
 
-    fn says_of_release(&mut self, name: &str, health: HealthStatus, release: Option<ReleaseHealth>) {
+    fn report_release_health(&mut self, name: &str, health: HealthStatus, release: Option<ReleaseHealth>) {
         let record = self.state.assignment(&app(name)).unwrap().clone();
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
         let (target, applied) = (digest(&record.target), digest(&record.released));
@@ -168,7 +169,7 @@ impl Hub {
             let released = self.runs();
             for (name, content) in ["a", "b", "c", "d"].iter().zip(released.split(' ')) {
                 if content != "-" {
-                    self.says(name, HealthStatus::Healthy);
+                    self.report_health(name, HealthStatus::Healthy);
                 }
             }
             self.wait(100);
@@ -177,7 +178,7 @@ impl Hub {
     }
 
     fn all_report(&mut self, health: HealthStatus) {
-        ["a", "b", "c", "d"].iter().for_each(|name| self.says(name, health));
+        ["a", "b", "c", "d"].iter().for_each(|name| self.report_health(name, health));
     }
 
     fn wait(&mut self, seconds: u64) {
@@ -257,7 +258,7 @@ impl Hub {
     }
 
     fn condition(&self, name: &str, kind: &str) -> Option<String> {
-        let said = self.state.standing(&app(name), name).conditions(Millis(0));
+        let said = self.state.status_inputs(&app(name), name).conditions(Millis(0));
         said.into_iter().find(|condition| condition.kind == kind).map(|condition| condition.message)
     }
 }
@@ -302,7 +303,7 @@ fn a_step_begins_when_the_one_before_was_healthy_for_long_enough() {
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.wait(100);
     assert_eq!(hub.runs(), "v2 v1 v1 v1", "the canary has not reported yet");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(50);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     assert!(
@@ -313,8 +314,8 @@ fn a_step_begins_when_the_one_before_was_healthy_for_long_enough() {
         hub.newest().2
     );
     // A brief failure restarts the soak.
-    hub.says("a", HealthStatus::Degraded);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(50);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.wait(10);
@@ -330,12 +331,12 @@ fn a_step_begins_when_the_one_before_was_healthy_for_long_enough() {
 fn a_bad_commit_reaches_only_the_canary_and_is_rolled_back() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(20);
     assert_eq!(hub.runs(), "bad v1 v1 v1", "the failure may be temporary");
     hub.wait(10);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::RolledBack);
     let said =
         "went back to what ran before: step canary failed on argocd/a (Degraded): windlass rollout retry argocd/r";
@@ -357,27 +358,27 @@ const CHOSEN: &str =
 fn a_failed_canary_blocks_all_other_applications_until_it_is_healthy() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "onFailure": "pause"}"#));
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("bad v1 v1 v1", Stage::Halted));
     for round in 0..2 {
         hub.decide("retry").unwrap();
-        hub.says("a", HealthStatus::Degraded);
+        hub.report_health("a", HealthStatus::Degraded);
         hub.wait(40);
         assert_eq!((hub.runs().as_str(), hub.newest().1), ("bad v1 v1 v1", Stage::Halted), "retry {round}");
     }
     // A commit for another Application is blocked too.
     hub.commit_one("c", "other");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(700);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("bad v1 v1 v1", Stage::Halted));
     // The next bad commit is not treated as a pre-existing failure.
     hub.commit("worse");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(700);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("worse v1 v1 v1", Stage::Halted));
     hub.commit("good");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "good good good good");
 }
 
@@ -385,9 +386,9 @@ fn a_failed_canary_blocks_all_other_applications_until_it_is_healthy() {
 fn a_commit_rolled_back_on_the_canary_reaches_no_other_application() {
     let mut hub = fleet(CHOSEN);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
     // This commit does not change the canary, so the canary cannot verify it.
     hub.commit_one("c", "other");
@@ -404,7 +405,7 @@ fn a_commit_rolled_back_on_the_canary_reaches_no_other_application() {
     assert_eq!(hub.state.assignment(&app("e")).unwrap().released, None);
     assert!(hub.condition("e", "RolloutPending").unwrap().contains("rolled back from commit commit-of-bad"));
     hub.commit("good");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "good good good good");
 }
 
@@ -425,10 +426,10 @@ fn a_disconnected_canary_blocks_the_fleet() {
 fn a_crash_after_the_soak_rolls_back_all_applications() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(60);
-    hub.says("b", HealthStatus::Healthy);
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("b", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(30);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));
     hub.all_report(HealthStatus::Healthy);
@@ -464,7 +465,7 @@ fn a_step_waits_for_approval_but_a_newer_commit_supersedes_it() {
     let policy = r#"{"steps": [{"name": "canary", "take": 1}, {"name": "production", "approval": true}]}"#;
     let mut hub = fleet(policy);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let (name, stage, message) = hub.newest();
     assert_eq!(stage, Stage::Approval);
     assert_eq!(message, format!("step production waits for an approval: windlass rollout approve {name}"));
@@ -475,7 +476,7 @@ fn a_step_waits_for_approval_but_a_newer_commit_supersedes_it() {
     hub.commit("v3");
     assert_eq!(hub.runs(), "v3 v1 v1 v1", "the newer commit starts at the first step");
     assert_eq!(hub.state.gates(&name).unwrap().stage, Stage::Superseded);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.decide("approve").unwrap();
     assert_eq!(hub.runs(), "v3 v3 v3 v3");
     let refused = hub.decide("approve").unwrap_err().to_string();
@@ -487,7 +488,7 @@ fn a_step_waits_for_approval_but_a_newer_commit_supersedes_it() {
 fn an_application_added_during_an_approval_does_not_bypass_it() {
     let mut hub = fleet(r#"{"steps": [{"name": "canary", "take": 1}, {"name": "production", "approval": true}]}"#);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let waiting = hub.newest();
     assert_eq!(waiting.1, Stage::Approval);
     let owner = json!([{"kind": "ApplicationSet", "name": "fleet", "uid": SET}]);
@@ -508,7 +509,7 @@ fn a_newer_commit_waits_for_the_running_rollout() {
     hub.commit("v2");
     hub.commit("v3");
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(60);
     assert_eq!(hub.runs(), "v2 v2 v2 v2", "frequent commits cannot starve the last step");
     hub.all_report(HealthStatus::Healthy);
@@ -520,13 +521,13 @@ fn a_newer_commit_waits_for_the_running_rollout() {
 fn later_steps_wait_while_the_canary_is_in_another_rollout() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "soak": "60s"}"#));
     hub.commit_one("a", "v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.commit("bad");
     assert_eq!(hub.runs(), "v2 v1 v1 v1", "the canary is still busy");
     assert!(hub.condition("b", "RolloutPending").unwrap().contains("also need this commit"));
     hub.wait(61);
     assert_eq!(hub.runs(), "bad v1 v1 v1");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
 }
@@ -536,7 +537,7 @@ fn a_pause_blocks_updates_and_rollbacks_until_it_is_resumed() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.decide("pause").unwrap();
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(600);
     assert_eq!(hub.runs(), "bad v1 v1 v1", "the rollback is paused too");
     assert!(hub.newest().2.starts_with("paused by test: windlass rollout resume argocd/r"), "{}", hub.newest().2);
@@ -557,7 +558,7 @@ fn a_pause_uses_up_no_deadline_and_no_soak() {
     hub.decide("resume").unwrap();
     hub.wait(290);
     assert_eq!(hub.newest().1, Stage::Releasing, "the default deadline is ten minutes");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.decide("pause").unwrap();
     hub.wait(600);
     hub.decide("resume").unwrap();
@@ -572,7 +573,7 @@ fn a_user_can_promote_roll_back_and_retry() {
     hub.commit("v2");
     hub.decide("promote").unwrap();
     assert_eq!(hub.runs(), "v2 v1 v1 v1", "health is never skipped");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
     hub.decide("rollback").unwrap();
     assert_eq!(hub.runs(), "v1 v1 v1 v1");
@@ -585,13 +586,13 @@ fn a_user_can_promote_roll_back_and_retry() {
 #[test]
 fn a_preexisting_failure_does_not_fail_the_rollout() {
     let mut hub = fleet(CANARY);
-    hub.says("a", HealthStatus::Progressing);
+    hub.report_health("a", HealthStatus::Progressing);
     hub.commit("v2");
     assert_eq!(hub.runs(), "v1 v2 v1 v1", "a healthy Application is chosen as the canary");
-    hub.says("b", HealthStatus::Healthy);
+    hub.report_health("b", HealthStatus::Healthy);
     hub.wait(60);
-    ["c", "d"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
-    hub.is_sick("a", HealthStatus::Healthy, HealthStatus::Healthy);
+    ["c", "d"].iter().for_each(|name| hub.report_health(name, HealthStatus::Healthy));
+    hub.report_preexisting_failure("a", HealthStatus::Healthy, HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::Succeeded);
 }
 
@@ -618,9 +619,9 @@ fn a_manual_sync_updates_a_waiting_member() {
     let operation = planner::operation(&asked, None);
     hub.apply(Command::Operate { application: app("c"), uid: "c".to_owned(), operation }).unwrap();
     assert_eq!(hub.runs(), "v2 v1 v2 v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v1 v2 v1", "the manually synced Application counts toward maxUpdate");
-    hub.says("c", HealthStatus::Healthy);
+    hub.report_health("c", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v1", "one after the other");
 }
 
@@ -628,14 +629,14 @@ fn a_manual_sync_updates_a_waiting_member() {
 fn a_member_that_stops_being_healthy_counts_toward_max_update_again() {
     let mut hub = fleet(r#"{"steps": [{"name": "all", "maxUpdate": 1}]}"#);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v1 v1");
     // An agent that has just restarted reports Unknown.
-    hub.says("a", HealthStatus::Unknown);
-    hub.says("b", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Unknown);
+    hub.report_health("b", HealthStatus::Healthy);
     hub.wait(30);
     assert_eq!(hub.runs(), "v2 v2 v1 v1", "no further Application is updated meanwhile");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v1");
 }
 
@@ -681,7 +682,7 @@ fn an_unverified_bundle_is_a_rollback_target_and_a_failed_new_application_halts(
         record.released = record.released.filter(|_| !is_new);
         hub.state.insert_assignment(app("a"), record);
         hub.commit("bad");
-        hub.says("a", HealthStatus::Degraded);
+        hub.report_health("a", HealthStatus::Degraded);
         hub.wait(60);
         assert_eq!((hub.runs().as_str(), hub.newest().1), (expected, stage));
     }

@@ -6,7 +6,7 @@ use windlass_protocol::{ids::Digest, resource::Kind, time::Millis};
 use super::Hub;
 use crate::{
     Command, ObjectKey, Rejection, State,
-    command::{HubAnnouncement, KeyChange, Resealed, Write},
+    command::{HubAnnouncement, KeyChange, ReencryptedSecret, Write},
     snapshot,
     state::{GroupKey, HeldKeys, KeyId, TrustRecord},
 };
@@ -98,7 +98,7 @@ fn a_secret_that_was_written_meanwhile_is_not_resealed() {
     let before = record(&hub.state);
     let resealed = |revision, uid: &str| {
         let (uid, sealed) = (uid.to_owned(), b"new".to_vec());
-        Command::Reseal { secrets: vec![Resealed { key: key.clone(), uid, revision, sealed }] }
+        Command::Reseal { secrets: vec![ReencryptedSecret { key: key.clone(), uid, revision, sealed }] }
     };
     hub.apply(resealed(windlass_protocol::ids::StateRevision(1), "u")).unwrap();
     hub.apply(resealed(before.revision, "another")).unwrap();

@@ -39,7 +39,7 @@ fn plan(hub: &Hub, content: &str, limits: PlanLimits) -> (Vec<Command>, Vec<Comm
     let (mut staged, mut names) = (Vec::new(), 0);
     for (key, record) in hub.state.objects(Kind::Application, None) {
         let change = change(&key.name.name, &record.uid, content, true);
-        let planned = planner::news(&hub.state, record, change).unwrap();
+        let planned = planner::change_to_propose(&hub.state, record, change).unwrap();
         staged.extend(plans.add(record, planned, |owner| {
             names += 1;
             (

@@ -10,7 +10,7 @@ use windlass_protocol::{
 
 use super::*;
 use crate::{
-    rules::{CommonRules, Concerned, concerned},
+    rules::{AffectedClusters, CommonRules, affected_clusters},
     windows::{Calendar, Moment},
 };
 
@@ -48,7 +48,7 @@ fn annotate(hub: &mut Hub, name: &str, annotation: &str, value: &str) {
 /// Returns the clusters whose rules are affected by the last command.
 fn told(hub: &Hub) -> BTreeSet<String> {
     let changes = hub.effects.iter().filter_map(|effect| match effect {
-        Effect::Object(change) => Some(concerned(&hub.state, change)),
+        Effect::Object(change) => Some(affected_clusters(&hub.state, change)),
         _ => None,
     });
     changes.fold(BTreeSet::new(), |mut all, concerned| {
@@ -89,9 +89,9 @@ fn only_special_applications_are_named() {
     annotate(&mut hub, "frozen", SKIP_RECONCILE_ANNOTATION, "true");
     assert_eq!(told(&hub), BTreeSet::from([CLUSTER.to_owned()]));
     let mut read = hub.object("frozen").unwrap();
-    crate::status::say_now(
+    crate::status::add_computed_conditions(
         &mut read,
-        &hub.state.standing(&NamespacedName::new("argocd", "frozen"), "frozen"),
+        &hub.state.status_inputs(&NamespacedName::new("argocd", "frozen"), "frozen"),
         Millis(0),
     );
     let said: Vec<Value> =

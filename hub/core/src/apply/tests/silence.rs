@@ -1,7 +1,7 @@
 //! Tests of the heartbeat timeout: the last report of a disconnected cluster is not shown as its current status.
 
 use super::*;
-use crate::{planner::Listener, status};
+use crate::{planner::ReachabilityMonitor, status};
 
 const LIMIT: Millis = Millis::from_secs(90);
 
@@ -19,9 +19,9 @@ impl Hub {
     }
 
     /// Runs the leader's heartbeat check once a second, and returns the second at which it first changed something.
-    fn listen(&mut self, listener: &mut Listener, seconds: std::ops::Range<u64>) -> Option<u64> {
+    fn listen(&mut self, listener: &mut ReachabilityMonitor, seconds: std::ops::Range<u64>) -> Option<u64> {
         for second in seconds {
-            let commands = listener.look(&self.state, Millis::from_secs(second));
+            let commands = listener.poll(&self.state, Millis::from_secs(second));
             let is_news = !commands.is_empty();
             commands.into_iter().for_each(|command| drop(self.apply(command).unwrap()));
             if is_news {
@@ -36,7 +36,7 @@ impl Hub {
 fn applications_of_a_disconnected_cluster_are_unknown_until_it_reconnects() {
     let mut hub = Hub::running(true);
     hub.connect(1);
-    let mut listener = Listener::new(LIMIT);
+    let mut listener = ReachabilityMonitor::new(LIMIT);
     assert_eq!(hub.listen(&mut listener, 0..1_000), None, "a connected agent need not send reports");
     hub.disconnect(1);
     // A lost session is detected 16 s after the last contact.
@@ -48,7 +48,7 @@ fn applications_of_a_disconnected_cluster_are_unknown_until_it_reconnects() {
     assert_eq!(hub.status("/health/message"), since);
     let name = NamespacedName::new("argocd", "web");
     let mut read = hub.object("web").unwrap();
-    status::say_now(&mut read, &hub.state.standing(&name, "u1"), Millis::from_secs(1_240));
+    status::add_computed_conditions(&mut read, &hub.state.status_inputs(&name, "u1"), Millis::from_secs(1_240));
     let message = at(&read, "/status/conditions/0/message");
     assert!(message.starts_with(since) && message.contains("4 min"), "{message}");
     assert_eq!(read["status"]["conditions"][0]["type"], "ComparisonError");
@@ -56,7 +56,7 @@ fn applications_of_a_disconnected_cluster_are_unknown_until_it_reconnects() {
     assert_eq!(cluster["status"]["silentSince"], "1970-01-01T00:16:40Z");
 
     // An ApplicationSet's status shows the same health for its Applications.
-    assert_eq!(hub.state.standing(&name, "u1").health(), HealthStatus::Unknown);
+    assert_eq!(hub.state.status_inputs(&name, "u1").health(), HealthStatus::Unknown);
     hub.operate(json!({"sync": {}}));
     assert_eq!(hub.status("/operationState/message"), format!("waiting for the agent of cluster east: {since}"));
 
@@ -75,7 +75,7 @@ fn a_new_agent_process_must_report_every_application_again() {
     hub.application("shop", "u2", &[]);
     hub.target("shop", "u2", "v1", true).unwrap();
     hub.receipt(2, "shop", "v1", HealthStatus::Healthy).unwrap();
-    let mut listener = Listener::new(LIMIT);
+    let mut listener = ReachabilityMonitor::new(LIMIT);
     hub.listen(&mut listener, 0..100).unwrap();
     hub.connect(2);
     let name = NamespacedName::new("argocd", "web");
@@ -97,7 +97,7 @@ fn a_deleting_application_on_a_disconnected_cluster_is_unknown() {
     hub.target("old", "o", "v1", true).unwrap();
     hub.connect(1);
     hub.receipt(2, "old", "v1", HealthStatus::Healthy).unwrap();
-    let mut listener = Listener::new(LIMIT);
+    let mut listener = ReachabilityMonitor::new(LIMIT);
     hub.listen(&mut listener, 0..10);
     hub.delete("old");
     let health = |hub: &Hub| hub.object("old").unwrap()["status"]["health"]["status"].clone();
@@ -112,9 +112,9 @@ fn a_deleting_application_on_a_disconnected_cluster_is_unknown() {
 #[test]
 fn a_new_leader_starts_the_heartbeat_timeout_at_its_first_check() {
     let mut hub = Hub::running(true);
-    let mut first = Listener::new(LIMIT);
+    let mut first = ReachabilityMonitor::new(LIMIT);
     assert_eq!(hub.listen(&mut first, 0..70), None);
-    assert_eq!(hub.listen(&mut Listener::new(LIMIT), 70..144), None);
+    assert_eq!(hub.listen(&mut ReachabilityMonitor::new(LIMIT), 70..144), None);
     // A reconnection also restarts the timeout.
     hub.connect(1);
     hub.listen(&mut first, 70..71);
@@ -124,7 +124,7 @@ fn a_new_leader_starts_the_heartbeat_timeout_at_its_first_check() {
     let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "new"}});
     hub.create(Kind::Cluster, "", "new", "new-uid", cluster).unwrap();
     assert_eq!(hub.listen(&mut first, 200..1_000), None);
-    let mut short = Listener::new(Millis::from_secs(10));
+    let mut short = ReachabilityMonitor::new(Millis::from_secs(10));
     hub.connect(2);
     hub.listen(&mut first, 1_000..1_010).unwrap();
     hub.disconnect(2);

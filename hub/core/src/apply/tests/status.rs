@@ -8,7 +8,7 @@ use windlass_protocol::{
 
 use super::*;
 use crate::{
-    planner::{self, Found},
+    planner::{self, SourceResolution},
     state::{TriedOutcome, TriedRecord},
 };
 
@@ -68,7 +68,7 @@ impl Hub {
         self.receipts(seq, Receipt::V1(receipt)).unwrap();
     }
 
-    fn try_commit(&mut self, change: &TargetChange, found: &Found) {
+    fn try_commit(&mut self, change: &TargetChange, found: &SourceResolution) {
         let tried = planner::tried(&self.state, change, found);
         let tried = tried.into_iter().map(|tried| (change.application.clone(), tried)).collect();
         self.apply(Command::Tried { tried }).unwrap();
@@ -152,8 +152,8 @@ fn an_unreachable_source_does_not_invalidate_its_own_target() {
 fn a_refresh_shows_the_commit_that_it_compared() {
     let mut hub = Hub::running(true);
     let name = NamespacedName::new("argocd", "web");
-    assert_eq!(planner::looked_at(&hub.state, &name, "u1", "commit-of-v1"), None);
-    let tried = planner::looked_at(&hub.state, &name, "u1", "later").unwrap();
+    assert_eq!(planner::refreshed_revision(&hub.state, &name, "u1", "commit-of-v1"), None);
+    let tried = planner::refreshed_revision(&hub.state, &name, "u1", "later").unwrap();
     assert_eq!(tried, TriedRecord { uid: "u1".to_owned(), revision: "later".to_owned(), outcome: TriedOutcome::Same });
     hub.apply(Command::Tried { tried: vec![(name, tried)] }).unwrap();
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("Synced"), json!("later")));

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use windlass_generate::{Generated, IgnoredFields};
+use windlass_generate::{GeneratedApplication, IgnoredFields};
 use windlass_protocol::{
     json, manifest,
     resource::{ApplicationSetSpec, REFRESH_ANNOTATION},
@@ -30,7 +30,7 @@ const KEPT_FINALIZERS: [&str; 2] =
 
 /// The settings of an ApplicationSet that are needed to build each of its Applications.
 #[derive(Debug)]
-pub(super) struct Content<'a> {
+pub(super) struct ApplicationBuilder<'a> {
     spec: &'a ApplicationSetSpec,
     owner: Value,
     ignored: IgnoredFields,
@@ -38,7 +38,7 @@ pub(super) struct Content<'a> {
     is_rolling: bool,
 }
 
-impl<'a> Content<'a> {
+impl<'a> ApplicationBuilder<'a> {
     pub(super) fn new(state: &State, key: &ObjectKey, set: &ObjectRecord, spec: &'a ApplicationSetSpec) -> Self {
         let owner = owners::by_set(key, &set.uid);
         // An ApplicationSet with invalid rules fails during generation, before this point.
@@ -47,7 +47,7 @@ impl<'a> Content<'a> {
     }
 
     /// Returns the desired Application object, with the preserved fields taken from `existing`.
-    pub(super) fn application(&self, generated: &Generated, existing: Option<&Value>) -> Value {
+    pub(super) fn application(&self, generated: &GeneratedApplication, existing: Option<&Value>) -> Value {
         let mut value = existing.cloned().unwrap_or_else(|| json!({}));
         let preserved = self.spec.preserved_fields.as_ref();
         let own = KEPT_ANNOTATIONS.into_iter();
@@ -58,7 +58,7 @@ impl<'a> Content<'a> {
         set_finalizers(&mut value, &generated.finalizers);
         json::set(&mut value, &["spec"], generated.spec.clone());
         if self.is_rolling {
-            hand_to_steps(&mut value);
+            disable_automated_sync(&mut value);
         }
         if let Some(live) = existing {
             self.ignored.keep(&generated.name, live, &mut value);
@@ -74,7 +74,7 @@ impl<'a> Content<'a> {
 
 /// Sets `automated.enabled: false`, as Argo CD does for RollingSync. The prune and self-heal options are kept unless
 /// the template itself disables automated sync.
-fn hand_to_steps(value: &mut Value) {
+fn disable_automated_sync(value: &mut Value) {
     const AUTOMATED: [&str; 3] = ["spec", "syncPolicy", "automated"];
     let Some(automated) = json::at(value, &AUTOMATED).filter(|automated| automated.is_object()) else { return };
     let mut shown = if automated.get("enabled") == Some(&json!(false)) { json!({}) } else { automated.clone() };

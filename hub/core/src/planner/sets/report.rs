@@ -17,7 +17,7 @@ use crate::{
 
 /// A builder for an ApplicationSet's updated status and annotations.
 #[derive(Debug)]
-pub(super) struct Report<'a> {
+pub(super) struct SetReport<'a> {
     key: &'a ObjectKey,
     old: Value,
     new: Value,
@@ -27,20 +27,20 @@ pub(super) struct Report<'a> {
 
 /// One generator's entry in the annotation that stores result counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Known {
+struct GeneratorCountEntry {
     #[serde(flatten)]
     count: GeneratorCount,
     /// The time at which the count last changed.
     since: String,
 }
 
-impl<'a> Report<'a> {
+impl<'a> SetReport<'a> {
     pub(super) fn new(key: &'a ObjectKey, set: &ObjectRecord, wall: Millis) -> Self {
         let old = set.value();
         Self { key, new: old.clone(), old, wall, problems: Vec::new() }
     }
 
-    fn known(&self) -> Vec<Known> {
+    fn known(&self) -> Vec<GeneratorCountEntry> {
         serde_json::from_str(self.annotation(GENERATORS_ANNOTATION)).unwrap_or_default()
     }
 
@@ -65,7 +65,7 @@ impl<'a> Report<'a> {
     }
 
     /// Records that the run is waiting for an approval with the ID `approval`.
-    pub(super) fn withhold(&mut self, why: String, approval: String) {
+    pub(super) fn require_approval(&mut self, why: String, approval: String) {
         let name = &self.key.name;
         self.problems.push(format!(
             "ApprovalRequired: {why}. No Application of this ApplicationSet changes until you run `windlass \
@@ -87,9 +87,11 @@ impl<'a> Report<'a> {
         }
         let (known, now) = (self.known(), self.wall.rfc3339());
         let since = |count: &GeneratorCount| known.iter().find(|it| it.count == *count).map(|it| it.since.clone());
-        let entry =
-            |count: &GeneratorCount| Known { count: count.clone(), since: since(count).unwrap_or_else(|| now.clone()) };
-        let entries: Vec<Known> = counts.iter().map(entry).collect();
+        let entry = |count: &GeneratorCount| GeneratorCountEntry {
+            count: count.clone(),
+            since: since(count).unwrap_or_else(|| now.clone()),
+        };
+        let entries: Vec<GeneratorCountEntry> = counts.iter().map(entry).collect();
         if entries != known {
             self.annotate(GENERATORS_ANNOTATION, serde_json::to_string(&entries).ok());
         }

@@ -73,7 +73,7 @@ impl<'a> Withdrawals<'a> {
         let turned = self.emptied.iter().map(|generator| format!("{generator} no longer returns any results"));
         let mut reasons: Vec<String> = turned.collect();
         if !changes.is_empty() {
-            reasons.extend(brake::objections(self.state, self.key, self.set, &changes, 0));
+            reasons.extend(brake::approval_reasons(self.state, self.key, self.set, &changes, 0));
         }
         let approved =
             || json::text(&self.set.value(), &["metadata", "annotations", APPROVED_ANNOTATION]) == self.approval();

@@ -1,7 +1,7 @@
 //! Tests of the checks on requests to an agent.
 
 use windlass_protocol::{
-    ask::{AskedAssignment, LogQuery, ObjectChange},
+    ask::{LogQuery, ObjectChange, RequestedApplication},
     ids::NamespacedName,
     message::KindPattern,
 };
@@ -19,8 +19,8 @@ fn access() -> ProjectAccess {
     ProjectAccess { permitted, acts_as: None, has_custom_actions: false }
 }
 
-fn assignment() -> AskedAssignment {
-    AskedAssignment { application: NamespacedName::new("argocd", "web"), uid: "u".into() }
+fn assignment() -> RequestedApplication {
+    RequestedApplication { application: NamespacedName::new("argocd", "web"), uid: "u".into() }
 }
 
 fn logs(object: ResourceKey) -> AskRequest {

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Returns the replacement for a deprecated kustomization field, or `None` if the field is not deprecated.
-pub(super) fn instead_of(field: &str) -> Option<&'static str> {
+pub(super) fn replacement_field(field: &str) -> Option<&'static str> {
     Some(match field {
         "bases" => "resources",
         "commonLabels" => "labels",
@@ -24,7 +24,7 @@ pub(super) fn instead_of(field: &str) -> Option<&'static str> {
 pub(super) fn text(file: &File, field: &str) -> Option<String> {
     let document = file.outlines.first().filter(|_| file.outlines.len() == 1)?;
     let (key, value) = document.entry(field)?;
-    let instead = instead_of(field)?;
+    let instead = replacement_field(field)?;
     let mut edits = vec![edit::replace(key.place, instead)];
     match field {
         "bases" | "patchesJson6902" => {}
@@ -33,18 +33,18 @@ pub(super) fn text(file: &File, field: &str) -> Option<String> {
         _ => return None,
     }
     let renamed = edit::apply(&file.text, &edits)?;
-    joined(renamed, instead)
+    merge_duplicate_field(renamed, instead)
 }
 
 /// Merges the second occurrence of the top-level key `field`, if there is one, into the first.
-fn joined(text: String, field: &str) -> Option<String> {
-    let mut file = File::plain(String::new(), text.as_bytes());
+fn merge_duplicate_field(text: String, field: &str) -> Option<String> {
+    let mut file = File::unparsed(String::new(), text.as_bytes());
     file.outlines = yaml::outline(&text, &yaml::Limits::default()).ok()?;
     let mut mentions = file.outlines.first()?.entries().iter().filter(|(key, _)| key.text() == field);
     let (_, first) = mentions.next()?;
     match mentions.next() {
         None => Some(text),
-        Some((key, value)) => edit::apply(&text, &edit::join_entry(&file, first, key, value)?),
+        Some((key, value)) => edit::apply(&text, &edit::merge_entry(&file, first, key, value)?),
     }
 }
 
@@ -67,7 +67,7 @@ fn pairs(file: &File, key: &Outline, value: &Outline) -> Option<Vec<Edit>> {
     let lines = edit::entry_lines(file, key, value).filter(|_| edit::is_block(file, value))?;
     let first = lines.start().saturating_add(1);
     let (from, to) = (value.place.column, key.place.column.saturating_add(6));
-    let mut text = vec![edit::beside(key, "  - includeSelectors: true"), edit::beside(key, "    pairs:")];
+    let mut text = vec![edit::sibling_line(key, "  - includeSelectors: true"), edit::sibling_line(key, "    pairs:")];
     text.extend((first..=*lines.end()).map(|line| indented(file.line(line), from, to)));
     Some(vec![edit::delete(&(first..=*lines.end())), edit::insert_before(first, &text)])
 }

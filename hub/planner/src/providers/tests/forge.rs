@@ -20,13 +20,13 @@ pub(crate) type Reply = Arc<dyn Fn() -> Response + Send + Sync>;
 
 /// A fake SCM provider. It responds according to the request's path and query, and records all requests.
 #[derive(Clone)]
-pub(crate) struct Forge {
+pub(crate) struct FakeProvider {
     pub(crate) address: SocketAddr,
     pub(crate) replies: Arc<Mutex<BTreeMap<String, Reply>>>,
     pub(crate) asked: Arc<Mutex<Vec<(String, HeaderMap)>>>,
 }
 
-impl Forge {
+impl FakeProvider {
     pub(crate) async fn start() -> Self {
         windlass_transport::install_crypto_provider();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

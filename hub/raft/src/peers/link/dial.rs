@@ -1,4 +1,4 @@
-//! Opens the connection of a [`Slot`] on demand by trying each known address of the peer.
+//! Opens the connection of a [`PeerSlot`] on demand by trying each known address of the peer.
 
 use std::sync::{Arc, PoisonError};
 
@@ -6,31 +6,31 @@ use tokio::time::{Instant, timeout, timeout_at};
 use windlass_protocol::ids::Digest;
 use windlass_transport::endpoint::{CloseCode, Connection, Peer};
 
-use super::{Link, SHUT_DOWN, Slot, chain, failed};
+use super::{Link, PeerSlot, SHUT_DOWN, chain, failed};
 use crate::{
     LinkError,
     peers::{
-        Shared,
-        hello::{Greeted, Hello, Reply},
+        TransportState,
+        hello::{AcceptedPeer, Hello, HelloReply},
         limits,
-        notes::Way,
+        notes::Direction,
         serve::{self, REFUSED},
     },
 };
 
 /// The next action for a request that needs a connection to a peer.
-enum Step {
+enum DialAction {
     Use(Connection),
     Fail(LinkError),
     Dial(u64),
     Wait,
 }
 
-impl Slot {
+impl PeerSlot {
     /// Returns the open connection to the peer, connecting first if there is none.
     pub(super) async fn connection(
         self: &Arc<Self>,
-        shared: &Arc<Shared>,
+        shared: &Arc<TransportState>,
         deadline: Instant,
     ) -> Result<Connection, LinkError> {
         let mut changes = self.link.subscribe();
@@ -42,7 +42,7 @@ impl Slot {
                 Step::Dial(attempt) => {
                     // Connect in a separate task, so that one caller's timeout does not abort the attempt for the
                     // others.
-                    shared.runtime.spawn(Arc::clone(self).keep(Arc::clone(shared), attempt));
+                    shared.runtime.spawn(Arc::clone(self).run_connection(Arc::clone(shared), attempt));
                 }
                 Step::Wait => {}
             }
@@ -52,7 +52,7 @@ impl Slot {
         }
     }
 
-    fn step(&self) -> Step {
+    fn step(&self) -> DialAction {
         let mut step = Step::Wait;
         self.link.send_if_modified(|link| {
             match link {
@@ -78,7 +78,7 @@ impl Slot {
 
     /// Makes one connection attempt and publishes the result. On success, waits until the connection closes and then
     /// marks the link as idle.
-    async fn keep(self: Arc<Self>, shared: Arc<Shared>, attempt: u64) {
+    async fn run_connection(self: Arc<Self>, shared: Arc<TransportState>, attempt: u64) {
         let established = self.establish(&shared).await;
         let mut ours = false;
         let up = self.link.send_if_modified(|link| {
@@ -86,7 +86,7 @@ impl Slot {
             ours = matches!(link, Link::Dialling { attempt: current } if *current == attempt);
             if ours {
                 *link = match &established {
-                    Ok((connection, Greeted { software })) => {
+                    Ok((connection, AcceptedPeer { software })) => {
                         Link::Up { attempt, connection: connection.clone(), software: software.clone() }
                     }
                     Err(error) => Link::Down { since: Instant::now(), error: error.clone() },
@@ -97,10 +97,10 @@ impl Slot {
         let connection = match established {
             Ok((connection, _)) if up => connection,
             Ok((connection, _)) => return connection.close(CloseCode::DONE, "the peer has a new address"),
-            Err(error) if ours => return shared.notes.trouble(Way::Out, self.node, &error.to_string()),
+            Err(error) if ours => return shared.problem_log.report(Way::Out, self.node, &error.to_string()),
             Err(_) => return,
         };
-        shared.notes.fine(Way::Out, self.node);
+        shared.problem_log.clear(Way::Out, self.node);
         tracing::info!(peer = self.node, address = %connection.remote_address(), "connected to peer");
         let end = connection.closed().await;
         tracing::info!(peer = self.node, reason = %end, "connection to peer closed");
@@ -114,11 +114,11 @@ impl Slot {
     }
 
     /// Tries each known address of the peer once and returns the first connection that succeeds.
-    async fn establish(&self, shared: &Arc<Shared>) -> Result<(Connection, Greeted), LinkError> {
+    async fn establish(&self, shared: &Arc<TransportState>) -> Result<(Connection, AcceptedPeer), LinkError> {
         let mut error = LinkError::Unreachable(format!("this hub has no address for node {}", self.node));
         for address in self.candidates(shared) {
             let attempt = self.attempt(shared, &address);
-            match timeout(limits::DIAL, attempt).await {
+            match timeout(limits::DIAL_TIMEOUT, attempt).await {
                 Ok(Ok(greeted)) => {
                     self.addresses.lock().unwrap_or_else(PoisonError::into_inner).good = Some(address);
                     return Ok(greeted);
@@ -134,7 +134,7 @@ impl Slot {
 
     /// Returns the peer's addresses in the order to try: the last successful one, the one in the Raft membership, the
     /// one from the directory callback, and the source of its last inbound connection.
-    fn candidates(&self, shared: &Shared) -> Vec<String> {
+    fn candidates(&self, shared: &TransportState) -> Vec<String> {
         let listed = (shared.directory)(self.node);
         let addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
         let mut candidates: Vec<String> = Vec::new();
@@ -146,14 +146,14 @@ impl Slot {
         candidates
     }
 
-    async fn attempt(&self, shared: &Shared, address: &str) -> Result<(Connection, Greeted), LinkError> {
+    async fn attempt(&self, shared: &TransportState, address: &str) -> Result<(Connection, AcceptedPeer), LinkError> {
         let tls = shared.client_tls().expecting(&self.node.to_string());
         let dialer = shared.socket().ok_or_else(|| LinkError::Unreachable(SHUT_DOWN.to_owned()))?.dialer;
         let connection = dialer.dial(address, &tls).await.map_err(|error| LinkError::Unreachable(chain(&error)))?;
         let (mut send, mut receive) = connection.open_bi().await.map_err(failed)?;
         send.send(&Hello::new(&shared.identity, &shared.software)).await.map_err(failed)?;
         send.finish().await.map_err(failed)?;
-        let reply = receive.recv_within::<Reply>(limits::HELLO).await.map_err(failed)?;
+        let reply = receive.recv_within::<HelloReply>(limits::HELLO_TIMEOUT).await.map_err(failed)?;
         let theirs = match reply {
             Some(Reply::Welcome(theirs)) => theirs,
             Some(Reply::Refused(reason)) => return Err(LinkError::Refused(reason)),

@@ -17,7 +17,7 @@ use tokio::{io::AsyncRead, sync::watch};
 use windlass_protocol::ids::Digest;
 use windlass_raft::{
     NodeId, Peer,
-    peers::{CallKind, Expected, PeerService, PeerTls, Peers, PeersConfig},
+    peers::{CallKind, PeerMembership, PeerService, PeerTls, Peers, PeersConfig},
 };
 use windlass_store::{Identity, StoreId};
 use windlass_transport::identity::{
@@ -68,7 +68,7 @@ pub(crate) struct World {
     issuer: IssuingAuthority,
     pub(crate) addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
     /// Overrides of a node's membership status. By default, each node is a member with the store ID from [`store_of`].
-    pub(crate) expected: Arc<Mutex<BTreeMap<NodeId, Expected>>>,
+    pub(crate) expected: Arc<Mutex<BTreeMap<NodeId, PeerMembership>>>,
 }
 
 impl World {

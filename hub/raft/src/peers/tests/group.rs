@@ -149,7 +149,7 @@ impl Group {
         let config = RaftConfig {
             compact_entries: 1_000_000,
             compact_bytes: 64 << 10,
-            answer_timeout: PATIENCE,
+            request_timeout: PATIENCE,
             ..RaftConfig::new(folder.join("snapshots"))
         };
         let replicated = Arc::new(History::default());

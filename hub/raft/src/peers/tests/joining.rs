@@ -37,7 +37,7 @@ async fn an_unauthenticated_client_cannot_act_as_a_peer() {
     let (one, echo) = world.echo(1);
     let dialer = Dialer::bind_to(loopback(), Tuning::default()).unwrap();
     let address = one.local_address().unwrap().to_string();
-    let tls = ClientTls::pinned(world.root.pin()).speaking(Protocol::Peers);
+    let tls = ClientTls::pinned(world.root.pin()).with_protocol(Protocol::Peers);
     let stranger = soon(dialer.dial(&address, &tls)).await.unwrap();
     // On an unauthenticated connection, the hub treats a peer handshake as a join request.
     let (mut send, mut receive) = soon(stranger.open_bi()).await.unwrap();

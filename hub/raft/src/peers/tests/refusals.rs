@@ -10,9 +10,9 @@ use super::fixture::*;
 use crate::{
     LinkError,
     peers::{
-        Expected, PeerTls, Peers, PeersConfig,
-        hello::{Hello, Reply},
-        notes::Way,
+        PeerMembership, PeerTls, Peers, PeersConfig,
+        hello::{Hello, HelloReply},
+        notes::Direction,
     },
 };
 
@@ -22,7 +22,7 @@ async fn rejection(caller: &Peers, node: u64, called: &Peers) -> String {
     let LinkError::Refused(message) = refused else { panic!("expected a refusal, got {refused}") };
     let from = caller.shared().identity.node;
     eventually("the called hub logs the same reason", async || {
-        called.shared().notes.told(Way::In, from).is_some_and(|told| told == message)
+        called.shared().problem_log.told(Way::In, from).is_some_and(|told| told == message)
     })
     .await;
     message
@@ -64,7 +64,8 @@ async fn a_wiped_disk_is_detected_in_both_directions() {
 #[tokio::test]
 async fn a_removed_member_is_disconnected() {
     let world = World::new();
-    let one = Peers::looking(world.config(identity(1)), std::time::Duration::from_millis(20)).unwrap();
+    let one =
+        Peers::start_with_check_interval(world.config(identity(1)), std::time::Duration::from_millis(20)).unwrap();
     one.serve(Arc::new(Echo::default()));
     world.addresses.lock().unwrap().insert(1, one.local_address().unwrap().to_string());
     let (two, _) = world.echo(2);
@@ -78,7 +79,7 @@ async fn a_removed_member_is_disconnected() {
 async fn dial(peers: &Peers, tls: &ClientTls) -> Connection {
     let dialer = Dialer::bind_to(loopback(), Tuning::default()).unwrap();
     let address = peers.local_address().unwrap().to_string();
-    soon(dialer.dial(&address, &tls.clone().speaking(Protocol::Peers))).await.unwrap()
+    soon(dialer.dial(&address, &tls.clone().with_protocol(Protocol::Peers))).await.unwrap()
 }
 
 #[tokio::test]
@@ -88,7 +89,7 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
     let connection = dial(&one, &ClientTls::enrolled(world.bundle(), world.hub(2))).await;
     let (mut send, mut receive) = soon(connection.open_bi()).await.unwrap();
     soon(send.send(&Hello::new(&identity(3), "x"))).await.unwrap();
-    let reply: Reply = soon(receive.recv()).await.unwrap().unwrap();
+    let reply: HelloReply = soon(receive.recv()).await.unwrap().unwrap();
     let Reply::Refused(message) = reply else { panic!("the handshake was accepted") };
     assert!(message.contains("as node 3") && message.contains("issued to node 2"), "{message}");
     let Closed::Peer { reason, .. } = soon(connection.closed()).await else { panic!("closed by the hub") };
@@ -97,7 +98,7 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
     let tls = ServerTls::new(world.hub(2), world.bundle(), PeerAdmission::Enrolment).unwrap();
     let limits = crate::peers::limits::listener(windlass_transport::endpoint::RestartKey::new([0; 32]));
     let listener =
-        windlass_transport::endpoint::Listener::bind(loopback(), &tls.speaking(Protocol::Peers), limits).unwrap();
+        windlass_transport::endpoint::Listener::bind(loopback(), &tls.with_protocol(Protocol::Peers), limits).unwrap();
     world.addresses.lock().unwrap().insert(2, listener.local_address().unwrap().to_string());
     let impostor = async {
         let mut listener = listener;

@@ -23,7 +23,7 @@ const DRAFTS: [&str; 4] = [
 ];
 
 /// Keywords that some JSON Schema draft defines but the fast path does not implement.
-const OTHERS: [&str; 45] = [
+const UNSUPPORTED_KEYWORDS: [&str; 45] = [
     "$anchor",
     "$dynamicAnchor",
     "$dynamicRef",
@@ -122,7 +122,7 @@ impl<'s> Schemas<'s> {
             "const" => value.is_string() || value.is_boolean() || value.is_null(),
             "dependencies" => self.draft == SEVEN && table(value),
             "$ref" => self.target(value).is_some(),
-            other => !OTHERS.contains(&other) && is_inert(value),
+            other => !UNSUPPORTED_KEYWORDS.contains(&other) && is_inert(value),
         }
     }
 
@@ -296,7 +296,8 @@ mod tests {
             let schema: Json = serde_json::from_slice(&schema).unwrap();
             let text = fs::read_to_string(chart.join("values.yaml")).unwrap();
             let values = windlass_protocol::yaml::value(&text).unwrap();
-            let Ok(validator) = jsonschema::options().with_retriever(super::super::Elsewhere).build(&schema) else {
+            let Ok(validator) = jsonschema::options().with_retriever(super::super::PermissiveRetriever).build(&schema)
+            else {
                 assert_eq!(fits(&schema, &values), None, "{chart:?}");
                 continue;
             };

@@ -36,7 +36,7 @@ impl FileResolver<'_> {
     /// Returns the path of a file in the tree. A leading slash means the repository's root, and `$ref` the root of another source.
     pub(super) fn locate(&self, written: &str) -> Result<String, Problem> {
         let Self { root, source, environment } = self;
-        if let Some((name, rest)) = sources::referred(written)
+        if let Some((name, rest)) = sources::split_source_ref(written)
             && let Some(other) = environment.references.get(name)
         {
             let inside = path::join("", environment.expand(rest, source).trim_start_matches('/'))?;

@@ -17,7 +17,7 @@ use crate::{
 
 impl Build<'_, '_> {
     pub(super) fn read_kustomization(&mut self, root: &str) -> Result<(String, Kustomization), RenderError> {
-        self.reader.spend(KUSTOMIZATION).map_err(|problem| problem.in_file(root))?;
+        self.reader.charge_steps(KUSTOMIZATION).map_err(|problem| problem.in_file(root))?;
         let mut found = Vec::new();
         for name in FILE_NAMES {
             let path = path::join(root, name)?;
@@ -69,7 +69,12 @@ impl Build<'_, '_> {
 
     /// Returns one error that lists all `entries` that still have to be fetched, so that the caller can fetch them
     /// together.
-    pub(super) fn need(&mut self, level: &Level<'_>, field: &str, entries: &[String]) -> Result<(), RenderError> {
+    pub(super) fn require_remotes(
+        &mut self,
+        level: &Level<'_>,
+        field: &str,
+        entries: &[String],
+    ) -> Result<(), RenderError> {
         let mut problems = Vec::new();
         for entry in entries {
             let here = |problem: Problem| problem.in_file(&level.file).in_field(field);

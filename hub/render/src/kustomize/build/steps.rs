@@ -12,13 +12,17 @@ use crate::{
         json_patch::JsonPatch,
         plugin,
         resource::{Resource, set_metadata_map},
-        transform::{Configured, PatchSet, Subjects, Transformer},
+        transform::{ConfiguredTransformer, PatchSet, Subjects, Transformer},
     },
     reader,
 };
 
 impl Build<'_, '_> {
-    pub(super) fn transformers(&mut self, level: &Level<'_>, config: &Config) -> Result<Vec<Configured>, RenderError> {
+    pub(super) fn transformers(
+        &mut self,
+        level: &Level<'_>,
+        config: &Config,
+    ) -> Result<Vec<ConfiguredTransformer>, RenderError> {
         let mut steps = Steps { level, list: Vec::new() };
         self.patch_steps(level, &mut steps)?;
         naming_steps(level, config, &mut steps);
@@ -111,7 +115,7 @@ impl Build<'_, '_> {
             (false, true) => (inline.as_bytes().to_vec(), "[patch: inline]".to_owned(), "inline patch".to_owned()),
             (true, false) => {
                 let failed = |problem: Problem| {
-                    problem.while_(format!("failed to get the patch file from path({})", patch.path))
+                    problem.with_context(format!("failed to get the patch file from path({})", patch.path))
                 };
                 let (file, content) = self.load(root, &patch.path).map_err(failed)?;
                 (content.to_vec(), format!("[path: {:?}]", patch.path), file)
@@ -158,7 +162,7 @@ impl Build<'_, '_> {
         if text.is_empty() {
             return Err(Problem::patch(format!("patch file '{}' empty seems to be empty", patch.path)));
         }
-        let json = JsonPatch::parse(&text).map_err(|problem| problem.while_("decoding the patch"))?;
+        let json = JsonPatch::parse(&text).map_err(|problem| problem.with_context("decoding the patch"))?;
         if json.is_empty() {
             return Err(Problem::patch(format!("patch appears to be empty; file={}, JsonOp={text}", patch.path)));
         }
@@ -214,14 +218,14 @@ fn strategic_set(
 
 struct Steps<'l> {
     level: &'l Level<'l>,
-    list: Vec<Configured>,
+    list: Vec<ConfiguredTransformer>,
 }
 
 impl Steps<'_> {
     fn push(&mut self, name: &str, transformer: Transformer) {
         let level = self.level;
         let origin = level.origin.as_ref().map(|origin| Arc::new(origin.built_in(level.file_name(), name)));
-        self.list.push(Configured { transformer, origin });
+        self.list.push(ConfiguredTransformer { transformer, origin });
     }
 }
 
@@ -249,8 +253,9 @@ fn naming_steps(level: &Level<'_>, config: &Config, steps: &mut Steps<'_>) {
 fn label_steps(level: &Level<'_>, config: &Config, steps: &mut Steps<'_>) -> Result<(), Problem> {
     let kustomization = &level.kustomization;
     for label in &kustomization.labels {
-        let specs = label_specs(label, config)
-            .map_err(|problem| problem.while_("failed to merge labels").in_file(&level.file).in_field("labels"))?;
+        let specs = label_specs(label, config).map_err(|problem| {
+            problem.with_context("failed to merge labels").in_file(&level.file).in_field("labels")
+        })?;
         steps.push("LabelTransformer", Transformer::Labels { pairs: label.pairs.clone(), specs });
     }
     if !kustomization.labels.is_empty() || !kustomization.common_labels.is_empty() {

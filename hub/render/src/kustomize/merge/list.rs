@@ -7,7 +7,7 @@ use super::{
         fields::{set_field, set_scalar},
         schema::TypeRef,
     },
-    DIRECTIVE, Directive, Known, Merge, Merged, Source, parse_directive,
+    DIRECTIVE, Directive, Merge, MergeResult, SchemaType, Source, parse_directive,
 };
 use crate::error::Problem;
 
@@ -21,11 +21,11 @@ impl Merge<'_> {
         source: Source,
         keys: &[String],
         items: Option<TypeRef>,
-    ) -> Result<Option<Merged>, Problem> {
+    ) -> Result<Option<MergeResult>, Problem> {
         let Some((ours, theirs)) = visit_list(dest, source)? else { return Ok(None) };
         let ours = match ours {
             Node::Sequence(ours) => ours,
-            other => return Ok(Some(Merged::ours(other))),
+            other => return Ok(Some(MergeResult::ours(other))),
         };
         let same = theirs.is_none();
         let first: &[Node] = theirs.as_deref().unwrap_or_default();
@@ -36,7 +36,7 @@ impl Merge<'_> {
         };
         let known = items.map_or(Known::Unknown, Known::Object);
         let merged = self.merge_items(ours, theirs, same, values, &keys, &known)?;
-        Ok(Some(Merged::ours(Node::Sequence(merged))))
+        Ok(Some(MergeResult::ours(Node::Sequence(merged))))
     }
 
     fn merge_items(
@@ -46,7 +46,7 @@ impl Merge<'_> {
         same: bool,
         mut values: Vec<Values>,
         keys: &[String],
-        known: &Known,
+        known: &SchemaType,
     ) -> Result<Vec<Node>, Problem> {
         if keys.len() > 1 {
             unite(&mut values);

@@ -60,7 +60,7 @@ pub(super) fn set(
         match node {
             Node::Scalar(_) => set_scalar(node, text),
             other => Err(crate::kustomize::fields::wrong_kind("ScalarNode", other)
-                .while_("namespace field specs must target scalar nodes")),
+                .with_context("namespace field specs must target scalar nodes")),
         }
     };
     let id = resource.id.clone();
@@ -101,7 +101,7 @@ fn set_subjects(
     for item in items {
         if !item.is_null() && item.entries().is_none() {
             return Err(crate::kustomize::fields::wrong_kind("MappingNode", item)
-                .while_("setting namespace on (cluster)role binding subjects"));
+                .with_context("setting namespace on (cluster)role binding subjects"));
         }
         if item.get(field).is_none_or(|value| value.text() != wanted) {
             continue;

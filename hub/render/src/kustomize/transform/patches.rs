@@ -55,9 +55,9 @@ impl PatchSet {
             }),
             Self::Direct(patches) => patches.iter().try_for_each(|patch| {
                 let id = patch.original_id(schema);
-                let place = map
-                    .position_by_id(&id, schema)
-                    .map_err(|problem| problem.while_(format!("no resource matches strategic merge patch \"{id}\"")))?;
+                let place = map.position_by_id(&id, schema).map_err(|problem| {
+                    problem.with_context(format!("no resource matches strategic merge patch \"{id}\""))
+                })?;
                 map.list
                     .get_mut(place)
                     .map_or(Ok(()), |resource| apply_one(resource, patch, patch.node.clone(), schema))
@@ -83,7 +83,7 @@ impl PatchSet {
                         resource.store_previous()?;
                     }
                     apply_json(resource, patch, schema, reader)
-                        .map_err(|problem| problem.while_(format!("patching {}", resource.id)))?;
+                        .map_err(|problem| problem.with_context(format!("patching {}", resource.id)))?;
                 }
                 Ok(())
             }
@@ -119,11 +119,11 @@ fn apply_one(resource: &mut Resource, patch: &Resource, node: Node, schema: &Sch
         resource.store_previous()?;
     }
     if node.get("metadata").is_some_and(|metadata| metadata.get("annotations").is_some()) {
-        resource.show_annotations()?;
+        resource.ensure_annotations()?;
     }
     let target = std::mem::replace(&mut resource.node, Node::null());
     let merged = strategic_merge(target, node, schema)
-        .map_err(|problem| problem.while_(format!("applying a patch to {before}")))?;
+        .map_err(|problem| problem.with_context(format!("applying a patch to {before}")))?;
     let Some(merged) = merged.filter(|merged| !merged.is_empty()) else { return Ok(()) };
     resource.node = merged;
     if !patch.allow_kind_change {
@@ -147,7 +147,7 @@ fn apply_json(
     schema: &Schema,
     reader: &mut Reader<'_>,
 ) -> Result<(), Problem> {
-    resource.show_annotations()?;
+    resource.ensure_annotations()?;
     let mut value = std::mem::replace(&mut resource.node, Node::null())
         .into_value(Dialect::Kyaml)
         .map_err(|error| Problem::object(error.kind.to_string()).at_line(error.line))?;

@@ -9,7 +9,7 @@ use gix::{
     objs::{CommitRefIter, TagRefIter},
 };
 
-use super::openpgp::{Flaw, Signers};
+use super::openpgp::{SignatureError, Signers};
 use crate::{SourceError, network::guard::Guard};
 
 /// The trailer of an Argo CD seal commit. A signed commit with this trailer vouches for all its ancestors.
@@ -18,7 +18,7 @@ const SEAL: &str = "Argocd-gpg-seal:";
 const COMMITS_MAX: usize = 1_000_000;
 
 /// The reason why signature verification did not succeed.
-pub(super) enum Doubt {
+pub(super) enum VerifyError {
     Refused(String),
     /// This commit is needed but is not in the shallow mirror.
     Missing(ObjectId),
@@ -27,14 +27,14 @@ pub(super) enum Doubt {
 
 /// Verifies the signatures of tags and commits. On success, its methods return the Unix time at which the result
 /// expires.
-pub(super) struct Examiner<'a> {
+pub(super) struct SignatureVerifier<'a> {
     pub(super) repositories: Vec<gix::Repository>,
     pub(super) signers: Signers<'a>,
     pub(super) guard: &'a Guard,
 }
 
-impl Examiner<'_> {
-    pub(super) fn tag(&self, tag: &[u8], commit: ObjectId) -> Result<u64, Doubt> {
+impl SignatureVerifier<'_> {
+    pub(super) fn tag(&self, tag: &[u8], commit: ObjectId) -> Result<u64, VerifyError> {
         let refuse = |what: &dyn std::fmt::Display| Doubt::Refused(format!("the tag of commit {commit} {what}"));
         let (signature, signed) = TagRefIter::signature(tag).ok_or_else(|| refuse(&Flaw::Unsigned))?;
         let signed = signed.to_bstring();
@@ -45,13 +45,13 @@ impl Examiner<'_> {
         self.signers.verify(signature.data, &signed).map_err(|flaw| refuse(&flaw))
     }
 
-    pub(super) fn commit(&self, id: ObjectId) -> Result<u64, Doubt> {
+    pub(super) fn commit(&self, id: ObjectId) -> Result<u64, VerifyError> {
         self.verify(&self.read(id, 0)?).map_err(|flaw| Doubt::Refused(format!("commit {id} {flaw}")))
     }
 
     /// Verifies `head` and its ancestors, stopping at seal commits. `known` returns the expiry time for a commit whose
     /// history is already verified.
-    pub(super) fn history(&self, head: ObjectId, known: impl Fn(ObjectId) -> Option<u64>) -> Result<u64, Doubt> {
+    pub(super) fn history(&self, head: ObjectId, known: impl Fn(ObjectId) -> Option<u64>) -> Result<u64, VerifyError> {
         let (mut open, mut seen) = (VecDeque::from([head]), BTreeSet::new());
         let (mut until, mut sealed, mut flawed) = (u64::MAX, VecDeque::new(), BTreeMap::new());
         while let Some(id) = open.pop_front() {
@@ -85,13 +85,13 @@ impl Examiner<'_> {
         Ok(until)
     }
 
-    fn verify(&self, commit: &[u8]) -> Result<u64, Flaw> {
+    fn verify(&self, commit: &[u8]) -> Result<u64, SignatureError> {
         let (signature, signed) =
             CommitRefIter::signature(commit, Sha1).map_err(|_| Flaw::Unreadable)?.ok_or(Flaw::Unsigned)?;
         self.signers.verify(&signature, &signed.to_bstring())
     }
 
-    fn read(&self, id: ObjectId, count: usize) -> Result<Vec<u8>, Doubt> {
+    fn read(&self, id: ObjectId, count: usize) -> Result<Vec<u8>, VerifyError> {
         self.guard.check().map_err(Doubt::Failed)?;
         if count > COMMITS_MAX {
             return Err(Doubt::Refused(format!(

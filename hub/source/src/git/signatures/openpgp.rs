@@ -23,7 +23,7 @@ pub struct GpgKeyError;
 
 /// A problem with the signature of a commit or tag. The message follows the name of that commit or tag.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum Flaw {
+pub(super) enum SignatureError {
     #[error("is not signed")]
     Unsigned,
     #[error("has a signature that is not a valid OpenPGP signature")]
@@ -89,7 +89,7 @@ impl GpgKey {
 
     /// Returns whether replacing `known` with this export of the same key would drop a revocation of the key or of a
     /// subkey.
-    pub fn undoes(&self, known: &Self) -> bool {
+    pub fn drops_revocation(&self, known: &Self) -> bool {
         let revoked = |key: &Self, subkey: Option<&SignedPublicSubKey>| key.valid_until(subkey) == Err(REVOKED);
         let is_back = |old: &SignedPublicSubKey| {
             let mut same = self.0.public_subkeys.iter().filter(|new| new.fingerprint() == old.fingerprint());
@@ -142,7 +142,7 @@ pub(super) struct Signers<'a> {
 
 impl Signers<'_> {
     /// Verifies a detached signature of `content`. Returns the Unix time at which the signature or its key expires.
-    pub(super) fn verify(&self, armored: &[u8], content: &[u8]) -> Result<u64, Flaw> {
+    pub(super) fn verify(&self, armored: &[u8], content: &[u8]) -> Result<u64, SignatureError> {
         let signature = DetachedSignature::from_armor_single(armored).map_err(|_| Flaw::Unreadable)?.0.signature;
         if let Some(hash @ (HashAlgorithm::Md5 | HashAlgorithm::Sha1 | HashAlgorithm::Ripemd160)) = signature.hash_alg()
         {

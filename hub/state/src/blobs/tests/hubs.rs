@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tokio::io::AsyncRead;
 use windlass_hub_core::{
     Command,
-    command::{Planned, TargetChange, Write},
+    command::{PlannedChange, TargetChange, Write},
     state::ObjectKey,
 };
 use windlass_protocol::{
@@ -161,7 +161,7 @@ impl Group {
         let leader = self.leader().await;
         let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
         let (digest, lease) = leader.bundles.put(&[manifest]).unwrap();
-        soon(leader.bundles.secure([&lease])).await.unwrap();
+        soon(leader.bundles.replicate([&lease])).await.unwrap();
         let change = TargetChange {
             application: NamespacedName::new("argocd", name),
             uid: name.to_owned(),
@@ -180,7 +180,7 @@ impl Group {
             owner: ObjectKey::new(Kind::Application, "argocd", name),
             cause: windlass_protocol::resource::RolloutCause::Commit,
             parts: 0,
-            changes: vec![Planned { generation: 1, replaces: None, change }],
+            changes: vec![PlannedChange { generation: 1, replaces: None, change }],
         })
         .await;
         digest
@@ -206,7 +206,7 @@ async fn installing_a_snapshot_fetches_its_manifests() {
     soon(installed).await.unwrap();
     // The snapshot's manifests must be on disk as soon as it is installed, without a repair.
     let state = hub.replica.state();
-    let referenced = Referenced::of(&state);
+    let referenced = ReferencedBlobs::of(&state);
     assert!(!referenced.bundles.is_empty());
     for digest in &referenced.bundles {
         assert!(hub.bundles.manifests_here(digest).unwrap().is_ok(), "{digest}");

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use windlass_raft::LinkError;
 
 use super::*;
-use crate::blobs::wire::{Answer, Piece, Request};
+use crate::blobs::wire::{PeerBlobRequest, PeerBlobResponse, Piece};
 
 /// Nodes that call each other's [`Bundles::serve_peer`].
 #[derive(Default)]
@@ -16,7 +16,7 @@ struct Net {
     nodes: Mutex<BTreeMap<NodeId, Bundles>>,
     down: Mutex<BTreeSet<NodeId>>,
     quorums: Mutex<Vec<BTreeSet<NodeId>>>,
-    referenced: Mutex<Referenced>,
+    referenced: Mutex<ReferencedBlobs>,
     /// Number of requests sent, by request type.
     asked: Mutex<BTreeMap<&'static str, usize>>,
 }
@@ -39,7 +39,7 @@ impl BlobGroup for Member {
         self.quorums().into_iter().flatten().collect()
     }
 
-    fn referenced(&self) -> Referenced {
+    fn referenced(&self) -> ReferencedBlobs {
         self.net.referenced.lock().unwrap().clone()
     }
 
@@ -139,7 +139,7 @@ async fn blobs_reach_a_majority_and_repair_fills_the_rest() {
     let mut manifests = vec![secret(), config("large", 5 << 19)];
     manifests.extend((0..2_000).map(|number| config(&format!("c{number}"), 10)));
     let (digest, lease) = fleet.at(1).put(&manifests).unwrap();
-    fleet.at(1).secure([&lease]).await.unwrap();
+    fleet.at(1).replicate([&lease]).await.unwrap();
     assert!(fleet.has(2, &digest) && !fleet.has(3, &digest));
     assert_eq!(fleet.at(2).manifests(&digest).await.unwrap(), manifests);
 
@@ -147,13 +147,13 @@ async fn blobs_reach_a_majority_and_repair_fills_the_rest() {
     fleet.reference(digest);
     let report = fleet.at(3).repair().await.unwrap();
     assert_eq!(
-        (report.missing.len(), report.silent.len()),
+        (report.missing.len(), report.unreachable.len()),
         (1, 2),
         "the index is missing and both sources are unreachable"
     );
     fleet.down(&[]);
     assert_eq!(fleet.at(1).completeness_of(3).await.unwrap(), Completeness { revision: 1, missing: 1, lost: 0 });
-    assert_eq!(fleet.at(3).repair().await.unwrap(), Repaired::default());
+    assert_eq!(fleet.at(3).repair().await.unwrap(), RepairResult::default());
     assert!(fleet.has(3, &digest));
     assert_eq!(fleet.at(1).completeness_of(3).await.unwrap(), Completeness { revision: 1, missing: 0, lost: 0 });
 }
@@ -165,7 +165,7 @@ async fn without_a_majority_the_missing_nodes_are_named() {
     fleet.down(&[2, 3]);
     let (_, lease) = fleet.at(1).put(&[config("c", 10)]).unwrap();
     let began = Instant::now();
-    let error = fleet.at(1).secure([&lease]).await.unwrap_err();
+    let error = fleet.at(1).replicate([&lease]).await.unwrap_err();
     let BundleError::NoQuorum(NoQuorum { held, failed }) = &error else { panic!("{error}") };
     assert_eq!(held, &BTreeSet::from([1]));
     assert_eq!(failed.keys().copied().collect::<Vec<_>>(), [2, 3]);
@@ -175,7 +175,7 @@ async fn without_a_majority_the_missing_nodes_are_named() {
     // Replication succeeds if a node becomes reachable before the timeout.
     let first = fleet.at(1);
     let asked = fleet.asked("hold");
-    let (secured, ()) = tokio::join!(first.secure([&lease]), async {
+    let (secured, ()) = tokio::join!(first.replicate([&lease]), async {
         while fleet.asked("hold") < asked + 2 {
             tokio::task::yield_now().await;
         }
@@ -184,19 +184,19 @@ async fn without_a_majority_the_missing_nodes_are_named() {
     secured.unwrap();
     // During a membership change, both voter sets need a majority.
     fleet.vote(&[&[1, 2, 3], &[1, 4, 5]]);
-    assert!(matches!(fleet.at(1).secure([&lease]).await, Err(BundleError::NoQuorum(_))));
+    assert!(matches!(fleet.at(1).replicate([&lease]).await, Err(BundleError::NoQuorum(_))));
 }
 
 #[tokio::test]
 async fn a_single_node_sends_no_requests() {
     let fleet = Fleet::new(&[1]);
     let (_, lease) = fleet.at(1).put(&[config("c", 10)]).unwrap();
-    fleet.at(1).secure([&lease]).await.unwrap();
+    fleet.at(1).replicate([&lease]).await.unwrap();
     assert_eq!(*fleet.net.asked.lock().unwrap(), BTreeMap::new());
     let folder = tempfile::tempdir().unwrap();
     let alone = bundles(folder.path());
     let (_, lease) = alone.put(&[json!({})]).unwrap();
-    alone.secure([&lease]).await.unwrap();
+    alone.replicate([&lease]).await.unwrap();
     assert!(alone.serve_peer(2, Bytes::new()).await.is_err());
 }
 
@@ -206,7 +206,7 @@ async fn concurrent_requests_share_replication_rounds() {
     let one = fleet.at(1);
     let leases: Vec<BlobLease> =
         (0..200).map(|number| one.put(&[config(&number.to_string(), 10)]).unwrap().1).collect();
-    let secured = futures::future::join_all(leases.iter().map(|lease| one.secure([lease]))).await;
+    let secured = futures::future::join_all(leases.iter().map(|lease| one.replicate([lease]))).await;
     assert!(secured.iter().all(Result::is_ok));
     let holds = fleet.asked("hold");
     assert!(holds < 100, "200 callers and two nodes took {holds} requests");
@@ -219,7 +219,7 @@ async fn blobs_survive_the_replacement_of_every_node() {
     for number in 0..100 {
         let manifests = [secret(), config(&format!("c{number}"), 1_000), config("shared", 10)];
         let (digest, lease) = fleet.at(1).put(&manifests).unwrap();
-        fleet.at(1).secure([&lease]).await.unwrap();
+        fleet.at(1).replicate([&lease]).await.unwrap();
         fleet.reference(digest);
         bundles.push(digest);
     }
@@ -231,12 +231,12 @@ async fn blobs_survive_the_replacement_of_every_node() {
     fleet.vote(&[&[1, 2, 4]]);
     fleet.down(&[3]);
     assert!(fleet.at(2).completeness_of(4).await.unwrap().missing > 0);
-    assert_eq!(fleet.at(4).repair().await.unwrap(), Repaired::default());
+    assert_eq!(fleet.at(4).repair().await.unwrap(), RepairResult::default());
     assert_eq!(fleet.at(2).completeness_of(4).await.unwrap().missing, 0);
     fleet.down(&[1, 3]);
     fleet.add(5);
     fleet.vote(&[&[2, 4, 5]]);
-    assert_eq!(fleet.at(5).repair().await.unwrap(), Repaired::default());
+    assert_eq!(fleet.at(5).repair().await.unwrap(), RepairResult::default());
     fleet.down(&[1, 2, 3]);
     for digest in &bundles {
         for node in [4, 5] {
@@ -250,7 +250,7 @@ async fn a_damaged_blob_is_read_from_another_hub_and_repaired() {
     let fleet = Fleet::new(&[1, 2, 3]);
     let manifests = [config("a", 5_000), config("b", 5_000)];
     let (digest, lease) = fleet.at(1).put(&manifests).unwrap();
-    fleet.at(1).secure([&lease]).await.unwrap();
+    fleet.at(1).replicate([&lease]).await.unwrap();
     fleet.reference(digest);
     fleet.at(1).repair().await.unwrap();
     for file in std::fs::read_dir(fleet.folders[0].path()).unwrap() {
@@ -262,7 +262,9 @@ async fn a_damaged_blob_is_read_from_another_hub_and_repaired() {
     assert!(fleet.at(1).manifests_here(&digest).unwrap().is_err(), "one manifest must be damaged");
     assert_eq!(fleet.at(1).manifests(&digest).await.unwrap(), manifests);
     assert!(fleet.has(1, &digest));
-    tokio::time::timeout(Duration::from_secs(30), fleet.at(1).wanted()).await.expect("the read must trigger a repair");
+    tokio::time::timeout(Duration::from_secs(30), fleet.at(1).wait_for_repair_request())
+        .await
+        .expect("the read must trigger a repair");
 }
 
 #[tokio::test]
@@ -291,8 +293,8 @@ async fn garbage_collection_keeps_leased_blobs() {
         fleet.down(&[3]);
         let (digest, lease) = fleet.at(1).put(&[config("a", 10)]).unwrap();
         // Replicate twice: blobs that are already present must be leased too.
-        fleet.at(1).secure([&lease]).await.unwrap();
-        fleet.at(1).secure([&lease]).await.unwrap();
+        fleet.at(1).replicate([&lease]).await.unwrap();
+        fleet.at(1).replicate([&lease]).await.unwrap();
         for node in [1, 2] {
             fleet.at(node).collect(&State::default()).unwrap();
             assert_eq!(fleet.has(node, &digest), stays || node == 1, "node {node}");
@@ -320,10 +322,10 @@ async fn bad_requests_are_refused() {
     let fleet = Fleet::new(&[1, 2]);
     let one = fleet.at(1);
     assert!(one.serve_peer(2, Bytes::from_static(b"\xff\xff")).await.unwrap_err().contains("upgrade"));
-    let encode = |request: &Request| Bytes::from(codec::to_bytes(request, 2 << 20).unwrap());
+    let encode = |request: &PeerBlobRequest| Bytes::from(codec::to_bytes(request, 2 << 20).unwrap());
     let many = Request::Hold { digests: vec![Digest([0; 32]); 5_000] };
     assert!(one.serve_peer(2, encode(&many)).await.unwrap_err().contains("the limit is 4096"));
     let nothing = Request::Get { digests: vec![Digest([0; 32])], offset: u64::MAX };
     let answer = one.serve_peer(2, encode(&nothing)).await.unwrap();
-    assert_eq!(codec::from_bytes::<Answer>(&answer, 100).unwrap(), Answer::Pieces(vec![Piece::Absent]));
+    assert_eq!(codec::from_bytes::<PeerBlobResponse>(&answer, 100).unwrap(), Answer::Pieces(vec![Piece::Absent]));
 }

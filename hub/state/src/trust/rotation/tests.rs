@@ -45,9 +45,9 @@ fn pem_splits_into_certificates_without_loss() {
     };
     let (one, two) = (root(), root());
     let both = format!("{one}{two}");
-    assert_eq!(blocks(&both).concat(), both);
-    assert_eq!(blocks(&both), [one.as_str(), two.as_str()]);
-    assert_eq!(blocks("no certificate"), Vec::<&str>::new());
+    assert_eq!(split_certificates(&both).concat(), both);
+    assert_eq!(split_certificates(&both), [one.as_str(), two.as_str()]);
+    assert_eq!(split_certificates("no certificate"), Vec::<&str>::new());
 }
 
 #[test]
@@ -73,13 +73,13 @@ fn a_node_follows_a_rotation_and_survives_a_restart_in_between() {
     assert!(!trust.follow(&begun, &sealer, 1, NOW, 9).unwrap(), "the files are already up to date");
     let identity = trust.hub_identity(1, &[], NOW, 10).unwrap();
     assert_eq!(identity.root_among(&trust.bundle()), Some(new));
-    assert_eq!(blocks(identity.chain_pem()).len(), 4);
+    assert_eq!(split_certificates(identity.chain_pem()).len(), 4);
 
     let finished = finish(&begun).unwrap();
     assert_eq!(finished.version, 3);
     assert!(trust.follow(&finished, &sealer, 1, NOW, 11).unwrap());
     assert_eq!(pins(trust.bundle().pem()), [new]);
-    assert_eq!(blocks(trust.hub_identity(1, &[], NOW, 12).unwrap().chain_pem()).len(), 4);
+    assert_eq!(split_certificates(trust.hub_identity(1, &[], NOW, 12).unwrap().chain_pem()).len(), 4);
 
     // Rotate again: each new root is cross-signed by the previous one.
     let again = begin(&finished, &sealer, NOW, serials()).unwrap();

@@ -15,15 +15,15 @@ const PLACES: usize = 32;
 
 /// A small cache from function names to their index in the parsed text. Templates use the same few functions
 /// repeatedly.
-pub(super) struct Bound<'s>([(&'s str, Span); PLACES]);
+pub(super) struct FunctionCache<'s>([(&'s str, Span); PLACES]);
 
-impl Default for Bound<'_> {
+impl Default for FunctionCache<'_> {
     fn default() -> Self {
         Self([("", Span::default()); PLACES])
     }
 }
 
-impl<'s> Bound<'s> {
+impl<'s> FunctionCache<'s> {
     /// Returns the cache slot for the function `name`.
     fn place(&mut self, name: &str) -> Option<&mut (&'s str, Span)> {
         let ends = [name.as_bytes().first(), name.as_bytes().last()].map(|byte| byte.copied().map_or(0, usize::from));

@@ -194,7 +194,7 @@ impl Time {
 
     /// Parses `text` according to a Go time layout. A time without a zone is in UTC.
     pub(super) fn parse(layout: &str, text: &str) -> Result<Self, Error> {
-        let mut reading = Reading { layout, text, rest: text, ..Reading::default() };
+        let mut reading = TimeParser { layout, text, rest: text, ..TimeParser::default() };
         let mut rest = layout;
         while let Some((before, written, part, after)) = next_part(rest) {
             reading.skip(before)?;
@@ -236,7 +236,7 @@ fn quoted(text: &str) -> String {
 
 /// The state of parsing a time: the remaining input and the fields read so far.
 #[derive(Default)]
-struct Reading<'t> {
+struct TimeParser<'t> {
     layout: &'t str,
     text: &'t str,
     rest: &'t str,
@@ -255,7 +255,7 @@ struct Reading<'t> {
     out_of_range: Option<&'static str>,
 }
 
-impl<'t> Reading<'t> {
+impl<'t> TimeParser<'t> {
     fn wrong(&self, message: &str) -> Error {
         format!("parsing time {}{message}", quoted(self.text)).into()
     }

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
 use reqwest::{Url, redirect::Policy};
 use windlass_source::Addresses;
-use windlass_transport::servers::{self, Others};
+use windlass_transport::servers::{self, ExtraRoots};
 
 use super::{OidcError, config::wrong};
 

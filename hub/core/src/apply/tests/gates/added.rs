@@ -26,7 +26,7 @@ fn a_second_policy_adds_gates_to_the_projects_policy_and_removes_none() {
         });
         hub.create(Kind::RolloutPolicy, "argocd", "own", "own", body).unwrap();
         hub.proceed();
-        hub.says("a", HealthStatus::Healthy);
+        hub.report_health("a", HealthStatus::Healthy);
         assert_eq!(hub.newest().1, Stage::Releasing, "the project's soak still applies");
         hub.wait(100);
         assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Approval));

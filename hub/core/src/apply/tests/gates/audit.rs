@@ -24,9 +24,9 @@ fn every_stage_change_is_recorded_with_its_reason() {
     let installed = ["Started hub", "StepDone hub", "Waiting hub", "approve test", "Succeeded hub"];
     assert_eq!(hub.decisions(), installed);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.decisions()[5..], ["Started hub", "GoesBack hub", "RolledBack hub"]);
     let back = &hub.state.decisions_after(0).find(|link| link.decision.verdict == "GoesBack").unwrap().decision;
     assert_eq!(back.reason, "step canary failed on argocd/a (Degraded)");

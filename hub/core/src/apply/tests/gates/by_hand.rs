@@ -25,9 +25,9 @@ fn a_dry_run_or_partial_sync_uses_the_waiting_target() {
 fn a_manual_rollback_of_a_sync_by_a_step_fails_the_step() {
     let mut hub = fleet(CANARY);
     hub.commit_to_sync("v2", false);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     asks(&mut hub, "a", &json!({}), Some(bundle("v1")));
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
 }
 
@@ -39,7 +39,7 @@ fn a_member_that_keeps_a_superseded_commit_is_reported() {
     hub.all_report(HealthStatus::Healthy);
     hub.commit("bad");
     hub.decide("rollback").unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert!(hub.newest().2.contains("stays on argocd/c"), "{}", hub.newest().2);
     assert!(hub.explained().members.iter().any(|member| member.wait.why.contains("keeps commit commit-of-v2")));
 }

@@ -15,7 +15,7 @@ fn a_step_starts_when_its_window_is_open() {
     hub.clock = at(17);
     hub.commit("v2");
     assert_eq!(hub.runs(), "v2 v1 v1 v1", "the canary needs no window");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.decide("approve").unwrap();
     let (name, stage, message) = hub.newest();
     assert_eq!(stage, Stage::Window);
@@ -28,12 +28,12 @@ fn a_step_starts_when_its_window_is_open() {
     // A fix does not wait for the window of the change that it replaces, and a rollback needs no window.
     hub.commit("bad");
     assert_eq!(hub.runs(), "bad v1 v1 v1");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
     hub.commit("v3");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.decide("approve").unwrap();
     for (hour, expected) in [(32, "v3 v1 v1 v1"), (33, "v3 v3 v3 v3")] {
         hub.clock = at(hour);

@@ -1,6 +1,6 @@
 //! Tests of the checks that agents run while a step soaks.
 
-use windlass_protocol::checks::CheckAnswer;
+use windlass_protocol::checks::CheckResult;
 
 use super::*;
 use crate::{
@@ -14,17 +14,17 @@ const ERRORS: &str = r#"{"steps": [
     {"name": "canary", "take": 1, "soak": "60s", "checks": [{"name": "errors", "query": "rate", "max": 0.01}]},
     {"name": "fleet"}]}"#;
 
-fn value(text: &str) -> CheckAnswer {
+fn value(text: &str) -> CheckResult {
     CheckAnswer::Values { lowest: text.to_owned(), highest: text.to_owned() }
 }
 
-fn no_answer() -> CheckAnswer {
-    CheckAnswer::unanswered("connection refused")
+fn no_answer() -> CheckResult {
+    CheckResult::unanswered("connection refused")
 }
 
 impl Hub {
     /// Reports a check result for an Application.
-    fn answers(&mut self, name: &str, answer: CheckAnswer) {
+    fn answers(&mut self, name: &str, answer: CheckResult) {
         let record = self.state.assignment(&app(name)).unwrap().clone();
         let (uid, ordinal, check) = (record.uid.clone(), record.ordinal, "errors".to_owned());
         let receipt = Receipt::Checked { application: app(name), uid, ordinal, check, answer };
@@ -33,7 +33,7 @@ impl Hub {
     }
 
     /// Reports the same check result every ten seconds.
-    fn goes_on_answering(&mut self, name: &str, seconds: u64, answer: &CheckAnswer) {
+    fn goes_on_answering(&mut self, name: &str, seconds: u64, answer: &CheckResult) {
         for _ in 0..seconds / 10 {
             self.answers(name, answer.clone());
             self.wait(10);
@@ -47,7 +47,7 @@ impl Hub {
         hub.delete_policy();
         hub.policy(policy);
         hub.commit("v2");
-        hub.says("a", HealthStatus::Healthy);
+        hub.report_health("a", HealthStatus::Healthy);
         hub
     }
 
@@ -130,8 +130,8 @@ fn missing_results_halt_the_rollout_without_a_rollback() {
     let (_, stage, message) = hub.newest();
     assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Halted));
     assert!(message.contains("step canary has stood still for 10m: argocd/a: check errors has no answer"), "{message}");
-    hub.says("a", HealthStatus::Progressing);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Progressing);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(asked(&hub.state).len(), 1, "the check runs again after a restart");
     hub.decide("skip").unwrap();
     hub.proceed();
@@ -157,10 +157,10 @@ fn within_the_budget_a_member_fails_alone_until_its_checks_are_good() {
         r#"{"maxFailures": 1, "soak": "60s", "checks": [{"name": "errors", "query": "rate", "max": 0.01}]}"#,
     );
     let name = hub.newest().0;
-    ["b", "c", "d"].iter().for_each(|app| hub.says(app, HealthStatus::Healthy));
+    ["b", "c", "d"].iter().for_each(|app| hub.report_health(app, HealthStatus::Healthy));
     (0..3).for_each(|_| hub.answers("a", value("1")));
     let stands = |hub: &Hub| hub.state.rollout(&name).unwrap().done.get(&app("a"));
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(stands(&hub), Some(MemberState::Failed), "being Healthy does not clear a failed check");
     hub.answers("a", value("0"));
     assert_eq!(stands(&hub), Some(MemberState::Proven));
@@ -188,7 +188,7 @@ fn a_member_with_only_preexisting_failures_must_pass_its_checks() {
     hub.all_report(HealthStatus::Progressing);
     hub.policy_becomes(ERRORS);
     hub.commit("v2");
-    hub.is_sick("a", HealthStatus::Healthy, HealthStatus::Healthy);
+    hub.report_preexisting_failure("a", HealthStatus::Healthy, HealthStatus::Healthy);
     hub.wait(100);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Releasing), "no result has arrived");
     assert_eq!(asked(&hub.state), ["argocd/a errors"]);

@@ -8,8 +8,8 @@ impl Hub {
     /// Updates the canary to v2, fails the `others` with `message`, and then fails the canary.
     fn canary_fails_after(&mut self, others: &[&str], message: &str) -> Stage {
         self.commit("v2");
-        others.iter().for_each(|name| self.says_why(name, message));
-        self.says_why("a", CRASHED);
+        others.iter().for_each(|name| self.report_degraded(name, message));
+        self.report_degraded("a", CRASHED);
         self.wait(40);
         self.newest().1
     }
@@ -48,7 +48,7 @@ fn a_different_or_less_common_failure_does_not_prevent_a_rollback() {
 fn a_preexisting_failure_of_other_applications_does_not_prevent_a_rollback() {
     let mut hub = fleet(CANARY);
     hub.install();
-    ["b", "c", "d"].iter().for_each(|name| hub.says_why(name, CRASHED));
+    ["b", "c", "d"].iter().for_each(|name| hub.report_degraded(name, CRASHED));
     let stage = hub.canary_fails_after(&[], "");
     assert!(matches!(stage, Stage::Returning | Stage::RolledBack), "{stage:?}");
 }

@@ -9,12 +9,12 @@ fn skip_continues_without_the_stuck_members() {
     // The canary never reports, and the user skips it.
     hub.decide("skip").unwrap();
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(60);
     assert_eq!(hub.newest().1, Stage::Releasing, "a skipped Application cannot fail the Rollout");
-    hub.says("b", HealthStatus::Healthy);
-    hub.says("c", HealthStatus::Healthy);
-    hub.says("d", HealthStatus::Degraded);
+    hub.report_health("b", HealthStatus::Healthy);
+    hub.report_health("c", HealthStatus::Healthy);
+    hub.report_health("d", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(
         (hub.runs().as_str(), hub.newest().1),
@@ -30,9 +30,9 @@ fn a_pause_on_a_finished_rollout_blocks_the_next() {
     let mut finished = Vec::new();
     for commit in ["v2", "v3"] {
         hub.commit(commit);
-        hub.says("a", HealthStatus::Healthy);
+        hub.report_health("a", HealthStatus::Healthy);
         hub.wait(70);
-        ["b", "c", "d"].iter().for_each(|app| hub.says(app, HealthStatus::Healthy));
+        ["b", "c", "d"].iter().for_each(|app| hub.report_health(app, HealthStatus::Healthy));
         assert_eq!(hub.newest().1, Stage::Succeeded);
         finished.push(hub.newest().0);
     }
@@ -44,7 +44,7 @@ fn a_pause_on_a_finished_rollout_blocks_the_next() {
     hub.wait(600);
     assert_eq!(hub.runs(), "v3 v3 v3 v3");
     assert!(hub.condition("b", "RolloutPending").unwrap().ends_with(&resume));
-    assert!(hub.state.held().contains_key(&finished[1]));
+    assert!(hub.state.blocked_commits().contains_key(&finished[1]));
     hub.decide("resume").unwrap();
     assert_eq!(hub.runs().matches("v4").count(), 1);
 }
@@ -53,7 +53,7 @@ fn a_pause_on_a_finished_rollout_blocks_the_next() {
 fn skip_continues_a_halted_step() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "onFailure": "pause"}"#));
     hub.commit("v2");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.newest().1, Stage::Halted);
     hub.decide("skip").unwrap();
@@ -69,7 +69,7 @@ fn a_skipped_member_without_the_change_waits_for_the_next_rollout() {
     hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
     hub.policy(r#"{"steps": [{"name": "one", "take": 1}, {"name": "people", "maxUpdate": 0}]}"#);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let (name, _, message) = hub.newest();
     assert_eq!(
         message,
@@ -90,7 +90,7 @@ fn abort_ends_a_rollout_without_a_rollback() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.decide("abort").unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(600);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Aborted));
     let (name, _, message) = hub.newest();
@@ -114,7 +114,7 @@ fn abort_ends_a_rollout_without_a_rollback() {
         ("v2 v1 v1 v1", None),
         "the retry starts at the first step"
     );
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(70);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
     hub.decide("abort").unwrap();
@@ -196,7 +196,7 @@ fn with_canary_back() -> (Hub, Command) {
 fn a_halted_step_continues_when_its_member_reconnects_healthy() {
     let (mut hub, end) = with_canary_back();
     hub.apply(end).unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v2", "{}", hub.newest().2);
 }
 
@@ -204,7 +204,7 @@ fn a_halted_step_continues_when_its_member_reconnects_healthy() {
 fn a_member_that_reconnects_unhealthy_fails_at_the_deadline() {
     let (mut hub, end) = with_canary_back();
     // The report may arrive before the leader has marked the cluster as reconnected.
-    hub.says("a", HealthStatus::Progressing);
+    hub.report_health("a", HealthStatus::Progressing);
     hub.wait(10);
     hub.apply(end).unwrap();
     hub.wait(610);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    explain::{Explanation, Place, explain},
+    explain::{Explanation, MemberProgress, explain},
     state::{TriedOutcome, TriedRecord},
     windows::Moment,
 };
@@ -13,14 +13,14 @@ impl Hub {
     }
 
     /// Returns the state of one member, and its message with the suggested commands.
-    pub(super) fn why(&self, name: &str) -> (Place, String) {
+    pub(super) fn why(&self, name: &str) -> (MemberProgress, String) {
         let member = self.explained().members.into_iter().find(|member| member.application == format!("argocd/{name}"));
         let member = member.unwrap_or_else(|| panic!("{name} is not in the explanation: {:?}", self.explained()));
         (member.state, member.wait.to_string())
     }
 
-    pub(super) fn says_why(&mut self, name: &str, message: &str) {
-        self.says(name, HealthStatus::Degraded);
+    pub(super) fn report_degraded(&mut self, name: &str, message: &str) {
+        self.report_health(name, HealthStatus::Degraded);
         let record = self.state.assignment(&app(name)).unwrap().clone();
         let receipt = AssignmentReceipt { message: message.to_owned(), ..record.receipt.clone().unwrap() };
         self.receipts(self.requests + 1, Receipt::V1(receipt)).unwrap();
@@ -38,7 +38,7 @@ fn each_member_reports_why_it_is_waiting() {
     assert!(why.contains("fails at 1970-01-01T00:26:40Z") && why.contains("windlass rollout rollback"), "{why}");
     assert_eq!(hub.why("b"), (Place::Waiting, "waiting for step canary to complete".to_owned()));
 
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let approve = format!("step fleet waits for an approval: windlass rollout approve {name}");
     assert_eq!(hub.why("b"), (Place::Waiting, approve.clone()));
     let all = hub.explained();
@@ -70,9 +70,9 @@ fn an_absent_agent_is_named() {
 fn a_failed_member_is_listed_first_even_after_its_rollback() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says_why("a", "Deployment web: the image cannot be pulled");
+    hub.report_degraded("a", "Deployment web: the image cannot be pulled");
     hub.wait(30);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let (name, stage, message) = hub.newest();
     assert_eq!(stage, Stage::RolledBack);
     assert_eq!(

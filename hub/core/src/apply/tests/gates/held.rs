@@ -13,7 +13,7 @@ impl Hub {
     pub(super) fn read_message(&self) -> String {
         let name = self.newest().0;
         let mut value = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() }).unwrap().value();
-        status::rollout(&mut value, &self.state, &name, self.state.held().get(&name));
+        status::rollout(&mut value, &self.state, &name, self.state.blocked_commits().get(&name));
         at(&value, "/status/message").to_owned()
     }
 }
@@ -34,7 +34,7 @@ fn a_commit_with_a_missing_policy_is_reported_on_the_last_rollout() {
         ("Succeeded", Some("commit-of-v2"), missing.clone())
     );
     assert_eq!((hub.read_message(), hub.condition("a", "RolloutPending")), (missing.clone(), Some(missing.clone())));
-    let said = hub.set_says("InvalidRolloutConfig").unwrap();
+    let said = hub.set_condition("InvalidRolloutConfig").unwrap();
     assert!(missing.ends_with(said.strip_prefix("True ").unwrap()), "{said}");
 
     hub.policy(r#"{"soak": "long"}"#);
@@ -49,7 +49,7 @@ fn a_commit_with_a_missing_policy_is_reported_on_the_last_rollout() {
     hub.policy_becomes(CANARY);
     hub.proceed();
     assert_eq!((hub.runs().as_str(), hub.explained().held), ("v2 v1 v1 v1", None));
-    assert!(hub.state.held().is_empty());
+    assert!(hub.state.blocked_commits().is_empty());
 }
 
 #[test]
@@ -69,5 +69,5 @@ fn removing_the_policy_annotation_unblocks_the_commit() {
     hub.delete_the_policy();
     hub.commit("v2");
     hub.set_follows(None);
-    assert_eq!((hub.runs().as_str(), hub.state.held().len()), ("v2 v2 v2 v2", 0));
+    assert_eq!((hub.runs().as_str(), hub.state.blocked_commits().len()), ("v2 v2 v2 v2", 0));
 }

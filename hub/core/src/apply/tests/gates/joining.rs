@@ -1,7 +1,7 @@
 //! Tests of Applications for newly added clusters.
 
 use super::*;
-use crate::{command::Joined, state::Newcomer};
+use crate::{command::InitialBundle, state::NewApplication};
 
 const APPROVED: &str = r#"{"steps": [{"name": "all", "approval": true, "soak": "60s"}]}"#;
 
@@ -21,15 +21,15 @@ impl Hub {
         self.proceed();
     }
 
-    fn newcomers(&self) -> Vec<Newcomer> {
+    fn newcomers(&self) -> Vec<NewApplication> {
         self.state.newcomers(self.state.assignments().map(|(name, _)| name))
     }
 
     /// Deploys the last verified commit to the new Applications, as the planner does.
     fn catch_up(&mut self) {
-        let joined = |Newcomer { application, revision, .. }: Newcomer| {
+        let joined = |NewApplication { application, revision, .. }: NewApplication| {
             let content = revision.strip_prefix("commit-of-").unwrap();
-            Joined { uid: application.name.clone(), application, bundle: bundle(content) }
+            InitialBundle { uid: application.name.clone(), application, bundle: bundle(content) }
         };
         let joined = self.newcomers().into_iter().map(joined).collect();
         self.apply(Command::Join { joined }).unwrap();
@@ -46,7 +46,7 @@ fn a_new_application_gets_the_commit_that_the_others_run() {
     let mut hub = fleet(APPROVED);
     hub.joins("e", "", "v1");
     assert_eq!(hub.released_to("e"), Some(bundle("v1")), "no second approval is needed");
-    hub.says("e", HealthStatus::Healthy);
+    hub.report_health("e", HealthStatus::Healthy);
     hub.proceed();
     hub.joins("f", "elsewhere", "v1");
     assert_eq!((hub.released_to("f"), hub.newest().1), (None, Stage::Approval), "this source path is not verified");
@@ -62,7 +62,7 @@ fn a_new_application_gets_the_previous_commit_while_the_newest_waits() {
     assert_eq!((hub.runs().as_str(), hub.released_to("e")), ("v1 v1 v1 v1", None));
     hub.catch_up();
     assert_eq!((hub.released_to("e"), hub.newcomers().len()), (Some(bundle("v1")), 0));
-    hub.says("e", HealthStatus::Healthy);
+    hub.report_health("e", HealthStatus::Healthy);
 
     hub.decide("approve").unwrap();
     hub.all_report(HealthStatus::Healthy);
@@ -75,13 +75,13 @@ fn a_new_application_gets_the_previous_commit_while_the_newest_waits() {
 fn a_new_application_gets_the_previous_commit_while_the_newest_is_quarantined() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.joins("e", "", "bad");
     hub.catch_up();
     assert_eq!((hub.runs().as_str(), hub.released_to("e")), ("v1 v1 v1 v1", Some(bundle("v1"))));
-    hub.says("e", HealthStatus::Healthy);
+    hub.report_health("e", HealthStatus::Healthy);
     hub.commit("good");
     assert_eq!(
         (hub.runs().as_str(), hub.released_to("e")),
@@ -103,11 +103,11 @@ fn a_new_member_of_a_rollout_has_a_rollback_target() {
     assert!(hub.state.rollout(&hub.newest().0).unwrap().has(&app("e")));
     hub.catch_up();
     assert_eq!(hub.released_to("e"), Some(bundle("v1")));
-    hub.says("e", HealthStatus::Healthy);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("e", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(60);
     assert_eq!(hub.released_to("e"), Some(bundle("bad")));
-    hub.says("e", HealthStatus::Degraded);
+    hub.report_health("e", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!((hub.runs().as_str(), hub.released_to("e")), ("v1 v1 v1 v1", Some(bundle("v1"))));
 }
@@ -118,7 +118,7 @@ fn a_new_application_gets_only_the_last_verified_commit() {
     hub.commit("v2");
     hub.joins("e", "", "v2");
     let joined = |content: &str, uid: &str| {
-        let one = Joined { application: app("e"), uid: uid.to_owned(), bundle: bundle(content) };
+        let one = InitialBundle { application: app("e"), uid: uid.to_owned(), bundle: bundle(content) };
         Command::Join { joined: vec![one] }
     };
     for refused in [joined("v2", "e"), joined("v0", "e"), joined("v1", "another")] {
@@ -151,9 +151,9 @@ fn a_new_application_with_a_later_commit_waits_for_the_others() {
     assert!(hub.condition("e", "RolloutPending").unwrap().contains("use the same source path"));
     hub.catch_up();
     assert_eq!(hub.released_to("e"), Some(bundle("v1")));
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.joins("f", "", "bad, and something for nobody");
     assert_eq!((hub.newest().1, hub.released_to("f")), (Stage::RolledBack, None));
     hub.joins("g", "elsewhere", "v1");

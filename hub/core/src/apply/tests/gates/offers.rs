@@ -38,7 +38,7 @@ impl Hub {
             all.members.iter().for_each(|member| note(&member.wait));
         }
         for (key, record) in self.state.objects(Kind::Application, None) {
-            for condition in self.state.standing(&key.name, &record.uid).conditions(self.clock) {
+            for condition in self.state.status_inputs(&key.name, &record.uid).conditions(self.clock) {
                 // Conditions quote commands in backticks.
                 let commands = condition.message.split('`').skip(1).step_by(2);
                 let commands = commands.filter(|quoted| quoted.starts_with("windlass "));
@@ -85,7 +85,10 @@ impl Hub {
                 assert!(annotations.remove(annotation.strip_suffix('-').unwrap()).is_some(), "{command}");
                 let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
                 self.apply(Command::Write { writes: vec![write] }).unwrap();
-                assert!(!self.state.held().values().any(|held| held.wait.why.contains(about)), "{about}: {command}");
+                assert!(
+                    !self.state.blocked_commits().values().any(|held| held.wait.why.contains(about)),
+                    "{about}: {command}"
+                );
             }
             ["kubectl", "edit", kind, name, "-n", namespace] => {
                 assert!(self.state.object(&ObjectKey::new(kind_of(kind), namespace, name)).is_some(), "{command}");
@@ -103,9 +106,9 @@ fn kind_of(singular: &str) -> Kind {
 fn a_reverted_change_is_not_offered_for_retry() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert!(hub.read_message().contains("windlass rollout retry"), "{}", hub.read_message());
     hub.commit("v1");
     let said = hub.explained().rollout;
@@ -119,7 +122,7 @@ fn a_first_install_is_not_offered_a_rollback() {
     hub.policy(CANARY);
     hub.commit("v1");
     assert!(!hub.newest().2.contains("rollback"), "{}", hub.newest().2);
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     let (_, stage, message) = hub.newest();
     assert!(stage == Stage::Halted && !message.contains("rollback"), "{message}");

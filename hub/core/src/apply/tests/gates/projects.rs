@@ -44,7 +44,7 @@ impl Hub {
     fn all_that_run(&mut self, health: HealthStatus) {
         let released = self.runs();
         let has_it = ["a", "b", "c", "d"].into_iter().zip(released.split(' ')).filter(|(_, content)| *content != "-");
-        has_it.for_each(|(name, _)| self.says(name, health));
+        has_it.for_each(|(name, _)| self.report_health(name, health));
     }
 
     fn owner_of(&self, rollout: &NamespacedName) -> String {
@@ -94,16 +94,16 @@ fn standalone_applications_of_a_project_share_one_rollout() {
     assert_eq!(at(&object, "/status/repository"), "https://git.example.com/shop");
     assert!(hub.condition("b", "RolloutPending").unwrap().contains(&format!("its step in rollout {name}")));
     assert_eq!(snapshot::hash(&plans::reread(&hub)), snapshot::hash(&hub.state));
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
     // An Application that is added later does not get the failed commit either.
     hub.person_writes("e", "shop", from(SHOP, "main"), json!({}));
     hub.commit_one("e", "bad");
     assert_eq!(hub.state.assignment(&app("e")).unwrap().released, None);
     hub.commit("good");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "good good good good");
 }
 
@@ -120,7 +120,7 @@ fn a_commit_for_some_applications_follows_the_same_policy() {
     );
     hub.commit_one("d", "v3");
     assert_eq!(hub.runs(), "v3 v1 v2 v1", "an Application that is rendered late waits for the Rollout of its commit");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v3 v1 v2 v3");
 }
 
@@ -144,7 +144,7 @@ fn repositories_projects_and_branches_never_wait_for_each_other() {
     let mut plans = Plans::new(&hub.state, RolloutCause::Commit, PlanLimits::default());
     for (name, content) in [("a", "v2"), ("b", "v2"), ("c", "o2"), ("d", "o2")] {
         let record = hub.state.object(&ObjectKey::application(&app(name))).unwrap();
-        let planned = planner::news(&hub.state, record, change(name, name, content, true)).unwrap();
+        let planned = planner::change_to_propose(&hub.state, record, change(name, name, content, true)).unwrap();
         assert_eq!(plans.add(record, planned, |_| (app("plan"), "plan".to_owned())), None);
     }
     let commands = plans.finish();
@@ -240,7 +240,7 @@ fn a_projects_policy_comes_before_that_of_an_application_and_sets_keep_theirs_to
     let mut owners: Vec<String> = hub.state.gated().map(|(name, ..)| hub.owner_of(name)).collect();
     owners.sort();
     assert_eq!(owners, ["AppProject argocd/shop", "ApplicationSet argocd/fleet"]);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
 }
 
@@ -258,7 +258,7 @@ fn an_application_that_leaves_the_project_stops_following_its_policy() {
     assert_eq!(hub.runs(), "v3 v1 v1 v3");
     // An Application that enters the project is rolled out with the others.
     hub.person_writes("d", "shop", from(SHOP, "main"), json!({}));
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.all_report(HealthStatus::Healthy);
     hub.commit("v4");
     assert_eq!(hub.runs(), "v4 v3 v3 v3");
@@ -270,7 +270,7 @@ fn a_removed_policy_does_not_apply_to_new_commits() {
     let mut hub = one_repository(policy.replace(r#", "approval": true"#, "").as_str());
     hub.policy_becomes(policy);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let (name, stage, _) = hub.newest();
     assert_eq!((hub.runs().as_str(), stage), ("v2 v1 v1 v1", Stage::Approval));
     hub.project_follows("shop", None);
@@ -299,7 +299,7 @@ fn a_deleted_project_blocks_new_rollouts() {
     hub.commit("v3");
     let key = ObjectKey::new(Kind::AppProject, "argocd", "shop");
     hub.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.all_report(HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v2", "the running Rollout completes");
     let said = hub.condition("b", "RolloutPending").unwrap();
@@ -314,7 +314,7 @@ fn steps_sync_manual_applications_only_while_there_is_a_policy() {
     let mut hub = one_repository(CHOSEN);
     let by_hand = |hub: &mut Hub, name: &str, content: &str| {
         let record = hub.state.object(&ObjectKey::application(&app(name))).unwrap().clone();
-        let planned = planner::news(&hub.state, &record, change(name, name, content, false)).unwrap();
+        let planned = planner::change_to_propose(&hub.state, &record, change(name, name, content, false)).unwrap();
         let mut plans = Plans::new(&hub.state, RolloutCause::Commit, PlanLimits::default());
         let uid = format!("by-hand-{}", hub.requests);
         assert_eq!(plans.add(&record, planned, |_| (app(&uid), uid.clone())), None);
@@ -325,7 +325,7 @@ fn steps_sync_manual_applications_only_while_there_is_a_policy() {
     let before = asked(&hub);
     hub.proceed();
     assert!(asked(&hub) > before, "its step syncs it");
-    hub.says("b", HealthStatus::Healthy);
+    hub.report_health("b", HealthStatus::Healthy);
     by_hand(&mut hub, "b", "v3");
     let before = asked(&hub);
     hub.project_follows("shop", None);
@@ -342,7 +342,7 @@ fn an_app_of_apps_application_has_its_own_rollout() {
         cluster: Some(crate::app_of_apps::CLUSTER.to_owned()),
         ..change("parent", "parent", "v2", true)
     };
-    let planned = planner::news(&hub.state, &record, on_hub).unwrap();
+    let planned = planner::change_to_propose(&hub.state, &record, on_hub).unwrap();
     let mut plans = Plans::new(&hub.state, RolloutCause::Commit, PlanLimits::default());
     assert_eq!(plans.add(&record, planned, |_| (app("parent-1"), "parent-1".to_owned())), None);
     plans.finish().into_iter().for_each(|command| drop(hub.apply(command).unwrap()));

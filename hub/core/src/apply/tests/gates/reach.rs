@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::gating::{Member, Policy, Role};
+use crate::gating::{MemberRole, Policy, StepCandidate};
 
 /// Returns how many of four members get a commit that fails on each in turn, either at once or after a first healthy
 /// report.
@@ -16,9 +16,9 @@ fn reached(policy: &str, first: HealthStatus) -> usize {
         let new: Vec<&str> = bad.map(|(name, _)| name).filter(|name| !touched.contains(name)).collect();
         touched.extend(&new);
         if first == HealthStatus::Healthy && !new.is_empty() {
-            new.iter().for_each(|name| hub.says(name, first));
+            new.iter().for_each(|name| hub.report_health(name, first));
         } else if let Some(next) = touched.get(failed) {
-            hub.says(next, HealthStatus::Degraded);
+            hub.report_health(next, HealthStatus::Degraded);
             hub.wait(40);
             failed += 1;
         }
@@ -40,7 +40,7 @@ fn the_estimated_reach_of_a_policy_matches_the_rollout() {
         r#"{"steps": [{"take": 2, "maxUpdate": 1}, {"maxUpdate": 1}]}"#,
     ] {
         let labels = BTreeMap::new();
-        let member = Member { cluster: &labels, application: &labels, is_healthy: true, role: Role::Changes };
+        let member = StepCandidate { cluster: &labels, application: &labels, is_healthy: true, role: Role::Changes };
         let said = Policy::read(&serde_json::from_str(policy).unwrap()).unwrap().reach_among(&[member; 4]);
         let count = |first: HealthStatus| u64::try_from(reached(policy, first)).ok();
         assert_eq!(count(HealthStatus::Degraded), said[0].never_healthy.number(), "{policy}");

@@ -6,9 +6,9 @@ impl Hub {
     fn after_a_failure() -> Self {
         let mut hub = fleet(CANARY);
         hub.commit("bad");
-        hub.says("a", HealthStatus::Degraded);
+        hub.report_health("a", HealthStatus::Degraded);
         hub.wait(40);
-        hub.says("a", HealthStatus::Healthy);
+        hub.report_health("a", HealthStatus::Healthy);
         assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
         hub
     }
@@ -23,7 +23,7 @@ fn a_commit_that_still_contains_a_failed_change_is_quarantined() {
         hub.wait(60);
         assert_eq!(hub.runs(), "v1 v1 v1 v1");
         for name in ["a", "b"] {
-            let standing = hub.state.standing(&app(name), name);
+            let standing = hub.state.status_inputs(&app(name), name);
             let said: Vec<String> = standing.conditions(Millis(0)).into_iter().map(|it| it.message).collect();
             let mut words = said.iter().flat_map(|message| message.split([' ', ',', '.', ':', ';']));
             assert!(words.any(|word| word == "commit-of-bad"), "{name}: {said:?}");
@@ -47,11 +47,11 @@ fn a_commit_with_part_of_a_failed_change_reaches_one_member_first() {
     assert_eq!(hub.condition("a", "Quarantined"), None);
     // The failed bundle is kept, so that a newer commit can be compared with it.
     assert!(hub.state.bundles().any(|digest| digest == bundle("bad").digest));
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "half-mended half-mended v1 v1");
-    hub.says("b", HealthStatus::Healthy);
-    hub.says("c", HealthStatus::Healthy);
-    hub.says("d", HealthStatus::Healthy);
+    hub.report_health("b", HealthStatus::Healthy);
+    hub.report_health("c", HealthStatus::Healthy);
+    hub.report_health("d", HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::Succeeded);
     assert!(
         !hub.state.bundles().any(|digest| digest == bundle("bad").digest),
@@ -90,12 +90,13 @@ fn a_commit_rendered_just_before_the_failure_is_quarantined() {
     let mut hub = fleet(CANARY);
     hub.commit_one("a", "bad");
     let record = hub.state.object(&ObjectKey::application(&app("a"))).unwrap().clone();
-    let planned = planner::news(&hub.state, &record, change("a", &record.uid, "bad-and-more", true)).unwrap();
+    let planned =
+        planner::change_to_propose(&hub.state, &record, change("a", &record.uid, "bad-and-more", true)).unwrap();
     let mut plans = Plans::new(&hub.state, RolloutCause::Commit, PlanLimits::default());
     assert_eq!(plans.add(&record, planned, |_| (app("late"), "late".to_owned())), None);
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     plans.finish().into_iter().for_each(|command| drop(hub.apply(command).unwrap()));
     let hasty = planner::begin(&hub.state, &BTreeSet::new(), |_| (app("r0"), "r0".to_owned())).unwrap();
     assert!(hub.apply(hasty).unwrap_err().to_string().contains("yet to be compared"));
@@ -127,7 +128,7 @@ fn a_failure_is_remembered_when_other_commits_come_between() {
     hub.commit("bad");
     let failed = hub.newest().0;
     hub.decide("rollback").unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.commit("v3");
     for _ in 0..4 {
         hub.all_report(HealthStatus::Healthy);

@@ -107,7 +107,7 @@ fn a_running_rollout_finishes_with_its_own_change() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.upgrade_to("corrected");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(100);
     hub.all_report(HealthStatus::Healthy);
     hub.wait(100);
@@ -119,7 +119,7 @@ fn an_upgrade_does_not_bring_back_a_commit_that_was_rolled_back() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
     hub.decide("rollback").unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.upgrade_to("corrected");
     hub.wait(100);
     assert_eq!(hub.runs(), "v1 v1 v1 v1");

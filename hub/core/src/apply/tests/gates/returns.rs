@@ -29,11 +29,11 @@ fn agents_know_the_rollback_target_until_the_rollout_has_succeeded() {
     let mut hub = fleet(CANARY);
     assert_eq!(way_back(&hub), None);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(90);
     assert_eq!(way_back(&hub), Some(bundle("v1").digest));
     for name in ["b", "c", "d"] {
-        hub.says(name, HealthStatus::Healthy);
+        hub.report_health(name, HealthStatus::Healthy);
     }
     assert_eq!((hub.newest().1, way_back(&hub)), (Stage::Succeeded, None));
 }
@@ -42,14 +42,14 @@ fn agents_know_the_rollback_target_until_the_rollout_has_succeeded() {
 fn a_rollback_may_stay_degraded_until_the_deadline() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.newest().1, Stage::Returning);
     // The sync is slow, for example because a hook runs first.
     hub.is_syncing("a");
     hub.wait(90);
     assert_eq!(hub.newest().1, Stage::Returning, "{}", hub.newest().2);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::RolledBack);
 }
 
@@ -57,7 +57,7 @@ fn a_rollback_may_stay_degraded_until_the_deadline() {
 fn a_fix_is_not_failed_by_the_health_of_the_previous_bundle() {
     let mut hub = fleet(&CHOSEN.replace(r#""canary"}}}"#, r#""canary"}}, "onFailure": "pause"}"#));
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.newest().1, Stage::Halted);
     hub.commit("good");
@@ -65,7 +65,7 @@ fn a_fix_is_not_failed_by_the_health_of_the_previous_bundle() {
     hub.wait(90);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("good v1 v1 v1", Stage::Releasing), "{}", hub.newest().2);
     // The fix fails only once it is itself Degraded.
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.newest().1, Stage::Halted);
 }
@@ -74,7 +74,7 @@ fn a_fix_is_not_failed_by_the_health_of_the_previous_bundle() {
 fn a_rollback_whose_sync_fails_is_retried() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.fails("a");
     assert_eq!((hub.newest().1, hub.operation("a")), (Stage::Returning, None), "{}", hub.newest().2);
@@ -83,7 +83,7 @@ fn a_rollback_whose_sync_fails_is_retried() {
     assert_eq!((again.bundle.clone(), again.resources.len()), (Some(bundle("v1")), 0));
     hub.wait(120);
     assert_eq!(hub.operation("a"), Some(again), "no retry starts while one is running");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::RolledBack);
 }
 
@@ -91,7 +91,7 @@ fn a_rollback_whose_sync_fails_is_retried() {
 fn a_failed_rollback_can_be_retried_by_a_user() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.fails("a");
     hub.wait(580);
@@ -105,7 +105,7 @@ fn a_failed_rollback_can_be_retried_by_a_user() {
     hub.decide("rollback").unwrap();
     assert_eq!(hub.newest().1, Stage::Returning, "the Application still runs the failed bundle");
     assert!(hub.operation("a").is_some() && hub.state.assignment(&app("a")).unwrap().ordinal > ordinal);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
 }
 
@@ -113,17 +113,17 @@ fn a_failed_rollback_can_be_retried_by_a_user() {
 fn a_late_rollback_completes_automatically() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.fails("a");
     hub.wait(600);
     let (_, stage, message) = hub.newest();
     assert_eq!(stage, Stage::Stranded);
     assert!(message.contains("windlass rollout rollback") && !message.contains("skip"), "{message}");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(60);
     assert_eq!(hub.newest().1, Stage::Stranded);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
 }
 
@@ -132,14 +132,14 @@ fn a_late_rollback_completes_automatically() {
 fn a_rollback_retry_does_not_quarantine_a_newer_commit() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.fails("a");
     let name = hub.newest().0;
     hub.commit("good");
     hub.wait(60);
     assert_eq!(hub.condition("a", "Quarantined"), None);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(10);
     assert!(hub.runs().contains("good"), "{}: {}", hub.runs(), hub.state.gates(&name).unwrap().reason);
 }

@@ -108,7 +108,7 @@ impl Hub {
     }
 
     /// Returns the status and the message of one of the ApplicationSet's conditions.
-    pub(super) fn set_says(&self, kind: &str) -> Option<String> {
+    pub(super) fn set_condition(&self, kind: &str) -> Option<String> {
         let status = self.set_status();
         let mut known = status["conditions"].as_array().unwrap().iter().filter(|one| at(one, "/type") == kind);
         known.next().map(|one| format!("{} {}", at(one, "/status"), at(one, "/message")))
@@ -146,10 +146,10 @@ fn production_never_starts_on_old_health() {
     // The canary's agent has not received the commit yet, and reports the old bundle as Healthy again.
     hub.receipts(hub.requests + 1, Receipt::V1(AssignmentReceipt { ordinal: Ordinal(99), ..old.clone() })).unwrap();
     hub.receipts(hub.requests + 1, Receipt::V1(old)).unwrap();
-    ["b", "c", "d"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
+    ["b", "c", "d"].iter().for_each(|name| hub.report_health(name, HealthStatus::Healthy));
     hub.wait(300);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
 }
 
@@ -163,7 +163,7 @@ fn production_waits_if_a_commit_cannot_be_rendered_for_the_canary() {
     assert!(hub.newest().2.starts_with("step 1: the commit gives argocd/a no manifests"), "{}", hub.newest().2);
     hub.commit("v3");
     assert_eq!(hub.runs(), "v3 v1 v1 v1", "a fix starts a new Rollout");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v3 v3 v3 v3");
 }
 
@@ -176,7 +176,7 @@ fn production_waits_for_a_canary_that_was_never_planned() {
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("- - - -", Stage::Halted));
     hub.commit_one("a", "v1");
     assert_eq!(hub.runs(), "v1 - - -", "both are in one rollout now");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v1 v1 - -");
 }
 
@@ -186,7 +186,7 @@ fn a_commit_for_production_waits_for_the_canary_of_the_one_before() {
     hub.commit_one("a", "v2");
     hub.commit_one("b", "v3");
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v3 v1 v1");
 }
 
@@ -194,7 +194,7 @@ fn a_commit_for_production_waits_for_the_canary_of_the_one_before() {
 fn a_failed_member_blocks_later_steps_until_it_is_healthy() {
     let mut hub = rolling(&canary_first());
     hub.commit("v2");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     let (name, stage, message) = hub.newest();
     assert_eq!(
@@ -209,7 +209,7 @@ fn a_failed_member_blocks_later_steps_until_it_is_healthy() {
     assert_eq!(message, expected);
     hub.wait(3_600);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v2", "the Rollout continues without a decision");
     hub.all_report(HealthStatus::Healthy);
     assert_eq!(hub.newest().1, Stage::Succeeded);
@@ -219,11 +219,11 @@ fn a_failed_member_blocks_later_steps_until_it_is_healthy() {
 fn a_newer_commit_supersedes_a_failed_rollout_at_once() {
     let mut hub = rolling(&canary_first());
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.commit("good");
     assert_eq!(hub.runs(), "good v1 v1 v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "good good good good");
 }
 
@@ -232,7 +232,7 @@ fn a_fix_does_not_wait_for_the_running_rollout() {
     let mut hub = rolling(&canary_first());
     hub.commit("bad");
     // The image cannot be pulled, so the Application is Progressing and has not failed yet.
-    hub.says("a", HealthStatus::Progressing);
+    hub.report_health("a", HealthStatus::Progressing);
     hub.commit("good");
     assert_eq!(hub.runs(), "good v1 v1 v1");
     // With a policy, the running Rollout finishes first.
@@ -240,7 +240,7 @@ fn a_fix_does_not_wait_for_the_running_rollout() {
     hub.policy(r#"{"soak": "60s"}"#);
     hub.install();
     hub.commit("bad");
-    hub.says("a", HealthStatus::Progressing);
+    hub.report_health("a", HealthStatus::Progressing);
     hub.commit("good");
     assert_eq!(hub.runs(), "bad v1 v1 v1");
 }
@@ -286,7 +286,7 @@ fn a_failed_sync_blocks_even_if_the_previous_bundle_is_healthy() {
     hub.wait(700);
     assert_eq!(hub.runs(), "bad v1 v1 v1");
     hub.commit_one("a", "v4");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v4 v1 v3 v1");
 }
 
@@ -302,9 +302,9 @@ fn a_member_in_progress_when_another_failed_must_also_be_verified() {
     assert_eq!(hub.newest().1, Stage::Unhealthy);
     // `d` has not reported when the next commit takes over. That commit changes only a later step.
     hub.commit_one("a", "v3");
-    ["b", "c"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
+    ["b", "c"].iter().for_each(|name| hub.report_health(name, HealthStatus::Healthy));
     assert_eq!(hub.runs(), "v1 bad bad bad");
-    hub.says("d", HealthStatus::Healthy);
+    hub.report_health("d", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v3 bad bad bad");
 }
 
@@ -313,13 +313,13 @@ fn a_verified_member_that_turns_degraded_blocks_the_last_step() {
     let steps = json!([step("In", &["canary"]), {"matchExpressions": [], "maxUpdate": 1}]);
     let mut hub = rolling(&steps);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v1 v1");
-    hub.says("a", HealthStatus::Degraded);
-    hub.says("b", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Degraded);
+    hub.report_health("b", HealthStatus::Healthy);
     hub.wait(40);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v2 v1 v1", Stage::Unhealthy));
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v2 v2 v1");
 }
 
@@ -330,14 +330,14 @@ fn max_update_is_a_share_of_the_whole_step_and_excludes_failed_members() {
     hub.commit_one("d", "v2");
     hub.commit("v3");
     assert_eq!(hub.runs(), "v3 v3 v1 v2");
-    hub.says("d", HealthStatus::Healthy);
+    hub.report_health("d", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v3 v3 v1 v2");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(hub.runs(), "v3 v3 v3 v2", "the failed Application frees one of the two slots");
-    hub.says("b", HealthStatus::Degraded);
+    hub.report_health("b", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("c", HealthStatus::Healthy);
+    hub.report_health("c", HealthStatus::Healthy);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v3 v3 v3 v2", Stage::Unhealthy), "no further than Argo CD");
 }
 
@@ -346,27 +346,27 @@ fn max_update_0_requires_manual_syncs() {
     let steps = json!([step("In", &["canary"]), {"matchExpressions": [], "maxUpdate": 0}]);
     let mut hub = made_by(&strategy(&steps), false);
     hub.commit("v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v1 - - -");
     for name in ["c", "b", "d"] {
         hub.sync(name);
-        hub.says(name, HealthStatus::Healthy);
+        hub.report_health(name, HealthStatus::Healthy);
     }
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Succeeded));
 
     hub.commit("v2");
     hub.sync("d");
-    hub.says("a", HealthStatus::Healthy);
-    hub.says("d", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
+    hub.report_health("d", HealthStatus::Healthy);
     hub.wait(3_600);
     assert_eq!(hub.runs(), "v2 v1 v1 v2");
     assert!(hub.newest().2.contains("windlass app sync argocd/b releases a member"), "{}", hub.newest().2);
     hub.commit("v3");
     assert_eq!(hub.runs(), "v3 v1 v1 v2", "a newer commit does not wait for manual syncs");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     ["b", "c", "d"].iter().for_each(|name| {
         hub.sync(name);
-        hub.says(name, HealthStatus::Healthy);
+        hub.report_health(name, HealthStatus::Healthy);
     });
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v3 v3 v3 v3", Stage::Succeeded));
 }
@@ -375,7 +375,7 @@ fn max_update_0_requires_manual_syncs() {
 fn an_application_without_a_step_is_not_synced_and_blocks_no_other() {
     let mut hub = made_by(&strategy(&json!([step("In", &["canary"])])), false);
     hub.commit("v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(100);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 - - -", Stage::Succeeded));
     let said = hub.condition("b", "RolloutPending").unwrap();
@@ -394,7 +394,7 @@ fn members_that_do_not_sync_themselves_are_synced_by_their_step() {
     let commit = |hub: &mut Hub, content: &str| {
         for name in ["a", "b"] {
             let record = hub.state.object(&ObjectKey::new(Kind::Application, "argocd", name)).unwrap().clone();
-            let planned = planner::news(&hub.state, &record, change(name, name, content, false)).unwrap();
+            let planned = planner::change_to_propose(&hub.state, &record, change(name, name, content, false)).unwrap();
             let mut plans = Plans::new(&hub.state, RolloutCause::Commit, PlanLimits::default());
             let uid = format!("plan-{name}-{content}");
             assert_eq!(plans.add(&record, planned, |_| (app(&uid), uid.clone())), None);
@@ -408,13 +408,13 @@ fn members_that_do_not_sync_themselves_are_synced_by_their_step() {
     assert_eq!((operation.bundle, asked(&hub, "b")), (Some(bundle("v1")), None));
     assert_eq!(operation.sync_options, ["windlass.io/by-step=true"], "retries are those of the Application");
     assert!(operation.initiated_by.starts_with("rollout argocd/r"), "{}", operation.initiated_by);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert!(asked(&hub, "b").is_some());
-    hub.says("b", HealthStatus::Healthy);
+    hub.report_health("b", HealthStatus::Healthy);
     // The rollback also needs a sync by the Rollout.
     commit(&mut hub, "bad");
     assert_eq!(asked(&hub, "a").unwrap().bundle, Some(bundle("bad")));
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(asked(&hub, "a").unwrap().bundle, Some(bundle("v1")));
 }
@@ -425,10 +425,10 @@ fn the_gates_of_a_policy_apply_to_the_steps_of_the_set() {
     hub.policy(r#"{"soak": "60s"}"#);
     hub.install();
     hub.commit("bad");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(50);
     assert_eq!(hub.runs(), "bad v1 v1 v1", "a minute of soak");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     assert_eq!(
         (hub.runs().as_str(), hub.newest().1),
@@ -446,8 +446,8 @@ fn conflicting_or_invalid_steps_block_changes() {
     let said = hub.condition("b", "RolloutPending").unwrap();
     let both = "ApplicationSet argocd/fleet has steps in spec.strategy.rollingSync.steps, RolloutPolicy argocd/careful in spec.steps";
     assert!(said.contains(both), "{said}");
-    assert!(hub.set_says("InvalidRolloutConfig").unwrap().starts_with(&format!("True {both}")));
-    assert!(hub.set_says("RolloutProgressing").unwrap().starts_with("False "));
+    assert!(hub.set_condition("InvalidRolloutConfig").unwrap().starts_with(&format!("True {both}")));
+    assert!(hub.set_condition("RolloutProgressing").unwrap().starts_with("False "));
     let mut hub = made_by(&strategy(&json!([step("Is", &["canary"])])), false);
     hub.commit("v1");
     let said = hub.condition("b", "RolloutPending").unwrap();
@@ -460,7 +460,7 @@ fn conflicting_or_invalid_steps_block_changes() {
     let expected = "spec.strategy.rollingSync.steps: Required value: without a step nobody is synced: kubectl edit applicationset fleet";
     assert!(said.contains(expected), "{said}");
     hub.replace_steps(&canary_first());
-    assert_eq!((hub.runs().as_str(), hub.set_says("InvalidRolloutConfig")), ("v1 - - -", None));
+    assert_eq!((hub.runs().as_str(), hub.set_condition("InvalidRolloutConfig")), ("v1 - - -", None));
 }
 
 #[test]
@@ -521,7 +521,7 @@ fn a_set_shows_how_far_each_application_is() {
     hub.commit("v2");
     let all = ["a 1 Pending", "b -1 Waiting", "c -1 Waiting", "d -1 Waiting"];
     assert_eq!(lines(&hub), all.map(|line| format!("{line} \"commit-of-v2\"")));
-    let progressing = hub.set_says("RolloutProgressing").unwrap();
+    let progressing = hub.set_condition("RolloutProgressing").unwrap();
     let expected = "True ApplicationSet is performing rollout of step 1: step 1 waits for argocd/a";
     assert!(progressing.starts_with(expected), "{progressing}");
     let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
@@ -529,11 +529,11 @@ fn a_set_shows_how_far_each_application_is() {
     object["status"] = hub.set_status();
     assert_eq!(crate::validate::validate(&key, crate::validate::Scope::Status, &object), Ok(()));
 
-    hub.says("a", HealthStatus::Progressing);
+    hub.report_health("a", HealthStatus::Progressing);
     assert!(lines(&hub)[0].starts_with("a 1 Progressing"));
     let before = hub.state.object(&key).unwrap().revision;
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert!(lines(&hub)[0].starts_with("a 1 Healthy"));
-    assert_eq!(hub.set_says("RolloutProgressing").unwrap(), "False ApplicationSet Rollout has completed");
+    assert_eq!(hub.set_condition("RolloutProgressing").unwrap(), "False ApplicationSet Rollout has completed");
     assert!(hub.state.object(&key).unwrap().revision > before, "watchers of the ApplicationSet get an event");
 }

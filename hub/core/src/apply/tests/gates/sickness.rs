@@ -11,8 +11,8 @@ pub(super) fn release(health: HealthStatus, new_health: HealthStatus) -> Release
 
 impl Hub {
     /// Reports a member as Degraded overall, with the given health for the part that the change is responsible for.
-    pub(super) fn is_sick(&mut self, name: &str, health: HealthStatus, new_health: HealthStatus) {
-        self.says_of_release(name, SICK, Some(release(health, new_health)));
+    pub(super) fn report_preexisting_failure(&mut self, name: &str, health: HealthStatus, new_health: HealthStatus) {
+        self.report_release_health(name, SICK, Some(release(health, new_health)));
     }
 }
 
@@ -23,10 +23,10 @@ fn unhealthy_resources_outside_the_change_neither_block_a_step_nor_restart_its_s
     hub.commit("config");
     for _ in 0..6 {
         assert_eq!(hub.runs(), "config v1 v1 v1");
-        hub.is_sick("a", WELL, WELL);
+        hub.report_preexisting_failure("a", WELL, WELL);
         hub.wait(10);
     }
-    ["b", "c", "d"].iter().for_each(|name| hub.is_sick(name, WELL, WELL));
+    ["b", "c", "d"].iter().for_each(|name| hub.report_preexisting_failure(name, WELL, WELL));
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("config config config config", Stage::Succeeded));
 }
 
@@ -35,13 +35,13 @@ fn a_preexisting_failure_does_not_hide_a_new_one() {
     let mut hub = fleet(CANARY);
     hub.all_report(SICK);
     hub.commit("bad");
-    hub.is_sick("a", SICK, SICK);
+    hub.report_preexisting_failure("a", SICK, SICK);
     hub.wait(30);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::Returning));
     assert!(hub.newest().2.contains("shop/api: crashes"), "{}", hub.newest().2);
-    hub.is_sick("a", SICK, SICK);
+    hub.report_preexisting_failure("a", SICK, SICK);
     assert_eq!(hub.newest().1, Stage::Returning, "the resource that the change broke is still Degraded");
-    hub.is_sick("a", SICK, WELL);
+    hub.report_preexisting_failure("a", SICK, WELL);
     assert_eq!(hub.newest().1, Stage::RolledBack);
 }
 
@@ -49,7 +49,7 @@ fn a_preexisting_failure_does_not_hide_a_new_one() {
 fn a_changed_resource_that_was_already_unhealthy_has_until_the_deadline() {
     let mut hub = fleet(CHOSEN);
     hub.commit("image");
-    hub.is_sick("a", SICK, WELL);
+    hub.report_preexisting_failure("a", SICK, WELL);
     hub.wait(590);
     assert_eq!(hub.runs(), "image v1 v1 v1");
     hub.wait(10);
@@ -59,9 +59,9 @@ fn a_changed_resource_that_was_already_unhealthy_has_until_the_deadline() {
 #[test]
 fn without_a_baseline_from_the_agent_every_failure_counts() {
     let mut hub = fleet(CHOSEN);
-    hub.says("a", SICK);
+    hub.report_health("a", SICK);
     hub.commit("config");
-    hub.says("a", SICK);
+    hub.report_health("a", SICK);
     hub.wait(30);
     assert_eq!(hub.runs(), "v1 v1 v1 v1");
 }
@@ -69,13 +69,13 @@ fn without_a_baseline_from_the_agent_every_failure_counts() {
 #[test]
 fn one_broken_cluster_does_not_fail_an_otherwise_healthy_rollout() {
     let mut hub = fleet(CANARY);
-    hub.says("d", SICK);
+    hub.report_health("d", SICK);
     for commit in ["image", "other-image"] {
         hub.commit(commit);
-        hub.says("a", WELL);
+        hub.report_health("a", WELL);
         hub.wait(60);
-        ["b", "c"].iter().for_each(|name| hub.says(name, WELL));
-        hub.is_sick("d", SICK, WELL);
+        ["b", "c"].iter().for_each(|name| hub.report_health(name, WELL));
+        hub.report_preexisting_failure("d", SICK, WELL);
         hub.wait(610);
         assert_eq!(hub.newest().2, "went on without a proof from argocd/d", "{commit}");
     }
@@ -89,7 +89,7 @@ fn an_unhealthy_bundle_from_before_the_policy_is_the_rollback_target() {
     hub.all_report(SICK);
     hub.set_follows(Some("careful"));
     hub.commit("bad");
-    hub.says("a", SICK);
+    hub.report_health("a", SICK);
     hub.wait(30);
     assert_eq!(hub.runs(), "v2 v2 v2 v2");
 }
@@ -100,7 +100,7 @@ fn a_failed_first_install_is_not_a_rollback_target() {
     hub.policy(CHOSEN);
     for commit in ["bad", "worse"] {
         hub.commit(commit);
-        hub.says("a", SICK);
+        hub.report_health("a", SICK);
         hub.wait(40);
         assert_eq!((hub.runs(), hub.newest().1), (format!("{commit} - - -"), Stage::Halted));
         assert_eq!(hub.state.assignment(&app("a")).unwrap().last_good, None);
@@ -111,9 +111,9 @@ fn a_failed_first_install_is_not_a_rollback_target() {
 fn a_bundle_that_a_member_was_skipped_on_is_not_its_rollback_target() {
     let mut hub = fleet(CHOSEN);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.decide("skip").unwrap();
-    ["b", "c", "d"].iter().for_each(|name| hub.says(name, HealthStatus::Healthy));
+    ["b", "c", "d"].iter().for_each(|name| hub.report_health(name, HealthStatus::Healthy));
     assert_eq!(hub.newest().2, "went on without a proof from argocd/a");
     assert!(hub.decide("rollback").unwrap_err().to_string().contains("git revert"));
     hub.commit("worse");

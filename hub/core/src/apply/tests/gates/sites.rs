@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{command::ReceiptBatch, planner::Listener};
+use crate::{command::ReceiptBatch, planner::ReachabilityMonitor};
 
 /// The simulated time between two rounds.
 const ROUND: Millis = Millis::from_secs(10);
@@ -25,7 +25,7 @@ enum Site {
 struct Sites {
     hub: Hub,
     sites: BTreeMap<String, Site>,
-    listener: Listener,
+    listener: ReachabilityMonitor,
     round: u64,
 }
 
@@ -44,7 +44,7 @@ impl Sites {
             "spec": {"generators": [], "template": {}},
         });
         hub.create(Kind::ApplicationSet, "argocd", "fleet", SET, body).unwrap();
-        let listener = Listener::new(Millis::from_secs(90));
+        let listener = ReachabilityMonitor::new(Millis::from_secs(90));
         let mut fleet = Self { hub, sites: BTreeMap::new(), listener, round: 0 };
         (0..count).for_each(|number| fleet.join(&format!("s{number:03}")));
         fleet.commit("v1");
@@ -100,7 +100,7 @@ impl Sites {
         for (key, record) in self.hub.state.objects(Kind::Application, None) {
             let site = &key.name.name;
             let change = TargetChange { cluster: Some(uid(site)), ..change(site, &record.uid, content, true) };
-            if let Some(planned) = planner::news(&self.hub.state, record, change) {
+            if let Some(planned) = planner::change_to_propose(&self.hub.state, record, change) {
                 let name = format!("plan-{content}-{}", self.round);
                 assert_eq!(plans.add(record, planned, |_| (app(&name), name.clone())), None);
             }
@@ -155,7 +155,7 @@ impl Sites {
         if !receipts.is_empty() {
             self.hub.apply(Command::Batch { hub: 1, sessions: Vec::new(), receipts }).unwrap();
         }
-        let heard = self.listener.look(&self.hub.state, Millis(self.round * ROUND.0));
+        let heard = self.listener.poll(&self.hub.state, Millis(self.round * ROUND.0));
         heard.into_iter().for_each(|command| drop(self.hub.apply(command).unwrap()));
         self.hub.clock = self.hub.clock.plus(ROUND);
         self.hub.apply(Command::Tick { elapsed: ROUND }).unwrap();

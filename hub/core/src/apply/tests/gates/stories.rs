@@ -44,10 +44,10 @@ fn a_soak_starts_with_the_first_healthy_report_for_the_change() {
     hub.wait(3_600);
     hub.commit("v2");
     // The agent's report is dated 1970, and the next leader's clock is a day ahead.
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.clock = hub.clock.plus(Millis::from_secs(86_400));
     hub.wait(50);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
     hub.wait(10);
     assert_eq!(hub.runs(), "v2 v2 v2 v2", "a repeated report does not restart the soak");
@@ -58,7 +58,7 @@ fn a_leader_failure_at_the_end_of_a_soak_updates_no_member_twice_or_early() {
     for is_committed in [true, false] {
         let mut hub = fleet(CANARY);
         hub.commit("v2");
-        hub.says("a", HealthStatus::Healthy);
+        hub.report_health("a", HealthStatus::Healthy);
         hub.wait(50);
         let mut dead = hub.state.clone();
         let last = hub.envelope(Command::Tick { elapsed: Millis::from_secs(10) }, Vec::new());
@@ -84,9 +84,9 @@ fn a_leader_failure_at_the_end_of_a_soak_updates_no_member_twice_or_early() {
 fn unrelated_commits_do_not_redeploy_a_failed_change() {
     let mut hub = fleet(CHOSEN);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let before = (hub.newest(), hub.ordinals());
     for number in 0..5 {
         // Every Application is rendered again from a newer commit, with an identical result.
@@ -124,7 +124,7 @@ fn windows_that_open_at_the_same_time_keep_the_order_of_steps() {
     assert_eq!(hub.runs(), "v4 v1 v1 v1", "the canary must be verified first, however short the window is");
     // The canary is verified after the window has closed, so the next step waits for the next window.
     hub.clock = at(34);
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(600);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v4 v1 v1 v1", Stage::Window));
     hub.clock = at(57);

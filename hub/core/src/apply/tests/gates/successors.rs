@@ -64,9 +64,9 @@ fn a_waiting_commit_that_contains_the_failed_change_is_quarantined() {
         let mut hub = fleet(CANARY);
         hub.commit("image");
         hub.commit(newer);
-        hub.says("a", HealthStatus::Degraded);
+        hub.report_health("a", HealthStatus::Degraded);
         hub.wait(40);
-        hub.says("a", HealthStatus::Healthy);
+        hub.report_health("a", HealthStatus::Healthy);
         assert_eq!((hub.runs().as_str(), hub.newest().1), ("v1 v1 v1 v1", Stage::RolledBack));
         assert_eq!(hub.explained().held, Some(format!("commit-of-{newer}")));
         hub.decide("retry").unwrap();
@@ -89,10 +89,10 @@ fn a_changed_hook_may_fix_a_failed_sync() {
 fn a_revert_is_a_rollback() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.commit("v1");
     assert_eq!(hub.runs(), "v1 v1 v1 v1");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(100);
     assert_eq!(hub.newest().2, "went back to what ran before: commit commit-of-v1 reverts it");
     assert_eq!((hub.condition("a", "Quarantined"), hub.condition("b", "RolloutPending")), (None, None));
@@ -104,7 +104,7 @@ fn a_revert_is_a_rollback() {
 fn a_failing_rollback_sync_is_reported_at_once() {
     let mut hub = fleet(CANARY);
     hub.commit("bad");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(40);
     hub.canary_cannot_sync("the webhook is down");
     assert_eq!(hub.explained().members[0].wait.why, "Degraded; rolling back: its sync is Failed: the webhook is down");

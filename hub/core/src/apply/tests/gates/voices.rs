@@ -14,7 +14,7 @@ use crate::gating::Policy;
 fn a_soak_does_not_end_while_its_canary_is_disconnected() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(30);
     hub.disconnect(1);
     hub.wait(100);
@@ -25,7 +25,7 @@ fn a_soak_does_not_end_while_its_canary_is_disconnected() {
     // The agent reconnects, and reports a moment later that the Application has failed meanwhile.
     hub.connect(1);
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
-    hub.says("a", HealthStatus::Degraded);
+    hub.report_health("a", HealthStatus::Degraded);
     hub.wait(30);
     assert_eq!((hub.runs().as_str(), hub.state.gates(&name).unwrap().stage), ("v1 v1 v1 v1", Stage::Returning));
 }
@@ -34,7 +34,7 @@ fn a_soak_does_not_end_while_its_canary_is_disconnected() {
 fn a_canary_that_stays_disconnected_halts_the_rollout() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.disconnect(1);
     let silent = vec![Silence::Begins { cluster: CLUSTER.to_owned(), since: hub.clock }];
     hub.apply(Command::Silence { changes: silent }).unwrap();
@@ -52,7 +52,7 @@ fn a_canary_that_stays_disconnected_halts_the_rollout() {
 fn a_canary_that_reconnects_in_time_lets_the_rollout_continue() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.disconnect(1);
     hub.wait(70);
     let since = hub.state.meta().wall;
@@ -63,7 +63,7 @@ fn a_canary_that_reconnects_in_time_lets_the_rollout_continue() {
     hub.connect(1);
     let ends = vec![Silence::Ends { cluster: CLUSTER.to_owned() }];
     hub.apply(Command::Silence { changes: ends }).unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     hub.wait(20);
     assert_eq!(hub.runs(), "v2 v2 v2 v2", "the canary was healthy throughout");
 }
@@ -193,12 +193,12 @@ fn a_retry_that_would_begin_nothing_is_refused() {
 
 #[test]
 fn moving_members_to_another_project_does_not_grant_access_to_their_rollouts() {
-    use crate::access::{self, Guarded, Identity, Rights};
+    use crate::access::{self, Authorizer, Identity, Rights};
     let mut hub = fleet(CANARY);
     let may_get = |hub: &Hub, project: &str| {
         let lines = format!("p, ann, applications, get, {project}/*, allow");
         let policy = Arc::new(access::Policy::new(&json!({"data": {"policy.csv": lines}}), []));
-        let objects = Guarded { state: &hub.state, policy: &policy, unseal: &|_| Value::Null };
+        let objects = Authorizer { state: &hub.state, policy: &policy, unseal: &|_| Value::Null };
         let key = ObjectKey { kind: Kind::Rollout, name: hub.newest().0 };
         let rights = Rights::new(Arc::clone(&policy), &Identity::account("ann"));
         objects.is_shown(&rights, &key, hub.state.object(&key).unwrap())

@@ -20,7 +20,7 @@ impl Hub {
             let Some(released) = digest(&record.released) else { continue };
             let asked = record.operation.as_ref().map(|operation| digest(&operation.bundle).unwrap_or(released));
             if record.policy.automated.is_some() || asked == Some(released) {
-                self.says(name, HealthStatus::Healthy);
+                self.report_health(name, HealthStatus::Healthy);
                 continue;
             }
             let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied);

@@ -59,14 +59,14 @@ fn every_decision_about_a_running_or_failed_rollout_is_shown_in_plain_english() 
                 let (requests, clock) = (installed.requests, installed.clock);
                 let mut hub = Hub { state: installed.state.clone(), requests, clock, ..Hub::default() };
                 hub.commit("v2");
-                hub.says("a", health);
+                hub.report_health("a", health);
                 hub.wait(40);
                 hub.assert_plain_messages();
                 if let Err(rejection) = hub.decide(decision) {
                     assert_plain(&rejection.to_string());
                 }
                 hub.assert_plain_messages();
-                hub.says("a", HealthStatus::Healthy);
+                hub.report_health("a", HealthStatus::Healthy);
                 hub.assert_plain_messages();
             }
         }
@@ -78,7 +78,7 @@ fn translation_leaves_the_stored_message_unchanged() {
     let mut hub = fleet(CANARY);
     hub.commit("v2");
     hub.decide("rollback").unwrap();
-    hub.says("a", HealthStatus::Healthy);
+    hub.report_health("a", HealthStatus::Healthy);
     let stored = hub.read_message();
     assert!(stored.contains("said so"), "the stored text must not change: {stored}");
     assert!(translate(&stored).contains("requested a rollback"), "{stored}");
