@@ -5,13 +5,13 @@
 //! without a hub: it starts from the checkpoint, and everything from the hub is stored there first.
 
 mod cgroup;
+mod conflicting_fields;
 mod interest;
 mod loading;
 mod memory;
 pub(crate) mod merge;
 pub(crate) mod perform;
-mod pulse;
-mod rivals;
+mod probe;
 mod search;
 mod slot;
 mod time_of_day;
@@ -182,7 +182,7 @@ enum TaskResult {
     Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
     Forgotten { key: Key, ok: bool },
     Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
-    Pulse(pulse::ProbeResult),
+    Pulse(probe::ProbeResult),
     Nothing,
 }
 

@@ -17,15 +17,15 @@
 pub mod api;
 pub mod bench;
 pub mod cli;
-pub mod figures;
+pub mod fixture;
 pub mod fleet;
 pub mod group;
 pub mod history;
 pub mod kill;
+pub mod latency;
 pub mod linearizable;
 pub mod links;
 pub mod programs;
 pub mod register;
 pub mod scenarios;
-pub mod stage;
 pub mod workload;

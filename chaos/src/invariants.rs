@@ -2,25 +2,26 @@
 //! clusters, never a component's own view of them.
 
 mod acknowledged;
-mod apart;
-mod brake;
+mod agent_isolation;
 mod checks;
+mod deletion_budget;
 mod deletions;
 mod generations;
-mod hours;
+mod hub_time;
 mod manual;
 mod operations;
 mod plans;
 mod releases;
 mod replicas;
 mod requests;
-mod rings;
+mod rollout_steps;
 mod rollouts;
 
 pub(crate) use self::{
-    acknowledged::AcknowledgedWrites, apart::AgentIsolation, brake::DeletionBudgets, checks::Checks,
-    deletions::Deletions, generations::Generations, hours::HubTime, manual::ManualSync, operations::Operations,
-    plans::Plans, releases::Releases, replicas::Replicas, requests::Requests, rings::RolloutSteps, rollouts::Rollouts,
+    acknowledged::AcknowledgedWrites, agent_isolation::AgentIsolation, checks::Checks,
+    deletion_budget::DeletionBudgets, deletions::Deletions, generations::Generations, hub_time::HubTime,
+    manual::ManualSync, operations::Operations, plans::Plans, releases::Releases, replicas::Replicas,
+    requests::Requests, rollout_steps::RolloutSteps, rollouts::Rollouts,
 };
 
 /// An invariant violation.

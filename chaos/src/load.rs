@@ -14,9 +14,9 @@
 //! | `cli` | command-line arguments |
 
 pub mod agent;
+pub mod agent_pool;
 pub mod cli;
-pub mod crowd;
 pub mod deliver;
+mod fixture;
 pub mod measure;
 pub mod rollout;
-mod stage;

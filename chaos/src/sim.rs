@@ -10,25 +10,25 @@
 //! | `history`, `liveness` | the reference data for invariants; the final convergence phase |
 
 mod agent;
+mod bad_agent;
 mod checks;
 mod client;
 mod clocks;
 pub(crate) mod event;
 mod fault;
+mod gated_rollouts;
 mod gateway;
 mod git;
 mod history;
 mod hub;
 mod kubernetes;
 mod liveness;
-mod mischief;
 mod outbox;
 mod planner;
 mod profile;
 mod random;
 mod recording;
 mod report;
-mod rings;
 mod timeline;
 
 use std::{

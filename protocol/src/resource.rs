@@ -7,8 +7,8 @@
 
 mod application;
 mod applicationset;
-mod brake;
 mod cluster;
+mod deletion_safeguard;
 mod kinds;
 mod policy;
 mod project;
@@ -17,7 +17,9 @@ mod rollout;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub use self::{application::*, applicationset::*, brake::*, cluster::*, kinds::*, policy::*, project::*, rollout::*};
+pub use self::{
+    application::*, applicationset::*, cluster::*, deletion_safeguard::*, kinds::*, policy::*, project::*, rollout::*,
+};
 
 /// The name of the `operation.info` entry that contains the ID of the history entry to roll back to.
 pub const HISTORY_ID_INFO: &str = "windlass.io/history-id";

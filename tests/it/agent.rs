@@ -3,7 +3,7 @@
 mod differences;
 mod embedded;
 mod hub;
-mod life;
+mod lifecycle;
 mod memory;
-mod mistaken;
 mod port;
+mod wrong_kubeconfig;

@@ -1,6 +1,6 @@
 //! Tests backup and restore with real hubs, including scheduled backups to a directory and to S3.
 
-mod lost;
+mod restore;
 mod scheduled;
 
 use std::{

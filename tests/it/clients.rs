@@ -3,8 +3,8 @@
 //! Watches must deliver no spurious or out-of-order events, and every client's cache must end up equal to the hub's
 //! objects.
 
-mod followers;
-mod front;
+mod load_balancer;
+mod watchers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,8 +30,8 @@ use windlass_chaos::cluster::{
 use windlass_tests::{Binaries, START_DEADLINE, WAIT_DEADLINE, scenario, wait_until};
 
 use self::{
-    followers::{Finalizing, Follower, Log, Program},
-    front::Front,
+    load_balancer::Front,
+    watchers::{Finalizing, Follower, Log, Program},
 };
 
 /// The annotation that contains the sequence number of an object's last write.
@@ -130,7 +130,7 @@ fn caches_of_real_clients_equal_the_store_after_leaders_were_killed() -> Result<
 #[test]
 fn fuzzing_by_schema_finds_no_server_error() -> Result<()> {
     scenario(async {
-        let Some(schemathesis) = followers::python("st")? else { return Ok(()) };
+        let Some(schemathesis) = watchers::python("st")? else { return Ok(()) };
         let mut place = Place::start().await?;
         let read = windlass_protocol::yaml::value(&std::fs::read_to_string(&place.kubeconfig)?)?;
         let text = |pointer: &str| {

@@ -6,9 +6,9 @@ mod deletion;
 mod drift;
 mod in_cluster;
 mod manual;
+mod multi_cluster;
 mod prune;
 mod rules;
-mod spread;
 
 use anyhow::Result;
 use windlass_tests::scenario;
@@ -20,7 +20,7 @@ use crate::fleet::{Fleet, parts};
 fn a_commit_reaches_every_cluster() -> Result<()> {
     scenario(async {
         let mut fleet = Fleet::start(["east", "west"]).await?;
-        spread::check(&fleet).await?;
+        multi_cluster::check(&fleet).await?;
         drift::check(&fleet).await?;
         parts(vec![
             ("manual", Box::pin(manual::check(&fleet))),

@@ -2,9 +2,9 @@
 //!
 //! Each rule is a pure function with its own unit test. The tests in this file apply the rules to the repository.
 
+mod adapters;
 mod affected;
 mod cycles;
-mod doors;
 mod layers;
 mod layout;
 mod licences;
@@ -35,12 +35,12 @@ fn crates_depend_only_downwards() -> Result<()> {
 
 #[test]
 fn pure_crates_use_no_io_clock_or_randomness() -> Result<()> {
-    report(doors::check_purity(&sources()?))
+    report(adapters::check_purity(&sources()?))
 }
 
 #[test]
 fn heavy_dependencies_are_used_only_in_their_adapter_modules() -> Result<()> {
-    report(doors::check_doors(&sources()?))
+    report(adapters::check_doors(&sources()?))
 }
 
 #[test]

@@ -8,9 +8,9 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 use windlass_chaos::cluster::{
+    fixture::ScenarioFixture,
     group::{GroupOptions, Network},
     programs::Programs,
-    stage::ScenarioFixture,
 };
 use windlass_tests::{Binaries, scenario, skip};
 

@@ -14,7 +14,7 @@ use windlass_protocol::{
     status::{Health, HealthStatus},
 };
 
-use crate::{extension::Extension, metadata::Metadata, pair};
+use crate::{extension::Extension, metadata::Metadata, tracking};
 
 /// The annotation that excludes a resource from the Application's health.
 pub const IGNORE_ANNOTATION: &str = "argocd.argoproj.io/ignore-healthcheck";
@@ -34,7 +34,7 @@ pub enum HealthSource {
 /// Returns the health of a live object, or `None` if its kind has no health status.
 #[must_use]
 pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, HealthSource)> {
-    if pair::is_terminating(live) {
+    if tracking::is_terminating(live) {
         return Some((progressing(pending_deletion(live)), Basis::Rule));
     }
     if let Some(health) = extension.health(live) {

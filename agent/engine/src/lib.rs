@@ -15,7 +15,6 @@
 //! ```
 
 pub mod action;
-pub mod actions;
 pub mod customizations;
 pub mod diff;
 pub mod discovery;
@@ -30,10 +29,10 @@ pub mod options;
 pub mod order;
 pub mod outage;
 pub mod packed;
-pub mod pair;
 pub mod prepare;
 pub mod prune;
 pub mod quantity;
+pub mod resource_actions;
 pub mod resume;
 pub mod scope;
 pub mod settings;
@@ -41,6 +40,7 @@ pub mod sim;
 pub mod status;
 pub mod sync;
 pub mod takeover;
+pub mod tracking;
 pub mod writer;
 
 pub use self::{

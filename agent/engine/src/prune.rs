@@ -3,7 +3,7 @@
 
 use windlass_protocol::resource::DELETION_APPROVED_ANNOTATION;
 
-use crate::{metadata::Metadata, options::SyncOptions, pair, settings::Settings};
+use crate::{metadata::Metadata, options::SyncOptions, settings::Settings, tracking};
 
 /// Whether a resource may be pruned or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum DeletionPermission {
 /// Returns whether a resource that is no longer in Git may be pruned, according to its own and the sync's options.
 #[must_use]
 pub fn prune_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPermission {
-    if pair::is_controlled(live) || helm_keeps(live) {
+    if tracking::is_controlled(live) || helm_keeps(live) {
         return Verdict::Kept;
     }
     match sync.value_for(live, "Prune") {
@@ -34,7 +34,7 @@ pub fn prune_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPer
 #[must_use]
 pub fn delete_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPermission {
     let defines = live.kind() == "CustomResourceDefinition";
-    if pair::is_controlled(live) || helm_keeps(live) || defines {
+    if tracking::is_controlled(live) || helm_keeps(live) || defines {
         return Verdict::Kept;
     }
     match sync.value_for(live, "Delete") {

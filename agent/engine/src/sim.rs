@@ -322,7 +322,7 @@ impl SimulatedCluster {
         let namespace =
             ResourceKey { kind: "Namespace".to_owned(), name: key.namespace.clone(), ..ResourceKey::default() };
         let Some(live) = self.store.get(&namespace) else { return Err(not_found(&namespace)) };
-        if crate::pair::is_terminating(live) && self.store.get(key).is_none() {
+        if crate::tracking::is_terminating(live) && self.store.get(key).is_none() {
             let message = format!(
                 "{} {:?} is forbidden: unable to create new content in namespace {} because it is being terminated",
                 plural(key),

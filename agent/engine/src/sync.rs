@@ -30,30 +30,30 @@
 //! | `pods`, `endpoints` | the Pods of unhealthy workloads and of Services |
 //! | `managed`, `shown` | desired and live objects for diffs |
 
-mod back;
+mod baseline_health;
 mod build;
 mod compare;
 mod decide;
-mod end;
+mod deletion;
+mod diff_view;
+mod dry_run;
 mod endpoints;
 mod facts;
 mod hooks;
+mod live_cache;
 mod managed;
 mod observe;
 mod outcome;
 mod oversized;
 mod plan;
 mod pods;
-mod recall;
+mod recovery;
 mod report;
+mod rollback;
 mod run;
-mod shown;
-mod sickness;
 mod succession;
 mod time_of_day;
-mod trial;
 mod walk;
-mod world;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,15 +73,10 @@ use windlass_protocol::{
 
 use self::{
     compare::Comparison,
-    end::{DeletionState, DeletionStep},
+    deletion::{DeletionState, DeletionStep},
+    live_cache::LiveCache,
     outcome::Purpose,
     run::Operation,
-    world::LiveCache,
-};
-pub use self::{
-    managed::{DesiredManifest, ManagedObject},
-    run::RETRYING,
-    time_of_day::TimeOfDay,
 };
 use crate::{
     action::{Action, ActionId, LiveChange, Outcome, Work},
@@ -90,9 +85,15 @@ use crate::{
     drift::SelfHealBackoff,
     metadata::Metadata as _,
     packed::Packed,
-    pair,
     resume::{Baseline, Cause, DeletionStage, InventoryItem, RESULTS_KEPT_MAX, ResumePoint},
     settings::Environment,
+    tracking,
+};
+
+pub use self::{
+    managed::{DesiredManifest, ManagedObject},
+    run::RETRYING,
+    time_of_day::TimeOfDay,
 };
 
 /// The state machine that reconciles one Application on one cluster. Every `now` must come from the same monotonic
@@ -383,7 +384,7 @@ impl Reconciler {
     /// `tracking` is the value of its tracking annotation. Passing other events to [`Self::handle_live`] is harmless.
     #[must_use]
     pub fn wants(&self, key: &ResourceKey, tracking: Option<&str>) -> bool {
-        let tracked = tracking.and_then(|tracking| pair::application_of_tracking_id(tracking, key));
+        let tracked = tracking.and_then(|tracking| tracking::application_of_tracking_id(tracking, key));
         tracked == Some(&self.assignment.tracking_name)
             || self.world.was_requested(key)
             || self.world.get(key).is_some()
@@ -403,7 +404,7 @@ impl Reconciler {
         };
         match change {
             LiveChange::Present(object) => {
-                let tracking = pair::tracked_by(&object).is_some_and(|name| name == self.assignment.tracking_name);
+                let tracking = tracking::tracked_by(&object).is_some_and(|name| name == self.assignment.tracking_name);
                 if tracking || self.wants(&key, None) {
                     self.with_world(|world, lens| world.insert(object, lens));
                 }
@@ -555,7 +556,7 @@ impl Reconciler {
             task.before = self
                 .world
                 .object(&task.key)
-                .map(|live| (pair::uid(live).to_owned(), live.resource_version().to_owned()));
+                .map(|live| (tracking::uid(live).to_owned(), live.resource_version().to_owned()));
         }
         self.in_flight.insert(id, purpose);
     }

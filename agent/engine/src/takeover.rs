@@ -12,7 +12,7 @@ use crate::{
     metadata::Metadata,
     normalize::{self, LAST_APPLIED_ANNOTATION},
     options::SyncOptions,
-    pair,
+    tracking,
 };
 
 /// The field manager of `kubectl apply` without `--server-side`.
@@ -106,7 +106,7 @@ pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
     let mut fields = joined(wanted.iter(), desired);
     // Argo CD's tracking metadata is not in Git. The first sync removes it, but it must not make the resource
     // OutOfSync.
-    let tracked = pair::tracked_by(live);
+    let tracked = tracking::tracked_by(live);
     if tracked.is_some() && tracked == manifest::label(live, ARGO_LABEL) {
         leave(&mut fields, &["f:metadata", "f:labels", &format!("f:{ARGO_LABEL}")]);
     }

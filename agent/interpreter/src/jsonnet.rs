@@ -9,7 +9,7 @@
 //! ```
 
 mod child;
-mod words;
+mod messages;
 
 use std::{
     io::{self, Read, Write},

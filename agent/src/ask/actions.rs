@@ -1,6 +1,6 @@
 //! Lists and runs the resource actions of an object, both built-in and user-defined.
 
-use windlass_engine::actions::{ActionWrite, plan_action};
+use windlass_engine::resource_actions::{ActionWrite, plan_action};
 use windlass_protocol::{
     ask::{ActionOffer, AskError, AskFailure},
     manifest::{self, ResourceKey},

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
-use windlass_engine::actions;
+use windlass_engine::resource_actions;
 use windlass_interpreter::{Change, InterpreterError, merge_patch};
 use windlass_protocol::{
     ask::{ActionOffer, AskError, AskFailure},
@@ -21,7 +21,7 @@ impl RequestHandler {
     /// Returns the actions available for an object. Custom actions replace the built-in actions of their kind, unless
     /// they are configured to merge with them.
     pub(super) async fn offered(&self, key: &ResourceKey, live: &Value) -> Result<Vec<ActionOffer>, AskError> {
-        let built_in = actions::available_actions(key, live);
+        let built_in = resource_actions::available_actions(key, live);
         let scripts = self.shared.scripts();
         let Some(own) = scripts.customizations().actions(live).cloned() else { return Ok(built_in) };
         let (with_built_in, live) = (own.with_built_in, live.clone());

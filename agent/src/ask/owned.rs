@@ -73,7 +73,7 @@ impl RequestHandler {
 pub(super) fn is_managed(view: &ManagedObjects, object: &Value) -> bool {
     let managed = view.get(&ResourceKey::of(object)).filter(|managed| managed.ours);
     let known = managed.and_then(|managed| managed.live.as_ref());
-    known.is_some_and(|known| windlass_engine::pair::uid(known) == uid(object))
+    known.is_some_and(|known| windlass_engine::tracking::uid(known) == uid(object))
 }
 
 pub(super) fn uid(object: &Value) -> &str {

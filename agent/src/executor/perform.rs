@@ -18,7 +18,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{merge, rivals, write_budget::WriteBudget};
+use super::{conflicting_fields, merge, write_budget::WriteBudget};
 use crate::cluster::{
     ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ResourceType, Target, Write, WriteOptions,
 };
@@ -148,7 +148,9 @@ impl Performer {
             return written;
         }
         let live = self.port.get(target).await?;
-        let Some(patch) = live.and_then(|live| rivals::removal_patch(&live, object, message)) else { return written };
+        let Some(patch) = live.and_then(|live| conflicting_fields::removal_patch(&live, object, message)) else {
+            return written;
+        };
         let patched = self.port.write(target, Write::Operations(&patch), options).await?;
         if options.dry_run { Ok(patched) } else { self.write_as(target, apply, object, options, None).await }
     }

@@ -6,7 +6,7 @@ mod unlabelled;
 use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::sleep;
-use windlass_engine::{Metadata as _, ResumePoint, pair, prepare::owner_label, resume::InventoryItem};
+use windlass_engine::{Metadata as _, ResumePoint, prepare::owner_label, resume::InventoryItem, tracking};
 use windlass_protocol::{
     manifest::OWNER_LABEL,
     message::{Assignment, Tombstone, tracking_name},
@@ -135,10 +135,10 @@ async fn find(
             }
         };
         for object in &objects {
-            let Some(name) = pair::tracked_by(object).filter(|name| names.iter().any(|known| known == name)) else {
+            let Some(name) = tracking::tracked_by(object).filter(|name| names.iter().any(|known| known == name)) else {
                 continue;
             };
-            let item = InventoryItem { key: object.key(), uid: pair::uid(object).to_owned() };
+            let item = InventoryItem { key: object.key(), uid: tracking::uid(object).to_owned() };
             found.entry(name.to_owned()).or_default().push(item);
         }
     }

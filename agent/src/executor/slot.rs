@@ -8,7 +8,7 @@ use std::{
 use windlass_engine::{
     ActionId, Environment, GroupKind, LiveChange, Metadata as _, Outcome, Packed, Reconciler, ResumePoint,
     hook::{self, Role},
-    pair::application_of_tracking_id,
+    tracking::application_of_tracking_id,
 };
 use windlass_protocol::{
     ids::Digest,

@@ -8,7 +8,7 @@ use windlass_engine::{
     Action, ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Work,
     hook::finalizer_removal_patch,
     neighbours::{DeletingApplication, MoveCheck, Neighbour, UnknownManifestsReason, are_siblings, check_moved},
-    pair::untracking_patch,
+    tracking::untracking_patch,
 };
 use windlass_protocol::{manifest::ResourceKey, rules::SyncIdentity, time::Millis};
 

@@ -19,10 +19,10 @@ use tokio::task::JoinSet;
 
 use super::{
     api::{Api, ApiResponse},
-    figures::Latencies,
+    fixture::ScenarioFixture,
     group::{Group, GroupOptions},
+    latency::Latencies,
     register::COLLECTION,
-    stage::ScenarioFixture,
 };
 
 /// The numbers of concurrent clients for which write throughput is measured.

@@ -11,9 +11,9 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use super::{
-    figures::Latencies,
     group::{Group, GroupOptions},
     history::Counts,
+    latency::Latencies,
     workload::{Workload, wait_for_equal_replicas},
 };
 use crate::{host::WAIT_DEADLINE, sim::Random};

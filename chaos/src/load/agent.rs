@@ -18,7 +18,7 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use super::crowd::AgentStatistics;
+use super::agent_pool::AgentStatistics;
 
 /// The software version that the agent reports to hubs.
 const SOFTWARE: &str = "windlass-chaos/load";
@@ -142,7 +142,7 @@ impl Agent {
         streams: &mut Streams,
         seen: &AgentStatistics,
         connection: &Connection,
-    ) -> Result<super::crowd::SessionGuard> {
+    ) -> Result<super::agent_pool::SessionGuard> {
         loop {
             if self.perform(machine, streams).await? {
                 return Ok(seen.connected(self.index, connection));

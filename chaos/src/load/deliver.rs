@@ -9,9 +9,9 @@ use tokio::time::sleep;
 use windlass_protocol::{application_status::ApplicationStatus, manifest::ResourceKey};
 
 use super::{
-    crowd::{AgentPool, AgentStatistics},
+    agent_pool::{AgentPool, AgentStatistics},
+    fixture::LoadFixture,
     measure::resident,
-    stage::LoadFixture,
 };
 use crate::{cluster::group::GroupOptions, host::wait_until};
 

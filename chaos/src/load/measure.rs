@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::sleep;
 
-use super::crowd::{AgentPool, AgentStatistics};
+use super::agent_pool::{AgentPool, AgentStatistics};
 use crate::{
     cluster::group::{Group, GroupOptions},
     host::{Signal, wait_until},

@@ -7,7 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::stage::LoadFixture;
+use super::fixture::LoadFixture;
 use crate::{cluster::group::GroupOptions, host::wait_until};
 
 /// The timeout for each rollout.

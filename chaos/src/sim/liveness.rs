@@ -12,7 +12,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{World, client::cluster_uid, event::Event, kubernetes, mischief, tracked_by};
+use super::{World, bad_agent, client::cluster_uid, event::Event, kubernetes, tracked_by};
 
 /// The time limit for convergence. It allows for the engine's longest sync backoff (3 minutes) and self-heal delay (5
 /// minutes).
@@ -140,7 +140,7 @@ impl World {
     /// Returns whether an Application is on the misbehaving agent's cluster or is still being removed from it. Such an
     /// Application need not converge.
     fn waits_for_bad(&self, state: &State, key: &ObjectKey, record: &ObjectRecord) -> bool {
-        if !self.is_bad(mischief::BAD) {
+        if !self.is_bad(bad_agent::BAD) {
             return false;
         }
         let gives_up = |uid: &str| {
@@ -150,7 +150,7 @@ impl World {
                 .is_some_and(|cluster| cluster.tombstones.values().any(|tombstone| tombstone.application == key.name))
         };
         let value = record.value();
-        json::text(&value, &["spec", "destination", "name"]) == mischief::BAD
+        json::text(&value, &["spec", "destination", "name"]) == bad_agent::BAD
             || self.bad_cluster().is_some_and(gives_up)
     }
 

@@ -14,13 +14,13 @@ mod cluster_update;
 mod clusters;
 mod error;
 mod fields;
-mod gate;
 mod listing;
 mod live;
 mod operations;
 mod parameters;
 mod projects;
 mod repositories;
+mod request;
 mod revisions;
 mod routes;
 mod secrets;
@@ -37,7 +37,7 @@ use windlass_protocol::percent;
 
 use self::{
     error::{ArgoError, Code},
-    gate::ArgoRequest,
+    request::ArgoRequest,
 };
 use crate::server::entry::ApiServer;
 
@@ -77,7 +77,7 @@ pub(super) fn path(path: &str) -> Option<Vec<String>> {
 /// no `Authorization` header.
 pub(super) fn credentials(parts: &Parts) -> HeaderMap {
     let mut headers = parts.headers.clone();
-    if let Some(token) = gate::cookie(&headers).filter(|_| path(parts.uri.path()).is_some()) {
+    if let Some(token) = request::cookie(&headers).filter(|_| path(parts.uri.path()).is_some()) {
         headers.entry(header::AUTHORIZATION).or_insert(token);
     }
     headers
@@ -126,7 +126,7 @@ impl ApiServer {
 async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Body) -> ArgoResult {
     match path {
         ["account", "can-i", resource, action, object @ ..] => can_i(gate, resource, action, &object.join("/")).await,
-        ["settings", "plugins"] => Ok(gate::json(&serde_json::json!({"plugins": []}))),
+        ["settings", "plugins"] => Ok(request::json(&serde_json::json!({"plugins": []}))),
         ["settings", "warnings"] if gate.method == Method::GET => warnings::list(gate).await,
         ["account", rest @ ..] => session::accounts(gate, rest, body).await,
         ["applications", rest @ ..] => applications::dispatch(gate, account, rest, body).await,
@@ -154,7 +154,7 @@ async fn can_i(gate: &ArgoRequest<'_>, resource: &str, action: &str, object: &st
     let rights = gate.api.policies.rights(&state, gate.identity().await?);
     let need = || Need::parse(resource, action, object).map_err(|error| ArgoError::invalid(error.to_string()));
     let is_allowed = rights.are_unlimited() || rights.can_perform(&need()?);
-    Ok(gate::json(&serde_json::json!({"value": if is_allowed { "yes" } else { "no" }})))
+    Ok(request::json(&serde_json::json!({"value": if is_allowed { "yes" } else { "no" }})))
 }
 
 /// Returns the error for an Argo CD feature that Windlass does not implement.

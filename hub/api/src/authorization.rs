@@ -4,9 +4,9 @@
 //! [`permission`] defines the permissions that routes require, and [`windlass_hub_core::access`] those that objects and
 //! changes require. Lists and watches are filtered by the caller's [`View`](crate::kubernetes::object::View).
 
-mod lapse;
 pub(super) mod permission;
 mod policies;
+mod reauthorization;
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ use crate::{
     subresources::live,
 };
 
-pub(super) use self::{lapse::end_when_unauthorized, policies::PolicyCache};
+pub(super) use self::{policies::PolicyCache, reauthorization::end_when_unauthorized};
 
 /// A request extension that marks internal requests of the Argo CD gateway. For these, a forbidden list is returned as
 /// empty, and reads of Secrets are not audited because the gateway never returns secret values.

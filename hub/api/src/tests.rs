@@ -4,12 +4,11 @@
 
 mod access;
 mod argo;
-mod ask;
 mod deletes;
 mod fixture;
 mod hub_problems;
+mod live;
 mod objects;
-mod page;
 mod reading;
 mod serving;
 mod settings;
@@ -17,3 +16,4 @@ mod sign_in;
 mod tenants;
 mod validation;
 mod watches;
+mod web;

@@ -4,7 +4,7 @@
 
 mod connect;
 mod error;
-mod group;
+mod failover;
 mod session;
 
 use std::{
@@ -27,13 +27,14 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
-use self::group::{HubConnection, HubFailover};
+use self::failover::{HubConnection, HubFailover};
+use crate::args::Global;
+
 pub(crate) use self::{
     connect::{read_pem, selected_hub, server_url},
     error::ApiError,
     session::{SessionFile, TOKEN_PATH},
 };
-use crate::args::Global;
 
 /// A client for the hub's API, with a default namespace. Clones share the connection, so a failover applies to all of
 /// them.

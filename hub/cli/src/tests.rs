@@ -1,8 +1,8 @@
 //! Tests that run commands against a fake hub API on a loopback port.
 
 mod api;
-mod away;
 mod commands;
+mod failover;
 mod helm;
 mod nouns;
 mod offline;

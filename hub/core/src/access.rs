@@ -11,13 +11,13 @@ mod applications;
 pub mod hub_objects;
 mod identity;
 mod lines;
+mod list_filter;
 mod need;
 mod objects;
 mod pattern;
 mod policy;
 mod rights;
 pub mod sets;
-mod sieve;
 #[cfg(test)]
 mod tests;
 mod writes;

@@ -206,12 +206,12 @@ pub enum Command {
     /// Deletes Applications that an ApplicationSet no longer generates, or moves them to another destination or
     /// project.
     ///
-    /// The command is rejected if the deletion safeguard ([`crate::brake`]) requires an approval that has not been
+    /// The command is rejected if the deletion safeguard ([`crate::deletion_safeguard`]) requires an approval that has not been
     /// given. A large change is split into parts, with one command each; one approval covers all parts.
     Withdraw {
         set: ObjectKey,
         set_uid: String,
-        /// The digest ([`crate::brake::part`]) of each part, in order. Together they identify the change to approve.
+        /// The digest ([`crate::deletion_safeguard::part`]) of each part, in order. Together they identify the change to approve.
         parts: Vec<Digest>,
         /// The index of this command's part in `parts`.
         part: u32,

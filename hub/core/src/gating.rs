@@ -5,10 +5,10 @@ mod advice;
 mod checks;
 mod governed;
 mod lead;
+pub(crate) mod misconfiguration;
 mod promql;
 mod reach;
 mod rolling;
-pub(crate) mod slips;
 mod spec;
 mod window;
 
@@ -20,8 +20,10 @@ use windlass_protocol::{
     time::Millis,
 };
 
-pub(crate) use self::governed::obstacle_of_set;
 use self::spec::ALL;
+use crate::deletion_safeguard::Budget;
+
+pub(crate) use self::governed::obstacle_of_set;
 pub use self::{
     advice::{Advice, Topic},
     checks::{CheckOutcome, CheckRules},
@@ -31,7 +33,6 @@ pub use self::{
     rolling::Rolling,
     window::Opening,
 };
-use crate::brake::Budget;
 
 /// The default time that a rollout member may stay unhealthy before it counts as failed.
 const DEADLINE: Millis = Millis::from_secs(600);

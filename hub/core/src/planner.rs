@@ -16,10 +16,10 @@ mod comparisons;
 mod operations;
 pub mod owners;
 mod plans;
+mod reachability;
 mod repeats;
 mod rerendering;
 pub mod sets;
-mod silence;
 mod tried;
 
 pub(crate) use self::operations::has_automated_sync;
@@ -34,8 +34,8 @@ pub use self::{
         pending_requests_of, termination,
     },
     plans::{PlanLimits, Plans, begin, groups, proceed},
+    reachability::ReachabilityMonitor,
     repeats::Repetition,
     rerendering::{OutdatedTarget, rollback_version},
-    silence::ReachabilityMonitor,
     tried::{SourceResolution, refreshed_revision, tried},
 };

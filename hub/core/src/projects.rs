@@ -7,8 +7,8 @@
 
 mod destination;
 mod integrity;
+mod multi_source;
 mod repository;
-mod several;
 
 use std::fmt;
 
@@ -151,7 +151,7 @@ fn check_sources_complete(spec: &ApplicationSpec) -> Vec<Denial> {
             denials.push(Denial::new(Rule::Source, message));
         }
     }
-    denials.extend(several::problems(&spec.sources).into_iter().map(|problem| Denial::new(Rule::Source, problem)));
+    denials.extend(multi_source::problems(&spec.sources).into_iter().map(|problem| Denial::new(Rule::Source, problem)));
     denials
 }
 

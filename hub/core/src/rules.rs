@@ -6,11 +6,11 @@
 
 pub mod access;
 mod accounts;
-mod beside;
-pub(crate) mod endings;
+pub(crate) mod deletions;
 mod kinds;
 pub mod pause;
-pub mod withhold;
+pub mod redaction;
+mod same_repository;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,7 +106,7 @@ impl CommonRules {
         let of = |changes: usize| {
             let ClusterApplicationRules { applications, projects, checks } =
                 applications(state, cluster, moment, changes, &names);
-            let newcomers = endings::incoming_applications(state, cluster);
+            let newcomers = deletions::incoming_applications(state, cluster);
             if applications.is_empty() && newcomers.is_empty() && !self.differs_by_cluster {
                 return self.document.clone();
             }
@@ -276,7 +276,7 @@ fn applications(
         let mut said = sayer.rules_for(name, record);
         said.way_back = rollback_target(state, cluster, name);
         if record.deleting
-            && let Some((project, permitted)) = endings::permitted(state, cluster, record)
+            && let Some((project, permitted)) = deletions::permitted(state, cluster, record)
         {
             said.project.clone_from(&project);
             projects.insert(project, permitted);
@@ -293,7 +293,7 @@ fn applications(
         }
         known.push((name.to_string(), record, said));
     }
-    beside::link_unreadable_applications(&mut known);
+    same_repository::link_unreadable_applications(&mut known);
     let is_news =
         |said: &ApplicationRules| *said != ApplicationRules { uid: said.uid.clone(), ..ApplicationRules::default() };
     let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();

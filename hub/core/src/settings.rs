@@ -23,12 +23,13 @@ use windlass_protocol::{
     status::{Condition, conditions},
 };
 
-pub use self::secrets::is_unset;
 use self::sync_options::OptionScope;
 use crate::{
     ObjectKey, audit,
-    gating::{Policy, Rolling, slips},
+    gating::{Policy, Rolling, misconfiguration},
 };
+
+pub use self::secrets::is_unset;
 pub use windlass_protocol::suggest::{closest, shorten};
 
 /// The maximum number of warnings that become conditions of one object. They are included in every read of the object.
@@ -213,12 +214,12 @@ fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
         return vec![format!("{key} has no effect: the hub reads it only from the namespace {CONTROL_NAMESPACE}")];
     }
     match key.kind {
-        Kind::AppProject | Kind::Application => slips::misconfiguration_warnings(object),
+        Kind::AppProject | Kind::Application => misconfiguration::misconfiguration_warnings(object),
         Kind::ApplicationSet => {
             let problem = Rolling::read(json::at(object, &["spec", "strategy"]).unwrap_or(&Value::Null)).err();
             let problem =
                 problem.map(|problem| format!("{problem}: changes to this ApplicationSet's Applications are blocked"));
-            problem.into_iter().chain(slips::misconfiguration_warnings(object)).collect()
+            problem.into_iter().chain(misconfiguration::misconfiguration_warnings(object)).collect()
         }
         Kind::RolloutPolicy => {
             let spec = object.get("spec").unwrap_or(&Value::Null);

@@ -3,24 +3,24 @@
 //! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
 mod assigned;
+mod baseline_health;
+mod blocked_commits;
 mod candidates;
 mod checks;
 mod clocks;
 mod decisions;
-mod excuses;
+mod disconnection;
 mod gates;
-mod held;
 mod hubs;
 mod joining;
 mod keys;
-mod known;
 mod owners;
+mod parsed_fields;
 mod plans;
 mod quarantine;
 mod rerendering;
 mod sessions;
 mod sets;
-mod silence;
 mod sources;
 mod waits;
 
@@ -41,21 +41,21 @@ use windlass_protocol::{
 };
 
 pub use self::{
+    blocked_commits::BlockedCommit,
     candidates::Startable,
     checks::{CheckProgress, CheckedRecord},
     clocks::{CLOCKS_DIFFER_MAX, apart},
+    disconnection::DisconnectionRecord,
     gates::{DECISIONS_MAX, DecisionRecord, GatesRecord, OpenMember, Stage, Stall},
-    held::BlockedCommit,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
     joining::NewApplication,
     keys::{GroupKey, HeldKeys, KeyId},
-    known::ParsedFields,
     owners::Owner,
+    parsed_fields::ParsedFields,
     plans::{Members, PlanRecord},
     quarantine::QuarantineRecord,
     rerendering::{RenderingRecord, Rerendered},
     sets::{SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
-    silence::DisconnectionRecord,
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
     waits::{SuggestedCommand, Wait},
 };

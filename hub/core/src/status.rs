@@ -17,14 +17,15 @@ use windlass_protocol::{
 };
 
 use self::operation::OperationUpdate;
-pub use self::{operation::reported_start, rolling::RollingView};
 use crate::{
     command::TargetChange,
     feature::Feature,
     gating::obstacle_of_set,
-    standing::StatusInputs,
     state::{AssignmentRecord, BlockedCommit, GatesRecord, ObjectKey, ObjectRecord, State, Wait},
+    status_inputs::StatusInputs,
 };
+
+pub use self::{operation::reported_start, rolling::RollingView};
 
 /// The condition type for an Application that has the `skip-reconcile` annotation, or whose cluster has it.
 pub const RECONCILE_SKIPPED: &str = "ReconcileSkipped";
@@ -171,7 +172,7 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
         obstacle_of_set(state, key, set).filter(|_| state.has(Feature::SetObstacles))
     {
         rolling::add_obstacle(value, &obstacle, rolling::written_at(state, set, Some(&policy)));
-    } else if let Some(slip) = crate::gating::slips::misconfiguration_warnings(value)
+    } else if let Some(slip) = crate::gating::misconfiguration::misconfiguration_warnings(value)
         .into_iter()
         .next()
         .filter(|_| state.has(Feature::SetObstacles))

@@ -67,7 +67,7 @@ fn check_views(kind: Kind, value: &Value, errors: &mut Vec<FieldError>) {
         }
         Kind::ApplicationSet => {
             check_typed_field::<ApplicationSetSpec>(value, "spec", errors);
-            crate::brake::check(value, errors);
+            crate::deletion_safeguard::check(value, errors);
         }
         Kind::AppProject => check_typed_field::<AppProjectSpec>(value, "spec", errors),
         Kind::Cluster => check_typed_field::<ClusterSpec>(value, "spec", errors),

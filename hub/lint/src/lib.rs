@@ -15,8 +15,8 @@
 
 mod edit;
 mod finding;
+mod fix;
 mod fleet;
-mod mend;
 mod policies;
 mod repository;
 mod rules;
@@ -25,10 +25,10 @@ use windlass_hub_core::windows::Moment;
 use windlass_protocol::jsonnet::Evaluator;
 use windlass_render::Tree;
 
+pub use self::fix::apply_fixes;
 use crate::{finding::Findings, fleet::Fleet, repository::Repository};
 pub use crate::{
     finding::{Edit, Finding, Fix, Rule, Severity},
-    mend::apply_fixes,
     policies::PolicyReach,
     rules::rules,
 };

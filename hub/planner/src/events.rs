@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
     Command, Effect, ObjectKey, State,
     command::{Part, Write},
-    notes::{self, EventContent},
+    event_messages::{self, EventContent},
 };
 use windlass_hub_state::replica::{Replica, wall_clock};
 use windlass_protocol::{ids::StateRevision, json, resource::Kind, time::Millis};
@@ -87,7 +87,7 @@ fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect) {
         return;
     }
     let now = wall_clock();
-    for note in notes::of_change(change) {
+    for note in event_messages::of_change(change) {
         let one = PendingEvent::new(&change.key, &change.object.uid, change.revision, note, now);
         match pending.get_mut(&one.name) {
             Some(known) => {

@@ -8,6 +8,7 @@
 //! This crate never changes the replicated state except by proposing a command, and never serves clients or agents.
 
 mod collect;
+mod connectivity;
 mod events;
 pub mod generator_trees;
 mod owners;
@@ -17,10 +18,9 @@ pub mod previews;
 pub mod providers;
 pub mod rendering;
 mod repair;
-mod silence;
 mod tick;
 
 pub use self::{
-    collect::collect_garbage, events::write_events, owners::collect_owned, plan::Planner, repair::repair_blobs,
-    silence::monitor_agents, tick::tick,
+    collect::collect_garbage, connectivity::monitor_agents, events::write_events, owners::collect_owned, plan::Planner,
+    repair::repair_blobs, tick::tick,
 };

@@ -4,16 +4,16 @@
 //! A pass skips an Application whose object, commit, project and clusters are unchanged since the last pass. A periodic
 //! full pass plans every Application, in case a change was missed.
 
+mod application_index;
 mod applications;
-mod asked;
+mod cluster_cache;
 mod cluster_secrets;
-mod followed;
+mod generated;
 mod joining;
-mod known;
-mod made;
-mod noticed;
 mod proposals;
+mod requests;
 mod sets;
+mod tracked_refs;
 mod watch;
 
 use std::{
@@ -40,10 +40,10 @@ use windlass_protocol::{
 use windlass_source::{RefState, Repository, Sources};
 
 use self::{
-    asked::WaitingRequests,
-    followed::{PlannedInputs, RefInterner, TrackedRef},
-    known::ClusterCache,
-    noticed::ApplicationIndex,
+    application_index::ApplicationIndex,
+    cluster_cache::ClusterCache,
+    requests::WaitingRequests,
+    tracked_refs::{PlannedInputs, RefInterner, TrackedRef},
     watch::{RefKey, Watches},
 };
 use crate::{providers::Providers, rendering::Renderer};

@@ -10,7 +10,7 @@
 //! it uses changes. It stops when no ApplicationSet uses it. Only the leader polls.
 
 mod objects;
-mod question;
+mod query;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +27,7 @@ use windlass_hub_core::State;
 use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_source::{Addresses, providers::Client};
 
-use self::{objects::Objects, question::PolledQuery};
+use self::{objects::Objects, query::PolledQuery};
 
 /// The maximum number of provider queries that are polled. It is enough for a matrix over the repositories of a large
 /// organisation.

@@ -8,11 +8,11 @@
 //! The renderer itself fetches nothing. If a kustomization or chart needs a remote input, this module fetches it with
 //! the credentials that the project permits, and renders again.
 
+mod build_environment;
 mod fetching;
 mod memo;
-mod patience;
 mod sources;
-mod surroundings;
+mod timeouts;
 mod work;
 
 use std::{
@@ -35,13 +35,13 @@ use windlass_store::blobs::BlobLease;
 use self::{
     fetching::FetchedCharts,
     memo::Memo,
-    patience::{CancelOnDrop, Postponement, RenderTimeouts},
+    timeouts::{CancelOnDrop, Postponement, RenderTimeouts},
     work::{Attempt, SourceInput, UnstoredBundle, Work},
 };
 
 pub use self::{
+    build_environment::EnvironmentBuilder,
     sources::{OpenedSource, SourceRef, revision},
-    surroundings::EnvironmentBuilder,
 };
 
 /// The memory of a string in a collection, in addition to its characters.

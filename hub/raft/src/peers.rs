@@ -19,7 +19,7 @@ mod join;
 mod limits;
 mod link;
 mod network;
-mod notes;
+mod problem_log;
 mod serve;
 mod service;
 #[cfg(test)]
@@ -45,7 +45,7 @@ use windlass_transport::{
     identity::{Identity as Certificate, IdentityError, Subject, TrustBundle},
 };
 
-use self::{link::PeerSlot, notes::PeerProblemLog, wire::StreamClass};
+use self::{link::PeerSlot, problem_log::PeerProblemLog, wire::StreamClass};
 use crate::{LinkError, NodeId, PeerNetwork};
 
 pub use self::join::{JoinCallError, join_call};

@@ -12,7 +12,6 @@
 
 mod archive;
 mod capabilities;
-mod chance;
 mod chart;
 mod dependencies;
 mod engine;
@@ -23,6 +22,7 @@ mod metadata;
 mod schema;
 mod set;
 pub(crate) mod source;
+mod stable_random;
 mod values;
 mod warnings;
 
@@ -348,10 +348,12 @@ fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limit
     let session = |circumstances| Session::new(&within, circumstances).with_cancellation(options.given_up.clone());
     let documents = match options.chance {
         Chance::None | Chance::Fresh(_) => render(&session(options.chance.circumstances())),
-        Chance::Kept(circumstances) => chance::render_with_stable_values(&circumstances.seed, &|draws: Draws| {
-            let session = session(Some(circumstances)).with_draws(draws);
-            render(&session).map(|documents| (documents, session.drawn()))
-        }),
+        Chance::Kept(circumstances) => {
+            stable_random::render_with_stable_values(&circumstances.seed, &|draws: Draws| {
+                let session = session(Some(circumstances)).with_draws(draws);
+                render(&session).map(|documents| (documents, session.drawn()))
+            })
+        }
     }?;
     Ok(RenderedChart { documents, steps: steps.get() })
 }

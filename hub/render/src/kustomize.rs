@@ -38,7 +38,7 @@ mod resource;
 mod resource_map;
 mod schema;
 mod selector;
-mod shared;
+mod shared_scalar;
 mod sort;
 mod transform;
 mod variables;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_engine::{
     DeletionProgress, Environment, GroupKind, LiveChange, Outcome, Reconciler, ResumePoint, Work,
-    hook::finalizer_removal_patch, pair::untracking_patch, prepare::owner_label, sync::TimeOfDay,
+    hook::finalizer_removal_patch, prepare::owner_label, sync::TimeOfDay, tracking::untracking_patch,
 };
 use windlass_hub_core::{Change, ChangeType, ObjectKey, State, feature::Feature};
 use windlass_protocol::{

@@ -11,8 +11,9 @@ use std::{
 use serde_json::json;
 use tempfile::TempDir;
 use windlass_hub_core::{
-    Command, ObjectKey, State, brake,
+    Command, ObjectKey, State,
     command::{Part, PlannedChange, TargetChange, Withdrawal, Write},
+    deletion_safeguard,
     state::TrustRecord,
 };
 use windlass_hub_state::{blobs::BundleLimits, live::LiveState, sealing::Sealer};
@@ -286,8 +287,8 @@ fn blobs_of_an_application_deleted_by_its_set_survive_garbage_collection() {
     world.deploy("web");
     let digest = world.state.bundles().next().unwrap();
     let changes = vec![Withdrawal { name: "web".to_owned(), uid: "web".to_owned(), body: None }];
-    let parts = vec![brake::part(&changes)];
-    let annotations = json!({APPROVED_ANNOTATION: brake::approval(&parts), UNDELETE_HOLD_ANNOTATION: "0"});
+    let parts = vec![deletion_safeguard::part(&changes)];
+    let annotations = json!({APPROVED_ANNOTATION: deletion_safeguard::approval(&parts), UNDELETE_HOLD_ANNOTATION: "0"});
     let set = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "metadata": {"name": "set", "annotations": annotations},
         "spec": {"generators": [], "template": {}},

@@ -10,7 +10,7 @@
 //!
 //! The state machine can reject part of a batch without saying which part. The outbox reads the state to find out.
 
-mod judge;
+mod outcome;
 mod pending;
 
 use std::{sync::Arc, time::Duration};
@@ -34,7 +34,7 @@ use windlass_protocol::{
 use self::pending::{Batch, PendingQueue};
 use super::Registry;
 
-pub(super) use self::{judge::Admission, pending::RECEIPTS_BYTES_MAX};
+pub(super) use self::{outcome::Admission, pending::RECEIPTS_BYTES_MAX};
 
 /// The minimum interval between batches that are not full. It limits them to twenty log entries per second.
 const PERIOD: Duration = Duration::from_millis(50);

@@ -15,7 +15,7 @@ use windlass_protocol::resource::Kind;
 use windlass_source::{CommitId, Repository};
 
 use self::{
-    forge::{FakeProvider, PULLS},
+    fake_provider::{FakeProvider, PULLS},
     work::Work,
 };
 use crate::{
@@ -25,8 +25,8 @@ use crate::{
 };
 
 #[allow(dead_code, reason = "shared with the tests of another crate")]
-#[path = "../../planner/src/providers/tests/forge.rs"]
-mod forge;
+#[path = "../../planner/src/providers/tests/fake_provider.rs"]
+mod fake_provider;
 #[path = "../../source/src/tests/work.rs"]
 mod work;
 

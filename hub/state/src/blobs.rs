@@ -23,12 +23,12 @@ pub mod group;
 mod contents;
 mod fetch;
 mod gate;
-mod kept;
+mod leases;
 mod read;
 mod repair;
+mod replicate;
 mod reseal;
 mod serve;
-mod spread;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -54,7 +54,7 @@ use windlass_protocol::{
 use windlass_raft::NodeId;
 use windlass_store::blobs::{BlobDigest, BlobError, BlobLease, BlobStore, CollectionStats};
 
-use self::{group::Group, kept::TemporaryLeases, spread::ReplicationQueue, write::WriteQueue};
+use self::{group::Group, leases::TemporaryLeases, replicate::ReplicationQueue, write::WriteQueue};
 use crate::sealing::{SealError, Sealer};
 
 pub use self::{
@@ -169,7 +169,7 @@ impl Bundles {
             writing: Mutex::default(),
             write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
             parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
-            background_rounds: spread::background_semaphore(),
+            background_rounds: replicate::background_semaphore(),
             fetches: fetch::fetch_semaphore(),
             complete_bundles: Mutex::default(),
             lost: Mutex::default(),

@@ -3,8 +3,8 @@
 //! The label `argocd.argoproj.io/secret-type` is `repository` for a single URL, or `repo-creds` for a credential
 //! template that covers all repositories below a URL.
 
+mod credential_url;
 mod fields;
-mod reach;
 mod reader;
 mod scope;
 mod trusted;
@@ -22,7 +22,7 @@ use windlass_protocol::{
 };
 use windlass_source::{Access, Chart, Credentials, Installation, Origin, Repository, Scope, TlsOptions};
 
-use self::{reach::CredentialUrl, trusted::RepositoryTrust};
+use self::{credential_url::CredentialUrl, trusted::RepositoryTrust};
 use crate::sealing::Sealer;
 
 pub use self::fields::RepositoryFields;

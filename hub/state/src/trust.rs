@@ -4,13 +4,13 @@
 //! The replicated state defines which roots are trusted. The local files are a copy that lets the hub reconnect to the
 //! other hubs after a restart. [`Trust::follow`] keeps them up to date.
 
-mod keep;
+mod listeners;
 mod root;
 mod rotation;
 
 pub use self::root::{change_key, root_material};
 pub use self::{
-    keep::{Listeners, follow_trust_bundle},
+    listeners::{Listeners, follow_trust_bundle},
     root::{SigningRoot, TrustMaterial},
     rotation::{RotationError, begin, finish, is_rotating, unready_clusters},
 };

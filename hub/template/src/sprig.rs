@@ -7,7 +7,6 @@
 
 mod case;
 mod certificates;
-mod chance;
 mod decimal;
 mod digest;
 mod encoding;
@@ -16,12 +15,13 @@ mod keys;
 mod kind;
 mod list;
 mod map;
-mod moment;
 mod number;
 mod path;
 mod pattern;
+mod random;
 mod regexp;
 mod text;
+mod time;
 mod url;
 mod version;
 
@@ -39,7 +39,7 @@ pub fn functions() -> Functions {
     for table in [
         case::TABLE,
         certificates::TABLE,
-        chance::TABLE,
+        random::TABLE,
         digest::TABLE,
         encoding::TABLE,
         json::TABLE,
@@ -50,7 +50,7 @@ pub fn functions() -> Functions {
         path::TABLE,
         pattern::TABLE,
         text::TABLE,
-        moment::TABLE,
+        time::TABLE,
         url::TABLE,
         version::TABLE,
     ] {

@@ -3,10 +3,10 @@
 //! The tests wait for frames and closed connections instead of sleeping, and use small limits.
 
 mod identities;
+mod keep_alive;
 mod links;
 mod ports;
-mod silence;
-mod strangers;
+mod unauthenticated;
 mod web;
 
 use std::{

@@ -20,7 +20,7 @@ use windlass_tests::{WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use super::{
     hub::{FakeHub, TOKEN, World},
-    life::{automated, config_map, deployment},
+    lifecycle::{automated, config_map, deployment},
 };
 
 pub(super) struct Agent {

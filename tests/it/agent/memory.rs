@@ -17,7 +17,7 @@ use windlass_tests::{Workdir, scenario};
 use super::{
     embedded::{Agent, has_value, key_of, value_of},
     hub::{FakeHub, World},
-    life::{automated, config_map},
+    lifecycle::{automated, config_map},
 };
 
 /// A memory limit that fits one Application of [`large`] ConfigMaps, but not two.

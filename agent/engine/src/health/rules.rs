@@ -35,8 +35,8 @@
 
 #[cfg(test)]
 mod cases;
+mod field_path;
 mod line;
-mod place;
 mod step;
 mod template;
 #[cfg(test)]

@@ -17,7 +17,7 @@ use super::{Delays, SimulatedCluster, store};
 use crate::{
     action::Propagation,
     discovery::{self, GroupKind, Scope},
-    pair,
+    tracking,
 };
 
 /// A record that the controllers are idle until the store or the delays change, or until the time `next`.
@@ -101,7 +101,7 @@ pub(super) fn settle(cluster: &mut SimulatedCluster) {
         let keys: Vec<ResourceKey> = cluster.store.iter().map(|(key, _)| key.clone()).collect();
         for key in keys {
             let Some(object) = cluster.store.get(&key).cloned() else { continue };
-            if pair::is_terminating(&object) {
+            if tracking::is_terminating(&object) {
                 continue;
             }
             changed |= control(cluster, &key, &object);
@@ -131,7 +131,7 @@ fn affects_other_objects(key: &ResourceKey, object: &Value) -> bool {
         "rbac.authorization.k8s.io" => true,
         _ => false,
     };
-    !is_data || pair::is_terminating(object) || !store::owner_uids(object).is_empty()
+    !is_data || tracking::is_terminating(object) || !store::owner_uids(object).is_empty()
 }
 
 /// Returns the Pods that an object controls. A Job's Pod is synthesized here, because it is not stored.
@@ -203,7 +203,7 @@ fn collect_garbage(cluster: &mut SimulatedCluster) -> bool {
     let leaving: Vec<(ResourceKey, Arc<Value>)> = cluster
         .store
         .iter()
-        .filter(|(_, object)| pair::is_terminating(object))
+        .filter(|(_, object)| tracking::is_terminating(object))
         .map(|(key, object)| (key.clone(), Arc::clone(object)))
         .collect();
     for (key, object) in leaving {
@@ -229,7 +229,7 @@ fn finish(cluster: &mut SimulatedCluster, key: &ResourceKey, before: Vec<Resourc
     }
     let mut changed = false;
     for dependent in before {
-        let leaving = cluster.store.get(&dependent).is_none_or(pair::is_terminating);
+        let leaving = cluster.store.get(&dependent).is_none_or(tracking::is_terminating);
         if !leaving {
             cluster.store.delete(&dependent, Propagation::Foreground);
             changed = true;

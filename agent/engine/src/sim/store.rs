@@ -93,7 +93,7 @@ impl Store {
             json::set(&mut object, &["metadata", "creationTimestamp"], Value::from(self.now.rfc3339()));
             self.born.insert(uid, self.now);
         }
-        let finished = crate::pair::is_terminating(&object) && manifest::finalizers(&object).is_empty();
+        let finished = crate::tracking::is_terminating(&object) && manifest::finalizers(&object).is_empty();
         let object = Arc::new(object);
         self.objects.insert(key.clone(), Arc::clone(&object));
         self.queue_change(key);
@@ -117,7 +117,7 @@ impl Store {
 
     pub(super) fn delete(&mut self, key: &ResourceKey, propagation: Propagation) {
         let Some(live) = self.objects.get(key).cloned() else { return };
-        if crate::pair::is_terminating(&live) {
+        if crate::tracking::is_terminating(&live) {
             return;
         }
         let mut waiting = manifest::finalizers(&live);

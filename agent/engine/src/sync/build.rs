@@ -12,12 +12,12 @@ use windlass_protocol::{
 
 use super::{
     Reconciler,
-    back::is_of_release,
     compare::Comparison,
     decide::is_full_sync,
+    dry_run::DryRunProgress,
     plan::{self, Hooks, NewNamespace, Task, TaskPlanner, TaskState, TaskWork},
+    rollback::is_of_release,
     run::{Operation, OperationStep, is_dry_run},
-    trial::DryRunProgress,
 };
 use crate::{
     discovery::Scope,

@@ -11,7 +11,7 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-use super::world::{CacheLookup, LiveCache};
+use super::live_cache::{CacheLookup, LiveCache};
 use crate::{
     customizations::Customizations,
     diff::{self, Difference, IgnoreRules, IgnoredFields},
@@ -20,9 +20,9 @@ use crate::{
     metadata::Metadata as _,
     options::SyncOptions,
     packed::{self, Packed},
-    pair::{self, Owner},
     scope::{ResolvedBundle, ResolvedManifest},
     takeover,
+    tracking::{self, Owner},
 };
 
 /// A bundle's resolved manifests, and the result of comparing each with the cluster.
@@ -181,7 +181,7 @@ pub(super) fn verdict(
         difference.fields.remove(diff::REPLICAS);
     }
     let [tracking, owner] = tracking_pointers();
-    if pair::tracked_by(&live.object).is_none() {
+    if tracking::tracked_by(&live.object).is_none() {
         difference.fields.insert(tracking, Digest::of(b""));
     }
     // The label is needed to find an object after the checkpoint is lost, so it is restored. An object that Windlass

@@ -13,9 +13,9 @@ use windlass_protocol::{
 
 use super::{
     Reconciler,
-    back::is_of_release,
     compare::{Comparison, ResourceComparison},
     plan,
+    rollback::is_of_release,
     run::Operation,
     succession::{Successor, SupersedePolicy},
 };
@@ -316,7 +316,7 @@ impl Reconciler {
         let allowed = self.world.orphans(comparison).filter(|(key, live)| {
             // Resources with `Prune=confirm` are included, because the operation waits for the confirmation.
             prune::prune_permission(&live.object, &options) != PruneVerdict::Kept
-                && !crate::pair::is_terminating(&live.object)
+                && !crate::tracking::is_terminating(&live.object)
                 && !self.is_protected_from_pruning(key)
         });
         allowed.map(|(key, _)| key.clone()).collect()

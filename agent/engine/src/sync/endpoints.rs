@@ -15,7 +15,7 @@ use super::{Reconciler, outcome::Purpose, pods::selected_by};
 use crate::{
     action::{Action, Work},
     metadata::Metadata as _,
-    pair,
+    tracking,
 };
 
 /// The state of the readiness check for one Service's Pods.
@@ -58,7 +58,7 @@ impl Reconciler {
         }
         let owner = due?;
         let live = self.world.object(&owner)?;
-        let (uid, selector) = (pair::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector"]));
+        let (uid, selector) = (tracking::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector"]));
         Some(self.act(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::Look(owner)))
     }
 
@@ -97,7 +97,7 @@ pub(super) fn needs_ready_pods(live: &Value) -> bool {
 fn is_ready(pod: &Value) -> bool {
     let conditions = json::at(pod, &["status", "conditions"]).and_then(Value::as_array);
     let ready = |condition: &Value| text(condition, &["type"]) == "Ready" && text(condition, &["status"]) == "True";
-    !pair::is_terminating(pod) && conditions.is_some_and(|conditions| conditions.iter().any(ready))
+    !tracking::is_terminating(pod) && conditions.is_some_and(|conditions| conditions.iter().any(ready))
 }
 
 /// The delay before a Service's Pods are first checked. Later checks back off exponentially.

@@ -6,10 +6,10 @@ use windlass_protocol::{json, manifest::ResourceKey, status::HealthStatus, time:
 
 use super::{
     Reconciler,
+    live_cache::Live,
     outcome::Purpose,
     plan::{Stage, Task, TaskState, TaskWork, is_application},
     run::{Operation, OperationStep, RESOURCE_RETRIES_MAX},
-    world::Live,
 };
 use crate::{
     action::{Action, Propagation, Work},
@@ -18,8 +18,8 @@ use crate::{
     metadata::Metadata as _,
     order::Phase,
     packed::Packed,
-    pair,
     resume::Cause,
+    tracking,
 };
 
 impl Reconciler {
@@ -100,7 +100,7 @@ impl Reconciler {
                 TaskState::Pending | TaskState::InFlight(_) | TaskState::Applied => true,
                 TaskState::Skipped => false,
             };
-            if !goes || task.is_cleaned_up || pair::is_terminating(live) {
+            if !goes || task.is_cleaned_up || tracking::is_terminating(live) {
                 continue;
             }
             if now < task.not_before {
@@ -111,7 +111,7 @@ impl Reconciler {
             let work = Work::Delete {
                 key: task.key.clone(),
                 version: Some(task.version.clone()),
-                uid: Some(pair::uid(live).to_owned()),
+                uid: Some(tracking::uid(live).to_owned()),
                 propagation: Propagation::Background,
             };
             return Some(Step::Act(Box::new(work), purpose));
@@ -149,7 +149,7 @@ impl Reconciler {
                 self.wake(at);
                 continue;
             }
-            let uid = self.world.object(&key).map(|live| pair::uid(live).to_owned());
+            let uid = self.world.object(&key).map(|live| tracking::uid(live).to_owned());
             return Some(self.act(Work::LetGo { key, uid }, purpose));
         }
         None
@@ -178,7 +178,7 @@ fn evaluate_hook(task: &mut Task, live: Option<&Live>, extension: &dyn crate::Ex
         task.message = format!("hook {} was deleted before it finished", task.key);
         return;
     };
-    let leaves = pair::is_terminating(&live.object);
+    let leaves = tracking::is_terminating(&live.object);
     let health = if leaves {
         // Only the hook finalizer keeps the object, so assess it as if it were not being deleted.
         let mut before = live.object.parse();

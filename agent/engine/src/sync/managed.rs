@@ -12,8 +12,8 @@ use crate::{
     metadata::Metadata as _,
     normalize,
     packed::Packed,
-    pair::Owner,
     prepare::into_prepared,
+    tracking::Owner,
 };
 
 /// A manifest that gets its tracking metadata when it is parsed, so that listing the managed objects parses none.

@@ -10,9 +10,9 @@ use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::BundleRef, 
 use super::{
     Reconciler,
     compare::{Comparison, Criteria, ResourceComparison},
+    live_cache::{AssessmentContext, CacheLookup, LiveCache},
     outcome::Purpose,
     plan,
-    world::{AssessmentContext, CacheLookup, LiveCache},
 };
 use crate::{
     action::{Action, Work},

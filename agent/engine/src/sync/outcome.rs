@@ -7,9 +7,9 @@ use windlass_protocol::{json, manifest::ResourceKey, time::Millis};
 
 use super::{
     Reconciler, compare,
+    live_cache::CacheLookup,
     plan::{Task, TaskState, TaskWork, namespace_key},
     run::{Operation, RESOURCE_RETRIES_MAX},
-    world::CacheLookup,
 };
 use crate::{
     action::{ActionId, Apply, ApplyMode, DryRun, Failure, FailureReason, Outcome, Propagation, Validation, Work},
@@ -20,9 +20,9 @@ use crate::{
     options::SyncOptions,
     order::Phase,
     packed::Packed,
-    pair, prepare, prune,
+    prepare, prune,
     resume::Cause,
-    takeover,
+    takeover, tracking,
 };
 
 /// The purpose of an in-flight action, which determines how its outcome is handled.
@@ -72,7 +72,7 @@ impl Reconciler {
             self.record_changed = true;
             return None;
         }
-        if task.key.kind == "Namespace" && live.is_some_and(|live| pair::is_terminating(&live.object)) {
+        if task.key.kind == "Namespace" && live.is_some_and(|live| tracking::is_terminating(&live.object)) {
             // Anything created in a terminating namespace would be deleted with it.
             self.world.forget(Some(&kind));
             self.wait(task, "the namespace is being terminated", now);
@@ -266,8 +266,8 @@ impl Reconciler {
         if !hook::delete_policy(manifest).before_creation && task.phase.is_of_sync() {
             return write(ApplyMode::ServerSide);
         }
-        let uid = pair::uid(live).to_owned();
-        if pair::is_terminating(live) || task.replacing.as_ref() == Some(&uid) {
+        let uid = tracking::uid(live).to_owned();
+        if tracking::is_terminating(live) || task.replacing.as_ref() == Some(&uid) {
             if live.owner_label().is_none() {
                 // Created by another tool: the wait for its deletion has a deadline.
                 self.world.invalidate(&task.key);
@@ -290,14 +290,15 @@ impl Reconciler {
             self.wake(from);
             return None;
         }
-        let live = self.world.get(&task.key).filter(|live| live.owner == pair::Owner::Ours);
+        let live = self.world.get(&task.key).filter(|live| live.owner == tracking::Owner::Ours);
         let Some(live) = live.filter(|_| self.world.inventory().contains_key(&task.key)) else {
-            let is_others = self.world.get(&task.key).is_some_and(|live| matches!(live.owner, pair::Owner::Other(_)));
+            let is_others =
+                self.world.get(&task.key).is_some_and(|live| matches!(live.owner, tracking::Owner::Other(_)));
             task.state = TaskState::Done;
             if is_others { MOVED_MESSAGE } else { "pruned" }.clone_into(&mut task.message);
             return None;
         };
-        let uid = Some(pair::uid(&live.object).to_owned());
+        let uid = Some(tracking::uid(&live.object).to_owned());
         if self.record.adopted.contains(&task.key) {
             return Some(Work::Untrack { key: task.key.clone(), uid });
         }
@@ -657,7 +658,7 @@ fn parse_pods(pods: &[Packed]) -> Vec<Arc<Value>> {
 fn applied_message(task: &Task, object: &Packed) -> String {
     let what = match &task.before {
         None => "created",
-        Some((uid, _)) if uid != pair::uid(object) => "deleted and recreated",
+        Some((uid, _)) if uid != tracking::uid(object) => "deleted and recreated",
         Some((_, version)) if version == object.resource_version() => "unchanged",
         Some(_) => "configured",
     };

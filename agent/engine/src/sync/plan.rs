@@ -12,8 +12,8 @@ use windlass_protocol::{
 
 use super::{
     compare::{Comparison, ResourceComparison},
+    live_cache::{CacheLookup, LiveCache},
     succession::HookStartCheck,
-    world::{CacheLookup, LiveCache},
 };
 use crate::{
     action::ActionId,
@@ -24,10 +24,10 @@ use crate::{
     options::SyncOptions,
     order::{self, Phase},
     packed::Packed,
-    pair::{self, Owner},
     prune::{self, DeletionPermission as PruneVerdict},
     settings::Settings,
     takeover,
+    tracking::{self, Owner},
 };
 
 /// One apply, hook or prune within a sync attempt.
@@ -439,7 +439,7 @@ impl TaskPlanner<'_> {
         if self.comparison.desires(&key) {
             return None;
         }
-        let live = self.world.object(&key).filter(|live| !pair::is_terminating(live));
+        let live = self.world.object(&key).filter(|live| !tracking::is_terminating(live));
         if live.is_some() && self.world.is_others(&key) {
             return None;
         }

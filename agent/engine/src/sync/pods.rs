@@ -17,7 +17,7 @@ use super::{Reconciler, outcome::Purpose};
 use crate::{
     action::{Action, Work},
     health::cause,
-    pair,
+    tracking,
 };
 
 /// The result of inspecting one workload's Pods.
@@ -98,7 +98,7 @@ impl Reconciler {
         let Some(owner) = due else { return self.poll_endpoints(now) };
         let live = self.world.object(&owner)?;
         let (uid, selector) =
-            (pair::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector", "matchLabels"]));
+            (tracking::uid(live).to_owned(), selected_by(&live.parse(), &["spec", "selector", "matchLabels"]));
         Some(self.act(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::Look(owner)))
     }
 
@@ -194,7 +194,7 @@ fn advice(set: &Value, pods: &[Arc<Value>]) -> Option<String> {
         let mut conditions = json::at(pod, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
         let is_ready = conditions.any(|it| text(it, &["type"]) == "Ready" && text(it, &["status"]) == "True");
         let is_outdated = !wanted.is_empty() && !revision.is_empty() && revision != wanted && number >= partition;
-        is_outdated && !is_ready && !pair::is_terminating(pod)
+        is_outdated && !is_ready && !tracking::is_terminating(pod)
     })?;
     let (name, namespace) = (text(pod, &["metadata", "name"]), text(set, &["metadata", "namespace"]));
     Some(format!(
@@ -220,7 +220,7 @@ fn newest(pods: &[Arc<Value>]) -> Vec<&Value> {
         revisions.insert(text(pod, &["metadata", "creationTimestamp"]), revision(pod));
     }
     let Some(last) = revisions.into_values().next_back() else { return Vec::new() };
-    pods.iter().map(|pod| &**pod).filter(|pod| !pair::is_terminating(pod) && revision(pod) == last).collect()
+    pods.iter().map(|pod| &**pod).filter(|pod| !tracking::is_terminating(pod) && revision(pod) == last).collect()
 }
 
 /// Returns the error of the first container in the Pod that is crash-looping or cannot start.

@@ -14,17 +14,18 @@ use super::{
     Reconciler,
     compare::{Comparison, ResourceComparison},
     facts,
+    live_cache::{CacheLookup, Live},
     plan::{self, Task, TaskState},
-    world::{CacheLookup, Live},
 };
 use crate::{
     health,
     hook::{self, Role},
     metadata::Metadata as _,
-    order, pair, prune,
+    order, prune,
     resume::{Cause, RunningPoint, StopReason},
     scope::ResolvedManifest,
     status::{DeletionProgress, StatusView},
+    tracking,
 };
 
 const UNMANAGED_SECRET: &str = "differs: the Secret exists, but this Application does not manage it yet";
@@ -166,7 +167,7 @@ impl Reconciler {
                 continue;
             }
             let is_hook = hook::role(&live.object) != Role::Resource;
-            if is_hook && pair::is_terminating(&live.object) {
+            if is_hook && tracking::is_terminating(&live.object) {
                 // The hook has finished and is being deleted.
                 continue;
             }
@@ -191,7 +192,7 @@ impl Reconciler {
     }
 
     fn is_unmanaged_secret(&self, key: &ResourceKey) -> bool {
-        secrets::is_secret_key(key) && self.world.get(key).is_some_and(|live| live.owner != pair::Owner::Ours)
+        secrets::is_secret_key(key) && self.world.get(key).is_some_and(|live| live.owner != tracking::Owner::Ours)
     }
 
     /// Returns whether a hook is being recreated, so that the live object still belongs to the previous run.

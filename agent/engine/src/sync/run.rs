@@ -23,10 +23,10 @@ use windlass_protocol::{
 use super::{
     Reconciler,
     decide::is_full_sync,
+    dry_run::DryRunProgress,
     outcome::{NEEDS_CONFIRMATION, Purpose},
     plan::{Stage, Task, TaskState, TaskWork},
     succession::Successor,
-    trial::DryRunProgress,
 };
 use crate::{
     action::Work,

@@ -17,8 +17,8 @@ use crate::{
     action::Work,
     hook::{self, HookStart},
     metadata::Metadata as _,
-    pair,
     resume::StopReason,
+    tracking,
 };
 
 /// An operation that is waiting to replace the running one.
@@ -122,7 +122,7 @@ impl Reconciler {
                 Start::Waiting if live.kind() != "Pod" => {
                     if now >= looked.at.plus(LOOK_EVERY) {
                         task.start_check = Some(looked);
-                        let (owner, uid) = (task.key.clone(), pair::uid(live).to_owned());
+                        let (owner, uid) = (task.key.clone(), tracking::uid(live).to_owned());
                         let purpose = Purpose::Pods { sequence: self.record.sequence, index };
                         return Look::Act(Step::Act(
                             Box::new(Work::Pods { owner, uid, selector: String::new() }),

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_engine::{
-    DryRun, Environment, LiveChange, Outcome, Reconciler, ResumePoint, StatusView, Work, hook::RUN_ANNOTATION, pair,
-    sim::SimulatedCluster,
+    DryRun, Environment, LiveChange, Outcome, Reconciler, ResumePoint, StatusView, Work, hook::RUN_ANNOTATION,
+    sim::SimulatedCluster, tracking,
 };
 use windlass_protocol::{
     ids::{Digest, NamespacedName, OperationId, Ordinal},
@@ -266,7 +266,7 @@ impl Driver {
                     "deletes {key}, which is not in the inventory"
                 );
                 let live = self.cluster.get(key);
-                let tracked = live.is_none_or(|live| pair::tracked_by(live).is_none_or(|name| name == "shop"));
+                let tracked = live.is_none_or(|live| tracking::tracked_by(live).is_none_or(|name| name == "shop"));
                 assert!(tracked, "deletes {key} of another application");
             }
             Work::Apply(apply) if apply.key.kind != "Namespace" && apply.dry_run == DryRun::No => {
@@ -310,7 +310,7 @@ impl Driver {
 
     /// Returns the objects that the Application tracks as strings, without fields that differ between runs.
     pub(crate) fn managed(&self) -> Vec<String> {
-        let ours = self.cluster.iter().filter(|(_, object)| pair::tracked_by(object) == Some("shop"));
+        let ours = self.cluster.iter().filter(|(_, object)| tracking::tracked_by(object) == Some("shop"));
         ours.map(|(key, object)| {
             let mut object = (**object).clone();
             let metadata = object["metadata"].as_object_mut().unwrap();

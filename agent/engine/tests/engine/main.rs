@@ -2,10 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
-mod back;
+mod baseline_health;
 mod comparison;
+mod delete_hooks;
 mod driver;
-mod end;
+mod dry_run;
 mod failure;
 mod health;
 mod hooks;
@@ -16,7 +17,6 @@ mod pod_failures;
 mod projects;
 mod random;
 mod resume;
+mod rollback;
 mod rules;
-mod sickness;
 mod time_of_day;
-mod trial;

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use windlass_engine::{DryRun, Propagation, pair};
+use windlass_engine::{DryRun, Propagation, tracking};
 use windlass_protocol::{manifest::ResourceKey, message::RetryPolicy, status::SyncStatus, time::Millis};
 
 use crate::driver::*;
@@ -116,7 +116,7 @@ proptest! {
         let managed: Vec<&str> = driver
             .cluster
             .iter()
-            .filter(|(_, object)| pair::tracked_by(object) == Some("shop"))
+            .filter(|(_, object)| tracking::tracked_by(object) == Some("shop"))
             .map(|(key, _)| key.name.as_str())
             .collect();
         prop_assert_eq!(managed, vec!["final", "object-2"]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use windlass_engine::{options::OPTIONS_ANNOTATION, pair};
+use windlass_engine::{options::OPTIONS_ANNOTATION, tracking};
 use windlass_protocol::{
     manifest::ResourceKey,
     message::{Automated, Cascade},
@@ -144,15 +144,15 @@ fn hooks_from_before_a_lost_disk_are_not_reused() {
     let bundle = |value: &str| [hook("migrate", "PreSync", "ok"), config("a", value)];
     driver.release(&bundle("1"));
     driver.run(Millis(60_000));
-    let first = driver.live("Job", "migrate").map(|job| pair::uid(job).to_owned()).unwrap();
+    let first = driver.live("Job", "migrate").map(|job| tracking::uid(job).to_owned()).unwrap();
     driver.disk = None;
     driver.restart();
     driver.run(Millis(60_000));
-    let kept = driver.live("Job", "migrate").map(|job| pair::uid(job).to_owned()).unwrap();
+    let kept = driver.live("Job", "migrate").map(|job| tracking::uid(job).to_owned()).unwrap();
     assert_eq!(kept, first, "nothing has changed");
     driver.release(&bundle("2"));
     driver.run(Millis(60_000));
-    let second = driver.live("Job", "migrate").map(|job| pair::uid(job).to_owned()).unwrap();
+    let second = driver.live("Job", "migrate").map(|job| tracking::uid(job).to_owned()).unwrap();
     assert_ne!(second, first, "a new revision must create a new hook");
 }
 
@@ -170,7 +170,7 @@ fn forget_under(driver: &mut Driver, rules: ApplicationRules) {
 }
 
 fn uid_of(driver: &Driver, name: &str) -> String {
-    driver.live("Job", name).map(|job| pair::uid(job).to_owned()).unwrap()
+    driver.live("Job", name).map(|job| tracking::uid(job).to_owned()).unwrap()
 }
 
 #[test]

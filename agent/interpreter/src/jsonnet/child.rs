@@ -18,7 +18,7 @@ use windlass_protocol::{
     yaml,
 };
 
-use super::{ChildMessage, EvaluationRequest, TEXT_MAX, failure, words};
+use super::{ChildMessage, EvaluationRequest, TEXT_MAX, failure, messages};
 use crate::frame;
 
 /// The maximum stack depth. go-jsonnet allows 500 nested calls, but this library also counts fields and variables as
@@ -124,7 +124,7 @@ impl<'p> Files<'p> {
         let (context, _) = program.span_manager_mut().insert_source_context(text.content.len());
         self.loaded.push((context, text.clone()));
         let value = program.load_source(context, &text.content, true, &text.path).map_err(|error| {
-            let (span, message) = words::of_loading(&error);
+            let (span, message) = messages::of_loading(&error);
             Failure { place: self.place(program, span), message }
         })?;
         self.values.insert(text.path.clone(), value.clone());
@@ -163,8 +163,8 @@ impl<'p> Files<'p> {
     /// Converts an evaluation error to a failure located at the innermost stack frame in the user's code.
     fn explain(&mut self, program: &Program<'p>, error: &EvalError) -> Failure {
         self.refused.take().unwrap_or_else(|| {
-            let (span, message) = words::of_evaluation(&error.kind);
-            let mut spans = span.into_iter().chain(error.stack_trace.iter().rev().filter_map(words::span));
+            let (span, message) = messages::of_evaluation(&error.kind);
+            let mut spans = span.into_iter().chain(error.stack_trace.iter().rev().filter_map(messages::span));
             Failure { place: spans.find_map(|span| self.place(program, span)), message }
         })
     }

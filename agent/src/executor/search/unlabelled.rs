@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use windlass_engine::{pair, resume::InventoryItem};
+use windlass_engine::{resume::InventoryItem, tracking};
 use windlass_protocol::{
     codec,
     manifest::ResourceKey,
@@ -37,8 +37,8 @@ pub(super) async fn complete(
                 continue;
             }
             match port.get_packed(&target).await {
-                Ok(Some(live)) if pair::tracked_by(&live) == Some(assignment.tracking_name.as_str()) => {
-                    items.push(InventoryItem { key: target.key(), uid: pair::uid(&live).to_owned() });
+                Ok(Some(live)) if tracking::tracked_by(&live) == Some(assignment.tracking_name.as_str()) => {
+                    items.push(InventoryItem { key: target.key(), uid: tracking::uid(&live).to_owned() });
                 }
                 Ok(_) => {}
                 Err(error) if error.is_transient() || error.is_unauthorized() => return Err(error),

@@ -11,11 +11,13 @@ use super::{
     super::{
         fleet::Site,
         group::{Group, GroupOptions},
-        stage::ScenarioFixture,
     },
     FAULT,
 };
-use crate::shim::{Clock, Disk, Faults, Full};
+use crate::{
+    cluster::fixture::ScenarioFixture,
+    shim::{Clock, Disk, Faults, Full},
+};
 
 /// Starts a hub cluster under load in which each hub has its own fault-injecting disk.
 async fn stage_with_disks(options: &GroupOptions) -> Result<(ScenarioFixture, Vec<Disk>)> {

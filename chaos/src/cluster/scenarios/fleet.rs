@@ -9,11 +9,13 @@ use super::{
     super::{
         fleet::{Delivery, Site},
         group::{Group, GroupOptions},
-        stage::ScenarioFixture,
     },
     FAULT,
 };
-use crate::host::{WAIT_DEADLINE, wait_until};
+use crate::{
+    cluster::fixture::ScenarioFixture,
+    host::{WAIT_DEADLINE, wait_until},
+};
 
 /// The time allowed for an agent to leave an isolated hub. The hub sends GoAway after 5 s without a leader; the rest
 /// allows for reconnecting on a busy machine.

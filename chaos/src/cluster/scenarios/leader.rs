@@ -5,8 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use futures::future::join_all;
 
-use super::super::{group::GroupOptions, history::Outcome, register::ReadConsistency, stage::ScenarioFixture};
-use crate::host::{Signal, WAIT_DEADLINE};
+use super::super::{group::GroupOptions, history::Outcome, register::ReadConsistency};
+use crate::{
+    cluster::fixture::ScenarioFixture,
+    host::{Signal, WAIT_DEADLINE},
+};
 
 pub(super) async fn killed(options: &GroupOptions) -> Result<String> {
     let mut stage = ScenarioFixture::start(options).await?;

@@ -7,9 +7,11 @@ use anyhow::{Context as _, Result, ensure};
 use super::super::{
     fleet::{Delivery, Site},
     group::{Group, GroupOptions},
-    stage::ScenarioFixture,
 };
-use crate::host::{WAIT_DEADLINE, wait_until};
+use crate::{
+    cluster::fixture::ScenarioFixture,
+    host::{WAIT_DEADLINE, wait_until},
+};
 
 pub(super) async fn replaced(options: &GroupOptions) -> Result<String> {
     let group = Group::start(options.clone()).await?;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::{
-    super::{group::GroupOptions, links::LinkFaults, stage::ScenarioFixture},
+    super::{group::GroupOptions, links::LinkFaults},
     FAULT,
 };
-use crate::host::WAIT_DEADLINE;
+use crate::{cluster::fixture::ScenarioFixture, host::WAIT_DEADLINE};
 
 pub(super) async fn leader_partitioned(options: &GroupOptions) -> Result<String> {
     let mut stage = ScenarioFixture::start(options).await?;

@@ -18,8 +18,8 @@ use super::{
     ArgoResult,
     error::{ArgoError, Code},
     fields::Fields,
-    gate::{self, ArgoRequest, collection, object},
     listing, live, operations,
+    request::{self, ArgoRequest, collection, object},
 };
 
 /// How long a `get` with `refresh` waits for the refresh to finish. After that, it returns the current Application.
@@ -71,7 +71,7 @@ impl Filter {
 
     pub(super) fn matches(&self, application: &Value) -> bool {
         let project = windlass_protocol::application::project(application);
-        (self.name.is_empty() || self.name == gate::name(application))
+        (self.name.is_empty() || self.name == request::name(application))
             && (self.projects.is_empty() || self.projects.iter().any(|known| known == project))
             && (self.repository.is_empty() || self.is_from(application))
     }
@@ -134,7 +134,7 @@ async fn get(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         wait_for_refresh(gate, name).await;
         application = fetch(gate, name).await?;
     }
-    Ok(gate::json(&Fields::parse(gate.query("fields"), &[]).apply(application)))
+    Ok(request::json(&Fields::parse(gate.query("fields"), &[]).apply(application)))
 }
 
 /// Waits until the hub has removed an Application's refresh annotation, or until `REFRESH_TIME_MAX` has passed.
@@ -155,16 +155,16 @@ async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
     require_project(gate, &application)?;
     let namespace = gate.namespace().to_owned();
     json::set(&mut application, &["metadata", "namespace"], json!(namespace));
-    let name = gate::name(&application).to_owned();
+    let name = request::name(&application).to_owned();
     validate(gate, &namespace, &application).await?;
     match gate.post(&collection(Kind::Application, &namespace), &application).await {
-        Ok(created) => Ok(gate::json(&created)),
+        Ok(created) => Ok(request::json(&created)),
         Err(error) if error.reason == "AlreadyExists" => {
             let path = object(Kind::Application, &namespace, &name);
             let existing = fetch(gate, &name).await?;
             let same = existing.get("spec") == application.get("spec");
             if same && metadata_is_in(&application, &existing) {
-                return Ok(gate::json(&existing));
+                return Ok(request::json(&existing));
             }
             if gate.flag("upsert") != Some(true) {
                 let message = "existing application spec is different, use upsert flag to force update";
@@ -174,7 +174,7 @@ async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
                 copy_spec_and_metadata(existing, &application, true);
                 Ok(())
             });
-            Ok(gate::json(&updated.await?))
+            Ok(request::json(&updated.await?))
         }
         Err(error) => Err(error),
     }
@@ -229,7 +229,7 @@ async fn validate(gate: &ArgoRequest<'_>, namespace: &str, application: &Value) 
     if gate.flag("validate") == Some(false) {
         return Ok(());
     }
-    let name = gate::name(application).to_owned();
+    let name = request::name(application).to_owned();
     let key = ObjectKey::new(Kind::Application, namespace, name.as_str());
     let record = ObjectRecord::unstored(application);
     let state = gate.api.context.replica.state();
@@ -279,7 +279,7 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> Argo
         copy_spec_and_metadata(existing, &named, false);
         Ok(())
     });
-    Ok(gate::json(&updated.await?))
+    Ok(request::json(&updated.await?))
 }
 
 async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoResult {
@@ -291,7 +291,7 @@ async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoRe
         json::set(existing, &["spec"], spec.clone());
         Ok(())
     });
-    Ok(gate::json(updated.await?.get("spec").unwrap_or(&Value::Null)))
+    Ok(request::json(updated.await?.get("spec").unwrap_or(&Value::Null)))
 }
 
 /// Patches an Application. The body is `{"patch": "<text>", "patchType": "json" | "merge"}`.
@@ -310,7 +310,7 @@ async fn patch(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult 
             return Err(ArgoError::invalid(message));
         }
     };
-    Ok(gate::json(&patched))
+    Ok(request::json(&patched))
 }
 
 async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
@@ -345,5 +345,5 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         }
     }
     gate.delete(&path, &options).await?;
-    Ok(gate::json(&json!({})))
+    Ok(request::json(&json!({})))
 }

@@ -13,7 +13,7 @@ use windlass_protocol::{
 
 use super::{
     error::ArgoError,
-    gate::{ArgoRequest, object},
+    request::{ArgoRequest, object},
 };
 
 /// The values that Argo CD accepts in `updatedFields`.

@@ -10,7 +10,7 @@ use windlass_protocol::{
 use super::{
     ArgoResult, cluster_update,
     error::{ArgoError, Code},
-    gate::{self, ArgoRequest, collection, object},
+    request::{self, ArgoRequest, collection, object},
 };
 
 /// The error message for requests that create a cluster or rotate its credentials.
@@ -35,21 +35,21 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
                 .into_iter()
                 .filter(|cluster| fits(cluster, server, name) && fits(cluster, named.0, named.1))
                 .collect();
-            Ok(gate::json(&json!({"metadata": {}, "items": items})))
+            Ok(request::json(&json!({"metadata": {}, "items": items})))
         }
         ("POST", [] | [_, "rotate-auth"]) => Err(ArgoError::precondition(ADD_CLUSTER_HINT)),
-        ("GET", [id]) => find(gate, id).await.map(|cluster| gate::json(&cluster)),
+        ("GET", [id]) => find(gate, id).await.map(|cluster| request::json(&cluster)),
         ("PUT", [id]) => {
             let (body, current) = (gate.body(body).await?, find(gate, id).await?);
-            Ok(gate::json(&to_argo_cluster(&cluster_update::update(gate, &current, &body).await?)))
+            Ok(request::json(&to_argo_cluster(&cluster_update::update(gate, &current, &body).await?)))
         }
         ("DELETE", [id]) => {
             let cluster = find(gate, id).await?;
             gate.delete(&object(Kind::Cluster, "", json::text(&cluster, &["name"])), &json!({})).await?;
-            Ok(gate::json(&json!({})))
+            Ok(request::json(&json!({})))
         }
         // The agent watches its cluster, so the hub has no cache to invalidate.
-        ("POST", [id, "invalidate-cache"]) => find(gate, id).await.map(|cluster| gate::json(&cluster)),
+        ("POST", [id, "invalidate-cache"]) => find(gate, id).await.map(|cluster| request::json(&cluster)),
         _ => Err(ArgoError::no_such_path()),
     }
 }
@@ -57,7 +57,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
 /// Returns all clusters that the caller may read, in Argo CD's format.
 pub(super) async fn all(gate: &ArgoRequest<'_>) -> Result<Vec<Value>, ArgoError> {
     let mut list = gate.get(&collection(Kind::Cluster, "")).await?;
-    Ok(gate::items(&mut list).iter().map(to_argo_cluster).collect())
+    Ok(request::items(&mut list).iter().map(to_argo_cluster).collect())
 }
 
 async fn find(gate: &ArgoRequest<'_>, id: &str) -> Result<Value, ArgoError> {
@@ -79,7 +79,7 @@ fn is_at(cluster: &Value, server: &str) -> bool {
 }
 
 fn to_argo_cluster(cluster: &Value) -> Value {
-    let name = gate::name(cluster);
+    let name = request::name(cluster);
     let server = json::at(cluster, &["spec", "servers", "0"]).or_else(|| cluster.pointer("/spec/servers/0"));
     let server = server.and_then(Value::as_str).map_or_else(|| own_server(name), str::to_owned);
     let status = |path: &[&str]| json::at(cluster, path).cloned().unwrap_or_default();

@@ -13,7 +13,7 @@ use super::{
     applications::{Filter, labels},
     error::ArgoError,
     fields::Fields,
-    gate::{self, ArgoRequest, collection},
+    request::{self, ArgoRequest, collection},
 };
 
 /// The JSON text that precedes the items of a Kubernetes list.
@@ -43,7 +43,7 @@ pub(super) async fn applications(gate: &ArgoRequest<'_>) -> ArgoResult {
     let version = listing.head().await.map_err(unreadable)?;
     let head = listing.fields.apply(json!({"metadata": {"resourceVersion": version}, "items": []}));
     if head.get("items").is_none() {
-        return Ok(gate::json(&head));
+        return Ok(request::json(&head));
     }
     let metadata = head.get("metadata").map(|metadata| format!("\"metadata\":{metadata},")).unwrap_or_default();
     let first = Bytes::from(format!("{{{metadata}\"items\":["));
@@ -88,7 +88,7 @@ impl Listing {
                 continue;
             }
             let mut one = self.fields.apply(json!({"items": [object]}));
-            for object in gate::items(&mut one) {
+            for object in request::items(&mut one) {
                 if !std::mem::take(&mut self.is_first) {
                     text.push(',');
                 }

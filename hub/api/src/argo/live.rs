@@ -17,7 +17,7 @@ use windlass_protocol::{
 use super::{
     ArgoResult, applications,
     error::ArgoError,
-    gate::{self, ArgoRequest, object},
+    request::{self, ArgoRequest, object},
     revisions, stream, unimplemented,
 };
 
@@ -41,19 +41,19 @@ const LOGS: &[&str] = &[
 /// Dispatches the requests under `/api/v1/applications/NAME/` that do not modify the Application itself.
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, name: &str, path: &[&str], body: Body) -> ArgoResult {
     match (gate.method.as_str(), path) {
-        ("GET", ["resource-tree"]) => resource_tree(gate, name).await.map(|tree| gate::json(&tree)),
+        ("GET", ["resource-tree"]) => resource_tree(gate, name).await.map(|tree| request::json(&tree)),
         ("GET", ["managed-resources"]) => managed_resources(gate, name).await,
         ("GET", ["manifests"]) => manifests(gate, name).await,
         ("GET", ["events"]) => {
             let query = forward(gate, &["resourceNamespace", "resourceName", "resourceUID"], &[]);
-            part(gate, name, "events", &query).await.map(|events| gate::json(&events))
+            part(gate, name, "events", &query).await.map(|events| request::json(&events))
         }
         ("GET", ["logs"]) => logs(gate, name, "").await,
         ("GET", ["pods", pod, "logs"]) => logs(gate, name, pod).await,
         ("GET", ["resource"]) => resource(gate, name).await,
         ("GET", ["resource", "actions"]) => {
             let query = forward(gate, OBJECT, &[]);
-            part(gate, name, "actions", &query).await.map(|actions| gate::json(&actions))
+            part(gate, name, "actions", &query).await.map(|actions| request::json(&actions))
         }
         ("POST", ["resource", "actions"]) => run_old_action(gate, name, body).await,
         ("POST", ["resource", "actions", "v2"]) => {
@@ -62,14 +62,14 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, name: &str, path: &[&str], 
         }
         ("GET", ["links"] | ["resource", "links"]) => {
             applications::fetch(gate, name).await?;
-            Ok(gate::json(&json!({"items": []})))
+            Ok(request::json(&json!({"items": []})))
         }
         ("GET", ["syncwindows"]) => sync_windows(gate, name).await,
         ("GET", ["revisions", revision, "metadata"]) => revisions::metadata(gate, name, revision).await,
         ("DELETE", ["resource"]) => {
             let query = forward(gate, OBJECT, &[("orphan", gate.query("orphan")), ("force", gate.query("force"))]);
             gate.delete(&format!("{}{query}", managed(gate, name)), &json!({})).await?;
-            Ok(gate::json(&json!({})))
+            Ok(request::json(&json!({})))
         }
         ("POST", ["resource"]) => patch_resource(gate, name, body).await,
         ("GET", ["revisions", _, "chartdetails" | "ocimetadata"] | ["server-side-diff"]) => {
@@ -112,7 +112,7 @@ pub(super) async fn resource_tree(gate: &ArgoRequest<'_>, name: &str) -> Result<
 
 async fn managed_resources(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let query = forward(gate, &["group", "kind", "namespace", "name"], &[]);
-    part(gate, name, "managedresources", &query).await.map(|resources| gate::json(&resources))
+    part(gate, name, "managedresources", &query).await.map(|resources| request::json(&resources))
 }
 
 async fn manifests(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
@@ -124,9 +124,9 @@ async fn manifests(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         sources::of_application(&application).len(),
     )?);
     let mut list = part(gate, name, "manifests", &forward(gate, &["revision"], &[("revision", &revisions)])).await?;
-    let texts: Vec<String> = gate::items(&mut list).iter().map(Value::to_string).collect();
+    let texts: Vec<String> = request::items(&mut list).iter().map(Value::to_string).collect();
     let destination = |field: &str| json::text(&application, &["spec", "destination", field]);
-    Ok(gate::json(&json!({
+    Ok(request::json(&json!({
         "manifests": texts, "revision": known, "namespace": destination("namespace"), "server": destination("server"),
         "sourceType": ApplicationStatus::of(&application).source_type(), "commands": [],
     })))
@@ -163,14 +163,14 @@ async fn resource(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let resource = gate.query("resourceName");
     let query = forward(gate, &["group", "kind", "namespace"], &[("name", resource)]);
     let mut list = part(gate, name, "managedresources", &query).await?;
-    let found = gate::items(&mut list).into_iter().find(|item| json::text(item, &["name"]) == resource);
+    let found = request::items(&mut list).into_iter().find(|item| json::text(item, &["name"]) == resource);
     let state = found.as_ref().map(|item| json::text(item, &["liveState"])).unwrap_or_default();
     if state.is_empty() || state == "null" {
         let (kind, group) = (gate.query("kind"), gate.query("group"));
         let message = format!("{kind} {group} {resource} not found as part of application {name}");
         return Err(ArgoError::invalid(message));
     }
-    Ok(gate::json(&json!({"manifest": state})))
+    Ok(request::json(&json!({"manifest": state})))
 }
 
 /// Patches a live resource. The request body is the patch, usually encoded as a JSON string.
@@ -223,7 +223,7 @@ async fn run_action(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoRe
         json::set(&mut forwarded, &["parameters"], parameters.clone());
     }
     gate.post(&format!("{}/actions", object(Kind::Application, namespace, name)), &forwarded).await?;
-    Ok(gate::json(&json!({})))
+    Ok(request::json(&json!({})))
 }
 
 /// Returns the project's sync windows that apply to an Application, those that are active, and whether a manual sync is
@@ -232,7 +232,7 @@ async fn sync_windows(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let application = applications::fetch(gate, name).await?;
     let project = windlass_protocol::application::project(&application);
     // A caller who may read an Application may see its sync windows, even without read access to the project.
-    let key = windlass_hub_core::ObjectKey::new(Kind::AppProject, gate::or_control(""), project);
+    let key = windlass_hub_core::ObjectKey::new(Kind::AppProject, request::or_control(""), project);
     let project = gate.api.context.replica.state().object(&key).map(|record| record.value());
     let spec = project.and_then(|project| project.get("spec").cloned()).unwrap_or_default();
     let spec: AppProjectSpec = serde_json::from_value(spec).unwrap_or_default();
@@ -247,7 +247,7 @@ async fn sync_windows(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let until = moment.now.plus(HORIZON);
     let table = windows.timetable(moment.calendar, moment.now, until, CHANGES_MAX);
     let can_sync = windows.is_empty() || table.at(moment.now).is_none_or(|closed| closed.by_hand);
-    Ok(gate::json(&json!({
+    Ok(request::json(&json!({
         "assignedWindows": windows.iter().map(show).collect::<Vec<_>>(),
         "activeWindows": active.map(show).collect::<Vec<_>>(),
         "canSync": can_sync,

@@ -14,7 +14,7 @@ use windlass_protocol::{
 use super::{
     ArgoResult, applications,
     error::ArgoError,
-    gate::{self, ArgoRequest, object},
+    request::{self, ArgoRequest, object},
 };
 
 /// The minimum length of an abbreviated commit SHA, as in Git.
@@ -174,7 +174,7 @@ async fn operate(
         let patch = json!({"metadata": {"resourceVersion": revision}, "operation": operation});
         match gate.merge(&path, &patch).await {
             Err(error) if error.is_conflict() && attempt < ATTEMPTS_MAX => attempt += 1,
-            done => return done.map(|application| gate::json(&application)),
+            done => return done.map(|application| request::json(&application)),
         }
     }
 }
@@ -199,7 +199,7 @@ pub(super) async fn terminate(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult 
         };
         match written {
             Err(error) if error.is_conflict() && attempt < ATTEMPTS_MAX => attempt += 1,
-            done => return done.map(|_| gate::json(&json!({}))),
+            done => return done.map(|_| request::json(&json!({}))),
         }
     }
 }

@@ -12,7 +12,7 @@ use windlass_protocol::json;
 
 use super::{
     error::ArgoError,
-    gate::ArgoRequest,
+    request::ArgoRequest,
     routes::{self, LIMITING, Parameter, Route, Shape},
 };
 

@@ -12,8 +12,8 @@ use windlass_protocol::{
 use super::{
     ArgoResult, clusters,
     error::ArgoError,
-    gate::{self, ArgoRequest, collection, object},
     repositories,
+    request::{self, ArgoRequest, collection, object},
 };
 
 /// Dispatches requests under `/api/v1/projects`.
@@ -22,7 +22,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
     match (gate.method.as_str(), path) {
         ("GET", []) => list(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
-        ("GET", [name]) => gate.get(&address(name)).await.map(|project| gate::json(&project)),
+        ("GET", [name]) => gate.get(&address(name)).await.map(|project| request::json(&project)),
         ("PUT", [name]) => update(gate, name, &gate.body(body).await?).await,
         ("DELETE", [name]) => delete(gate, name).await,
         ("GET", [name, "detailed"]) => detailed(gate, name).await,
@@ -30,7 +30,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         ("GET", [name, "links" | "globalprojects"]) => {
             // Windlass supports neither global projects nor deep links, so the list is always empty.
             gate.get(&address(name)).await?;
-            Ok(gate::json(&json!({"items": []})))
+            Ok(request::json(&json!({"items": []})))
         }
         ("GET", [name, "syncwindows"]) => {
             let project = gate.get(&address(name)).await?;
@@ -41,7 +41,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
                     windows::is_open(&windows::read(window), calendar::moment(&gate.api.context.replica.state()));
                 json::set(window, &["active"], open.map_or(Value::Null, Value::Bool));
             }
-            Ok(gate::json(&json!({"windows": windows})))
+            Ok(request::json(&json!({"windows": windows})))
         }
         _ => Err(ArgoError::no_such_path()),
     }
@@ -51,9 +51,9 @@ async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut list = gate.get(&collection(Kind::AppProject, CONTROL_NAMESPACE)).await?;
     let name = gate.query("name");
     let items: Vec<Value> =
-        gate::items(&mut list).into_iter().filter(|one| name.is_empty() || gate::name(one) == name).collect();
+        request::items(&mut list).into_iter().filter(|one| name.is_empty() || request::name(one) == name).collect();
     let revision = json::text(&list, &["metadata", "resourceVersion"]);
-    Ok(gate::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
+    Ok(request::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
 }
 
 /// Creates a project, or updates it if `upsert` is set. The body is `{"project": {...}, "upsert": true}`.
@@ -61,11 +61,11 @@ async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     let project = payload(input)?;
     match gate.post(&collection(Kind::AppProject, CONTROL_NAMESPACE), project).await {
         Err(error) if error.reason == "AlreadyExists" => {
-            let name = gate::name(project);
+            let name = request::name(project);
             let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
             let existing = gate.get(&path).await?;
             if existing.get("spec") == project.get("spec") {
-                return Ok(gate::json(&existing));
+                return Ok(request::json(&existing));
             }
             if input.get("upsert") != Some(&json!(true)) {
                 let message = "existing project spec is different, use upsert flag to force update";
@@ -73,7 +73,7 @@ async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
             }
             replace_spec(gate, &path, project).await
         }
-        done => done.map(|project| gate::json(&project)),
+        done => done.map(|project| request::json(&project)),
     }
 }
 
@@ -88,7 +88,7 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult
         let mut stale = existing;
         json::set(&mut stale, &["metadata", "resourceVersion"], json!(named));
         json::set(&mut stale, &["spec"], project.get("spec").cloned().unwrap_or_default());
-        return gate.put(&path, &stale).await.map(|project| gate::json(&project));
+        return gate.put(&path, &stale).await.map(|project| request::json(&project));
     }
     replace_spec(gate, &path, project).await
 }
@@ -103,7 +103,7 @@ async fn replace_spec(gate: &ArgoRequest<'_>, path: &str, project: &Value) -> Ar
         super::applications::copy_spec_and_metadata(existing, project, true);
         Ok(())
     });
-    Ok(gate::json(&updated.await?))
+    Ok(request::json(&updated.await?))
 }
 
 async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
@@ -119,7 +119,7 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         return Err(ArgoError::invalid(format!("project is referenced by {count} applications")));
     }
     gate.delete(&path, &json!({})).await?;
-    Ok(gate::json(&json!({})))
+    Ok(request::json(&json!({})))
 }
 
 /// Returns a project together with its project-scoped clusters and repositories.
@@ -128,7 +128,7 @@ async fn detailed(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let own = |one: &Value| json::text(one, &["project"]) == name;
     let clusters: Vec<Value> = clusters::all(gate).await?.into_iter().filter(own).collect();
     let repositories: Vec<Value> = repositories::all(gate, "repository").await?.into_iter().filter(own).collect();
-    Ok(gate::json(&json!({
+    Ok(request::json(&json!({
         "project": project, "globalProjects": [], "clusters": clusters, "repositories": repositories,
     })))
 }
@@ -142,6 +142,6 @@ async fn events(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
             && json::text(event, &["involvedObject", "name"]) == name
             && matches!(json::text(event, &["involvedObject", "uid"]), own if own.is_empty() || own == uid)
     };
-    let items: Vec<Value> = gate::items(&mut list).into_iter().filter(about).collect();
-    Ok(gate::json(&json!({"metadata": {}, "items": items})))
+    let items: Vec<Value> = request::items(&mut list).into_iter().filter(about).collect();
+    Ok(request::json(&json!({"metadata": {}, "items": items})))
 }

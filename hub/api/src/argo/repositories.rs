@@ -10,7 +10,7 @@ use super::{
     ArgoResult,
     applications::normalize_repo_url,
     error::{ArgoError, Code},
-    gate::{self, ArgoRequest},
+    request::{self, ArgoRequest},
     secrets::{self, StoredRepository},
     unimplemented,
 };
@@ -25,10 +25,10 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
                     && (project.is_empty() || json::text(one, &["project"]) == project)
             };
             let items: Vec<Value> = all(gate, "repository").await?.into_iter().filter(fits).collect();
-            Ok(gate::json(&json!({"metadata": {}, "items": items})))
+            Ok(request::json(&json!({"metadata": {}, "items": items})))
         }
         ("POST", []) => create(gate, "repository", "repo", &gate.body(body).await?).await,
-        ("GET", [url]) => find(gate, "repository", url, None).await.map(|found| gate::json(&found.shown)),
+        ("GET", [url]) => find(gate, "repository", url, None).await.map(|found| request::json(&found.shown)),
         ("PUT", [url]) => update(gate, "repository", url, &gate.body(body).await?).await,
         ("DELETE", [url]) => delete(gate, "repository", url).await,
         ("POST", [url, "validate"]) => validate(gate, url, body).await,
@@ -47,7 +47,7 @@ pub(super) async fn credentials(gate: &ArgoRequest<'_>, path: &[&str], body: Bod
             let url = gate.query("url");
             let fits = |one: &Value| url.is_empty() || json::text(one, &["url"]) == url;
             let items: Vec<Value> = all(gate, "repo-creds").await?.into_iter().filter(fits).collect();
-            Ok(gate::json(&json!({"metadata": {}, "items": items})))
+            Ok(request::json(&json!({"metadata": {}, "items": items})))
         }
         ("POST", []) => create(gate, "repo-creds", "url", &gate.body(body).await?).await,
         ("PUT", [url]) => update(gate, "repo-creds", url, &gate.body(body).await?).await,
@@ -119,25 +119,25 @@ async fn create(gate: &ArgoRequest<'_>, kind: &'static str, field: &str, wanted:
             let message = format!("existing {what} spec is different, use upsert flag to force update");
             // Secret fields are not compared. A request that contains one may change it, so it requires `upsert`.
             return if secrets::is_same(&known, wanted) {
-                Ok(gate::json(&known.shown))
+                Ok(request::json(&known.shown))
             } else {
                 Err(ArgoError::invalid(message))
             };
         }
-        return secrets::update(gate, kind, &known, wanted).await.map(|shown| gate::json(&shown));
+        return secrets::update(gate, kind, &known, wanted).await.map(|shown| request::json(&shown));
     }
-    secrets::create(gate, kind, url, wanted).await.map(|shown| gate::json(&shown))
+    secrets::create(gate, kind, url, wanted).await.map(|shown| request::json(&shown))
 }
 
 async fn update(gate: &ArgoRequest<'_>, kind: &'static str, url: &str, wanted: &Value) -> ArgoResult {
     let known = find(gate, kind, url, wanted.get("project").and_then(Value::as_str)).await?;
-    secrets::update(gate, kind, &known, wanted).await.map(|shown| gate::json(&shown))
+    secrets::update(gate, kind, &known, wanted).await.map(|shown| request::json(&shown))
 }
 
 async fn delete(gate: &ArgoRequest<'_>, kind: &'static str, url: &str) -> ArgoResult {
     let known = find(gate, kind, url, None).await?;
     secrets::delete(gate, &known).await?;
-    Ok(gate::json(&json!({})))
+    Ok(request::json(&json!({})))
 }
 
 /// Tests the connection to a repository, with the credentials in the query or else with the stored ones.
@@ -153,7 +153,7 @@ async fn validate(gate: &ArgoRequest<'_>, url: &str, body: Body) -> ArgoResult {
     let path = format!("/apis/windlass.io/v1alpha1/repositorychecks?url={}", percent::encode(url));
     let check = gate.post(path.split('?').next().unwrap_or_default(), &json!({"spec": spec})).await?;
     if json::text(&check, &["status", "connection"]) == "Successful" {
-        return Ok(gate::json(&json!({})));
+        return Ok(request::json(&json!({})));
     }
     Err(ArgoError::invalid(json::text(&check, &["status", "message"])))
 }

@@ -15,7 +15,7 @@ use windlass_source::Authorship;
 use super::{
     ArgoResult, applications,
     error::{ArgoError, Code},
-    gate::{self, ArgoRequest},
+    request::{self, ArgoRequest},
 };
 use crate::server::response;
 
@@ -42,7 +42,7 @@ pub(super) async fn metadata(gate: &ArgoRequest<'_>, name: &str, revision: &str)
     };
     let date = commit.at.map(|at| json!(at.rfc3339())).or_else(|| entry.get("deployedAt").cloned());
     let mut response =
-        gate::json(&json!({"author": commit.author, "date": date, "message": commit.message, "tags": []}));
+        request::json(&json!({"author": commit.author, "date": date, "message": commit.message, "tags": []}));
     response::warn(&mut response, warning.as_slice());
     Ok(response)
 }

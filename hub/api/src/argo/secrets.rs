@@ -10,7 +10,7 @@ use windlass_protocol::{
 
 use super::{
     error::ArgoError,
-    gate::{self, ArgoRequest, collection, object},
+    request::{self, ArgoRequest, collection, object},
 };
 
 /// The non-secret string fields, which are stored under the same name in the Secret.
@@ -51,7 +51,7 @@ pub(super) async fn list(gate: &ArgoRequest<'_>, kind: &'static str) -> Result<V
     let selector = percent::encode(&format!("{SECRET_TYPE_LABEL}={kind}"));
     let path = format!("{}?labelSelector={selector}", collection(Kind::Secret, CONTROL_NAMESPACE));
     let mut list = gate.get(&path).await?;
-    Ok(gate::items(&mut list).iter().map(|secret| stored(kind, secret)).collect())
+    Ok(request::items(&mut list).iter().map(|secret| stored(kind, secret)).collect())
 }
 
 pub(super) async fn create(
@@ -166,5 +166,5 @@ fn stored(kind: &str, secret: &Value) -> StoredRepository {
         let unknown = json!({"status": "Unknown", "message": "", "attemptedAt": null});
         json::set(&mut shown, &["connectionState"], unknown);
     }
-    StoredRepository { name: gate::name(secret).to_owned(), url, shown }
+    StoredRepository { name: request::name(secret).to_owned(), url, shown }
 }

@@ -13,7 +13,7 @@ use windlass_protocol::{
 use super::{
     ArgoResult,
     error::{ArgoError, Code},
-    gate::{self, ArgoRequest, object},
+    request::{self, ArgoRequest, object},
 };
 use crate::authentication::{NOT_REVOCABLE, require_same_site};
 
@@ -36,7 +36,7 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, body: Body) -> ArgoResult {
         Code::Unauthenticated => ArgoError::new(Code::Unauthenticated, INVALID_CREDENTIALS),
         _ => error,
     })?;
-    let mut response = gate::json(&json!({"token": token}));
+    let mut response = request::json(&json!({"token": token}));
     if let Ok(cookie) = HeaderValue::from_str(&format!("argocd.token={token}; {COOKIE_ATTRIBUTES}")) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
     }
@@ -46,7 +46,7 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, body: Body) -> ArgoResult {
 /// Signs out and clears the cookie. Handles `DELETE /api/v1/session`.
 pub(super) async fn delete(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut response = match gate.api.sign_out(&gate.credentials(), gate.address()).await {
-        Ok(_) => gate::json(&json!({"token": ""})),
+        Ok(_) => request::json(&json!({"token": ""})),
         // The token stays valid, but the browser should still forget it.
         Err(error) if error.reason == NOT_REVOCABLE => ArgoError::invalid(error.message).response(),
         Err(error) => return Err(error.into()),
@@ -66,17 +66,17 @@ pub(super) async fn user_info(gate: &ArgoRequest<'_>) -> Response<Body> {
             let settings = gate.api.sign_in_settings(&gate.api.context.replica.state()).ok();
             let provider = settings.and_then(|it| it.provider.clone().ok()).filter(|_| who.origin == Origin::Provider);
             let issuer = provider.as_ref().map_or("argocd", |provider| &provider.config.issuer);
-            gate::json(&json!({"loggedIn": true, "username": who.name, "iss": issuer, "groups": who.groups}))
+            request::json(&json!({"loggedIn": true, "username": who.name, "iss": issuer, "groups": who.groups}))
         }
         Err(error) if error.code == Code::ResourceExhausted => error.response(),
-        Err(_) => gate::json(&json!({"loggedIn": false})),
+        Err(_) => request::json(&json!({"loggedIn": false})),
     }
 }
 
 /// Returns the version information. Handles `GET /api/version`.
 pub(super) fn version() -> Response<Body> {
     let version = env!("CARGO_PKG_VERSION");
-    gate::json(&json!({
+    request::json(&json!({
         "Version": format!("{ARGO_VERSION}+windlass.{version}"),
         "BuildDate": "", "GitCommit": "", "GitTag": "", "GitTreeState": "", "GoVersion": "", "Compiler": "rustc",
         "Platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
@@ -135,7 +135,7 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
             json::set(&mut settings, &[field], value);
         }
     }
-    Ok(gate::json(&settings))
+    Ok(request::json(&settings))
 }
 
 /// Dispatches requests under `/api/v1/account`.
@@ -168,7 +168,7 @@ pub(super) async fn accounts(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         }
         _ => return Err(ArgoError::no_such_path()),
     };
-    Ok(gate::json(&answer))
+    Ok(request::json(&answer))
 }
 
 /// Creates or revokes a token of a project role. Handles `/api/v1/projects/PROJECT/roles/ROLE/token`.
@@ -189,5 +189,5 @@ pub(super) async fn role_tokens(
         }
         _ => return Err(ArgoError::no_such_path()),
     };
-    Ok(gate::json(&answer))
+    Ok(request::json(&answer))
 }

@@ -14,7 +14,7 @@ use super::{
     ArgoResult,
     applications::{copy_spec_and_metadata, labels},
     error::{ArgoError, Code},
-    gate::{self, ArgoRequest, collection, object, or_control},
+    request::{self, ArgoRequest, collection, object, or_control},
 };
 
 /// Dispatches requests under `/api/v1/applicationsets`.
@@ -24,11 +24,13 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         ("GET", []) => list(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
         ("POST", ["generate"]) => generate(gate, &gate.body(body).await?).await,
-        ("GET", [name]) => gate.get(&object(Kind::ApplicationSet, namespace, name)).await.map(|set| gate::json(&set)),
+        ("GET", [name]) => {
+            gate.get(&object(Kind::ApplicationSet, namespace, name)).await.map(|set| request::json(&set))
+        }
         ("GET", [name, "resource-tree"]) => resource_tree(gate, namespace, name).await,
         ("DELETE", [name]) => {
             gate.delete(&object(Kind::ApplicationSet, namespace, name), &json!({})).await?;
-            Ok(gate::json(&json!({})))
+            Ok(request::json(&json!({})))
         }
         _ => Err(ArgoError::no_such_path()),
     }
@@ -42,9 +44,9 @@ async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
         let project = json::text(set, &["spec", "template", "spec", "project"]);
         projects.is_empty() || projects.contains(&project)
     };
-    let items: Vec<Value> = gate::items(&mut list).into_iter().filter(takes).collect();
+    let items: Vec<Value> = request::items(&mut list).into_iter().filter(takes).collect();
     let revision = json::text(&list, &["metadata", "resourceVersion"]);
-    Ok(gate::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
+    Ok(request::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
 }
 
 async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
@@ -54,10 +56,10 @@ async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
     let dry = if gate.flag("dryRun") == Some(true) { "?dryRun=All" } else { "" };
     match gate.post(&format!("{}{dry}", collection(Kind::ApplicationSet, &namespace)), &set).await {
         Err(error) if error.reason == "AlreadyExists" => {
-            let path = object(Kind::ApplicationSet, &namespace, gate::name(&set));
+            let path = object(Kind::ApplicationSet, &namespace, request::name(&set));
             let mut existing = gate.get(&path).await?;
             if existing.get("spec") == set.get("spec") && super::applications::metadata_is_in(&set, &existing) {
-                return Ok(gate::json(&existing));
+                return Ok(request::json(&existing));
             }
             if gate.flag("upsert") != Some(true) {
                 let message = "existing ApplicationSet spec is different, use upsert flag to force update";
@@ -65,15 +67,15 @@ async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
             }
             if !dry.is_empty() {
                 copy_spec_and_metadata(&mut existing, &set, true);
-                return gate.put(&format!("{path}{dry}"), &existing).await.map(|set| gate::json(&set));
+                return gate.put(&format!("{path}{dry}"), &existing).await.map(|set| request::json(&set));
             }
             let updated = gate.change(&path, |existing| {
                 copy_spec_and_metadata(existing, &set, true);
                 Ok(())
             });
-            Ok(gate::json(&updated.await?))
+            Ok(request::json(&updated.await?))
         }
-        done => done.map(|set| gate::json(&set)),
+        done => done.map(|set| request::json(&set)),
     }
 }
 
@@ -96,7 +98,7 @@ async fn generate(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     let pieces =
         [Bytes::from_static(b"{\"applications\":"), list.slice_ref(items.get().as_bytes()), Bytes::from_static(b"}")];
     let body = Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, Infallible>)));
-    Ok(gate::json(&Value::Null).map(|_| body))
+    Ok(request::json(&Value::Null).map(|_| body))
 }
 
 /// A list whose items are not parsed.
@@ -118,7 +120,7 @@ async fn resource_tree(gate: &ArgoRequest<'_>, namespace: &str, name: &str) -> A
         let owners = json::at(application, &["metadata", "ownerReferences"]).and_then(Value::as_array);
         owners.into_iter().flatten().any(|owner| json::text(owner, &["uid"]) == uid)
     };
-    let nodes: Vec<Value> = gate::items(&mut list)
+    let nodes: Vec<Value> = request::items(&mut list)
         .into_iter()
         .filter(owned)
         .map(|application| {
@@ -131,5 +133,5 @@ async fn resource_tree(gate: &ArgoRequest<'_>, namespace: &str, name: &str) -> A
             })
         })
         .collect();
-    Ok(gate::json(&json!({"nodes": nodes})))
+    Ok(request::json(&json!({"nodes": nodes})))
 }

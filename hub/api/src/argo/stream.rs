@@ -15,7 +15,7 @@ use super::{
     applications::{Filter, labels},
     error::ArgoError,
     fields::Fields,
-    gate::{ArgoRequest, collection},
+    request::{ArgoRequest, collection},
 };
 use crate::subresources::tree::tree;
 

@@ -10,7 +10,7 @@ use windlass_protocol::resource::Kind;
 
 use super::{
     ArgoResult,
-    gate::{self, ArgoRequest},
+    request::{self, ArgoRequest},
 };
 use crate::kubernetes::{object::View, read::off_thread};
 
@@ -25,7 +25,7 @@ pub(super) async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let (state, _) = gate.api.read_state(None).await?;
     let rights = gate.api.policies.rights(&state, gate.identity().await?);
     let view = gate.api.view(state, rights);
-    Ok(gate::json(&off_thread(move || Ok(collect(&view))).await?))
+    Ok(request::json(&off_thread(move || Ok(collect(&view))).await?))
 }
 
 fn collect(view: &View) -> Value {

@@ -9,7 +9,7 @@ use windlass_hub_core::{
     ObjectKey, State,
     access::hub_objects::check_hub_object,
     app_of_apps,
-    rules::withhold::{self, Corrections},
+    rules::redaction::{self, Corrections},
     status::reported_start,
 };
 use windlass_protocol::{
@@ -102,7 +102,7 @@ pub(crate) fn filter_report(state: &State, application: &NamespacedName, text: S
     // A hub object that the Application may not adopt is always out of sync.
     let has_foreign_objects =
         assignment.cluster == app_of_apps::CLUSTER && text.contains(SyncStatus::OutOfSync.as_str());
-    let parsed = (has_foreign_objects || withhold::may_need_corrections(&text)).then(|| serde_json::from_str(&text));
+    let parsed = (has_foreign_objects || redaction::may_need_corrections(&text)).then(|| serde_json::from_str(&text));
     let Some(Ok::<message::Detail, _>(mut detail)) = parsed else { return (text, Corrections::default()) };
     let hub_denial = |line: &ResourceStatus| {
         let info = KINDS.iter().find(|info| info.group == line.group && info.name == line.kind)?;
@@ -114,7 +114,7 @@ pub(crate) fn filter_report(state: &State, application: &NamespacedName, text: S
         let key = (is_candidate && is_of_hub).then(|| ObjectKey::new(info.kind, &*line.namespace, &*line.name))?;
         Some(check_hub_object(state, application, &key).err()?.to_string())
     };
-    let corrections = withhold::correct(&mut detail, |line| {
+    let corrections = redaction::correct(&mut detail, |line| {
         let denied = assignment.policy.permitted.check_key(&line.key()).err();
         denied.map(|denied| denied.to_string()).or_else(|| hub_denial(line))
     });

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     access::{Authorizer, Rights, without_password},
-    rules::{access::masked_annotations, is_skipped, pause::PausedCluster, withhold::Corrections},
+    rules::{access::masked_annotations, is_skipped, pause::PausedCluster, redaction::Corrections},
     settings,
     state::{BlockedCommit, GatesRecord},
     status, wording,

@@ -332,7 +332,7 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
             let (response, account) = api.argo(segments, parts, body).await;
             (Ok(response), account)
         }
-        None if path == crate::kubernetes::watches::PATH => api.handle_multiplexed_watch(parts).await,
+        None if path == crate::kubernetes::multiplex::PATH => api.handle_multiplexed_watch(parts).await,
         None => api.handle(parts, body).await,
     };
     let response = result.unwrap_or_else(|error| {

@@ -6,7 +6,7 @@ use serde_json::json;
 use windlass_hub_state::trust::write_private;
 
 use super::{fixture::*, watches::Lines};
-use crate::kubernetes::watches::PATH;
+use crate::kubernetes::multiplex::PATH;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_unusable_key_file_is_reported_until_it_is_repaired() {

@@ -1,7 +1,7 @@
 //! Tests of a hub that the tenants `shop` and `bank` share, accessed by the account `guest` under different RBAC
 //! policies.
 
-mod reach;
+mod isolation;
 mod records;
 
 use axum::body::Body;

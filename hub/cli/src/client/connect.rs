@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use windlass_protocol::json;
 
-use super::{Client, NAMESPACE, SessionFile, group::HubFailover};
+use super::{Client, NAMESPACE, SessionFile, failover::HubFailover};
 use crate::{
     args::Global,
     failure::Failure,

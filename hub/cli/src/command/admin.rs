@@ -5,7 +5,7 @@
 
 mod backup;
 mod export;
-mod program;
+mod hub_binary;
 mod rbac;
 mod settings;
 
@@ -59,7 +59,7 @@ pub(crate) async fn run(global: &Global, command: Admin, output: &mut Output) ->
         Admin::Restore(options) => {
             let mut words = vec!["restore".to_owned(), "--backup".to_owned(), options.backup];
             words.extend(options.flags);
-            Err(program::exec_hub_binary(&words))
+            Err(hub_binary::exec_hub_binary(&words))
         }
     }
 }

@@ -1,13 +1,12 @@
 //! `windlass app`: manages Applications with the same subcommands, columns and exit codes as `argocd app`.
 
 mod actions;
-mod begin;
+mod auto_rollback;
 mod change;
 mod connection;
 mod create;
 mod delete;
 mod diff;
-mod elsewhere;
 mod get;
 mod history;
 mod local;
@@ -22,10 +21,11 @@ mod resources;
 mod revisions;
 mod set;
 mod source;
+mod source_override;
 mod spec;
+mod start;
 mod sync;
 mod tree;
-mod undo;
 pub(super) mod unified;
 mod wait;
 

@@ -1,6 +1,6 @@
 //! `windlass appset`: manages ApplicationSets.
 
-mod brake;
+mod deletions;
 mod offline;
 mod providers;
 mod selectors;
@@ -50,13 +50,13 @@ pub(crate) enum Appset {
     ///
     /// An ApplicationSet waits for approval when a change would delete or move more Applications than its deletion
     /// budget allows. This command shows the pending change and approves only that change.
-    Approve(brake::Approve),
+    Approve(deletions::Approve),
     /// Restore Applications that an ApplicationSet deleted
     ///
     /// The resources of a deleted Application keep running for a grace period, 5 minutes by default. During that time
     /// the Application is restored unchanged. For a day after the deletion, it can be recreated from the manifests that
     /// it last ran.
-    Undelete(brake::Undelete),
+    Undelete(deletions::Undelete),
 }
 
 #[derive(Args, Debug)]
@@ -141,8 +141,8 @@ pub(crate) async fn run(client: &Client, command: Appset, output: &mut Output) -
         Appset::Create(options) => create(client, options, output).await,
         Appset::Generate(options) => generate(client, options, output).await,
         Appset::Delete(options) => delete(client, options, output).await,
-        Appset::Approve(options) => brake::approve(client, options, output).await,
-        Appset::Undelete(options) => brake::undelete(client, options, output).await,
+        Appset::Approve(options) => deletions::approve(client, options, output).await,
+        Appset::Undelete(options) => deletions::undelete(client, options, output).await,
     }
 }
 

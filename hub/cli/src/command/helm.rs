@@ -2,8 +2,8 @@
 //!
 //! It accepts the arguments of `helm template` and prints identical output, so pipelines can use it as a replacement.
 
-mod beside;
 mod namespace;
+mod unsupported_flags;
 
 use std::{
     collections::BTreeSet,
@@ -88,9 +88,9 @@ pub(crate) struct Template {
     #[arg(long)]
     release_name: bool,
     #[command(flatten)]
-    refused: beside::UnsupportedHelmFlags,
+    refused: unsupported_flags::UnsupportedHelmFlags,
     #[command(flatten)]
-    idle: beside::IgnoredHelmFlags,
+    idle: unsupported_flags::IgnoredHelmFlags,
 }
 
 /// The flags that control which parts of the chart are rendered and checked.

@@ -14,11 +14,11 @@ use windlass_protocol::ids::NamespacedName;
 use super::{
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     lines::{Effect, PolicyLines, PolicyRule},
+    list_filter::ApplicationFilter,
     need::{Need, Permission, Resource},
     objects::qualified,
     pattern::MatchExtent,
     policy::Policy,
-    sieve::ApplicationFilter,
 };
 
 /// The maximum depth of role inheritance, as in Casbin.

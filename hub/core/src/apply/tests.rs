@@ -2,7 +2,8 @@
 
 mod agent_upgrade;
 mod app_of_apps;
-mod brake;
+mod deletion_safeguard;
+mod disconnection;
 mod gates;
 mod hubs;
 mod keys;
@@ -11,7 +12,6 @@ mod owners;
 mod plans;
 mod quarantine;
 mod rules;
-mod silence;
 mod status;
 
 use proptest::prelude::*;
@@ -44,7 +44,7 @@ struct Hub {
     effects: Vec<Effect>,
     /// The wall-clock time of the proposing hub.
     clock: Millis,
-    /// The situation whose suggested commands were tried last; see `gates::offers`.
+    /// The situation whose suggested commands were tried last; see `gates::suggested_commands`.
     tried: String,
     seen: StateRevision,
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_protocol::{checks::CHECK_INTERVAL, resource::FieldError};
 
 use super::{ParsedStep, Policy, window};
-use crate::{brake::Budget, explain};
+use crate::{deletion_safeguard::Budget, explain};
 
 /// The number of check results that are typically missed while a metrics endpoint restarts.
 const MISSED: u64 = 3;

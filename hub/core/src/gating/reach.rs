@@ -7,7 +7,7 @@
 use std::{fmt, iter::Sum};
 
 use super::{ParsedStep, Policy, StepCandidate, StepRules};
-use crate::brake::Budget;
+use crate::deletion_safeguard::Budget;
 
 /// A number of Applications. If the fleet is unknown, it is a sum of a count and percentages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use windlass_protocol::resource::{ApplicationSetStrategy, FieldError, LabelSelec
 
 use super::{FailureAction, ParsedStep, Policy, STEPS_MAX};
 use crate::{
-    brake::Budget,
+    deletion_safeguard::Budget,
     feature::Feature,
     state::{ObjectRecord, State},
 };

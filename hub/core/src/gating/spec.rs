@@ -10,7 +10,7 @@ use windlass_protocol::{
 };
 
 use super::{CheckRules, DEADLINE, FailureAction, Opening, ParsedStep, Policy, STEPS_MAX, StepRules, window};
-use crate::{brake::Budget, windows::Calendar};
+use crate::{deletion_safeguard::Budget, windows::Calendar};
 
 /// The maximum number of errors that are reported for one policy.
 const PROBLEMS_MAX: usize = 100;

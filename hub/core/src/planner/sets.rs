@@ -23,8 +23,8 @@ use windlass_protocol::{
 
 use self::{content::ApplicationBuilder, report::SetReport, withdrawals::Withdrawals};
 use crate::{
-    brake,
     command::{Command, Part, Undeletion, Withdrawal, Write},
+    deletion_safeguard,
     feature::Feature,
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -161,7 +161,7 @@ impl Difference {
             let names: BTreeSet<&str> = made.chain(refused).collect();
             let gone = state.objects(Kind::Application, Some(&key.name.namespace)).filter(|(app, record)| {
                 let ours = !record.deleting && record.owners.contains(&set.uid);
-                ours && !names.contains(app.name.name.as_str()) && !brake::is_undeleted(record)
+                ours && !names.contains(app.name.name.as_str()) && !deletion_safeguard::is_undeleted(record)
             });
             let gone = gone.map(|(app, record)| (app.name.name.clone(), record.uid.clone()));
             difference.withdrawn.extend(gone.map(|(name, uid)| Withdrawal { name, uid, body: None }));
@@ -175,7 +175,7 @@ impl Difference {
         if body == record.body {
             return false;
         }
-        if brake::changes_placement(&record.value(), new) {
+        if deletion_safeguard::changes_placement(&record.value(), new) {
             self.withdrawn.push(Withdrawal { name: key.name.name, uid: record.uid.clone(), body: Some(body) });
         } else {
             self.writes.push(Write::Replace { key, part: Part::Main, body, sealed: None });
@@ -201,7 +201,7 @@ fn can_be_adopted(
 ) -> bool {
     state.has(Feature::MovesBetweenSets)
         && is_in_undelete_hold(state, key, record)
-        && !brake::changes_placement(&record.value(), &content.application(wanted, None))
+        && !deletion_safeguard::changes_placement(&record.value(), &content.application(wanted, None))
 }
 
 const fn may_update(sync: ApplicationsSync) -> bool {

@@ -17,9 +17,10 @@ use windlass_protocol::{
 };
 
 use self::times::OperationTimes;
-pub use self::times::reported_start;
 use super::sources;
-use crate::{feature::Feature, standing::StatusInputs};
+use crate::{feature::Feature, status_inputs::StatusInputs};
+
+pub use self::times::reported_start;
 
 /// The default for `revisionHistoryLimit`.
 const HISTORY_DEFAULT: u64 = 10;

@@ -103,7 +103,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "~sync {application} --override` deploys it here all the same",
         "sync {application} --override` deploys the change to this Application anyway",
     ),
-    // The deletion safeguard of ApplicationSets (`brake.rs`).
+    // The deletion safeguard of ApplicationSets (`deletion_safeguard.rs`).
     (
         "~Applications|, the budget is {allowed}",
         "Applications would be deleted or moved, but the deletion budget is {allowed}",

@@ -118,7 +118,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "RolloutPolicy {policy} in spec.steps: only one of them may",
         "and RolloutPolicy {policy} has steps in spec.steps; define the steps in only one of them",
     ),
-    // The status of Applications (`standing.rs`, `status.rs`).
+    // The status of Applications (`status_inputs.rs`, `status.rs`).
     (
         "no word from the agent of cluster {cluster} since {time}",
         "the agent of cluster {cluster} has been disconnected since {time}",

@@ -26,8 +26,8 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Planner,
-    followed::{PlannedInputs, PlannedSource, RefSnapshot},
     proposals::{self, Proposals},
+    tracked_refs::{PlannedInputs, PlannedSource, RefSnapshot},
 };
 use crate::rendering::{self, OpenedSource, Renderer, SourceRef};
 

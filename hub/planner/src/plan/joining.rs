@@ -5,7 +5,7 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use windlass_hub_core::{
     Command, ObjectKey, State,
     command::{ENVELOPE_OBJECTS_MAX, InitialBundle},
-    notes::EventContent,
+    event_messages::EventContent,
     planner::{Applications, PreparedApplication},
     state::NewApplication,
 };
@@ -46,8 +46,12 @@ impl Planner {
                 %application, revision, reason,
                 "failed to render the last rolled-out revision for a new Application; it waits for the newest commit"
             );
-            events::write_event(&self.replica, &ObjectKey::application(&application), EventContent::earlier_revision_failed(&revision, &reason))
-                .await;
+            events::write_event(
+                &self.replica,
+                &ObjectKey::application(&application),
+                EventContent::earlier_revision_failed(&revision, &reason),
+            )
+            .await;
             self.unrendered.insert(application, revision);
         }
         if !joined.is_empty() {

@@ -10,8 +10,9 @@ use std::{
 use tokio::time::Instant;
 use windlass_generate::{ClusterView, GeneratorRun};
 use windlass_hub_core::{
-    Command, ObjectKey, ObjectRecord, Precondition, State, access, brake,
+    Command, ObjectKey, ObjectRecord, Precondition, State, access,
     command::{ENVELOPE_BYTES_MAX, Part, Write},
+    deletion_safeguard,
     planner::sets::{self, capacity},
 };
 use windlass_hub_state::{
@@ -24,7 +25,7 @@ use windlass_protocol::{
     resource::{APPROVED_ANNOTATION, ApplicationSetSpec, Kind, WITHHELD_ANNOTATION, parse},
 };
 
-use super::{Planner, made::GeneratedApplications};
+use super::{Planner, generated::GeneratedApplications};
 use crate::generator_trees::{self, Reference, RequestedInputs, Trees};
 
 /// The maximum number of object writes in one Raft command.
@@ -194,7 +195,7 @@ impl Planner {
     /// Proposes the changes from a generator run. If all were committed, returns the up-to-date Applications and the
     /// wrapping difference that the writes make to [`ApplicationIndex::owned`].
     ///
-    /// [`ApplicationIndex::owned`]: super::noticed::Noticed::owned
+    /// [`ApplicationIndex::owned`]: super::application_index::Noticed::owned
     async fn propose_set(
         &self,
         state: &Arc<State>,
@@ -237,7 +238,7 @@ impl Planner {
     /// Proposes Application writes in batches, each of which can fail separately. Clears `taken` on a failure, and adds
     /// the change in [`ApplicationIndex::owned`] to `more`.
     ///
-    /// [`ApplicationIndex::owned`]: super::noticed::Noticed::owned
+    /// [`ApplicationIndex::owned`]: super::application_index::Noticed::owned
     async fn write_applications(
         &self,
         set: &ObjectKey,
@@ -362,7 +363,7 @@ fn safeguard_fingerprint(state: &State, set: &serde_json::Value) -> String {
     let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
     format!(
         "{:?} {withheld} {} {hour} {paused:?}",
-        brake::SafeguardSettings::of(state, set),
+        deletion_safeguard::SafeguardSettings::of(state, set),
         annotation(APPROVED_ANNOTATION)
     )
 }

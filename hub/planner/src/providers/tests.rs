@@ -1,6 +1,6 @@
 //! Tests of provider queries against a fake SCM provider on loopback.
 
-mod forge;
+mod fake_provider;
 
 use std::{future::Future, time::Duration};
 
@@ -21,7 +21,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use self::forge::{FakeProvider, PULLS};
+use self::fake_provider::{FakeProvider, PULLS};
 use super::*;
 
 /// The timeout that turns a hanging test into a failure.

@@ -13,7 +13,7 @@ use windlass_hub_state::blobs::EncodedBundle;
 use windlass_protocol::{ids::Digest, manifest, message::BundleRef, resource::ApplicationSource, sources};
 use windlass_render::{BuildEnvironment, MountedTree, Request, Tree as _};
 
-use super::{AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, patience::CancellableTree, surroundings};
+use super::{AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, build_environment, timeouts::CancellableTree};
 
 pub(super) struct Work {
     pub(super) renderer: Renderer,
@@ -131,7 +131,7 @@ impl Work {
 
     /// Returns the digest of the inputs that only Helm charts use. They are the same for all sources.
     fn chart_inputs(&self) -> Option<Digest> {
-        self.parts.first().map(|part| surroundings::chart_inputs_digest(&part.environment))
+        self.parts.first().map(|part| build_environment::chart_inputs_digest(&part.environment))
     }
 
     /// Returns the cache key: a digest of all render inputs except the files and the inputs that only Helm charts use.

@@ -22,7 +22,7 @@ use super::{
     TransportState,
     hello::{self, Hello, HelloReply},
     limits,
-    notes::Direction,
+    problem_log::Direction,
     service::{CallKind, PeerMembership, PeerService},
     wire::{Request, StreamClass, StreamResponseRef},
 };

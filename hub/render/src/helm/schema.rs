@@ -1,6 +1,6 @@
 //! Validates chart values against `values.schema.json`, with Helm's error messages.
 
-mod plain;
+mod fast_path;
 
 use jsonschema::{
     Retrieve, Uri, ValidationError,
@@ -42,7 +42,7 @@ fn collect_violations(chart: &Chart, values: &Map, complaints: &mut String) {
 
 fn check_one(schema: &[u8], values: &Json) -> Result<(), String> {
     let schema: Json = serde_json::from_slice(schema).map_err(|error| error.to_string())?;
-    if plain::fits(&schema, values) == Some(true) {
+    if fast_path::fits(&schema, values) == Some(true) {
         return Ok(());
     }
     let validator = jsonschema::options().with_retriever(PermissiveRetriever).build(&schema);

@@ -2,7 +2,7 @@
 
 use windlass_protocol::yaml::{self, Dialect, Node, Resolved, Scalar, Style, resolve};
 
-use super::shared;
+use super::shared_scalar;
 use crate::error::Problem;
 
 /// The kind of node to create when a field is missing.
@@ -48,7 +48,7 @@ pub(super) fn set_scalar(target: &mut Node, mut value: Scalar) -> Result<(), Pro
     }
     value.style = old.style;
     value.line = old.line;
-    value.shared = shared::edited(old.shared);
+    value.shared = shared_scalar::edited(old.shared);
     *old = value;
     Ok(())
 }
@@ -72,7 +72,7 @@ pub(super) fn set_field(map: &mut Node, name: &str, mut value: Node) -> Result<(
             if let Node::Scalar(scalar) = &mut value {
                 // Only scalars have a style to keep. An overwritten list or map is treated as plain.
                 scalar.style = existing.scalar().map_or(Style::Plain, |old| old.style);
-                scalar.shared = existing.scalar().map_or(0, |old| shared::edited(old.shared));
+                scalar.shared = existing.scalar().map_or(0, |old| shared_scalar::edited(old.shared));
             }
             *existing = value;
         }

@@ -11,7 +11,7 @@ use windlass_protocol::yaml::{Node, Scalar, Style};
 use super::{
     fields::{add_field, clear_field, node_kind, quote_look_alikes},
     schema::{FieldType, Schema, TypeRef},
-    shared,
+    shared_scalar,
 };
 use crate::error::Problem;
 
@@ -197,7 +197,7 @@ impl Merge<'_> {
                 quote_look_alikes(scalar);
             } else if let Some((style, number)) = old {
                 scalar.style = style;
-                scalar.shared = shared::edited(number);
+                scalar.shared = shared_scalar::edited(number);
             }
         }
         Ok(true)

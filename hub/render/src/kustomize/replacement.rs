@@ -12,7 +12,7 @@ use super::{
     resource_map::ResourceMap,
     schema::Schema,
     selector::CompiledSelector,
-    shared,
+    shared_scalar,
 };
 use crate::{error::Problem, reader::Reader};
 
@@ -197,7 +197,7 @@ fn overwrite(place: &mut Node, value: Node) {
     match (place, value) {
         (Node::Scalar(scalar), Node::Scalar(value)) => {
             scalar.text = value.text;
-            scalar.shared = shared::edited(scalar.shared);
+            scalar.shared = shared_scalar::edited(scalar.shared);
         }
         (Node::Scalar(scalar), _) => scalar.text.clear(),
         (place, value) => *place = value,

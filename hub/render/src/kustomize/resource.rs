@@ -12,7 +12,7 @@ use super::{
     id::{Gvk, ResourceId, split_api_version},
     origin::Origin,
     schema::Schema,
-    shared,
+    shared_scalar,
 };
 use crate::error::Problem;
 
@@ -121,14 +121,14 @@ impl Resource {
     /// Copies each edit of a shared scalar to the scalar's other occurrences.
     pub(super) fn propagate_shared_edits(&mut self) {
         if self.shared > 0 {
-            shared::propagate_edits(&mut self.node);
+            shared_scalar::propagate_edits(&mut self.node);
         }
     }
 
     /// Allocates an ID for a new shared scalar. Returns 0, meaning not shared, once the IDs are used up.
     pub(super) fn next_shared(&mut self) -> u16 {
-        self.shared = (self.shared + 1).min(shared::ID_LIMIT);
-        if self.shared == shared::ID_LIMIT { 0 } else { self.shared }
+        self.shared = (self.shared + 1).min(shared_scalar::ID_LIMIT);
+        if self.shared == shared_scalar::ID_LIMIT { 0 } else { self.shared }
     }
 
     /// Adds the current identity to the resource's rename history.

@@ -12,7 +12,7 @@ use super::{
     path_match::lookup,
     resource_map::ResourceMap,
     schema::Schema,
-    shared,
+    shared_scalar,
 };
 use crate::error::Problem;
 
@@ -185,7 +185,7 @@ fn replace_in(node: &mut Node, values: &BTreeMap<&str, Value>, used: &mut BTreeS
 
 fn replace_scalar(scalar: &mut Scalar, values: &BTreeMap<&str, Value>, used: &mut BTreeSet<String>) {
     let expanded = expand(&scalar.text, values, used);
-    *scalar = Scalar { line: scalar.line, shared: shared::edited(scalar.shared), ..expanded };
+    *scalar = Scalar { line: scalar.line, shared: shared_scalar::edited(scalar.shared), ..expanded };
 }
 
 /// Replaces each `$(NAME)` in `text`, and `$$` with `$`. If `text` is exactly one reference, the result has the

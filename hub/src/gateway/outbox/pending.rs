@@ -16,7 +16,7 @@ use windlass_protocol::{
 
 use super::{
     CommitOutcome,
-    judge::{Admission, Waiter},
+    outcome::{Admission, Waiter},
 };
 
 /// The maximum number of session changes and status reports in one batch.

@@ -14,7 +14,7 @@ use windlass_protocol::{
 use windlass_tests::{Workdir, scenario};
 
 use super::{Agent, FakeHub, World, automated, config_map, has_value, key_of, lose_checkpoint, value_of};
-use crate::agent::life::manual;
+use crate::agent::lifecycle::manual;
 
 /// An agent with the Application `shop`, whose ConfigMap `one` was deployed by Argo CD and is in sync.
 struct Takeover {

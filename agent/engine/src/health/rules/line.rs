@@ -11,7 +11,7 @@ use windlass_protocol::{
 
 use super::{
     super::generation_number,
-    place::{FieldPath, FieldValue, SelectedValue},
+    field_path::{FieldPath, FieldValue, SelectedValue},
     template::Template,
 };
 

@@ -6,8 +6,8 @@ use serde_json::Value;
 use windlass_protocol::status::Health;
 
 use super::{
+    field_path::FieldPath,
     line::{Line, RuleContext, conditions_of},
-    place::FieldPath,
 };
 
 /// One step of a health rule: a single line or an `each` block.

@@ -8,7 +8,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use windlass_engine::pair;
+use windlass_engine::tracking;
 use windlass_hub_core::{
     ObjectKey, State,
     access::Resource,
@@ -211,7 +211,7 @@ pub(super) fn shown_object(
         Some(reason) => object.withhold(reason)?,
         None => object,
     };
-    let is_managed = object.live.as_ref().and_then(pair::tracked_by) == Some(tracking_name);
+    let is_managed = object.live.as_ref().and_then(tracking::tracked_by) == Some(tracking_name);
     secrets::mask_states(&mut object, is_managed, masked_annotations);
     Some(object)
 }

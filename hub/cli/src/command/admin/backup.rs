@@ -17,7 +17,7 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
-use super::program;
+use super::hub_binary;
 use crate::{
     args::Global,
     client::{Client, path},
@@ -190,7 +190,7 @@ fn verify(options: Verify, output: &mut Output) -> Result<()> {
         let mut words = vec!["verify-backup".to_owned(), "--backup".to_owned(), text(options.file)];
         words.extend(["--operator-key-file".to_owned(), text(key)]);
         words.extend(options.flags);
-        return Err(program::exec_hub_binary(&words));
+        return Err(hub_binary::exec_hub_binary(&words));
     }
     let path = options.file;
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;

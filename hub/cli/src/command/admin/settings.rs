@@ -11,9 +11,9 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 use windlass_engine::{
     Customizations,
-    actions::{self, ActionWrite},
     diff::IgnoreRules,
     health,
+    resource_actions::{self, ActionWrite},
 };
 use windlass_interpreter::{Change, Interpreter, Scripts};
 use windlass_protocol::{
@@ -162,7 +162,7 @@ fn ignored(trial: &ResourceUnderTest, output: &mut Output) -> Result<()> {
 }
 
 fn list(trial: &ResourceUnderTest, output: &mut Output) -> Result<()> {
-    let built_in = actions::available_actions(&ResourceKey::of(&trial.object), &trial.object);
+    let built_in = resource_actions::available_actions(&ResourceKey::of(&trial.object), &trial.object);
     let offers = match trial.scripts.customizations().actions(&trial.object) {
         None => built_in,
         Some(own) => {
@@ -187,7 +187,13 @@ fn act(trial: &ResourceUnderTest, action: &str, parameters: &[(String, String)],
     let changes = match own.and_then(|own| own.scripts.get(action)) {
         Some(script) => trial.scripts.act(script, &trial.object, &parameters.iter().cloned().collect())?,
         None => {
-            let deed = actions::plan_action(&ResourceKey::of(&trial.object), &trial.object, action, parameters, now());
+            let deed = resource_actions::plan_action(
+                &ResourceKey::of(&trial.object),
+                &trial.object,
+                action,
+                parameters,
+                now(),
+            );
             vec![match deed.map_err(Failure::usage)? {
                 Deed::Job(job) => Change::Create(job),
                 Deed::Patch(mut patch) => {

@@ -18,7 +18,7 @@ use windlass_protocol::{
     yaml,
 };
 
-use super::{app_path, elsewhere::SourceOverride, get, overlay::overlay, unified};
+use super::{app_path, get, overlay::overlay, source_override::SourceOverride, unified};
 use crate::{client::Client, failure::Failure, output::Output, view};
 
 #[derive(Args, Debug, Default)]

@@ -9,9 +9,9 @@ use windlass_protocol::{
 
 use super::{
     app_path,
-    begin::{check_can_start, start_operation},
     connection::{clusters, warn_disconnected},
     outcome::{OperationTracker, follow, sync_failed},
+    start::{check_can_start, start_operation},
 };
 use crate::{
     client::Client,

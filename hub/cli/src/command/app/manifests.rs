@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_protocol::{json, yaml};
 
-use super::{app_path, diff, elsewhere::SourceOverride};
+use super::{app_path, diff, source_override::SourceOverride};
 use crate::{
     client::Client,
     failure::Failure,

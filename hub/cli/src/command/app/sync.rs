@@ -14,15 +14,14 @@ use windlass_protocol::{
 
 use super::{
     TargetApps, app_path,
-    begin::{check_can_start, is_deletion_error, start_operation},
     connection::{clusters, warn_disconnected},
-    diff,
-    elsewhere::at_revision,
-    get, is_deleting, key,
+    diff, get, is_deleting, key,
     outcome::{OperationTracker, follow},
     revisions::Revisions,
     source::pair,
+    source_override::at_revision,
     spec::{duration, string_list},
+    start::{check_can_start, is_deletion_error, start_operation},
 };
 use crate::{
     client::Client,

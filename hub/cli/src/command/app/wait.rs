@@ -20,13 +20,12 @@ use windlass_protocol::{
 };
 
 use super::{
-    TargetApps, app_path,
+    TargetApps, app_path, auto_rollback,
     connection::{is_missing, missing_agent_hints},
     diff::blocking_conditions,
     is_deleting, is_operating,
     outcome::sync_failed,
     progress::{BLOCKING_CONDITIONS, Progress},
-    undo,
 };
 use crate::{
     client::Client,
@@ -134,7 +133,7 @@ const CREATION_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> Result<()> {
     if options.rollback_on_failure {
-        return undo::run(client, options, output).await;
+        return auto_rollback::run(client, options, output).await;
     }
     let states = options.states.or_default();
     let asked = tokio::time::Instant::now();

@@ -20,8 +20,8 @@ use windlass_protocol::{
 
 use crate::{
     apply::{Transaction, not_found, objects::json_of, within_limit},
-    brake::{self, SafeguardSettings},
     command::{ENVELOPE_OBJECTS_MAX, Part, Rejection, TargetChange, Undeletion, Withdrawal, Write},
+    deletion_safeguard::{self, SafeguardSettings},
     feature::Feature,
     planner::owners,
     state::{ObjectKey, ObjectRecord, SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
@@ -45,7 +45,7 @@ impl Transaction {
         within_limit(changes.len())?;
         let set = self.living_set(key, uid)?;
         let named = usize::try_from(scope.part).ok().and_then(|part| scope.parts.get(part));
-        if named != Some(&brake::part(changes)) {
+        if named != Some(&deletion_safeguard::part(changes)) {
             return Err(Rejection::Invalid("the changes are not those that the part names".to_owned()));
         }
         // Skip Applications that a user has deleted, restored or detached since the planner read them.
@@ -53,19 +53,19 @@ impl Transaction {
             let record =
                 self.state.object(&application_key_in(key, &change.name)).filter(|record| record.uid == change.uid);
             record.is_some_and(|record| {
-                let kept = change.body.is_none() && brake::is_undeleted(record);
+                let kept = change.body.is_none() && deletion_safeguard::is_undeleted(record);
                 record.owners.contains(&set.uid) && !record.deleting && !kept
             })
         };
         let current: Vec<Withdrawal> = changes.iter().filter(owned).cloned().collect();
-        if let Some(pause) = brake::pause(&self.state, key, &current) {
+        if let Some(pause) = deletion_safeguard::pause(&self.state, key, &current) {
             return Err(Rejection::Precondition(format!("{key}: {pause}")));
         }
         let value = set.value();
-        let approved =
-            json::text(&value, &["metadata", "annotations", APPROVED_ANNOTATION]) == brake::approval(scope.parts);
+        let approved = json::text(&value, &["metadata", "annotations", APPROVED_ANNOTATION])
+            == deletion_safeguard::approval(scope.parts);
         if !approved {
-            let objections = brake::approval_reasons(&self.state, key, &set, &current, scope.total);
+            let objections = deletion_safeguard::approval_reasons(&self.state, key, &set, &current, scope.total);
             if !objections.is_empty() {
                 let reasons = objections.join("; ");
                 return Err(Rejection::Precondition(format!("{key} needs an approval: {reasons}")));
@@ -289,7 +289,7 @@ impl Transaction {
         let approval = |value: &Value| json::text(value, &["metadata", "annotations", APPROVED_ANNOTATION]).to_owned();
         let refused = match key.kind {
             _ if !self.is_hub_write => false,
-            Kind::Application => brake::changes_placement(old, new) && self.belongs_to_set(key),
+            Kind::Application => deletion_safeguard::changes_placement(old, new) && self.belongs_to_set(key),
             Kind::ApplicationSet => !approval(new).is_empty() && approval(new) != approval(old),
             _ => false,
         };

@@ -7,8 +7,8 @@ use windlass_protocol::{
 };
 
 use crate::{
-    brake,
     command::{Command, Withdrawal},
+    deletion_safeguard,
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -54,7 +54,7 @@ impl<'a> Withdrawals<'a> {
                 }
             }
         }
-        let mut digests: Vec<Digest> = parts.iter().map(|part| brake::part(part)).collect();
+        let mut digests: Vec<Digest> = parts.iter().map(|part| deletion_safeguard::part(part)).collect();
         if !emptied.is_empty() {
             digests.push(Digest::of(emptied.join("\n").as_bytes()));
         }
@@ -63,7 +63,7 @@ impl<'a> Withdrawals<'a> {
 
     /// Returns the ID that a user must approve.
     pub(super) fn approval(&self) -> String {
-        brake::approval(&self.digests)
+        deletion_safeguard::approval(&self.digests)
     }
 
     /// Returns the reason why the run is blocked, or `None` if it may proceed. `made` is the number of Applications
@@ -73,11 +73,11 @@ impl<'a> Withdrawals<'a> {
         let turned = self.emptied.iter().map(|generator| format!("{generator} no longer returns any results"));
         let mut reasons: Vec<String> = turned.collect();
         if !changes.is_empty() {
-            reasons.extend(brake::approval_reasons(self.state, self.key, self.set, &changes, 0));
+            reasons.extend(deletion_safeguard::approval_reasons(self.state, self.key, self.set, &changes, 0));
         }
         let approved =
             || json::text(&self.set.value(), &["metadata", "annotations", APPROVED_ANNOTATION]) == self.approval();
-        let pause = brake::pause(self.state, self.key, &changes);
+        let pause = deletion_safeguard::pause(self.state, self.key, &changes);
         if pause.is_none() && (reasons.is_empty() || approved()) {
             return None;
         }

@@ -13,7 +13,7 @@ use crate::{
         TransportState,
         hello::{AcceptedPeer, Hello, HelloReply},
         limits,
-        notes::Direction,
+        problem_log::Direction,
         serve::{self, REFUSED},
     },
 };

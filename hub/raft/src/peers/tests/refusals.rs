@@ -12,7 +12,7 @@ use crate::{
     peers::{
         PeerMembership, PeerTls, Peers, PeersConfig,
         hello::{Hello, HelloReply},
-        notes::Direction,
+        problem_log::Direction,
     },
 };
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use windlass_hub_core::{ObjectKey, ObjectRecord, command::Write, planner::sets::SetPlan};
 use windlass_protocol::ids::{Digest, NamespacedName};
 
-use super::noticed::{self, ApplicationIndex};
+use super::application_index::{self, ApplicationIndex};
 
 /// The Applications that matched one generation of an ApplicationSet, each with its fingerprint at that time.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl GeneratedApplications {
         body: &str,
     ) -> u64 {
         let key = write.key();
-        let print = noticed::fingerprint(&key.name, body);
+        let print = application_index::fingerprint(&key.name, body);
         if let Some(made_of) = written.get(&key.name.name) {
             self.applications.insert(*made_of, (key.name.clone(), print));
         }

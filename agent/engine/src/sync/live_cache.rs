@@ -18,8 +18,8 @@ use crate::{
     hook::{self, Role},
     metadata::Metadata as _,
     packed::Packed,
-    pair::{self, Owner},
     resume::Baseline,
+    tracking::{self, Owner},
 };
 
 /// The cached live objects, inventory and watch state of one Application.
@@ -354,20 +354,20 @@ impl LiveCache {
         {
             request.touched.insert(key.clone());
         }
-        let is_late = self.gone.get(&key).is_some_and(|uid| uid == pair::uid(&object));
+        let is_late = self.gone.get(&key).is_some_and(|uid| uid == tracking::uid(&object));
         if is_late || self.live.get(&key).is_some_and(|known| is_older(&object, &known.object)) {
             return;
         }
         self.gone.remove(&key);
         let known_uid = self.inventory.get(&key).map(String::as_str);
-        let owner = pair::owner(&object, lens.tracking_name, known_uid);
+        let owner = tracking::owner(&object, lens.tracking_name, known_uid);
         let parsed = object.parse();
         let (health, facts) = (health::assess(&parsed, lens.extension), LiveFacts::of(&parsed));
         let ready = health.as_ref().is_some_and(|(health, _)| health.status == HealthStatus::Healthy);
         let was_ready = ready || self.live.get(&key).is_some_and(|known| known.was_ready);
         match &owner {
             Owner::Ours => {
-                let uid = pair::uid(&object).to_owned();
+                let uid = tracking::uid(&object).to_owned();
                 if self.inventory.get(&key) != Some(&uid) {
                     // A new inventory key changes the set of objects to observe.
                     self.version += u64::from(self.inventory.insert(key.clone(), uid).is_none());
@@ -395,7 +395,7 @@ impl LiveCache {
 
     /// Removes a deleted object from the cache, unless `uid` shows that the cached object is a different one.
     pub(super) fn gone(&mut self, key: &ResourceKey, uid: Option<&str>, lens: &AssessmentContext<'_>) {
-        let same = self.live.get(key).is_none_or(|live| uid.is_none_or(|uid| pair::uid(&live.object) == uid));
+        let same = self.live.get(key).is_none_or(|live| uid.is_none_or(|uid| tracking::uid(&live.object) == uid));
         if let Some(watch) = self.kinds.get_mut(&GroupKind::of(key))
             && let Some(request) = &mut watch.pending
         {
@@ -454,5 +454,6 @@ pub(super) struct AssessmentContext<'a> {
 /// newer.
 fn is_older(object: &Packed, known: &Packed) -> bool {
     let version = |object: &Packed| object.resource_version().parse::<u64>().ok();
-    pair::uid(object) == pair::uid(known) && version(object).zip(version(known)).is_some_and(|(new, old)| new < old)
+    tracking::uid(object) == tracking::uid(known)
+        && version(object).zip(version(known)).is_some_and(|(new, old)| new < old)
 }

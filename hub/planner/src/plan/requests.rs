@@ -10,7 +10,7 @@ use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State,
     planner::{self, PendingRequest, PreparedApplication, RenderableApplication},
     rules,
-    standing::StatusInputs,
+    status_inputs::StatusInputs,
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
 use windlass_hub_state::{calendar, repositories::Repositories};

@@ -12,9 +12,9 @@ use windlass_protocol::{
 use super::{
     Reconciler,
     compare::{Comparison, ResourceComparison},
+    live_cache::CacheLookup,
     plan::Task,
     report::unhealthy_message,
-    world::CacheLookup,
 };
 use crate::{
     health,

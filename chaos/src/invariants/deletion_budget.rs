@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_hub_core::{
-    Command, Effect, Envelope, State, brake,
+    Command, Effect, Envelope, State,
     command::Write,
+    deletion_safeguard,
     effect::{Change, ChangeType},
 };
 use windlass_protocol::{
@@ -42,7 +43,7 @@ impl DeletionBudgets {
     ) -> Result<(), InvariantViolation> {
         self.note_approvals(envelope);
         let approved = match &envelope.command {
-            Command::Withdraw { parts, .. } => self.approved.contains(&brake::approval(parts)),
+            Command::Withdraw { parts, .. } => self.approved.contains(&deletion_safeguard::approval(parts)),
             _ => false,
         };
         for (_, set) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {

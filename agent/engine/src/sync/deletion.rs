@@ -16,10 +16,10 @@ use crate::{
     options::SyncOptions,
     order::{self, Phase},
     packed::Packed,
-    pair,
     prune::{self, DeletionPermission},
     resume::{Cause, DeletionStage},
     status::DeletionProgress,
+    tracking,
 };
 
 /// The in-memory state of an Application's deletion.
@@ -217,7 +217,7 @@ impl Reconciler {
 
     fn end_object(&self, ending: &DeletionState, key: &ResourceKey) -> Option<Work> {
         let live = &self.world.get(key)?.object;
-        let uid = pair::uid(live).to_owned();
+        let uid = tracking::uid(live).to_owned();
         let propagation = match ending.cascade {
             // Delete hooks that their policy keeps are untracked instead of deleted.
             _ if self.record.end_stage == EndStage::Over => {
@@ -227,7 +227,7 @@ impl Reconciler {
             Cascade::Background => Propagation::Background,
             Cascade::Foreground => Propagation::Foreground,
         };
-        if pair::is_terminating(live) || ending.requested.get(key) == Some(&uid) {
+        if tracking::is_terminating(live) || ending.requested.get(key) == Some(&uid) {
             return None;
         }
         let (_, version) = live.group_version();
@@ -275,7 +275,7 @@ impl Reconciler {
             Outcome::Deleting => {
                 ending.failures.remove(key);
                 if let Some(live) = self.world.object(key) {
-                    ending.requested.insert(key.clone(), pair::uid(live).to_owned());
+                    ending.requested.insert(key.clone(), tracking::uid(live).to_owned());
                 }
             }
             Outcome::Gone => {

@@ -7,7 +7,7 @@ use http::{Request, header};
 use serde_json::json;
 
 use super::{fixture::*, watches::Lines};
-use crate::{ApiLimits, kubernetes::watches::PATH, web::FILES};
+use crate::{ApiLimits, kubernetes::multiplex::PATH, web::FILES};
 
 async fn get_unauthenticated(hub: &Hub, path: &str) -> TestResponse {
     read(hub.send(Request::get(path).body(Body::empty()).unwrap()).await).await

@@ -182,7 +182,8 @@ async fn losing_one(setting: &Setting) -> Result<()> {
     .await?;
     // The ApplicationSet does not delete an Application while it has the `undeleted` annotation from the previous step.
     wait_until(WAIT_DEADLINE, "the removal of the undeleted annotation from t9", async || {
-        let application = setting.group.request_until_accepted(Method::GET, &format!("{APPLICATIONS}/t9"), None).await?;
+        let application =
+            setting.group.request_until_accepted(Method::GET, &format!("{APPLICATIONS}/t9"), None).await?;
         ensure!(application.pointer("/metadata/annotations/windlass.io~1undeleted").is_none(), "{application}");
         Ok(Some(()))
     })

@@ -10,16 +10,16 @@ use windlass_protocol::{
 
 use super::{
     Reconciler,
+    live_cache::CacheLookup,
     plan::{Task, TaskWork},
-    world::CacheLookup,
 };
 use crate::{
     hook,
     neighbours::may_hold_data,
     packed::Packed,
-    pair::Owner,
     prune, quantity,
     resume::{Cause, RollbackChanges},
+    tracking::Owner,
 };
 
 /// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new

@@ -52,7 +52,8 @@ fn a_pause_blocks_a_destination_change() {
     let mut moved = hub.object("b").unwrap();
     moved["spec"]["destination"]["namespace"] = json!("elsewhere");
     let changes = vec![Withdrawal { name: "b".to_owned(), uid: "b".to_owned(), body: Some(moved.to_string()) }];
-    let (set, parts) = (ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet"), vec![crate::brake::part(&changes)]);
+    let (set, parts) =
+        (ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet"), vec![crate::deletion_safeguard::part(&changes)]);
     let command = Command::Withdraw { set, set_uid: SET.to_owned(), parts, part: 0, total: 1, changes };
     assert!(hub.apply(command.clone()).unwrap_err().to_string().contains("windlass rollout resume"));
     hub.decide("resume").unwrap();
