@@ -37,9 +37,9 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
         .await
         .context("cannot set up access to the Kubernetes cluster")?;
     let place = match &config.identity {
-        IdentityStore::Folder => IdentityPlace::Folder(config.data.clone()),
+        IdentityStore::Folder => IdentityStorage::Folder(config.data.clone()),
         IdentityStore::Secret { namespace } => {
-            IdentityPlace::Secret(SecretStore::new(kubernetes.clone(), namespace.clone()))
+            IdentityStorage::Secret(SecretStore::new(kubernetes.clone(), namespace.clone()))
         }
     };
     let lease_port = Arc::new(kubernetes.with_own_limits(&config.limits));
@@ -57,7 +57,7 @@ pub async fn run_with_cluster(
     port: Arc<dyn ClusterPort>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    let place = IdentityPlace::Folder(config.data.clone());
+    let place = IdentityStorage::Folder(config.data.clone());
     Box::pin(assemble(config, place, port, None, shutdown)).await
 }
 
@@ -70,8 +70,8 @@ async fn assemble(
 ) -> anyhow::Result<()> {
     let (folder, cache) = (config.data.clone(), config.limits.checkpoint_cache_bytes);
     let secret = match &place {
-        IdentityPlace::Secret(secret) => Some(secret),
-        IdentityPlace::Folder(_) => None,
+        IdentityStorage::Secret(secret) => Some(secret),
+        IdentityStorage::Folder(_) => None,
     };
     let loading = checkpoint::external_key(config.checkpoint_key_file.as_deref(), secret);
     let Some(key) = shutdown.run_until_cancelled(loading).await.transpose()? else { return Ok(()) };

@@ -164,13 +164,13 @@ impl RequestHandler {
         writer.accept().await?;
         let writing = async {
             match ready {
-                Ready::Lines(lines) => {
+                PreparedResponse::Lines(lines) => {
                     for line in lines {
                         writer.line(line).await?;
                     }
                 }
-                Ready::Logs(logs) => logs.write(&mut writer).await?,
-                Ready::Live(live) => live.write(&mut writer).await?,
+                PreparedResponse::Logs(logs) => logs.write(&mut writer).await?,
+                PreparedResponse::Live(live) => live.write(&mut writer).await?,
             }
             writer.flush().await
         };
@@ -185,14 +185,14 @@ impl RequestHandler {
     async fn prepare(&self, request: AskRequest) -> Result<PreparedResponse, AskError> {
         let view = self.permitted_part(self.view(request.of()).await?);
         match request {
-            AskRequest::Logs { query, .. } => self.logs(&view, query).await.map(Ready::Logs),
+            AskRequest::Logs { query, .. } => self.logs(&view, query).await.map(PreparedResponse::Logs),
             AskRequest::Events { object, uid, .. } => lines(&self.events(&view, object, &uid).await?),
-            AskRequest::Live { keys, .. } => Ok(Ready::Live(self.live(view, &keys).await?)),
+            AskRequest::Live { keys, .. } => Ok(PreparedResponse::Live(self.live(view, &keys).await?)),
             AskRequest::Actions { object, .. } => lines(&self.offers(&view, &object).await?),
             AskRequest::Act { of, object, action, parameters, subject } => {
                 tracing::info!(application = %of.application, %object, action, subject, "running a resource action that a user requested");
                 self.act(&view, &object, &action, &parameters).await?;
-                Ok(Ready::Lines(Vec::new()))
+                Ok(PreparedResponse::Lines(Vec::new()))
             }
             AskRequest::Tree { .. } => lines(&self.tree(&self.readable_part(view).await?).await?),
             AskRequest::Scope { .. } => {
@@ -203,7 +203,7 @@ impl RequestHandler {
                 let deletes = matches!(change, windlass_protocol::ask::ObjectChange::Delete { .. });
                 tracing::info!(application = %of.application, %object, deletes, subject, "patching or deleting a resource as a user requested");
                 self.change(&view, &object, &change).await?;
-                Ok(Ready::Lines(Vec::new()))
+                Ok(PreparedResponse::Lines(Vec::new()))
             }
         }
     }
@@ -250,7 +250,7 @@ fn permit_count(parts: u32) -> usize {
 }
 
 fn lines<T: serde::Serialize>(records: &[T]) -> Result<PreparedResponse, AskError> {
-    records.iter().map(line).collect::<Result<_, _>>().map(Ready::Lines)
+    records.iter().map(line).collect::<Result<_, _>>().map(PreparedResponse::Lines)
 }
 
 fn line<T: serde::Serialize>(record: &T) -> Result<Vec<u8>, AskError> {

@@ -244,7 +244,7 @@ impl Executor {
             }
         }
         for tombstone in restored.tombstones {
-            self.handle_tombstone(tombstone, None, Memory::Lost);
+            self.handle_tombstone(tombstone, None, CheckpointHistory::Lost);
         }
         self.clear_last_statuses();
     }
@@ -336,8 +336,8 @@ impl Executor {
                 let mut change = *change;
                 self.loader.retry_refused();
                 // The hub sends the full state to an agent that has none, so earlier records may have been lost.
-                let memory = if change.known.is_some() { Memory::Lost } else { Memory::Whole };
-                if memory == Memory::Lost {
+                let memory = if change.known.is_some() { CheckpointHistory::Lost } else { CheckpointHistory::Whole };
+                if memory == CheckpointHistory::Lost {
                     self.shared.reporter().report_all_again();
                     let now = self.clock.now();
                     for (key, slot) in &mut self.slots {
@@ -498,7 +498,7 @@ impl Executor {
             slot.reconciler.end(tombstone.cascade);
             slot.retry_bundles();
             self.dirty.insert(key);
-        } else if memory == Memory::Lost {
+        } else if memory == CheckpointHistory::Lost {
             self.search_for(UntrackedDeletion { tombstone, assignment });
         } else {
             if tombstone.cascade != Cascade::Orphan {
@@ -524,19 +524,19 @@ impl Executor {
     fn handle_done(&mut self, done: TaskResult) {
         let now = self.clock.now();
         match done {
-            Done::Outcome { key, action, outcome } => {
+            TaskResult::Outcome { key, action, outcome } => {
                 if let Some(slot) = self.slots.get_mut(&key) {
                     self.interest.learn(&key, &outcome);
                     slot.finish(action, outcome, now);
                     self.dirty.insert(key);
                 }
             }
-            Done::Bundles(batch) => self.handle_bundles(batch),
-            Done::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
-            Done::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
-            Done::Found { forgotten, found } => self.handle_found(forgotten, found),
-            Done::Pulse(pulse) => self.handle_probe(pulse),
-            Done::Nothing => {}
+            TaskResult::Bundles(batch) => self.handle_bundles(batch),
+            TaskResult::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
+            TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
+            TaskResult::Found { forgotten, found } => self.handle_found(forgotten, found),
+            TaskResult::Pulse(pulse) => self.handle_probe(pulse),
+            TaskResult::Nothing => {}
         }
     }
 
@@ -645,8 +645,8 @@ impl Executor {
                 slot.reconciler.acknowledge_report();
                 slot.report_at = again;
             }
-            Some(End::Done) if slot.forgetting => {}
-            Some(End::Done) => {
+            Some(DeletionProgress::Done) if slot.forgetting => {}
+            Some(DeletionProgress::Done) => {
                 slot.forgetting = true;
                 self.forget(key.clone());
             }
@@ -665,7 +665,7 @@ impl Executor {
             if let Err(error) = &forgotten {
                 tracing::error!(application = %key.0, %error, "cannot remove the deleted Application from the checkpoint");
             }
-            Done::Forgotten { key, ok: forgotten.is_ok() }
+            TaskResult::Forgotten { key, ok: forgotten.is_ok() }
         });
     }
 
@@ -683,7 +683,7 @@ impl Executor {
                 Ok(removed) => tracing::debug!(removed, "removed unused blobs from the manifest cache"),
                 Err(error) => tracing::warn!(%error, "garbage collection of the manifest cache failed"),
             }
-            Done::Nothing
+            TaskResult::Nothing
         });
     }
 }

@@ -322,7 +322,7 @@ mod tests {
     #[tokio::test]
     async fn the_key_survives_and_incarnations_rise() {
         let folder = tempfile::tempdir().unwrap();
-        let place = IdentityPlace::Folder(folder.path().to_owned());
+        let place = IdentityStorage::Folder(folder.path().to_owned());
         let first = place.begin(false).await.unwrap();
         let second = place.begin(false).await.unwrap();
         assert_eq!(first.key, second.key);
@@ -335,7 +335,7 @@ mod tests {
     #[tokio::test]
     async fn a_token_replaces_a_damaged_record() {
         let folder = tempfile::tempdir().unwrap();
-        let place = IdentityPlace::Folder(folder.path().to_owned());
+        let place = IdentityStorage::Folder(folder.path().to_owned());
         let first = place.begin(false).await.unwrap();
         let whole = fs::read(path(folder.path())).unwrap();
         fs::write(path(folder.path()), &whole[..whole.len() / 2]).unwrap();

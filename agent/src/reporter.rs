@@ -203,9 +203,9 @@ impl Reporter {
     /// Reports that the deletion of an Application is failing, unless the same error was already reported. Ignores
     /// other states.
     pub(crate) fn ending(&mut self, application: &NamespacedName, uid: &str, end: &DeletionProgress) {
-        let End::Failing(message) = end else { return };
+        let DeletionProgress::Failing(message) = end else { return };
         let message: String = message.chars().take(RECEIPT_MESSAGE_MAX).collect();
-        let told = EndTold::Failing(message.clone());
+        let told = ReportedDeletion::Failing(message.clone());
         if self.assignments.entry(application.clone()).or_default().end.as_ref() != Some(&told) {
             self.push(Receipt::EndFailed { application: application.clone(), uid: uid.to_owned(), message }, None);
             self.assignments.entry(application.clone()).or_default().end = Some(told);
@@ -223,8 +223,8 @@ impl Reporter {
     /// Reports, once, that the agent has an assignment that the hub no longer lists.
     pub(crate) fn orphaned(&mut self, application: &NamespacedName, uid: &str) {
         let entry = self.assignments.entry(application.clone()).or_default();
-        if entry.end != Some(EndTold::Orphaned) {
-            entry.end = Some(EndTold::Orphaned);
+        if entry.end != Some(ReportedDeletion::Orphaned) {
+            entry.end = Some(ReportedDeletion::Orphaned);
             self.push(Receipt::Orphaned { application: application.clone(), uid: uid.to_owned() }, None);
         }
     }

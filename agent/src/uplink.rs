@@ -215,7 +215,7 @@ impl Uplink {
         let (mut prefer, mut avoid) = (None, None);
         loop {
             let hubs = self.hubs(record);
-            let mut next = Next::Wait;
+            let mut next = NextAttempt::Wait;
             for hub in round(&hubs, self.number(), prefer.take().as_deref(), avoid.as_deref()) {
                 self.writer.until(|writer| writer.role() == Role::Active).await;
                 // Use a short timeout at first, so that a dead hub does not delay trying the others.
@@ -224,20 +224,20 @@ impl Uplink {
                 let ended = self.session(dialer, &hub, record, connect_timeout).await;
                 next = self.handle_session_end(dialer, &hub, record, ended).await;
                 match next {
-                    Next::Wait => continue,
-                    Next::Again => prefer = Some(hub),
-                    Next::Reset => backoff.reset(),
-                    Next::Leave => {
+                    NextAttempt::Wait => continue,
+                    NextAttempt::Again => prefer = Some(hub),
+                    NextAttempt::Reset => backoff.reset(),
+                    NextAttempt::Leave => {
                         backoff.reset();
                         if hubs.len() == 1 || !leaving.may_reconnect_now(Instant::now()) {
-                            next = Next::Reset;
+                            next = NextAttempt::Reset;
                         }
                         avoid = Some(hub);
                     }
                 }
                 break;
             }
-            if matches!(next, Next::Wait | Next::Reset) {
+            if matches!(next, NextAttempt::Wait | NextAttempt::Reset) {
                 let delay = backoff.next_delay(self.number());
                 tracing::debug!(seconds = delay.as_secs_f32(), "waiting before reconnecting to a hub");
                 sleep(delay).await;
@@ -254,47 +254,47 @@ impl Uplink {
         ended: SessionEnd,
     ) -> NextAttempt {
         match ended {
-            Ended::Dismissed(dismissal) => self.handle_dismissal(dialer, hub, record, dismissal).await,
-            Ended::Refused { reason, retry: Retry::Never } => {
+            SessionEnd::Dismissed(dismissal) => self.handle_dismissal(dialer, hub, record, dismissal).await,
+            SessionEnd::Refused { reason, retry: Retry::Never } => {
                 // An older hub gives no typed reason. It renews the certificate of a superseded agent, but not of a revoked one.
                 self.writer.update(|writer, _| writer.handle_refused());
                 tracing::warn!(hub, reason, "the hub rejected this agent");
                 if std::mem::take(&mut self.has_proven_key) {
                     self.handle_superseded(hub, record).await;
-                    return Next::Wait;
+                    return NextAttempt::Wait;
                 }
                 self.renew_certificate(dialer, hub, record).await
             }
-            Ended::Refused { reason, retry: Retry::Later } => {
+            SessionEnd::Refused { reason, retry: Retry::Later } => {
                 tracing::warn!(hub, reason, "the hub cannot accept this agent now; retrying");
-                Next::Wait
+                NextAttempt::Wait
             }
-            Ended::Away(reason) => {
+            SessionEnd::Away(reason) => {
                 let reason = match reason {
                     GoAway::NoQuorum => "the hub has had no leader for too long",
                     GoAway::Drain => "the hub is shutting down",
                     GoAway::Rebalance => "another hub has more capacity",
                 };
                 tracing::info!(hub, reason, "the hub closed the session; connecting to another hub");
-                Next::Leave
+                NextAttempt::Leave
             }
-            Ended::Repair => Next::Again,
-            Ended::Failed { error, connected } => {
+            SessionEnd::Repair => NextAttempt::Again,
+            SessionEnd::Failed { error, connected } => {
                 tracing::warn!(hub, error = format!("{error:#}"), "the connection to the hub failed; retrying");
                 if let Some(CheckpointError::Store { .. }) = error.downcast_ref() {
                     // Another hub would send the same data, which would fail in the same way.
                     self.disk_error = Some(format!("{error:#}"));
-                    return Next::Wait;
+                    return NextAttempt::Wait;
                 }
                 if matches!(error.downcast_ref(), Some(RecordError::Replaced)) {
                     self.reload_identity(record).await;
                 }
                 if connected {
                     // Agents time out on a dead hub at different moments, so they can reconnect without jitter.
-                    return if is_timeout(&error) { Next::Leave } else { Next::Reset };
+                    return if is_timeout(&error) { NextAttempt::Leave } else { NextAttempt::Reset };
                 }
                 if !is_expired(record) && !is_untrusted(&error) {
-                    return Next::Wait;
+                    return NextAttempt::Wait;
                 }
                 self.renew_certificate(dialer, hub, record).await
             }
@@ -317,11 +317,11 @@ impl Uplink {
                 let is_news = std::mem::replace(&mut self.newest, newest) < newest;
                 self.handle_superseded(hub, record).await;
                 if is_news {
-                    return Next::Again;
+                    return NextAttempt::Again;
                 }
             }
         }
-        Next::Wait
+        NextAttempt::Wait
     }
 
     async fn handle_superseded(&mut self, hub: &str, record: &mut IdentityRecord) {
@@ -340,17 +340,17 @@ impl Uplink {
     /// response was lost or a backup was restored.
     async fn renew_certificate(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> NextAttempt {
         match self.renew_without_certificate(dialer, hub, record).await {
-            Ok(Renewed::Yes) => {
+            Ok(RenewalResult::Yes) => {
                 self.has_proven_key = true;
-                return Next::Again;
+                return NextAttempt::Again;
             }
-            Ok(Renewed::Never(reason)) => {
+            Ok(RenewalResult::Never(reason)) => {
                 tracing::warn!(hub, reason, "the hub refused to renew the certificate for this agent's key");
                 self.revoke(Revocation::Revoked);
             }
             Err(error) => tracing::warn!(hub, error = format!("{error:#}"), "failed to renew the agent's certificate"),
         }
-        Next::Wait
+        NextAttempt::Wait
     }
 
     /// Loads the identity record, retrying until it succeeds. The API server that stores the identity Secret may be
@@ -394,7 +394,7 @@ impl Uplink {
     ) -> SessionEnd {
         let connection = match connect(dialer, hub, record, connect_timeout).await {
             Ok(connection) => connection,
-            Err(error) => return Ended::Failed { error, connected: false },
+            Err(error) => return SessionEnd::Failed { error, connected: false },
         };
         session::run(self, &connection, hub, record).await
     }

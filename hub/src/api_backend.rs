@@ -185,8 +185,8 @@ impl Backend for NodeBackend {
             let state = self.replica.state();
             let repositories = Repositories::new(&state, &self.sealer);
             let render = match repositories.applications(&state).prepare(name, &ObjectRecord::unstored(&application)) {
-                Prepared::Render(render) => render,
-                Prepared::Blocked(change) => {
+                PreparedApplication::Render(render) => render,
+                PreparedApplication::Blocked(change) => {
                     let reasons: Vec<&str> = change.conditions.iter().map(|it| it.message.as_str()).collect();
                     return Err(BackendError::Invalid(reasons.join("; ")));
                 }

@@ -206,8 +206,8 @@ impl Gateway {
     fn route(&self, effect: &Effect) {
         match effect {
             Effect::Object(change) => match affected_clusters(&self.replica.state(), change) {
-                Concerned::All => self.registry.send_all(&SessionCommand::Rules),
-                Concerned::These(clusters) => {
+                AffectedClusters::All => self.registry.send_all(&SessionCommand::Rules),
+                AffectedClusters::These(clusters) => {
                     clusters.iter().for_each(|cluster| self.registry.send(cluster, &SessionCommand::Rules));
                 }
             },

@@ -341,10 +341,10 @@ fn start_peers(config: &Config, trust: &Trust, identity: Identity, live: &Arc<Li
         expectations: Arc::new(move |node, issuer| {
             let state = known.state();
             match state.hub(node) {
-                Some(hub) if hub.removed => Expected::Removed,
-                _ if !state.may_issue(issuer, node) => Expected::Impostor,
-                None => Expected::Unknown,
-                Some(hub) => Expected::Known(StoreId::from_bytes(hub.store)),
+                Some(hub) if hub.removed => PeerMembership::Removed,
+                _ if !state.may_issue(issuer, node) => PeerMembership::Impostor,
+                None => PeerMembership::Unknown,
+                Some(hub) => PeerMembership::Known(StoreId::from_bytes(hub.store)),
             }
         }),
         directory: Arc::new(move |node| addresses.state().hub(node).map(|hub| hub.address.clone())),

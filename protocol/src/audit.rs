@@ -84,13 +84,13 @@ impl Verifier {
         if let Some((number, _)) =
             self.last.filter(|last| (last.0.saturating_add(1), last.1) != (link.number, link.previous))
         {
-            return Err(Broken::Order(link.number, number));
+            return Err(AuditChainError::Order(link.number, number));
         }
         if hash(link.number, link.previous, &link.decision) != link.hash {
-            return Err(Broken::Content(link.number));
+            return Err(AuditChainError::Content(link.number));
         }
         if self.noted.is_some_and(|(number, hash)| number == link.number && hash != link.hash) {
-            return Err(Broken::Rewritten(link.number));
+            return Err(AuditChainError::Rewritten(link.number));
         }
         self.last = Some((link.number, link.hash));
         Ok(())
@@ -103,7 +103,7 @@ impl Verifier {
     pub fn finish(self) -> Result<Option<(u64, Digest)>, AuditChainError> {
         let last = self.last.map_or(0, |(number, _)| number);
         match self.noted.filter(|(number, _)| *number > last) {
-            Some((number, _)) => Err(Broken::Short(number, last)),
+            Some((number, _)) => Err(AuditChainError::Short(number, last)),
             None => Ok(self.last),
         }
     }
@@ -167,19 +167,19 @@ mod tests {
             change(&mut links);
             verify(&links, None)
         };
-        assert_eq!(with(|links| links[2].decision.by = "nobody".to_owned()), Err(Broken::Content(3)));
-        assert_eq!(with(|links| drop(links.remove(2))), Err(Broken::Order(4, 2)));
+        assert_eq!(with(|links| links[2].decision.by = "nobody".to_owned()), Err(AuditChainError::Content(3)));
+        assert_eq!(with(|links| drop(links.remove(2))), Err(AuditChainError::Order(4, 2)));
         let forge = |links: &mut Vec<Link>| {
             let decision = Decision { by: "nobody".to_owned(), ..links[2].decision.clone() };
             links[2] = Link::after(links.get(1), decision);
         };
-        assert_eq!(with(forge), Err(Broken::Order(4, 3)), "the next record reveals the forgery");
+        assert_eq!(with(forge), Err(AuditChainError::Order(4, 3)), "the next record reveals the forgery");
     }
 
     #[test]
     fn a_saved_hash_detects_a_rewritten_chain() {
         let links = chain(5);
-        assert_eq!(verify(&links, Some((3, links[0].hash))), Err(Broken::Rewritten(3)));
-        assert_eq!(verify(&links[..2], Some((3, links[2].hash))), Err(Broken::Short(3, 2)));
+        assert_eq!(verify(&links, Some((3, links[0].hash))), Err(AuditChainError::Rewritten(3)));
+        assert_eq!(verify(&links[..2], Some((3, links[2].hash))), Err(AuditChainError::Short(3, 2)));
     }
 }

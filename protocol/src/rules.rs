@@ -307,7 +307,7 @@ mod tests {
                 unread_beside: "argocd/other".to_owned(),
                 deletion_approved: Some(Millis(u64::MAX)),
                 windows: None,
-                acts_as: Some(ActsAs::User("u".repeat(320))),
+                acts_as: Some(SyncIdentity::User("u".repeat(320))),
                 project: "p".repeat(253),
                 permitted: None,
                 last: None,

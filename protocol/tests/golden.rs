@@ -253,10 +253,10 @@ fn added(lines: &mut Lines) {
         lines.add(&format!("ask.change.{name}"), &AskRequest::Change { of, object: key(), change, subject });
     }
     for (name, answer) in [
-        ("values", CheckAnswer::Values { lowest: text("0.1"), highest: text("0.2") }),
-        ("status", CheckAnswer::Status(204)),
-        ("no-data", CheckAnswer::NoData),
-        ("unanswered", CheckAnswer::Unanswered(text("why"))),
+        ("values", CheckResult::Values { lowest: text("0.1"), highest: text("0.2") }),
+        ("status", CheckResult::Status(204)),
+        ("no-data", CheckResult::NoData),
+        ("unanswered", CheckResult::Unanswered(text("why"))),
     ] {
         let (uid, check) = (text("u1"), text("errors"));
         let receipt = Receipt::Checked { application: application(), uid, ordinal: Ordinal(7), check, answer };

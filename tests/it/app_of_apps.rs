@@ -64,8 +64,8 @@ impl Setting {
     async fn application(&self, name: &str) -> Result<Option<Value>> {
         let leader = self.group.leader().await.context("a leader")?;
         match self.group.api().send(leader, Method::GET, &format!("{APPLICATIONS}/{name}"), None).await {
-            Answer::Ok { body, .. } => Ok(Some(body)),
-            Answer::Refused { code: 404, .. } => Ok(None),
+            ApiResponse::Ok { body, .. } => Ok(Some(body)),
+            ApiResponse::Refused { code: 404, .. } => Ok(None),
             other => bail!("{other:?}"),
         }
     }

@@ -247,12 +247,12 @@ async fn write(api: Api, stop: CancellationToken) -> Result<Vec<String>> {
         json::set(&mut object, &["metadata", "namespace"], json!("argocd"));
         hub = (hub + 1) % api.hubs();
         match api.send(hub, Method::POST, SECRETS, Some(&object)).await {
-            Answer::Ok { .. } => written.push(name),
+            ApiResponse::Ok { .. } => written.push(name),
             // An earlier attempt succeeded, but its response was lost.
-            Answer::Refused { reason, .. } if reason == "AlreadyExists" => written.push(name),
-            Answer::Refused { reason, message, .. } => bail!("creating {name} was rejected: {reason}: {message}"),
+            ApiResponse::Refused { reason, .. } if reason == "AlreadyExists" => written.push(name),
+            ApiResponse::Refused { reason, message, .. } => bail!("creating {name} was rejected: {reason}: {message}"),
             // The hub is down or lacks the key.
-            Answer::NotDone(_) | Answer::Unknown(_) => {}
+            ApiResponse::NotDone(_) | ApiResponse::Unknown(_) => {}
         }
         tokio::time::sleep(PAUSE).await;
     }

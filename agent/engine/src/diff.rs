@@ -102,14 +102,16 @@ fn compare_owned(desired: &Value, live: &Value, owned: OwnedFields<'_>, max: usi
         if key == "apiVersion" || key == "kind" || (key == "rules" && is_aggregated(desired)) {
             continue;
         }
-        walk.under(Step::Key(key), |walk| walk.field(key, Some(value), live_map.get(key), owned.child(key), 0));
+        walk.under(PathSegment::Key(key), |walk| walk.field(key, Some(value), live_map.get(key), owned.child(key), 0));
     }
     walk.removed(desired_map, live_map, owned, 0);
     let over_us = fields::kubectl_applied_fields(live);
     if over_us.is_known() {
         walk.removed(desired_map, live_map, over_us, 0);
         for (key, value) in desired_map.iter().filter(|(key, _)| !matches!(key.as_str(), "apiVersion" | "kind")) {
-            walk.under(Step::Key(key), |walk| walk.field(key, Some(value), live_map.get(key), over_us.child(key), 0));
+            walk.under(PathSegment::Key(key), |walk| {
+                walk.field(key, Some(value), live_map.get(key), over_us.child(key), 0)
+            });
         }
     }
     walk.found
@@ -172,8 +174,8 @@ impl<'a> DiffWalker<'a> {
         for step in &self.path {
             pointer.push('/');
             match step {
-                Step::Key(key) => pointer.push_str(&key.replace('~', "~0").replace('/', "~1")),
-                Step::Index(index) => pointer.push_str(&index.to_string()),
+                PathSegment::Key(key) => pointer.push_str(&key.replace('~', "~0").replace('/', "~1")),
+                PathSegment::Index(index) => pointer.push_str(&index.to_string()),
             }
         }
         pointer
@@ -181,8 +183,8 @@ impl<'a> DiffWalker<'a> {
 
     fn parent_key(&self, back: usize) -> &'a str {
         let keys = self.path.iter().rev().filter_map(|step| match step {
-            Step::Key(key) => Some(*key),
-            Step::Index(_) => None,
+            PathSegment::Key(key) => Some(*key),
+            PathSegment::Index(_) => None,
         });
         keys.into_iter().nth(back).unwrap_or_default()
     }
@@ -229,13 +231,13 @@ impl<'a> DiffWalker<'a> {
     ) {
         for (key, value) in desired {
             let child = owned.child(key);
-            self.under(Step::Key(key), |walk| walk.field(key, Some(value), live.get(key), child, depth + 1));
+            self.under(PathSegment::Key(key), |walk| walk.field(key, Some(value), live.get(key), child, depth + 1));
         }
         self.removed(desired, live, owned, depth);
-        if self.is_policy && matches!(self.path.as_slice(), [Step::Key("spec")]) {
+        if self.is_policy && matches!(self.path.as_slice(), [PathSegment::Key("spec")]) {
             for rules in prepare::POLICY_RULES.into_iter().filter(|rules| !desired.contains_key(*rules)) {
                 if let Some(added) = live.get(rules).filter(|added| !is_unset(rules, added)) {
-                    self.under(Step::Key(rules), |walk| walk.note(Some(added)));
+                    self.under(PathSegment::Key(rules), |walk| walk.note(Some(added)));
                 }
             }
         }
@@ -243,7 +245,7 @@ impl<'a> DiffWalker<'a> {
             let added =
                 live.iter().filter(|(key, _)| !desired.contains_key(*key) && !FILLED_IN.contains(&key.as_str()));
             for (key, value) in added {
-                self.under(Step::Key(key), |walk| walk.note(Some(value)));
+                self.under(PathSegment::Key(key), |walk| walk.note(Some(value)));
             }
         }
     }
@@ -252,7 +254,7 @@ impl<'a> DiffWalker<'a> {
     /// NetworkPolicy rules, where an extra field changes the meaning and the API replaces the map as a whole.
     fn is_closed(&self) -> bool {
         let is_inside =
-            |names: &[&str]| self.path.iter().any(|step| matches!(step, Step::Key(key) if names.contains(key)));
+            |names: &[&str]| self.path.iter().any(|step| matches!(step, PathSegment::Key(key) if names.contains(key)));
         SELECTORS.contains(&self.parent_key(0)) || (self.is_policy && is_inside(&["ingress", "egress"]))
     }
 
@@ -273,7 +275,7 @@ impl<'a> DiffWalker<'a> {
             }
             let Some(value) = live.get(key).filter(|value| !is_unset(key, value)) else { continue };
             let child = owned.child(key);
-            self.under(Step::Key(key), |walk| walk.leftover(value, live, child, depth + 1));
+            self.under(PathSegment::Key(key), |walk| walk.leftover(value, live, child, depth + 1));
         }
     }
 
@@ -303,7 +305,7 @@ impl<'a> DiffWalker<'a> {
                         continue;
                     }
                     let child = owned.child(key);
-                    self.under(Step::Key(key), |walk| walk.leftover(value, map, child, depth + 1));
+                    self.under(PathSegment::Key(key), |walk| walk.leftover(value, map, child, depth + 1));
                 }
             }
             _ => self.note(Some(live)),
@@ -317,7 +319,7 @@ impl<'a> DiffWalker<'a> {
         if let (Value::Number(desired), Value::Number(live)) = (desired, live) {
             return same_number(desired, live);
         }
-        if self.secret && matches!(self.path.first(), Some(Step::Key("data"))) {
+        if self.secret && matches!(self.path.first(), Some(PathSegment::Key("data"))) {
             if let (Some(desired), Some(live)) = (desired.as_str(), live.as_str()) {
                 let bytes = normalize::base64_bytes(desired);
                 return bytes.is_some() && bytes == normalize::base64_bytes(live);
@@ -329,7 +331,8 @@ impl<'a> DiffWalker<'a> {
 
     /// Returns whether the field at the current path is a resource quantity in the built-in Kubernetes types.
     fn is_quantity(&self) -> bool {
-        let free = matches!(self.path.first(), Some(Step::Key("metadata" | "data" | "stringData" | "binaryData")));
+        let free =
+            matches!(self.path.first(), Some(PathSegment::Key("metadata" | "data" | "stringData" | "binaryData")));
         !free && (QUANTITY_MAPS.contains(&self.parent_key(1)) || QUANTITY_FIELDS.contains(&self.parent_key(0)))
     }
 

@@ -35,10 +35,10 @@ pub enum HealthSource {
 #[must_use]
 pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, HealthSource)> {
     if tracking::is_terminating(live) {
-        return Some((progressing(pending_deletion(live)), Basis::Rule));
+        return Some((progressing(pending_deletion(live)), HealthSource::Rule));
     }
     if let Some(health) = extension.health(live) {
-        return Some((health, Basis::Rule));
+        return Some((health, HealthSource::Rule));
     }
     let (group, _) = manifest::group_version(live);
     let health = match (group, manifest::kind(live)) {
@@ -53,10 +53,10 @@ pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, Health
         _ => match rules::assess(live) {
             Some(health) => health,
             None if is_built_in(group) => return None,
-            None => return conditions::generic(live).map(|health| (health, Basis::Conditions)),
+            None => return conditions::generic(live).map(|health| (health, HealthSource::Conditions)),
         },
     };
-    Some((health, Basis::Rule))
+    Some((health, HealthSource::Rule))
 }
 
 fn pending_deletion(live: &Value) -> String {

@@ -170,16 +170,16 @@ pub fn start(hook: &Value, pods: &[Arc<Value>]) -> HookStart {
         .iter()
         .any(|field| json::at(hook, &["status", field]).and_then(Value::as_i64).is_some_and(|count| count > 0));
     if counted {
-        return Start::Begun;
+        return HookStart::Begun;
     }
     let own = (manifest::kind(hook) == "Pod").then_some(hook);
     let starts: Vec<HookStart> = own.into_iter().chain(pods.iter().map(|pod| &**pod)).map(start_of_pod).collect();
-    if starts.contains(&Start::Begun) {
-        Start::Begun
-    } else if starts.contains(&Start::Stuck) {
-        Start::Stuck
+    if starts.contains(&HookStart::Begun) {
+        HookStart::Begun
+    } else if starts.contains(&HookStart::Stuck) {
+        HookStart::Stuck
     } else {
-        Start::Waiting
+        HookStart::Waiting
     }
 }
 
@@ -196,10 +196,10 @@ fn start_of_pod(pod: &Value) -> HookStart {
     };
     let phase = json::text(pod, &["status", "phase"]);
     if all.iter().any(has_run) || matches!(phase, "Succeeded" | "Failed") || (phase == "Running" && all.is_empty()) {
-        return Start::Begun;
+        return HookStart::Begun;
     }
     let cannot = |container: &&Value| CANNOT_START.contains(&json::text(container, &["state", "waiting", "reason"]));
-    if all.iter().any(cannot) { Start::Stuck } else { Start::Waiting }
+    if all.iter().any(cannot) { HookStart::Stuck } else { HookStart::Waiting }
 }
 
 /// The waiting reasons that the kubelet reports for a container that cannot be started.
@@ -265,16 +265,16 @@ mod tests {
             assert_eq!(start(&job, &[Arc::new(pod.clone())]), expected, "{pod}");
             assert_eq!(start(&pod, &[]), expected, "{pod}");
         };
-        check(json!({"phase": "Pending"}), Start::Waiting);
-        check(json!({"phase": "Running"}), Start::Begun);
+        check(json!({"phase": "Pending"}), HookStart::Waiting);
+        check(json!({"phase": "Running"}), HookStart::Begun);
         let waiting = |reason: &str| json!({"state": {"waiting": {"reason": reason}}});
-        check(json!({"phase": "Pending", "containerStatuses": [waiting("ContainerCreating")]}), Start::Waiting);
-        check(json!({"phase": "Pending", "containerStatuses": [waiting("ImagePullBackOff")]}), Start::Stuck);
+        check(json!({"phase": "Pending", "containerStatuses": [waiting("ContainerCreating")]}), HookStart::Waiting);
+        check(json!({"phase": "Pending", "containerStatuses": [waiting("ImagePullBackOff")]}), HookStart::Stuck);
         // An init container that ran may have changed something already.
         let done = json!({"state": {"terminated": {"exitCode": 0}}});
         let status = json!({"phase": "Pending", "initContainerStatuses": [done], "containerStatuses": [waiting("ErrImagePull")]});
-        check(status, Start::Begun);
-        assert_eq!(start(&job, &[]), Start::Waiting);
-        assert_eq!(start(&json!({"kind": "Job", "status": {"failed": 1}}), &[]), Start::Begun);
+        check(status, HookStart::Begun);
+        assert_eq!(start(&job, &[]), HookStart::Waiting);
+        assert_eq!(start(&json!({"kind": "Job", "status": {"failed": 1}}), &[]), HookStart::Begun);
     }
 }

@@ -117,25 +117,25 @@ pub fn check_moved<'a>(
     newcomers: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> MoveCheck {
     if let Some(why) = wait_for_new_application(object, leaver, newcomers) {
-        return Wanted::Unknown(why);
+        return MoveCheck::Unknown(why);
     }
     let holds_data = may_hold_data(object);
     let is_held = |ignorance: &UnknownManifestsReason, is_here: bool| match (ignorance, leaver.deleting_for) {
         // The Application's directory may have been renamed, which moves all its resources.
-        (Ignorance::NeverRead, Some(_)) => is_here || holds_data,
-        (Ignorance::NeverRead, None) => !leaver.is_approved || holds_data,
+        (UnknownManifestsReason::NeverRead, Some(_)) => is_here || holds_data,
+        (UnknownManifestsReason::NeverRead, None) => !leaver.is_approved || holds_data,
         (_, None) => !leaver.is_requested || holds_data,
         // The user chose to delete everything. Only data waits, because it may have moved to the Application that fails
         // to render.
-        (Ignorance::Unreadable | Ignorance::Resumed, Some(_)) => holds_data,
-        (Ignorance::LeftAlone, Some(_)) => false,
+        (UnknownManifestsReason::Unreadable | UnknownManifestsReason::Resumed, Some(_)) => holds_data,
+        (UnknownManifestsReason::LeftAlone, Some(_)) => false,
     };
-    let mut wanted = Wanted::No;
+    let mut wanted = MoveCheck::No;
     for other in neighbours {
         match other.wants {
-            Some(true) => return Wanted::Yes,
+            Some(true) => return MoveCheck::Yes,
             None => {
-                wanted = Wanted::Unknown(format!(
+                wanted = MoveCheck::Unknown(format!(
                     "not deleted yet: checking whether the resource has moved to Application {}",
                     other.name
                 ))
@@ -143,10 +143,11 @@ pub fn check_moved<'a>(
             Some(false) => {
                 let is_here = !object.namespace.is_empty() && other.is_near;
                 // An Application can stay skipped indefinitely, so only resources that may contain data wait for it.
-                let moves =
-                    |why: &UnknownManifestsReason| other.is_sibling && (*why != Ignorance::LeftAlone || holds_data);
+                let moves = |why: &UnknownManifestsReason| {
+                    other.is_sibling && (*why != UnknownManifestsReason::LeftAlone || holds_data)
+                };
                 let holds = |why: &UnknownManifestsReason| (is_here || moves(why)) && is_held(why, is_here);
-                if let Some(why) = other.unknown_reason.filter(|why| wanted == Wanted::No && holds(why)) {
+                if let Some(why) = other.unknown_reason.filter(|why| wanted == MoveCheck::No && holds(why)) {
                     let mut message = format!(
                         "not deleted: the resource may have moved to Application {}, {}",
                         other.name,
@@ -155,8 +156,8 @@ pub fn check_moved<'a>(
                     if leaver.is_requested && leaver.deleting_for.is_none() && !holds_data {
                         message.push_str(". To prune it anyway, sync with --approve-prune");
                     }
-                    let passes = why == Ignorance::Resumed;
-                    wanted = if passes { Wanted::Unknown(message) } else { Wanted::Perhaps(message) };
+                    let passes = why == UnknownManifestsReason::Resumed;
+                    wanted = if passes { MoveCheck::Unknown(message) } else { MoveCheck::Perhaps(message) };
                 }
             }
         }

@@ -20,12 +20,12 @@ pub enum DeletionPermission {
 #[must_use]
 pub fn prune_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPermission {
     if tracking::is_controlled(live) || helm_keeps(live) {
-        return Verdict::Kept;
+        return DeletionPermission::Kept;
     }
     match sync.value_for(live, "Prune") {
-        Some("false") => Verdict::Kept,
-        Some("confirm") if !is_approved(live) => Verdict::NeedsConfirmation,
-        _ => Verdict::Allowed,
+        Some("false") => DeletionPermission::Kept,
+        Some("confirm") if !is_approved(live) => DeletionPermission::NeedsConfirmation,
+        _ => DeletionPermission::Allowed,
     }
 }
 
@@ -35,12 +35,12 @@ pub fn prune_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPer
 pub fn delete_permission(live: &impl Metadata, sync: &SyncOptions) -> DeletionPermission {
     let defines = live.kind() == "CustomResourceDefinition";
     if tracking::is_controlled(live) || helm_keeps(live) || defines {
-        return Verdict::Kept;
+        return DeletionPermission::Kept;
     }
     match sync.value_for(live, "Delete") {
-        Some("false") => Verdict::Kept,
-        Some("confirm") if !is_approved(live) => Verdict::NeedsConfirmation,
-        _ => Verdict::Allowed,
+        Some("false") => DeletionPermission::Kept,
+        Some("confirm") if !is_approved(live) => DeletionPermission::NeedsConfirmation,
+        _ => DeletionPermission::Allowed,
     }
 }
 
@@ -82,20 +82,23 @@ mod tests {
     fn options_and_owners_keep_objects() {
         let none = SyncOptions::default();
         let with = |text: &str| json!({"metadata": {"annotations": {crate::options::OPTIONS_ANNOTATION: text}}});
-        assert_eq!(prune_permission(&json!({}), &none), Verdict::Allowed);
-        assert_eq!(prune_permission(&with("Prune=false"), &none), Verdict::Kept);
-        assert_eq!(prune_permission(&with("Prune=confirm"), &none), Verdict::NeedsConfirmation);
+        assert_eq!(prune_permission(&json!({}), &none), DeletionPermission::Allowed);
+        assert_eq!(prune_permission(&with("Prune=false"), &none), DeletionPermission::Kept);
+        assert_eq!(prune_permission(&with("Prune=confirm"), &none), DeletionPermission::NeedsConfirmation);
         assert_eq!(
             prune_permission(&json!({"metadata": {"ownerReferences": [{"controller": true}]}}), &none),
-            Verdict::Kept
+            DeletionPermission::Kept
         );
-        assert_eq!(delete_permission(&with("Delete=false"), &none), Verdict::Kept);
+        assert_eq!(delete_permission(&with("Delete=false"), &none), DeletionPermission::Kept);
         let kept = json!({"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}});
-        assert_eq!((prune_permission(&kept, &none), delete_permission(&kept, &none)), (Verdict::Kept, Verdict::Kept));
+        assert_eq!(
+            (prune_permission(&kept, &none), delete_permission(&kept, &none)),
+            (DeletionPermission::Kept, DeletionPermission::Kept)
+        );
         let definition = json!({"kind": "CustomResourceDefinition"});
         assert_eq!(
             (prune_permission(&definition, &none), delete_permission(&definition, &none)),
-            (Verdict::Allowed, Verdict::Kept)
+            (DeletionPermission::Allowed, DeletionPermission::Kept)
         );
     }
 

@@ -72,12 +72,12 @@ pub fn plan_action(
         "resume" => json!({"suspend": false}),
         "suspend" => json!({"suspend": true}),
         "scale" => json!({"replicas": replicas(parameters)?}),
-        "create-job" => return Ok(Deed::Job(job_from_cron_job(key, live, now))),
+        "create-job" => return Ok(ActionWrite::Job(job_from_cron_job(key, live, now))),
         _ => return Err(format!("{key} has no action {action:?}")),
     };
     // The UID prevents patching a different object that has since been created with the same name.
     let uid = json::text(live, &["metadata", "uid"]);
-    Ok(Deed::Patch(json!({"metadata": {"uid": uid}, "spec": spec})))
+    Ok(ActionWrite::Patch(json!({"metadata": {"uid": uid}, "spec": spec})))
 }
 
 fn replicas(parameters: &[(String, String)]) -> Result<u64, String> {
@@ -144,9 +144,12 @@ mod tests {
         };
         let restarted = json!({"metadata": {"uid": "u"}, "spec": {"template": {"metadata": {"annotations": {
             RESTARTED_AT: "2001-09-09T01:46:40Z"}}}}});
-        assert_eq!(deed("restart", &[]), Ok(Deed::Patch(restarted)));
+        assert_eq!(deed("restart", &[]), Ok(ActionWrite::Patch(restarted)));
         let three = [("replicas".to_owned(), "3".to_owned())];
-        assert_eq!(deed("scale", &three), Ok(Deed::Patch(json!({"metadata": {"uid": "u"}, "spec": {"replicas": 3}}))));
+        assert_eq!(
+            deed("scale", &three),
+            Ok(ActionWrite::Patch(json!({"metadata": {"uid": "u"}, "spec": {"replicas": 3}})))
+        );
         assert!(deed("scale", &[]).unwrap_err().contains("replicas"));
         assert!(deed("explode", &[]).unwrap_err().contains("explode"));
     }

@@ -425,7 +425,7 @@ impl Reconciler {
     pub fn end(&mut self, cascade: Cascade) {
         if self.record.ending != Some(cascade) {
             if self.record.ending.is_none() {
-                self.record.end_stage = EndStage::PreDelete;
+                self.record.end_stage = DeletionStage::PreDelete;
             }
             self.record.ending = Some(cascade);
             self.record_changed = true;
@@ -469,19 +469,19 @@ impl Reconciler {
             }
             if self.ending.is_some() {
                 match self.poll_end(now) {
-                    EndStep::Act(action) => return Some(action),
-                    EndStep::Wait => return None,
-                    EndStep::Operate => {}
+                    DeletionStep::Act(action) => return Some(action),
+                    DeletionStep::Wait => return None,
+                    DeletionStep::Operate => {}
                 }
             } else {
                 self.record_baseline_health();
                 self.decide(now);
             }
             match self.step(now) {
-                run::Step::Act(work, purpose) => return Some(self.act(*work, purpose)),
-                run::Step::Wait if self.record_changed => {}
-                run::Step::Wait => return self.poll_pods(now),
-                run::Step::Again => {}
+                run::OperationStep::Act(work, purpose) => return Some(self.act(*work, purpose)),
+                run::OperationStep::Wait if self.record_changed => {}
+                run::OperationStep::Wait => return self.poll_pods(now),
+                run::OperationStep::Again => {}
             }
         }
         self.wake(now);

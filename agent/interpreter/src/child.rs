@@ -70,10 +70,10 @@ pub(crate) type ScriptResponse = Result<Value, (bool, String)>;
 
 fn handle_request(question: ScriptRequest, filters: &mut Filters) -> ScriptResponse {
     let answered = match question {
-        Question::Health { script, object } => lua::health(&script, &object),
-        Question::Offers { script, object } => lua::offers(&script, &object),
-        Question::Act { script, object, parameters } => lua::act(&script, &object, &parameters),
-        Question::Paths { expression, object } => filters.paths(&expression, &object),
+        ScriptRequest::Health { script, object } => lua::health(&script, &object),
+        ScriptRequest::Offers { script, object } => lua::offers(&script, &object),
+        ScriptRequest::Act { script, object, parameters } => lua::act(&script, &object, &parameters),
+        ScriptRequest::Paths { expression, object } => filters.paths(&expression, &object),
     };
     answered.map_err(|error| (matches!(error, InterpreterError::Syntax(_)), error.to_string()))
 }

@@ -133,9 +133,9 @@ fn exchange_with_child(
     // The child's CPU time limit bounds this loop.
     loop {
         match frame::read(child)? {
-            Said::Done => return frame::read_bytes(child, TEXT_MAX).map(Ok),
-            Said::Failed(failure) => return Ok(Err(failure)),
-            Said::Import { from, path } => {
+            ChildMessage::Done => return frame::read_bytes(child, TEXT_MAX).map(Ok),
+            ChildMessage::Failed(failure) => return Ok(Err(failure)),
+            ChildMessage::Import { from, path } => {
                 let found = imports.import(&from, &path);
                 frame::write(to, &found.as_ref().map(|file| &file.path))?;
                 if let Ok(file) = found {

@@ -53,7 +53,7 @@ impl Interpreter {
     /// # Errors
     /// Fails if the script is invalid, raises an error, exceeds a limit or cannot be started.
     pub fn health(&self, script: &str, object: &Value) -> Result<Value, InterpreterError> {
-        self.evaluate(script, Question::Health { script: script.to_owned(), object: object.clone() })
+        self.evaluate(script, ScriptRequest::Health { script: script.to_owned(), object: object.clone() })
     }
 
     /// Runs a discovery script on a live object. Returns the available actions, keyed by name.
@@ -61,7 +61,7 @@ impl Interpreter {
     /// # Errors
     /// Fails if the script is invalid, raises an error, exceeds a limit or cannot be started.
     pub fn offers(&self, script: &str, object: &Value) -> Result<Value, InterpreterError> {
-        self.evaluate(script, Question::Offers { script: script.to_owned(), object: object.clone() })
+        self.evaluate(script, ScriptRequest::Offers { script: script.to_owned(), object: object.clone() })
     }
 
     /// Runs an action script on a live object. Returns the modified object, or a list of objects to create or patch.
@@ -75,7 +75,7 @@ impl Interpreter {
         parameters: &BTreeMap<String, String>,
     ) -> Result<Value, InterpreterError> {
         let question =
-            Question::Act { script: script.to_owned(), object: object.clone(), parameters: parameters.clone() };
+            ScriptRequest::Act { script: script.to_owned(), object: object.clone(), parameters: parameters.clone() };
         self.evaluate(script, question)
     }
 
@@ -85,7 +85,7 @@ impl Interpreter {
     /// # Errors
     /// Fails if the expression is invalid, exceeds a limit or cannot be started.
     pub fn paths(&self, expression: &str, object: &Value) -> Result<Vec<String>, InterpreterError> {
-        let question = Question::Paths { expression: expression.to_owned(), object: object.clone() };
+        let question = ScriptRequest::Paths { expression: expression.to_owned(), object: object.clone() };
         match self.evaluate(expression, question) {
             Ok(paths) => serde_json::from_value(paths).map_err(|error| InterpreterError::Failed(error.to_string())),
             Err(InterpreterError::Failed(_)) => Ok(Vec::new()),

@@ -45,8 +45,8 @@ impl RequestHandler {
         let deed = deed.map_err(invalid)?;
         let options = WriteOptions { dry_run: false, strict: false };
         let written = match &deed {
-            Deed::Patch(patch) => self.port.write(&target, Write::Merge(patch), options).await,
-            Deed::Job(job) => {
+            ActionWrite::Patch(patch) => self.port.write(&target, Write::Merge(patch), options).await,
+            ActionWrite::Job(job) => {
                 let job_key =
                     ResourceKey { kind: "Job".to_owned(), name: manifest::name(job).to_owned(), ..key.clone() };
                 target = self.target(&job_key, None).await?;

@@ -39,8 +39,8 @@ impl RequestHandler {
         let (permitted, acts_as) = self.query_executor(of, command).await?;
         match acts_as {
             None => Ok(AskScope { permitted, user: None }),
-            Some(ActsAs::User(user)) => Ok(AskScope { permitted, user: Some(user) }),
-            Some(ActsAs::Nobody(reason)) => Err(AskError::new(AskFailure::Forbidden, reason)),
+            Some(SyncIdentity::User(user)) => Ok(AskScope { permitted, user: Some(user) }),
+            Some(SyncIdentity::Nobody(reason)) => Err(AskError::new(AskFailure::Forbidden, reason)),
         }
     }
 

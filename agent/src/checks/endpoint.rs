@@ -61,7 +61,7 @@ impl Endpoint {
         let mut response = request.send().await.map_err(describe)?;
         let status = response.status().as_u16();
         if question.query.is_empty() {
-            return Ok(CheckAnswer::Status(status));
+            return Ok(CheckResult::Status(status));
         }
         let mut body = Vec::new();
         while let Some(part) = response.chunk().await.map_err(describe)? {

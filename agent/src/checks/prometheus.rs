@@ -59,9 +59,9 @@ pub(super) fn read(status: u16, body: &[u8]) -> CheckResult {
     samples.sort_by(|(a, _), (b, _)| a.total_cmp(b));
     match (samples.first(), samples.last()) {
         (Some((_, lowest)), Some((_, highest))) => {
-            CheckAnswer::Values { lowest: lowest.clone(), highest: highest.clone() }
+            CheckResult::Values { lowest: lowest.clone(), highest: highest.clone() }
         }
-        _ => CheckAnswer::NoData,
+        _ => CheckResult::NoData,
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
             });
             for response in with_series.chain(with_field) {
                 let answer = read(200, response.to_string().as_bytes());
-                assert!(matches!(answer, CheckAnswer::Unanswered(_)), "{response}: {answer}");
+                assert!(matches!(answer, CheckResult::Unanswered(_)), "{response}: {answer}");
             }
         }
     }

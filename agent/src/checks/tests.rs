@@ -140,7 +140,7 @@ async fn an_oversized_response_is_rejected() {
     let (large, _) = server(200, " ".repeat((1 << 20) + 1)).await;
     let endpoint = Endpoint::new(&at(&large)).await.unwrap();
     let answer = endpoint.check(&question("a", "a", "")).await;
-    assert!(matches!(&answer, CheckAnswer::Unanswered(why) if why.contains("1048576 bytes")), "{answer}");
+    assert!(matches!(&answer, CheckResult::Unanswered(why) if why.contains("1048576 bytes")), "{answer}");
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_newer_result_replaces_an_unsent_one() {
         uid: "u".to_owned(),
         ordinal: Ordinal(1),
         check: check.to_owned(),
-        answer: CheckAnswer::Status(status),
+        answer: CheckResult::Status(status),
     };
     for status in 200..260 {
         shared.reporter().checked(vec![answer("one", status), answer("two", status)]);

@@ -121,7 +121,7 @@ impl Executor {
         self.tasks.spawn(async move {
             let (batch, before) = (requests.clone(), ledger.clone());
             let loaded = checkpoint.run(move |disk| Ok(load_batch(disk, &limits, ledger, batch))).await;
-            Done::Bundles(loaded.unwrap_or_else(|_| {
+            TaskResult::Bundles(loaded.unwrap_or_else(|_| {
                 let stopping = || LoadResult::Failed(CheckpointError::Stopping.into());
                 LoadedBatch { ledger: before, results: requests.into_iter().map(|it| (it, stopping())).collect() }
             }))

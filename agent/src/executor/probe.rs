@@ -32,7 +32,7 @@ impl Executor {
                 Ok(facts) => facts.err(),
                 Err(_) => Some(ClusterError::Timeout(DEADLINE.as_secs())),
             };
-            Done::Pulse(ProbeResult { asked_at, error })
+            TaskResult::Pulse(ProbeResult { asked_at, error })
         });
     }
 

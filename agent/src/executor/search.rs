@@ -60,7 +60,7 @@ impl Executor {
             if found.is_err() {
                 sleep(DISCOVERY_RETRY).await;
             }
-            Done::Found { forgotten, found }
+            TaskResult::Found { forgotten, found }
         });
     }
 

@@ -140,8 +140,8 @@ impl Executor {
                 // An object that this Application deletes in order to recreate it, such as a hook, is not moving to
                 // another Application.
                 let is_own = self.slots.get(key).is_some_and(|slot| !slot.ending && slot.reconciler.has_own(&object));
-                let wanted = if is_own { Wanted::No } else { self.is_wanted_elsewhere(key, leaver, &object) };
-                if wanted == Wanted::Yes {
+                let wanted = if is_own { MoveCheck::No } else { self.is_wanted_elsewhere(key, leaver, &object) };
+                if wanted == MoveCheck::Yes {
                     tracing::info!(application = %key.0, %object, "not deleting the resource, because another Application needs it");
                     self.untrack(key, id, performer, object, uid);
                 } else if let Some(failure) = wanted.failure(leaver) {
@@ -167,11 +167,11 @@ impl Executor {
     fn acting(&self, key: &Key, work: &Work, performer: &Performer) -> Result<Performer, Failure> {
         match self.rules.of(&key.0, &key.1).acts_as {
             None => Ok(performer.clone()),
-            Some(ActsAs::User(user)) => Ok(Performer { port: self.port.acting_as(&user), ..performer.clone() }),
-            Some(ActsAs::Nobody(reason)) if matches!(work, Work::Apply(_) | Work::Delete { .. }) => {
+            Some(SyncIdentity::User(user)) => Ok(Performer { port: self.port.acting_as(&user), ..performer.clone() }),
+            Some(SyncIdentity::Nobody(reason)) if matches!(work, Work::Apply(_) | Work::Delete { .. }) => {
                 Err(Failure::new(FailureReason::Rejected, reason))
             }
-            Some(ActsAs::Nobody(_)) => Ok(performer.clone()),
+            Some(SyncIdentity::Nobody(_)) => Ok(performer.clone()),
         }
     }
 
@@ -213,13 +213,13 @@ impl Executor {
         let rules = self.rules.of(&other.0, &other.1);
         let assignment = self.slots.get(other)?.reconciler.assignment();
         if assignment.target.is_none() && assignment.released.is_none() {
-            Some(Ignorance::NeverRead)
+            Some(UnknownManifestsReason::NeverRead)
         } else if rules.unread {
-            Some(Ignorance::Unreadable)
+            Some(UnknownManifestsReason::Unreadable)
         } else if rules.skip_reconcile {
-            Some(Ignorance::LeftAlone)
+            Some(UnknownManifestsReason::LeftAlone)
         } else {
-            (self.clock.now() < self.slots.get(other)?.outdated_until?).then_some(Ignorance::Resumed)
+            (self.clock.now() < self.slots.get(other)?.outdated_until?).then_some(UnknownManifestsReason::Resumed)
         }
     }
 
@@ -245,7 +245,7 @@ impl Executor {
 
     fn perform(&mut self, key: &Key, action: ActionId, work: impl Future<Output = Outcome<Packed>> + Send + 'static) {
         let key = key.clone();
-        self.tasks.spawn(async move { Done::Outcome { key, action, outcome: work.await } });
+        self.tasks.spawn(async move { TaskResult::Outcome { key, action, outcome: work.await } });
     }
 
     fn observe(
@@ -267,10 +267,10 @@ impl Executor {
             begin: Box::new(move || {
                 Box::pin(async move {
                     let outcome = performer.observe(&begun_resource, &owner, keys, reduce).await;
-                    Done::Outcome { key: begun_key, action: id, outcome }
+                    TaskResult::Outcome { key: begun_key, action: id, outcome }
                 })
             }),
-            fail: Box::new(move |outcome| Done::Outcome { key: failed_key, action: id, outcome }),
+            fail: Box::new(move |outcome| TaskResult::Outcome { key: failed_key, action: id, outcome }),
         };
         self.watches.observe(&resource, pending, &mut self.tasks);
     }
@@ -287,7 +287,7 @@ impl Executor {
                     Outcome::Failed(Failure::new(FailureReason::Unavailable, error.to_string()))
                 }
             };
-            Done::Outcome { key, action: id, outcome }
+            TaskResult::Outcome { key, action: id, outcome }
         });
     }
 
@@ -298,7 +298,7 @@ impl Executor {
         self.tasks.spawn(async move {
             sleep(after).await;
             let answer = port.discovery(freshness).await;
-            Done::Discovery { answer, asked }
+            TaskResult::Discovery { answer, asked }
         });
     }
 

@@ -156,8 +156,8 @@ fn deletions_are_reported_once_and_returned_when_committed() {
     let mut reporter = reporter();
     let application = NamespacedName::new("argocd", "shop");
     reporter.offer(&view(HealthStatus::Healthy), Millis(1));
-    reporter.ending(&application, "u1", &End::Failing("forbidden".into()));
-    reporter.ending(&application, "u1", &End::Failing("forbidden".into()));
+    reporter.ending(&application, "u1", &DeletionProgress::Failing("forbidden".into()));
+    reporter.ending(&application, "u1", &DeletionProgress::Failing("forbidden".into()));
     assert_eq!(reporter.len(), 2);
     reporter.ended(&application, "u1");
     let seq = ReceiptSeq(3);

@@ -41,9 +41,9 @@ impl Uplink {
                 record.renewed(enrolled)?;
                 self.identity_storage.write(record).await?;
                 tracing::info!(hub, "certificate renewed using the agent's private key");
-                Ok(Renewed::Yes)
+                Ok(RenewalResult::Yes)
             }
-            EnrolReply::Refused { reason, retry: Retry::Never } => Ok(Renewed::Never(reason)),
+            EnrolReply::Refused { reason, retry: Retry::Never } => Ok(RenewalResult::Never(reason)),
             EnrolReply::Refused { reason, retry: Retry::Later } => {
                 bail!("the hub cannot renew the certificate now: {reason}")
             }

@@ -101,7 +101,7 @@ pub(super) async fn run(
     };
     let (mut control, blobs, receipts) = match opened.await {
         Ok(streams) => streams,
-        Err(error) => return Ended::Failed { error, connected: false },
+        Err(error) => return SessionEnd::Failed { error, connected: false },
     };
     let Position { epoch, generation } = uplink.position;
     let mut hello = handshake::hello(SOFTWARE);
@@ -134,7 +134,7 @@ pub(super) async fn run(
         Ok(ended) => ended,
         Err(error) => {
             let refusal = timeout(LAST_FRAME_WAIT, last_frame(&mut control.1)).await.ok().flatten();
-            refusal.unwrap_or(Ended::Failed { error, connected: session.connected })
+            refusal.unwrap_or(SessionEnd::Failed { error, connected: session.connected })
         }
     };
     connection.close(CloseCode::DONE, "session ended");
@@ -147,8 +147,8 @@ pub(super) async fn run(
 async fn last_frame(control: &mut FrameReceiver) -> Option<SessionEnd> {
     loop {
         match control.recv::<HubControl>().await.ok()?? {
-            HubControl::Dismissed(dismissal) => return Some(Ended::Dismissed(dismissal)),
-            HubControl::Refused { reason, retry } => return Some(Ended::Refused { reason, retry }),
+            HubControl::Dismissed(dismissal) => return Some(SessionEnd::Dismissed(dismissal)),
+            HubControl::Refused { reason, retry } => return Some(SessionEnd::Refused { reason, retry }),
             _ => {}
         }
     }
@@ -192,7 +192,7 @@ impl Session<'_> {
                 () = shared.repair.notified() => {
                     self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
                     self.uplink.position = Position::default();
-                    return Ok(Ended::Repair);
+                    return Ok(SessionEnd::Repair);
                 }
                 frame = control.recv::<HubControl>() => {
                     let frame = frame?.context("the hub closed the control stream")?;
@@ -304,9 +304,9 @@ impl Session<'_> {
                         uploads.again.notify_one();
                     }
                 }
-                AgentAction::Leave(reason) => return Ok(Some(Ended::Away(reason))),
-                AgentAction::Dismissed(dismissal) => return Ok(Some(Ended::Dismissed(dismissal))),
-                AgentAction::Refused { reason, retry } => return Ok(Some(Ended::Refused { reason, retry })),
+                AgentAction::Leave(reason) => return Ok(Some(SessionEnd::Away(reason))),
+                AgentAction::Dismissed(dismissal) => return Ok(Some(SessionEnd::Dismissed(dismissal))),
+                AgentAction::Refused { reason, retry } => return Ok(Some(SessionEnd::Refused { reason, retry })),
             }
         }
         Ok(None)

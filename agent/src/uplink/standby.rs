@@ -147,8 +147,8 @@ impl Uplink {
     /// Requests a new certificate, which a hub issues only for the cluster's current key.
     async fn prove_key(&mut self, dialer: &Dialer, hub: &str, record: &mut IdentityRecord) -> anyhow::Result<()> {
         match self.renew_without_certificate(dialer, hub, record).await? {
-            Renewed::Yes => self.reinstate(record).await,
-            Renewed::Never(reason) => {
+            RenewalResult::Yes => self.reinstate(record).await,
+            RenewalResult::Never(reason) => {
                 tracing::warn!(hub, reason, "the hub refused to renew the certificate for this agent's key");
                 self.revoke(Revocation::Revoked);
             }

@@ -116,7 +116,7 @@ impl Api {
     /// Sends one request to the hub with the zero-based index `hub`.
     pub async fn send(&self, hub: usize, method: Method, path: &str, body: Option<&Value>) -> ApiResponse {
         let Some(address) = self.access.inner.hubs.get(hub) else {
-            return Answer::NotDone(format!("there is no hub {hub}"));
+            return ApiResponse::NotDone(format!("there is no hub {hub}"));
         };
         let mut request = self.client.request(method, format!("https://{address}{path}"));
         request = request.bearer_auth(&self.access.inner.token);
@@ -125,8 +125,8 @@ impl Api {
         }
         let response = match request.send().await {
             Ok(response) => response,
-            Err(error) if error.is_connect() => return Answer::NotDone(describe(&error)),
-            Err(error) => return Answer::Unknown(describe(&error)),
+            Err(error) if error.is_connect() => return ApiResponse::NotDone(describe(&error)),
+            Err(error) => return ApiResponse::Unknown(describe(&error)),
         };
         let code = response.status();
         let label = response.headers().get(READ_HEADER).and_then(|value| value.to_str().ok()).map(str::to_owned);
@@ -135,7 +135,7 @@ impl Api {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&bytes).into_owned())),
             // For an error response the status code is enough, even if the body is truncated.
-            Err(error) if code.is_success() => return Answer::Unknown(describe(&error)),
+            Err(error) if code.is_success() => return ApiResponse::Unknown(describe(&error)),
             Err(_) => Value::Null,
         };
         classify(code, body, label)
@@ -204,15 +204,15 @@ fn classify(code: StatusCode, body: Value, label: Option<String>) -> ApiResponse
     let text = |field: &str| body.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (reason, message) = (text("reason"), text("message"));
     if code.is_success() {
-        return Answer::Ok { body, label };
+        return ApiResponse::Ok { body, label };
     }
     let said = format!("{code} {reason}: {message}");
     match code {
         // Rate limiting rejects the request before anything is proposed to Raft.
-        StatusCode::TOO_MANY_REQUESTS => Answer::NotDone(said),
+        StatusCode::TOO_MANY_REQUESTS => ApiResponse::NotDone(said),
         // A hub also returns 503 if it shuts down while the command is in progress.
-        _ if code.is_server_error() => Answer::Unknown(said),
-        _ => Answer::Refused { code: code.as_u16(), reason, message, label },
+        _ if code.is_server_error() => ApiResponse::Unknown(said),
+        _ => ApiResponse::Refused { code: code.as_u16(), reason, message, label },
     }
 }
 

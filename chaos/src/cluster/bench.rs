@@ -112,10 +112,10 @@ async fn write(
         });
         let sent = Instant::now();
         match api.send(hub, method, &path, Some(&body)).await {
-            Answer::Ok { .. } => {}
-            Answer::Refused { reason, .. } if reason == "AlreadyExists" => {}
-            Answer::NotDone(said) | Answer::Unknown(said) => bail!("{name}: {said}"),
-            Answer::Refused { code, reason, message, .. } => bail!("{name}: {code} {reason}: {message}"),
+            ApiResponse::Ok { .. } => {}
+            ApiResponse::Refused { reason, .. } if reason == "AlreadyExists" => {}
+            ApiResponse::NotDone(said) | ApiResponse::Unknown(said) => bail!("{name}: {said}"),
+            ApiResponse::Refused { code, reason, message, .. } => bail!("{name}: {code} {reason}: {message}"),
         }
         (method, path) = (Method::PUT, format!("{COLLECTION}/{name}"));
         let answered = Instant::now();

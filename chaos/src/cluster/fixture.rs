@@ -100,12 +100,12 @@ impl Prober {
         let Self { client, seen } = self;
         wait_until(WAIT_DEADLINE, "the prober's register", async || {
             match client.read(REGISTER).await {
-                Ended::Known(None) => drop(client.create(REGISTER).await),
-                Ended::Known(found) => {
+                RegisterKnowledge::Known(None) => drop(client.create(REGISTER).await),
+                RegisterKnowledge::Known(found) => {
                     *seen = found;
                     return Ok(Some(()));
                 }
-                Ended::Lost => {}
+                RegisterKnowledge::Lost => {}
             }
             Ok(None)
         })
@@ -132,9 +132,11 @@ impl Prober {
         let (end, mut labelled) = (Instant::now() + time, 0);
         while Instant::now() < end {
             match self.read_at(hub).await {
-                Trust::Linearizable => bail!("hub {} served a read as linearizable without a quorum", hub + 1),
-                Trust::Labelled => labelled += 1,
-                Trust::Nothing => {}
+                ReadConsistency::Linearizable => {
+                    bail!("hub {} served a read as linearizable without a quorum", hub + 1)
+                }
+                ReadConsistency::Labelled => labelled += 1,
+                ReadConsistency::Nothing => {}
             }
             let outcome = self.write_at(hub).await?;
             ensure!(outcome != Outcome::Done, "hub {} acknowledged a write without a quorum", hub + 1);

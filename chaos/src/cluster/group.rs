@@ -286,7 +286,7 @@ impl Group {
         wait_until(WAIT_DEADLINE, format!("{method} {path}"), async || {
             hub = (hub + 1) % self.size();
             match self.api.send(hub, method.clone(), path, body).await {
-                Answer::Refused { reason, .. } if reason == "AlreadyExists" => Ok(Some(Value::Null)),
+                ApiResponse::Refused { reason, .. } if reason == "AlreadyExists" => Ok(Some(Value::Null)),
                 answer => answer.ok().map(Some),
             }
         })

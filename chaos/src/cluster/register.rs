@@ -89,24 +89,24 @@ impl RegisterClient {
         for attempt in 0..ATTEMPTS_MAX {
             let sent = Instant::now();
             let seen = match self.api.send(self.hub, Method::GET, &path, None).await {
-                Answer::Ok { label: Some(_), .. } | Answer::Refused { label: Some(_), .. } => {
+                ApiResponse::Ok { label: Some(_), .. } | ApiResponse::Refused { label: Some(_), .. } => {
                     self.recorder.count_stale_read();
                     self.switch_hub(attempt).await;
                     continue;
                 }
-                Answer::Ok { body, label: None } => parse_register(&body),
-                Answer::Refused { code: 404, .. } => None,
-                Answer::Refused { .. } | Answer::NotDone(_) | Answer::Unknown(_) => {
+                ApiResponse::Ok { body, label: None } => parse_register(&body),
+                ApiResponse::Refused { code: 404, .. } => None,
+                ApiResponse::Refused { .. } | ApiResponse::NotDone(_) | ApiResponse::Unknown(_) => {
                     self.switch_hub(attempt).await;
                     continue;
                 }
             };
             let outcome = Outcome::Saw(seen.as_ref().map(|seen| seen.value));
             self.record(key, Action::Read, outcome, sent);
-            return Ended::Known(seen);
+            return RegisterKnowledge::Known(seen);
         }
         self.recorder.count_abandoned();
-        Ended::Lost
+        RegisterKnowledge::Lost
     }
 
     /// Creates a register. An attempt of unknown outcome is not retried, because another client could delete the
@@ -117,23 +117,23 @@ impl RegisterClient {
         for attempt in 0..ATTEMPTS_MAX {
             let sent = Instant::now();
             match self.post(&body).await {
-                Answer::Ok { body, .. } => {
+                ApiResponse::Ok { body, .. } => {
                     return self.done(key, Action::Create(value), sent, sent, parse_register(&body));
                 }
-                Answer::Refused { reason, .. } if reason == "AlreadyExists" => {
+                ApiResponse::Refused { reason, .. } if reason == "AlreadyExists" => {
                     self.record(key, Action::Create(value), Outcome::Refused, sent);
-                    return Ended::Lost;
+                    return RegisterKnowledge::Lost;
                 }
-                Answer::Unknown(_) => {
+                ApiResponse::Unknown(_) => {
                     self.record(key, Action::Create(value), Outcome::Unknown, sent);
                     self.switch_hub(attempt).await;
-                    return Ended::Lost;
+                    return RegisterKnowledge::Lost;
                 }
-                Answer::NotDone(_) | Answer::Refused { .. } => self.switch_hub(attempt).await,
+                ApiResponse::NotDone(_) | ApiResponse::Refused { .. } => self.switch_hub(attempt).await,
             }
         }
         self.recorder.count_abandoned();
-        Ended::Lost
+        RegisterKnowledge::Lost
     }
 
     /// Writes a new value if the register is still at the `expected` version.
@@ -159,18 +159,18 @@ impl RegisterClient {
         for attempt in 0..ATTEMPTS_MAX {
             let sent = Instant::now();
             match self.api.send(self.hub, method.clone(), &path, Some(body)).await {
-                Answer::Ok { body, .. } => {
+                ApiResponse::Ok { body, .. } => {
                     let now = if method == Method::DELETE { None } else { parse_register(&body) };
                     return self.done(key, action, invoked, sent, now);
                 }
-                Answer::Refused { code: 404 | 409, .. } => {
+                ApiResponse::Refused { code: 404 | 409, .. } => {
                     // If an earlier attempt got no response, the conflict may be caused by that attempt's success.
                     let outcome = if open { Outcome::Unknown } else { Outcome::Refused };
                     self.record(key, action, outcome, invoked);
-                    return Ended::Lost;
+                    return RegisterKnowledge::Lost;
                 }
-                Answer::Unknown(_) => open = true,
-                Answer::NotDone(_) | Answer::Refused { .. } => {}
+                ApiResponse::Unknown(_) => open = true,
+                ApiResponse::NotDone(_) | ApiResponse::Refused { .. } => {}
             }
             self.switch_hub(attempt).await;
         }
@@ -178,7 +178,7 @@ impl RegisterClient {
             self.record(key, action, Outcome::Unknown, invoked);
         }
         self.recorder.count_abandoned();
-        Ended::Lost
+        RegisterKnowledge::Lost
     }
 
     /// Reads once from `hub` and returns the consistency of the result. Only a linearizable read is added to the
@@ -186,16 +186,18 @@ impl RegisterClient {
     pub async fn read_at(&mut self, hub: usize, key: &str) -> ReadConsistency {
         let sent = Instant::now();
         let seen = match self.api.send(hub, Method::GET, &path(key), None).await {
-            Answer::Ok { label: Some(_), .. } | Answer::Refused { label: Some(_), .. } => {
+            ApiResponse::Ok { label: Some(_), .. } | ApiResponse::Refused { label: Some(_), .. } => {
                 self.recorder.count_stale_read();
-                return Trust::Labelled;
+                return ReadConsistency::Labelled;
             }
-            Answer::Ok { body, label: None } => parse_register(&body),
-            Answer::Refused { code: 404, .. } => None,
-            Answer::Refused { .. } | Answer::NotDone(_) | Answer::Unknown(_) => return Trust::Nothing,
+            ApiResponse::Ok { body, label: None } => parse_register(&body),
+            ApiResponse::Refused { code: 404, .. } => None,
+            ApiResponse::Refused { .. } | ApiResponse::NotDone(_) | ApiResponse::Unknown(_) => {
+                return ReadConsistency::Nothing;
+            }
         };
         self.record(key, Action::Read, Outcome::Saw(seen.map(|seen| seen.value)), sent);
-        Trust::Linearizable
+        ReadConsistency::Linearizable
     }
 
     /// Sends one compare-and-swap to `hub` without retries and records its outcome.
@@ -203,10 +205,10 @@ impl RegisterClient {
         let (sent, value) = (Instant::now(), self.unique_value());
         let body = object(key, value, Some(&expected.version));
         let outcome = match self.api.send(hub, Method::PUT, &path(key), Some(&body)).await {
-            Answer::Ok { .. } => Outcome::Done,
-            Answer::Refused { code: 404 | 409, .. } => Outcome::Refused,
-            Answer::Refused { .. } | Answer::NotDone(_) => return Outcome::Refused,
-            Answer::Unknown(_) => Outcome::Unknown,
+            ApiResponse::Ok { .. } => Outcome::Done,
+            ApiResponse::Refused { code: 404 | 409, .. } => Outcome::Refused,
+            ApiResponse::Refused { .. } | ApiResponse::NotDone(_) => return Outcome::Refused,
+            ApiResponse::Unknown(_) => Outcome::Unknown,
         };
         self.record(key, Action::Swap { expected: expected.value, value }, outcome, sent);
         outcome
@@ -222,7 +224,7 @@ impl RegisterClient {
     ) -> RegisterKnowledge {
         self.record(key, action, Outcome::Done, invoked);
         self.recorder.acknowledge(Acknowledgement { sent, answered: Instant::now() });
-        Ended::Known(now)
+        RegisterKnowledge::Known(now)
     }
 
     fn record(&self, key: &str, action: Action, outcome: Outcome, invoked: Instant) {

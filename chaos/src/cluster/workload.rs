@@ -208,14 +208,14 @@ fn difference(first: &Value, other: &Value) -> String {
 async fn list(api: &Api, hub: usize) -> Result<BTreeMap<String, RegisterValue>> {
     let path = format!("{COLLECTION}?labelSelector={LABEL}");
     match api.send(hub, Method::GET, &path, None).await {
-        Answer::Ok { label: Some(label), .. } => bail!("the hub marked the list as possibly stale ({label})"),
-        Answer::Ok { body, label: None } => {
+        ApiResponse::Ok { label: Some(label), .. } => bail!("the hub marked the list as possibly stale ({label})"),
+        ApiResponse::Ok { body, label: None } => {
             let items =
                 body.get("items").and_then(Value::as_array).context("the list response has no `items` field")?;
             Ok(items.iter().filter_map(|item| Some((name(item).to_owned(), parse_register(item)?))).collect())
         }
-        Answer::Refused { code, reason, message, .. } => bail!("{code} {reason}: {message}"),
-        Answer::NotDone(cause) | Answer::Unknown(cause) => bail!("{cause}"),
+        ApiResponse::Refused { code, reason, message, .. } => bail!("{code} {reason}: {message}"),
+        ApiResponse::NotDone(cause) | ApiResponse::Unknown(cause) => bail!("{cause}"),
     }
 }
 
@@ -248,11 +248,11 @@ async fn run(
                 }
             }
             _ => match client.read(&key).await {
-                Ended::Known(None) => client.create(&key).await,
+                RegisterKnowledge::Known(None) => client.create(&key).await,
                 read => read,
             },
         };
-        if let Ended::Known(Some(seen)) = ended {
+        if let RegisterKnowledge::Known(Some(seen)) = ended {
             known.insert(key, seen);
         }
     }
@@ -264,14 +264,14 @@ async fn write_entry(client: &mut RegisterClient, shared: &WorkloadState, name: 
     let (value, body) = ledger_entry(client, &name);
     let sent = Instant::now();
     match client.post(&body).await {
-        Answer::Ok { .. } => {
+        ApiResponse::Ok { .. } => {
             shared.recorder.acknowledge(Acknowledgement { sent, answered: Instant::now() });
             shared.ledger.lock().unwrap_or_else(PoisonError::into_inner).insert(name, value);
         }
-        Answer::Refused { code, reason, message, .. } => {
+        ApiResponse::Refused { code, reason, message, .. } => {
             bail!("the hub rejected ledger entry {name}: {code} {reason}: {message}")
         }
-        Answer::NotDone(_) | Answer::Unknown(_) => client.switch_hub(0).await,
+        ApiResponse::NotDone(_) | ApiResponse::Unknown(_) => client.switch_hub(0).await,
     }
     Ok(())
 }

@@ -64,12 +64,12 @@ pub enum Signal {
 impl Process {
     /// Starts `command` with empty standard input and appends its output to `<name>.log` in `directory`.
     pub fn start(name: &str, directory: &Path, command: Command) -> Result<Self> {
-        Self::start_with(name, directory, command, Input::Nothing)
+        Self::start_with(name, directory, command, StdinMode::Nothing)
     }
 
     /// Like [`Self::start`], but keeps standard input open, for a process that exits when it closes.
     pub fn start_with_open_stdin(name: &str, directory: &Path, command: Command) -> Result<Self> {
-        Self::start_with(name, directory, command, Input::Leash)
+        Self::start_with(name, directory, command, StdinMode::Leash)
     }
 
     /// Marks this as a supporting process that is not under test, so that less of its log is printed on failure.
@@ -239,8 +239,8 @@ impl Process {
             .with_context(|| format!("failed to open {}", self.log.display()))?;
         self.started_at = length(&log)?;
         let input = match self.input {
-            Input::Nothing => Stdio::null(),
-            Input::Leash => Stdio::piped(), // the child handle keeps the pipe open
+            StdinMode::Nothing => Stdio::null(),
+            StdinMode::Leash => Stdio::piped(), // the child handle keeps the pipe open
         };
         let child = self
             .command

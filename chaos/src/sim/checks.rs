@@ -98,7 +98,7 @@ impl World {
             return CheckResult::unanswered("connection refused");
         }
         if self.time.fault(60) {
-            return CheckAnswer::NoData;
+            return CheckResult::NoData;
         }
         let errs = self.agents.get(name).is_some_and(|agent| {
             let mut own = agent.cluster.objects().filter(|(_, live)| tracked_by(live) == application.name);
@@ -106,7 +106,7 @@ impl World {
         });
         // Healthy Applications also have occasional error spikes.
         let value = if errs || self.time.fault(40) { "0.5" } else { "0" };
-        CheckAnswer::Values { lowest: value.to_owned(), highest: value.to_owned() }
+        CheckResult::Values { lowest: value.to_owned(), highest: value.to_owned() }
     }
 }
 
@@ -118,9 +118,9 @@ pub(super) fn with_altered_results(plant: Plant, envelope: &Envelope) -> Envelop
         let Receipt::Checked { answer, .. } = receipt else { continue };
         match (plant, is_good(answer)) {
             (Plant::TakesSilenceForGood, None) => {
-                *answer = CheckAnswer::Values { lowest: "0".to_owned(), highest: "0".to_owned() };
+                *answer = CheckResult::Values { lowest: "0".to_owned(), highest: "0".to_owned() };
             }
-            (Plant::ForgetsBadAnswers, Some(false)) => *answer = CheckAnswer::NoData,
+            (Plant::ForgetsBadAnswers, Some(false)) => *answer = CheckResult::NoData,
             _ => {}
         }
     }
@@ -130,8 +130,8 @@ pub(super) fn with_altered_results(plant: Plant, envelope: &Envelope) -> Envelop
 /// Returns whether a check result is within its limits, or `None` if it has no value.
 pub(crate) fn is_good(answer: &CheckResult) -> Option<bool> {
     match answer {
-        CheckAnswer::Values { highest, .. } => Some(highest.parse().is_ok_and(|highest: f64| highest <= ERRORS_MAX)),
-        CheckAnswer::Status(status) => Some((200..300).contains(status)),
-        CheckAnswer::NoData | CheckAnswer::Unanswered(_) => None,
+        CheckResult::Values { highest, .. } => Some(highest.parse().is_ok_and(|highest: f64| highest <= ERRORS_MAX)),
+        CheckResult::Status(status) => Some((200..300).contains(status)),
+        CheckResult::NoData | CheckResult::Unanswered(_) => None,
     }
 }

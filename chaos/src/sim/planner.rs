@@ -145,8 +145,8 @@ impl World {
         let mut changes = Vec::new();
         for (key, record) in state.objects(Kind::Application, None).filter(|(_, record)| !record.deleting) {
             let change = match applications.prepare(&key.name, record) {
-                Prepared::Blocked(change) => *change,
-                Prepared::Render(render) => {
+                PreparedApplication::Blocked(change) => *change,
+                PreparedApplication::Render(render) => {
                     let rendered = self.git.render(commit, path(&render)).map_err(|error| vec![error]);
                     let observed = rendered.map(|rendered| {
                         self.blobs.extend(rendered.blobs);
@@ -188,7 +188,9 @@ impl World {
         let newcomers = state.newcomers(state.assignments().map(|(name, _)| name));
         let joined = newcomers.into_iter().filter_map(|newcomer| {
             let record = state.object(&ObjectKey::application(&newcomer.application))?;
-            let Prepared::Render(render) = applications.prepare(&newcomer.application, record) else { return None };
+            let PreparedApplication::Render(render) = applications.prepare(&newcomer.application, record) else {
+                return None;
+            };
             let commit = usize::from_str_radix(&newcomer.revision, 16).ok()?;
             let rendered = self.git.render(commit, path(&render)).ok()?;
             self.blobs.extend(rendered.blobs);
@@ -218,7 +220,7 @@ fn lost<'a>(
 
 fn plan_operations(state: &State) -> Vec<(Command, Vec<Precondition>)> {
     let plans = planner::pending_requests(state).into_iter().map(|asked| match asked {
-        Asked::Operation { application, record, operation } => {
+        PendingRequest::Operation { application, record, operation } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             let uid = record.uid.clone();
             let command = match operation {
@@ -230,12 +232,12 @@ fn plan_operations(state: &State) -> Vec<(Command, Vec<Precondition>)> {
             };
             (command, preconditions)
         }
-        Asked::Terminate { application, record } => {
+        PendingRequest::Terminate { application, record } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             let (uid, operation) = (record.uid.clone(), planner::termination());
             (Command::Operate { application, uid, operation }, preconditions)
         }
-        Asked::Refresh { application, record, hard } => {
+        PendingRequest::Refresh { application, record, hard } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             (Command::Refreshed { application, uid: record.uid.clone(), hard }, preconditions)
         }

@@ -112,7 +112,7 @@ fn packed_charts_are_read_or_refused() {
         // Compress after corrupting, so that the gzip checksum does not hide the damage from the tar reader.
         let mut file = GzEncoder::new(Vec::new(), Compression::none());
         file.write_all(archive).unwrap();
-        drop(template(ChartAt::Archive(&file.finish().unwrap()), &HelmValues::default()));
+        drop(template(ChartLocation::Archive(&file.finish().unwrap()), &HelmValues::default()));
     });
 }
 
@@ -142,7 +142,7 @@ fn packed(files: &[(&str, &str)]) -> Vec<u8> {
 }
 
 fn render(damaged: &str, text: &str, values: &HelmValues) -> Result<usize, String> {
-    template(ChartAt::Directory(&MemoryTree::new(files(damaged, text)), ""), values)
+    template(ChartLocation::Directory(&MemoryTree::new(files(damaged, text)), ""), values)
 }
 
 /// Renders a chart and returns the number of documents.
@@ -150,7 +150,7 @@ fn template(chart: ChartLocation<'_>, values: &HelmValues) -> Result<usize, Stri
     let options = HelmOptions {
         release: "r".to_owned(),
         namespace: "n".to_owned(),
-        chance: Chance::Kept(TimeAndSeed { now_millis: 0, seed: [0; 32] }),
+        chance: Randomness::Kept(TimeAndSeed { now_millis: 0, seed: [0; 32] }),
         ..HelmOptions::default()
     };
     let documents = helm_template(chart, values, &|_| Ok(Vec::new()), &options, &Limits::default());

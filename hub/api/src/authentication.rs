@@ -148,7 +148,7 @@ impl ApiServer {
         let (vault, hash) = (&self.authenticator.vault, TokenHash::of(token));
         let find = |state: &State, settings: &Settings| {
             let (identity, expires_at) = hash.check(vault, state, settings)?;
-            Some(VerifiedCredential { identity, expires_at, basis: Basis::Token(hash.clone()) })
+            Some(VerifiedCredential { identity, expires_at, basis: SessionCredential::Token(hash.clone()) })
         };
         if hash.is_issued() {
             return self.look_up(address, find).await;

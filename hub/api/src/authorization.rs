@@ -152,7 +152,7 @@ impl ApiServer {
                 preconditions.push(Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision });
             }
             if let Some(lack) = view.guarded(|objects| request.rights.missing_permission(&objects.on_write(write))) {
-                if mode == Mode::Commit {
+                if mode == WriteMode::Commit {
                     self.recorder.enqueue(request.audit_event(verb.action(), key.to_string(), Some(&lack)));
                 }
                 let user = &request.account;
@@ -172,7 +172,7 @@ impl ApiRequest {
             address: self.source.clone(),
             verb: verb.to_owned(),
             object,
-            verdict: if lack.is_some() { Verdict::Denied } else { Verdict::Allowed },
+            verdict: if lack.is_some() { AuditOutcome::Denied } else { AuditOutcome::Allowed },
             detail: lack.unwrap_or_default().to_owned(),
         }
     }
@@ -258,11 +258,11 @@ fn audit_event(route: &Route, request: &ApiRequest, content: &Value, lack: Optio
         // Record only the read. The changes of a write get their own audit record.
         Route::Resource(_) if lack.is_none() => request.audit_event("get", object, lack),
         Route::Resource(target) => request.audit_event(verb(request, target), object, lack),
-        Route::Live { part: AskPart::Actions, .. } if request.method == Method::POST => {
+        Route::Live { part: LiveSubresource::Actions, .. } if request.method == Method::POST => {
             let (target, action) = live::action_of(content);
             request.audit_event(&format!("action/{action}"), format!("{object}: {target}"), lack)
         }
-        Route::Live { part: AskPart::ManagedResources, .. } if request.method != Method::GET => {
+        Route::Live { part: LiveSubresource::ManagedResources, .. } if request.method != Method::GET => {
             let target = live::object_of(&request.query, "namespace");
             request.audit_event(&request.method.as_str().to_lowercase(), format!("{object}: {target}"), lack)
         }

@@ -370,9 +370,9 @@ mod tests {
         assert_eq!(ancestors(&state, &name("c")), [name("b"), name("a")]);
         let new = application("new", "default", "");
         assert_eq!(check(&state, "d", &new), Ok(()));
-        assert!(matches!(check(&state, "e", &new), Err(NotAllowed::TooDeep { .. })));
-        assert_eq!(check(&state, "a", &application("a", "default", "")), Err(NotAllowed::Itself(name("a"))));
-        assert_eq!(check(&state, "c", &application("a", "default", "")), Err(NotAllowed::Itself(name("a"))));
+        assert!(matches!(check(&state, "e", &new), Err(HubObjectDenied::TooDeep { .. })));
+        assert_eq!(check(&state, "a", &application("a", "default", "")), Err(HubObjectDenied::Itself(name("a"))));
+        assert_eq!(check(&state, "c", &application("a", "default", "")), Err(HubObjectDenied::Itself(name("a"))));
     }
 
     #[test]
@@ -390,7 +390,9 @@ mod tests {
             (ApplyTargets { hub: true, agent: false }, Some(CLUSTER), None),
             (ApplyTargets { hub: false, agent: true }, None, Some("InvalidSpecError")),
         ] {
-            let Prepared::Render(render) = Applications::new(&state).prepare(&name, record) else { panic!("blocked") };
+            let PreparedApplication::Render(render) = Applications::new(&state).prepare(&name, record) else {
+                panic!("blocked")
+            };
             let bundle = windlass_protocol::message::BundleRef {
                 digest: windlass_protocol::ids::Digest::of(b"x"),
                 revision: String::new(),

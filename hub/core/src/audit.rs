@@ -65,8 +65,8 @@ impl AuditEvent {
     pub(crate) fn into_record(self, at: Millis) -> Decision {
         let Self { subject, address, verb, object, verdict, detail } = self.sanitized();
         let (verdict, reason, changed) = match verdict {
-            Verdict::Allowed => ("allowed", String::new(), detail),
-            Verdict::Denied => ("denied", detail, String::new()),
+            AuditOutcome::Allowed => ("allowed", String::new(), detail),
+            AuditOutcome::Denied => ("denied", detail, String::new()),
         };
         let inputs = [("address", address), ("verb", verb), ("object", object), ("changed", changed)].into_iter();
         Decision {
@@ -126,7 +126,7 @@ pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent
     let Envelope { subject, source, command, .. } = envelope;
     let deed = |(verb, object, detail): (&str, String, String)| {
         let (subject, address, verb) = (subject.clone(), source.clone(), verb.to_owned());
-        AuditEvent { subject, address, verb, object, verdict: Verdict::Allowed, detail }
+        AuditEvent { subject, address, verb, object, verdict: AuditOutcome::Allowed, detail }
     };
     let is_asked = subject.starts_with("user:") || subject.starts_with("application:");
     let plain = |verb, object: &str| (verb, object.to_owned(), String::new());

@@ -344,9 +344,9 @@ impl Explainer<'_> {
                 limits: rules.limits(),
                 state: match checked.verdict {
                     _ if checked.has_failed() => CheckState::Failed,
-                    Verdict::Outside => CheckState::Outside,
-                    Verdict::Within if checked.is_good(now) => CheckState::Within,
-                    Verdict::Within | Verdict::Open => CheckState::Waiting,
+                    CheckOutcome::Outside => CheckState::Outside,
+                    CheckOutcome::Within if checked.is_good(now) => CheckState::Within,
+                    CheckOutcome::Within | CheckOutcome::Open => CheckState::Waiting,
                 },
             })
             .collect();
@@ -383,7 +383,7 @@ impl Explainer<'_> {
                 application: application.to_string(),
                 cluster: cluster.to_owned(),
                 step: String::new(),
-                state: Place::Waiting,
+                state: MemberProgress::Waiting,
                 stuck: false,
                 wait: Wait::new(format!("commit {revision} {}", self.state.why_waiting(application))),
             })

@@ -143,7 +143,7 @@ impl Policy {
             max_update: None,
             max_failures: usize::MAX,
             skips_unreachable: true,
-            failure: Failure::Pause,
+            failure: FailureAction::Pause,
             blocked_by: String::new(),
             checks: Vec::new(),
         };
@@ -167,11 +167,11 @@ impl Policy {
         exists: impl Fn(&LabelSelector) -> bool,
     ) -> Vec<(StepRules, Vec<usize>)> {
         let mut left: BTreeSet<usize> = (0..members.len()).collect();
-        let fleet = members.iter().filter(|member| member.role == Role::Changes).count();
+        let fleet = members.iter().filter(|member| member.role == MemberRole::Changes).count();
         let mut cohorts = Vec::new();
         for step in &self.steps {
             let member = |index: &usize| members.get(*index);
-            let role = |index: &usize| member(index).map_or(Role::Changes, |member| member.role);
+            let role = |index: &usize| member(index).map_or(MemberRole::Changes, |member| member.role);
             let mut taken: Vec<usize> = left
                 .iter()
                 .copied()
@@ -180,7 +180,7 @@ impl Policy {
             if let Some(share) = step.take {
                 taken.retain(|index| role(index).absence().is_none());
                 let is_healthy = |index: &usize| member(index).is_some_and(|member| member.is_healthy);
-                taken.sort_by_key(|index| (role(index) != Role::MustRecover, !is_healthy(index), *index));
+                taken.sort_by_key(|index| (role(index) != MemberRole::MustRecover, !is_healthy(index), *index));
                 taken.truncate(usize::try_from(share.of(fleet as u64)).unwrap_or(usize::MAX));
                 taken.sort_unstable();
             }
@@ -205,7 +205,7 @@ impl Policy {
                     taken.iter().map(role).filter(|role| role.absence().is_some()).collect();
                 taken.retain(|index| role(index).absence().is_none());
                 let is_held =
-                    |role: &&MemberRole<'_>| matches!(role, Role::RolledBack(_)) || absent.len() > taken.len();
+                    |role: &&MemberRole<'_>| matches!(role, MemberRole::RolledBack(_)) || absent.len() > taken.len();
                 let held = absent.iter().find(is_held).and_then(|role| role.absence());
                 let most = step.max_update.map(|share| share.of(taken.len() as u64));
                 let max_update = most.map(|most| usize::try_from(most).unwrap_or(usize::MAX));

@@ -70,7 +70,7 @@ impl fmt::Display for Denial {
 
 impl From<DestinationError> for Denial {
     fn from(error: DestinationError) -> Self {
-        Self::new(Rule::Cluster, error.to_string())
+        Self::new(ProjectRule::Cluster, error.to_string())
     }
 }
 
@@ -90,14 +90,14 @@ pub fn check_application(
     let mut denials = check_sources_complete(spec);
     let Some(project) = project else {
         let message = format!("Application referencing project {project_name} which does not exist");
-        denials.insert(0, Denial::new(Rule::Project, message));
+        denials.insert(0, Denial::new(ProjectRule::Project, message));
         return denials;
     };
     if !is_app_namespace_permitted(project, &app.namespace, control_namespace) {
         let NamespacedName { namespace, name } = app;
         let message =
             format!("application '{name}' in namespace '{namespace}' is not allowed to use project '{project_name}'");
-        denials.push(Denial::new(Rule::SourceNamespace, message));
+        denials.push(Denial::new(ProjectRule::SourceNamespace, message));
     }
     for source in spec.all_sources() {
         if !source.repo_url.is_empty() && !is_source_permitted(&project.source_repos, &source.repo_url) {
@@ -105,7 +105,7 @@ pub fn check_application(
                 "application repo {} is not permitted in project '{project_name}'",
                 without_password(&source.repo_url)
             );
-            denials.push(Denial::new(Rule::SourceRepo, message));
+            denials.push(Denial::new(ProjectRule::SourceRepo, message));
         }
     }
     let namespace = &spec.destination.namespace;
@@ -119,7 +119,7 @@ pub fn check_application(
             "application destination server '{server}' and namespace '{namespace}' do not match any of the allowed destinations in project \
              '{project_name}'"
         );
-        denials.push(Denial::new(Rule::Destination, message));
+        denials.push(Denial::new(ProjectRule::Destination, message));
     }
     denials
 }
@@ -132,7 +132,7 @@ fn check_sources_complete(spec: &ApplicationSpec) -> Vec<Denial> {
     let several = !spec.sources.is_empty();
     let mut denials = Vec::new();
     if spec.all_sources().is_empty() {
-        denials.push(Denial::new(Rule::Source, SOURCE_INCOMPLETE));
+        denials.push(Denial::new(ProjectRule::Source, SOURCE_INCOMPLETE));
     }
     for source in spec.all_sources() {
         let is_ref = several && !source.reference.is_empty();
@@ -145,13 +145,15 @@ fn check_sources_complete(spec: &ApplicationSpec) -> Vec<Denial> {
             } else {
                 SOURCE_INCOMPLETE.to_owned()
             };
-            denials.push(Denial::new(Rule::Source, message));
+            denials.push(Denial::new(ProjectRule::Source, message));
         } else if !source.chart.is_empty() && source.target_revision.is_empty() {
             let message = "spec.source.targetRevision is required if the manifest source is a helm chart";
-            denials.push(Denial::new(Rule::Source, message));
+            denials.push(Denial::new(ProjectRule::Source, message));
         }
     }
-    denials.extend(multi_source::problems(&spec.sources).into_iter().map(|problem| Denial::new(Rule::Source, problem)));
+    denials.extend(
+        multi_source::problems(&spec.sources).into_iter().map(|problem| Denial::new(ProjectRule::Source, problem)),
+    );
     denials
 }
 

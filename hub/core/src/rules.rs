@@ -149,13 +149,15 @@ impl CommonRules {
 #[must_use]
 pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     match change.kind() {
-        Kind::ConfigMap if change.key == settings_key() => Concerned::All,
+        Kind::ConfigMap if change.key == settings_key() => AffectedClusters::All,
         Kind::AppProject if std::iter::once(&change.object).chain(&change.previous).any(|it| concerns_agents(it)) => {
-            Concerned::All
+            AffectedClusters::All
         }
         // The project may now forbid resources that are being deleted.
-        Kind::AppProject => Concerned::These(ending_clusters(state)),
-        Kind::Cluster if pause::is_toggled_by(change) => Concerned::These(BTreeSet::from([change.object.uid.clone()])),
+        Kind::AppProject => AffectedClusters::These(ending_clusters(state)),
+        Kind::Cluster if pause::is_toggled_by(change) => {
+            AffectedClusters::These(BTreeSet::from([change.object.uid.clone()]))
+        }
         Kind::Application => {
             let is_any =
                 |is: fn(&ObjectRecord) -> bool| is(&change.object) || change.previous.as_deref().is_some_and(is);
@@ -174,9 +176,9 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
             if state.assignment(&change.key.name).is_none() && is_any(has_comparison_error) {
                 clusters.extend(ending_clusters(state));
             }
-            Concerned::These(clusters)
+            AffectedClusters::These(clusters)
         }
-        _ => Concerned::These(BTreeSet::new()),
+        _ => AffectedClusters::These(BTreeSet::new()),
     }
 }
 
@@ -312,10 +314,10 @@ fn rollback_target(state: &State, cluster: &str, application: &NamespacedName) -
     let gates = state.gates(record.rollout.as_ref()?)?;
     let (good, released) = (record.last_good.as_ref()?.digest, record.released.as_ref()?.digest);
     let is_of_policy = |rules: &StepRules| match rules.failure {
-        Failure::Rollback => true,
+        FailureAction::Rollback => true,
         // The ungated policy that replaces a removed one tolerates any number of failures.
-        Failure::Pause => rules.max_failures != usize::MAX,
-        Failure::Wait => false,
+        FailureAction::Pause => rules.max_failures != usize::MAX,
+        FailureAction::Wait => false,
     };
     let is_settled = gates.stage == Stage::Succeeded && good == released;
     (!is_settled && gates.rules.iter().any(is_of_policy)).then_some(good)

@@ -247,7 +247,7 @@ fn rolling_sync_disables_automation_in_the_spec_but_keeps_self_heal() {
     let shown = |hub: &Hub| hub.value(&app)["spec"]["syncPolicy"]["automated"].clone();
     let heals = |hub: &Hub| {
         let prepared = Applications::new(&hub.state).prepare(&app.name, hub.state.object(&app).unwrap());
-        let Prepared::Render(render) = prepared else { panic!("{prepared:?}") };
+        let PreparedApplication::Render(render) = prepared else { panic!("{prepared:?}") };
         render.finish(Err(Vec::new())).policy.automated.map(|automated| (automated.prune, automated.self_heal))
     };
     hub.generate(&set);
@@ -299,7 +299,7 @@ fn a_cluster_secret_gives_a_cluster_its_metadata() {
     });
     let app = hub.create(Kind::Application, "argocd", &app);
     let prepared = Applications::new(&hub.state).prepare(&app.name, hub.state.object(&app).unwrap());
-    assert!(matches!(prepared, Prepared::Render(_)), "{prepared:?}");
+    assert!(matches!(prepared, PreparedApplication::Render(_)), "{prepared:?}");
 
     let writes = plan(&hub, "b");
     assert_eq!(writes.len(), 1);
@@ -386,7 +386,7 @@ fn an_unregistered_in_cluster_destination_suggests_adding_the_cluster() {
         });
         let app = hub.create(Kind::Application, "argocd", &app);
         let prepared = Applications::new(&hub.state).prepare(&app.name, hub.state.object(&app).unwrap());
-        let Prepared::Render(render) = prepared else { panic!("{prepared:?}") };
+        let PreparedApplication::Render(render) = prepared else { panic!("{prepared:?}") };
         let change = render.finish(Ok(observed()));
         assert_eq!(change.conditions[0].kind, "InvalidSpecError");
         assert!(change.conditions[0].message.contains("`windlass cluster add in-cluster`"), "{change:?}");
@@ -405,7 +405,7 @@ fn an_application_reports_agent_pending_until_an_agent_joins() {
     let app = hub.create(Kind::Application, "argocd", &app);
     let record = hub.state.object(&app).unwrap().clone();
     let prepared = Applications::new(&hub.state).prepare(&app.name, &record);
-    let Prepared::Render(render) = prepared else { panic!("{prepared:?}") };
+    let PreparedApplication::Render(render) = prepared else { panic!("{prepared:?}") };
     let change = render.finish(Ok(observed()));
     hub.apply(Command::Activate {
         rollout: app.name.clone(),

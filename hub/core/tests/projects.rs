@@ -76,7 +76,7 @@ fn incomplete_sources_are_named() {
     let chart = json!({"source": {"repoURL": "r", "chart": "c"}});
     assert_eq!(first(chart).message, "spec.source.targetRevision is required if the manifest source is a helm chart");
     let several = json!({"sources": [{"repoURL": "r", "ref": "v"}, {"repoURL": "r"}]});
-    assert_eq!(first(several).rule, Rule::Source);
+    assert_eq!(first(several).rule, ProjectRule::Source);
 }
 
 #[test]
@@ -111,7 +111,10 @@ fn a_clusters_project_makes_it_a_destination() {
     let only = project(json!({"sourceRepos": ["*"], "destinations": [{"server": "*", "namespace": "*"}],
                               "permitOnlyProjectScopedClusters": true}));
     assert_eq!(check(Some(&only), "argocd/app", app("r", "n"), &scoped), []);
-    assert_eq!(check(Some(&only), "argocd/app", app("r", "n"), &to("https://a", "a"))[0].rule, Rule::Destination);
+    assert_eq!(
+        check(Some(&only), "argocd/app", app("r", "n"), &to("https://a", "a"))[0].rule,
+        ProjectRule::Destination
+    );
     assert!(permitted("p", &only, &to("https://a", "a")).namespaces.is_empty());
 }
 

@@ -130,7 +130,7 @@ pub fn server_side_apply(
 ) -> Result<Value, Vec<Conflict>> {
     let mut config = config.clone();
     json::remove(&mut config, MANAGED_FIELDS_PATH);
-    if let (Half::Main, Some(config)) = (author.scope, config.as_object_mut()) {
+    if let (WriteScope::Main, Some(config)) = (author.scope, config.as_object_mut()) {
         config.remove("status");
     }
     let mut before = live.cloned().unwrap_or_else(|| json!({}));
@@ -138,7 +138,7 @@ pub fn server_side_apply(
     json::remove(&mut before, MANAGED_FIELDS_PATH);
     if live.is_some() && entries.is_empty() {
         let all = walk::compare(schema, &json!({}), &before).added;
-        let before = FieldWriter { manager: BEFORE_FIRST_APPLY_MANAGER, scope: Half::Whole, ..*author };
+        let before = FieldWriter { manager: BEFORE_FIRST_APPLY_MANAGER, scope: WriteScope::Whole, ..*author };
         set_entry(&mut entries, &before, false, ownable_fields(all, author.scope));
     }
     let configured = ownable_fields(walk::fields(schema, &config), author.scope);
@@ -204,9 +204,9 @@ fn ownable_fields(mut set: FieldSet, half: WriteScope) -> FieldSet {
         set.remove(path);
     }
     match half {
-        Half::Whole => {}
-        Half::Main => set.remove(&["f:status"]),
-        Half::Status => set.children.retain(|element, _| element == "f:status"),
+        WriteScope::Whole => {}
+        WriteScope::Main => set.remove(&["f:status"]),
+        WriteScope::Status => set.children.retain(|element, _| element == "f:status"),
     }
     set.member = false;
     if let Some(metadata) = set.children.get_mut("f:metadata") {
@@ -238,8 +238,8 @@ fn set_entry(entries: &mut Vec<ManagedFieldsEntry>, author: &FieldWriter<'_>, ap
 
 const fn subresource(half: WriteScope) -> &'static str {
     match half {
-        Half::Status => "status",
-        Half::Main | Half::Whole => "",
+        WriteScope::Status => "status",
+        WriteScope::Main | WriteScope::Whole => "",
     }
 }
 

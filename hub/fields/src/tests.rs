@@ -7,7 +7,7 @@ use windlass_protocol::{json, resource::Kind, schema};
 use super::*;
 
 fn author(manager: &str) -> FieldWriter<'_> {
-    FieldWriter { manager, api_version: "v1", scope: Half::Whole, time: "2026-01-01T00:00:00Z" }
+    FieldWriter { manager, api_version: "v1", scope: WriteScope::Whole, time: "2026-01-01T00:00:00Z" }
 }
 
 fn map(data: Value) -> Value {
@@ -105,7 +105,7 @@ fn applying_an_application_ignores_its_status() {
             "spec": {"project": "default", "source": {"repoURL": "r", "path": path}, "destination": {"name": "c"}},
             "status": {"sync": {"status": "Synced"}}})
     };
-    let author = FieldWriter { manager: "m", api_version: "argoproj.io/v1alpha1", scope: Half::Main, time: "t" };
+    let author = FieldWriter { manager: "m", api_version: "argoproj.io/v1alpha1", scope: WriteScope::Main, time: "t" };
     let schema = schema::of(Kind::Application);
     let made = server_side_apply(schema, None, &app("p"), &author, false).unwrap();
     assert!(made.get("status").is_none());

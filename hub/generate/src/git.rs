@@ -48,27 +48,27 @@ impl Selection {
     /// Compiles the patterns of `git.files`.
     #[must_use]
     pub fn files(items: &[GitItem]) -> Self {
-        Self::new(items, Selected::Files)
+        Self::new(items, PathType::Files)
     }
 
     /// Compiles the patterns of `git.directories`. As in Argo CD, hidden directories are never selected.
     #[must_use]
     pub fn directories(items: &[GitItem]) -> Self {
-        Self::new(items, Selected::Directories)
+        Self::new(items, PathType::Directories)
     }
 
     fn new(items: &[GitItem], what: PathType) -> Self {
-        let dialect = if what == Selected::Files { Dialect::Pathspec } else { Dialect::GoPath };
+        let dialect = if what == PathType::Files { Dialect::Pathspec } else { Dialect::GoPath };
         let literal = |item: &GitItem| {
             let path = match what {
-                Selected::Files => pathspec(&item.path).unwrap_or_default(),
-                Selected::Directories => Cow::Borrowed(item.path.as_str()),
+                PathType::Files => pathspec(&item.path).unwrap_or_default(),
+                PathType::Directories => Cow::Borrowed(item.path.as_str()),
             };
             path.split(['*', '?', '[', '\\']).next().unwrap_or_default().to_owned()
         };
         let wanted = || items.iter().filter(|item| !item.exclude);
         // `*` can match several path segments in file patterns, but only one in directory patterns.
-        let names = |item: &GitItem| if what == Selected::Files { DEPTH_MAX + 1 } else { item.path.split('/').count() };
+        let names = |item: &GitItem| if what == PathType::Files { DEPTH_MAX + 1 } else { item.path.split('/').count() };
         let names_max = wanted().map(names).max().unwrap_or_default();
         Self {
             what,
@@ -81,7 +81,7 @@ impl Selection {
     /// Returns whether `path` is selected.
     #[must_use]
     pub fn has(&self, path: &str) -> bool {
-        (self.what == Selected::Files || is_visible(path)) && is_selected(&self.globs, path)
+        (self.what == PathType::Files || is_visible(path)) && is_selected(&self.globs, path)
     }
 
     /// Walks a tree and returns the selected paths, grouped by directory. `list` returns the entries of a directory,
@@ -97,7 +97,7 @@ impl Selection {
         while let Some(directory) = open.pop() {
             for (name, is_directory) in list(&directory)? {
                 let path = if directory.is_empty() { name } else { format!("{directory}/{name}") };
-                if is_directory == (self.what == Selected::Directories) && self.has(&path) {
+                if is_directory == (self.what == PathType::Directories) && self.has(&path) {
                     found.push(path.clone());
                 }
                 if is_directory && self.may_be_in(&path)? {

@@ -78,7 +78,7 @@ impl IgnoredFields {
 
 /// Returns the keys of `path`, or `None` if it contains `[]` or `select`.
 fn plain(path: &[PathStep]) -> Option<Vec<String>> {
-    let key = |step: &PathStep| if let Step::Into(key) = step { Some(key.clone()) } else { None };
+    let key = |step: &PathStep| if let PathStep::Into(key) = step { Some(key.clone()) } else { None };
     path.iter().map(key).collect()
 }
 
@@ -89,7 +89,7 @@ fn at<'a>(value: &'a Value, place: &[String]) -> Option<&'a Value> {
 /// Parses a JSON pointer (RFC 6901).
 fn pointer(text: &str) -> Option<Vec<PathStep>> {
     let keys = text.strip_prefix('/')?.split('/');
-    Some(keys.map(|key| Step::Into(key.replace("~1", "/").replace("~0", "~"))).collect())
+    Some(keys.map(|key| PathStep::Into(key.replace("~1", "/").replace("~0", "~"))).collect())
 }
 
 /// Appends to `places` the location of every field that `path` matches. A missing final map key is also a match.
@@ -104,19 +104,19 @@ fn find(value: &Value, path: &[PathStep], at: &mut Vec<String>, places: &mut Vec
         at.pop();
     };
     match step {
-        Step::Into(key) => {
+        PathStep::Into(key) => {
             if let Some(inner) = inside(value, key) {
                 enter(key.clone(), inner);
             } else if rest.is_empty() && value.is_object() {
                 enter(key.clone(), &Value::Null);
             }
         }
-        Step::Each => match value {
+        PathStep::Each => match value {
             Value::Array(items) => items.iter().enumerate().for_each(|(index, item)| enter(index.to_string(), item)),
             Value::Object(map) => map.iter().for_each(|(key, item)| enter(key.clone(), item)),
             _ => {}
         },
-        Step::Where(inner, expect) => {
+        PathStep::Where(inner, expect) => {
             if self::at(value, inner).unwrap_or(&Value::Null) == expect {
                 find(value, rest, at, places);
             }
@@ -207,7 +207,7 @@ impl<'a> Expression<'a> {
         let (value, rest) = self.rest.split_once(')')?;
         let value = serde_json::from_str(value.trim()).ok()?;
         self.rest = rest;
-        Some(Step::Where(plain(&path)?, value))
+        Some(PathStep::Where(plain(&path)?, value))
     }
 
     /// Parses a sequence of field and index accesses, such as `.a."b"[0]["c"][]`.
@@ -222,16 +222,16 @@ impl<'a> Expression<'a> {
                     }
                 };
                 self.rest = rest;
-                steps.push(if inner.is_empty() { Step::Each } else { Step::Into(inner) });
+                steps.push(if inner.is_empty() { PathStep::Each } else { PathStep::Into(inner) });
             } else if self.take(".") {
                 if self.rest.starts_with('"') {
-                    steps.push(Step::Into(self.text()?));
+                    steps.push(PathStep::Into(self.text()?));
                 } else if !self.rest.starts_with('[') {
                     let end =
                         self.rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(self.rest.len());
                     let (key, rest) = self.rest.split_at(end);
                     if !key.is_empty() {
-                        steps.push(Step::Into(key.to_owned()));
+                        steps.push(PathStep::Into(key.to_owned()));
                     }
                     self.rest = rest;
                 }

@@ -134,7 +134,7 @@ impl Request {
             template: None,
             ..spec.clone()
         };
-        Self::new(namespace, Question::Repositories(Box::new(question)), spec.requeue_after_seconds)
+        Self::new(namespace, ProviderQuery::Repositories(Box::new(question)), spec.requeue_after_seconds)
     }
 
     /// Returns the request for a `pullRequest` generator.
@@ -146,7 +146,7 @@ impl Request {
             template: None,
             ..spec.clone()
         };
-        Self::new(namespace, Question::PullRequests(Box::new(question)), spec.requeue_after_seconds)
+        Self::new(namespace, ProviderQuery::PullRequests(Box::new(question)), spec.requeue_after_seconds)
     }
 
     /// Returns the request for a `plugin` generator of the ApplicationSet `name`.
@@ -154,7 +154,7 @@ impl Request {
     pub fn plugin(namespace: &str, name: &str, spec: &PluginGenerator) -> Self {
         let question =
             PluginGenerator { requeue_after_seconds: None, values: BTreeMap::new(), template: None, ..spec.clone() };
-        Self::new(namespace, Question::Plugin(Box::new(question), name.to_owned()), spec.requeue_after_seconds)
+        Self::new(namespace, ProviderQuery::Plugin(Box::new(question), name.to_owned()), spec.requeue_after_seconds)
     }
 
     fn new(namespace: &str, question: ProviderQuery, period_seconds: Option<u64>) -> Self {
@@ -173,9 +173,9 @@ impl Request {
     /// Returns `github.appSecretName` if the generator authenticates as a GitHub App.
     fn app(&self) -> Option<&str> {
         let name = match &self.question {
-            Question::Repositories(spec) => &spec.github.as_ref()?.app_secret_name,
-            Question::PullRequests(spec) => &spec.github.as_ref()?.app_secret_name,
-            Question::Plugin(..) => return None,
+            ProviderQuery::Repositories(spec) => &spec.github.as_ref()?.app_secret_name,
+            ProviderQuery::PullRequests(spec) => &spec.github.as_ref()?.app_secret_name,
+            ProviderQuery::Plugin(..) => return None,
         };
         Some(name.as_str()).filter(|name| !name.is_empty())
     }
@@ -184,14 +184,14 @@ impl Request {
         let connection =
             |api: &String, insecure: bool| Connection { api: api.clone(), roots: None, insecure, timeout_seconds: 30 };
         let (connection, token, roots) = match &self.question {
-            Question::Plugin(spec, _) => return plugin_access(spec, objects),
-            Question::Repositories(spec) => match (&spec.github, &spec.gitlab, &spec.gitea) {
+            ProviderQuery::Plugin(spec, _) => return plugin_access(spec, objects),
+            ProviderQuery::Repositories(spec) => match (&spec.github, &spec.gitlab, &spec.gitea) {
                 (Some(one), _, _) => (connection(&one.api, false), &one.token_ref, &None),
                 (_, Some(one), _) => (connection(&one.api, one.insecure), &one.token_ref, &one.ca_ref),
                 (_, _, Some(one)) => (connection(&one.api, one.insecure), &one.token_ref, &None),
                 (None, None, None) => return Err(missing(&scm_others(spec))),
             },
-            Question::PullRequests(spec) => match (&spec.github, &spec.gitlab, &spec.gitea) {
+            ProviderQuery::PullRequests(spec) => match (&spec.github, &spec.gitlab, &spec.gitea) {
                 (Some(one), _, _) => (connection(&one.api, false), &one.token_ref, &None),
                 (_, Some(one), _) => (connection(&one.api, one.insecure), &one.token_ref, &one.ca_ref),
                 (_, _, Some(one)) => (connection(&one.api, one.insecure), &one.token_ref, &None),
@@ -199,7 +199,7 @@ impl Request {
             },
         };
         let token = token.as_ref().filter(|_| self.app().is_none());
-        let secret = |reference| secret(Chosen::ByAuthor, &self.namespace, reference, objects);
+        let secret = |reference| secret(SecretChooser::ByAuthor, &self.namespace, reference, objects);
         let token = token.map(secret).transpose()?;
         let roots = roots.as_ref().map(|reference| certificates(&self.namespace, reference, objects)).transpose()?;
         // A trailing newline is never part of a token, and is invalid in an HTTP header.
@@ -232,7 +232,7 @@ fn certificates(namespace: &str, from: &ConfigMapKeyRef, objects: &dyn Objects) 
 fn plugin_access(spec: &PluginGenerator, objects: &dyn Objects) -> Result<(Access, Connection), ProviderError> {
     let name = &spec.config_map_ref.name;
     let settings = plugin::Settings::read(name, &objects.config_map(CONTROL_NAMESPACE, name)?)?;
-    let token = secret(Chosen::ByAdministrator, CONTROL_NAMESPACE, &settings.token, objects)?.trim().to_owned();
+    let token = secret(SecretChooser::ByAdministrator, CONTROL_NAMESPACE, &settings.token, objects)?.trim().to_owned();
     // Leave `api` empty, because the URL comes from an administrator's ConfigMap and not from the ApplicationSet's
     // author.
     let connection = Connection { timeout_seconds: settings.timeout_seconds, ..Connection::default() };
@@ -284,9 +284,9 @@ enum QueryState {
 impl QueryState {
     fn new(question: &ProviderQuery, access: &Access) -> Result<Self, ProviderError> {
         Ok(match question {
-            Question::Repositories(spec) => Self::Repositories(Box::new(Repositories::new(spec, access)?)),
-            Question::PullRequests(spec) => Self::Pulls(Box::new(Pulls::new(spec, access)?)),
-            Question::Plugin(spec, set) => Self::Plugin(Box::new(Plugin::new(spec, set, access)?)),
+            ProviderQuery::Repositories(spec) => Self::Repositories(Box::new(Repositories::new(spec, access)?)),
+            ProviderQuery::PullRequests(spec) => Self::Pulls(Box::new(Pulls::new(spec, access)?)),
+            ProviderQuery::Plugin(spec, set) => Self::Plugin(Box::new(Plugin::new(spec, set, access)?)),
         })
     }
 }
@@ -299,7 +299,7 @@ impl QueryRun {
     pub fn new(request: &Request, objects: &dyn Objects) -> Result<Self, ProviderError> {
         let (access, connection) = request.look_up(objects)?;
         let dialogue = match request.app() {
-            Some(secret) => Dialogue::Login(Box::new(Login::new(request.question.clone(), secret, objects)?)),
+            Some(secret) => QueryState::Login(Box::new(Login::new(request.question.clone(), secret, objects)?)),
             None => QueryState::new(&request.question, &access)?,
         };
         Ok(Self { dialogue, connection, received: 0 })
@@ -314,10 +314,10 @@ impl QueryRun {
     /// Returns the next HTTP request that is ready to be sent, if any.
     pub fn next_call(&mut self) -> Option<Call> {
         match &mut self.dialogue {
-            Dialogue::Login(one) => one.next_call(),
-            Dialogue::Repositories(one) => one.next_call(),
-            Dialogue::Pulls(one) => one.next_call(),
-            Dialogue::Plugin(one) => one.next_call(),
+            QueryState::Login(one) => one.next_call(),
+            QueryState::Repositories(one) => one.next_call(),
+            QueryState::Pulls(one) => one.next_call(),
+            QueryState::Plugin(one) => one.next_call(),
         }
     }
 
@@ -331,15 +331,15 @@ impl QueryRun {
             return Err(ProviderError::Limit { name: "bytes of responses", limit: RESPONSES_BYTES_MAX });
         }
         match &mut self.dialogue {
-            Dialogue::Login(one) => {
+            QueryState::Login(one) => {
                 if let Some((question, token)) = one.handle(id, response)? {
                     self.dialogue = QueryState::new(&question, &Access { token: Some(token), ..Access::default() })?;
                 }
                 Ok(())
             }
-            Dialogue::Repositories(one) => one.handle(id, response),
-            Dialogue::Pulls(one) => one.handle(id, response),
-            Dialogue::Plugin(one) => one.handle(id, response),
+            QueryState::Repositories(one) => one.handle(id, response),
+            QueryState::Pulls(one) => one.handle(id, response),
+            QueryState::Plugin(one) => one.handle(id, response),
         }
     }
 
@@ -347,10 +347,10 @@ impl QueryRun {
     #[must_use]
     pub fn is_done(&self) -> bool {
         match &self.dialogue {
-            Dialogue::Login(_) => false,
-            Dialogue::Repositories(one) => one.is_done(),
-            Dialogue::Pulls(one) => one.is_done(),
-            Dialogue::Plugin(one) => one.is_done(),
+            QueryState::Login(_) => false,
+            QueryState::Repositories(one) => one.is_done(),
+            QueryState::Pulls(one) => one.is_done(),
+            QueryState::Plugin(one) => one.is_done(),
         }
     }
 
@@ -363,10 +363,10 @@ impl QueryRun {
             return Err(ProviderError::Pending);
         }
         Ok(Arc::new(match self.dialogue {
-            Dialogue::Login(_) => return Err(ProviderError::Pending),
-            Dialogue::Repositories(one) => one.parameters(),
-            Dialogue::Pulls(one) => one.parameters(),
-            Dialogue::Plugin(one) => one.parameters(),
+            QueryState::Login(_) => return Err(ProviderError::Pending),
+            QueryState::Repositories(one) => one.parameters(),
+            QueryState::Pulls(one) => one.parameters(),
+            QueryState::Plugin(one) => one.parameters(),
         }))
     }
 }
@@ -384,7 +384,7 @@ pub(super) fn sets<'a>(
         let mut set = inputs.engine.set_of(parameters, inputs.budget)?;
         // Argo CD exposes pull request labels only to Go templates. Repository labels are a single string and are not
         // affected.
-        if !inputs.engine.is_go() && matches!(request.question, Question::PullRequests(_)) {
+        if !inputs.engine.is_go() && matches!(request.question, ProviderQuery::PullRequests(_)) {
             set.retain(|name, _| !name.starts_with("labels."));
         }
         inputs.engine.append_values(values, &mut set, inputs.budget)?;

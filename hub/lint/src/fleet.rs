@@ -203,7 +203,7 @@ impl<'r> Application<'r> {
                 project_name: self.spec.project_name().to_owned(),
                 kustomize_build_options: build_options.to_owned(),
                 // The output is never deployed, so a fixed time and seed are enough.
-                chance: Chance::Fresh(TimeAndSeed { now_millis: 0, seed: [0; 32] }),
+                chance: Randomness::Fresh(TimeAndSeed { now_millis: 0, seed: [0; 32] }),
                 references,
                 jsonnet,
                 is_listed_source: !self.spec.sources.is_empty(),

@@ -146,7 +146,7 @@ fn impact_on_applications(
             None if policy.reads_clusters() => return None,
             None => &nothing,
         };
-        Some(StepCandidate { cluster, application: &application.labels, is_healthy: true, role: Role::Changes })
+        Some(StepCandidate { cluster, application: &application.labels, is_healthy: true, role: MemberRole::Changes })
     });
     members.collect::<Option<Vec<_>>>().map(|members| policy.reach_among(&members))
 }
@@ -159,7 +159,7 @@ fn impact_per_cluster(policy: &Policy, clusters: &[ClusterView]) -> Option<Vec<B
         cluster: &view.labels,
         application: &nothing,
         is_healthy: true,
-        role: Role::Changes,
+        role: MemberRole::Changes,
     });
     let is_known = !clusters.is_empty() && !policy.reads_applications();
     is_known.then(|| policy.reach_among(&members.collect::<Vec<_>>()))

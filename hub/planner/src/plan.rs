@@ -160,7 +160,7 @@ impl Planner {
         let mut effects = self.replica.live().effects();
         let mut status = self.replica.raft().status();
         let (mut forgot, mut took, mut led) = (Instant::now(), Duration::ZERO, false);
-        let (mut changed, mut due, mut ended) = (Changed::All, Instant::now(), Instant::now());
+        let (mut changed, mut due, mut ended) = (ChangedObjects::All, Instant::now(), Instant::now());
         loop {
             let mut gather = GATHER;
             tokio::select! {
@@ -175,7 +175,7 @@ impl Planner {
                 () = self.watches.changed() => gather = SETTLE,
                 () = self.providers.changed() => {}
                 // No change was signalled for a whole period. Check all objects in case one was missed.
-                () = tokio::time::sleep_until(due) => changed = Changed::All,
+                () = tokio::time::sleep_until(due) => changed = ChangedObjects::All,
             }
             if forgot.elapsed() >= self.period * FULL_EVERY {
                 self.context = None;
@@ -197,7 +197,7 @@ impl Planner {
                 // Discard the caches: another leader may have planned in between, or a replaced key changed the random
                 // values.
                 self.secret = secret;
-                changed = Changed::All;
+                changed = ChangedObjects::All;
                 self.forget();
             }
             if led {

@@ -61,8 +61,8 @@ impl Polls {
         let (Some(peers), Some(leader), false) = (replica.peers(), leader, replica.is_leader()) else {
             return self.poll_now(replica, event).await.map(Some);
         };
-        match send_request(peers, leader, &Ask::Announce(event), ANNOUNCE_TIME_MAX).await {
-            Ok(Told::Done) => Ok(None),
+        match send_request(peers, leader, &PeerRequest::Announce(event), ANNOUNCE_TIME_MAX).await {
+            Ok(PeerResponse::Done) => Ok(None),
             _ => Err(WebhookNotDelivered),
         }
     }

@@ -218,7 +218,7 @@ impl Peers {
     /// Returns [`LinkError::Refused`] with the service's error message, or another [`LinkError`] if the transport
     /// fails.
     pub async fn service(&self, node: NodeId, request: Bytes, limit: Duration) -> Result<Bytes, LinkError> {
-        self.shared().call(node, Class::Service, &request, limit).await
+        self.shared().call(node, StreamClass::Service, &request, limit).await
     }
 
     /// Sends a large, low-priority request ([`CallKind::Bulk`]) to `node` and waits up to `limit` for the response. At
@@ -227,7 +227,7 @@ impl Peers {
     /// # Errors
     /// Same as [`Peers::service`].
     pub async fn bulk(&self, node: NodeId, request: Bytes, limit: Duration) -> Result<Bytes, LinkError> {
-        self.shared().call(node, Class::Bulk, &request, limit).await
+        self.shared().call(node, StreamClass::Bulk, &request, limit).await
     }
 
     /// Sends a low-priority request to [`PeerService::stream`] on `node` and returns the streamed response. At most

@@ -82,7 +82,8 @@ fn in_process(tree: &MemoryTree, values: &HelmValues) -> (Vec<u8>, Duration) {
     };
     let read = |name: &str| Err(format!("no {name}"));
     let render = || {
-        let documents = helm_template(ChartAt::Directory(tree, "chart"), values, &read, &options, &Limits::default());
+        let documents =
+            helm_template(ChartLocation::Directory(tree, "chart"), values, &read, &options, &Limits::default());
         helm_text(&documents.unwrap())
     };
     let text = render();

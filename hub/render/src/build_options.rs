@@ -115,7 +115,7 @@ mod tests {
     fn charts_receive_the_cluster_version_and_api_versions() {
         let helm = |version: &str, versions: &[&str]| {
             let api_versions = versions.iter().map(|version| (*version).to_owned()).collect();
-            Some(KustomizeHelm { kube_version: version.to_owned(), api_versions, chance: Chance::None })
+            Some(KustomizeHelm { kube_version: version.to_owned(), api_versions, chance: Randomness::None })
         };
         let options = "--enable-helm --helm-kube-version 1.20 --helm-api-versions=a/v1";
         assert_eq!(read(options, "", "v1.34.2").0.helm, helm("1.34.2", &["a/v1", "b/v1"]));

@@ -167,8 +167,8 @@ pub fn helm_template(
 ) -> Result<Vec<ChartDocument>, RenderError> {
     let given = merge_user_values(values, read, Corrections::default()).map_err(failed)?;
     let chart = match chart {
-        ChartAt::Directory(tree, root) => Chart::in_directory(&mut Reader::new(tree, limits), root)?,
-        ChartAt::Archive(archive) => Chart::packed(archive).map_err(failed)?,
+        ChartLocation::Directory(tree, root) => Chart::in_directory(&mut Reader::new(tree, limits), root)?,
+        ChartLocation::Archive(archive) => Chart::packed(archive).map_err(failed)?,
     };
     Ok(template(chart, &given, options, limits)?.documents)
 }
@@ -279,15 +279,15 @@ fn merge_user_values(given: &HelmValues, read: &ReadFile<'_>, corrections: Corre
             let object = object.ok_or_else(|| format!("failed parsing --set-json data JSON: {argument}"))?;
             all = values::merged(&all, &object);
         } else {
-            let set = set::set(argument, &Reading::Json, &all);
+            let set = set::set(argument, &ValueSyntax::Json, &all);
             set.map_err(|_| format!("failed parsing --set-json data {argument}"))?;
         }
     }
     for (option, arguments, reading) in [
-        ("--set", &given.typed, Reading::Typed),
-        ("--set-string", &given.texts, Reading::Text),
-        ("--set-file", &given.contents, Reading::File(read)),
-        ("--set-literal", &given.literals, Reading::Literal),
+        ("--set", &given.typed, ValueSyntax::Typed),
+        ("--set-string", &given.texts, ValueSyntax::Text),
+        ("--set-file", &given.contents, ValueSyntax::File(read)),
+        ("--set-literal", &given.literals, ValueSyntax::Literal),
     ] {
         for argument in arguments {
             set::set(argument, &reading, &all).map_err(|error| format!("failed parsing {option} data: {error}"))?;
@@ -347,8 +347,8 @@ fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limit
         windlass_template::Limits { output_bytes: limits.bundle_bytes, depth: limits.depth, steps: limits.steps };
     let session = |circumstances| Session::new(&within, circumstances).with_cancellation(options.given_up.clone());
     let documents = match options.chance {
-        Chance::None | Chance::Fresh(_) => render(&session(options.chance.circumstances())),
-        Chance::Kept(circumstances) => {
+        Randomness::None | Randomness::Fresh(_) => render(&session(options.chance.circumstances())),
+        Randomness::Kept(circumstances) => {
             stable_random::render_with_stable_values(&circumstances.seed, &|draws: Draws| {
                 let session = session(Some(circumstances)).with_draws(draws);
                 render(&session).map(|documents| (documents, session.drawn()))

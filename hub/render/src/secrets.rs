@@ -150,7 +150,7 @@ pub fn find_unresolved_secret(resource: &Value) -> Option<Problem> {
     // The child Application is checked when it is rendered, with its own annotation.
     let is_application = group == "argoproj.io" && matches!(kind, "Application" | "ApplicationSet");
     let is_skipped = |path: &[FieldSegment<'_>], _: &Value| {
-        is_application && matches!(path.last(), Some(Step::Key("helm" | "kustomize" | "plugin")))
+        is_application && matches!(path.last(), Some(FieldSegment::Key("helm" | "kustomize" | "plugin")))
     };
     let mut found: Option<(String, &str)> = None;
     visit_strings(resource, &is_skipped, &mut |path, text| {
@@ -163,7 +163,7 @@ pub fn find_unresolved_secret(resource: &Value) -> Option<Problem> {
             }
         });
         if cause.is_none() && has_path {
-            let is_encoded = manifest::is_secret(resource) && matches!(path.first(), Some(Step::Key("data")));
+            let is_encoded = manifest::is_secret(resource) && matches!(path.first(), Some(FieldSegment::Key("data")));
             let decoded = if is_encoded { markers::decode(text) } else { None };
             cause = markers::has_key_placeholder(decoded.as_deref().unwrap_or(text)).then_some(PLACEHOLDER);
         }
@@ -231,8 +231,8 @@ enum FieldSegment<'v> {
 
 fn field_name(path: &[FieldSegment<'_>]) -> String {
     let step = |step: &FieldSegment<'_>| match step {
-        Step::Key(key) => format!(".{}", shown(key)),
-        Step::Index(index) => format!("[{index}]"),
+        FieldSegment::Key(key) => format!(".{}", shown(key)),
+        FieldSegment::Index(index) => format!("[{index}]"),
     };
     let name: String = path.iter().map(step).collect();
     name.strip_prefix('.').unwrap_or(&name).to_owned()
@@ -257,8 +257,9 @@ fn visit_strings<'v>(
         if let Some(text) = value.as_str() {
             return visit(path, text);
         }
-        let fields = value.as_object().into_iter().flatten().map(|(key, field)| (Step::Key(key), field));
-        let items = value.as_array().into_iter().flatten().enumerate().map(|(index, item)| (Step::Index(index), item));
+        let fields = value.as_object().into_iter().flatten().map(|(key, field)| (FieldSegment::Key(key), field));
+        let items =
+            value.as_array().into_iter().flatten().enumerate().map(|(index, item)| (FieldSegment::Index(index), item));
         for (step, inner) in fields.chain(items) {
             path.push(step);
             descend(inner, path, is_skipped, visit);

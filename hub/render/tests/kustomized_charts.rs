@@ -34,7 +34,7 @@ fn run(tree: &dyn Tree, hub: &str, kustomize: Value) -> Result<RenderedSource, R
         kustomize_build_options: hub.to_owned(),
         kube_version: "v1.33.4".to_owned(),
         api_versions: vec!["example.com/v1".to_owned()].into(),
-        chance: Chance::Kept(TimeAndSeed { now_millis: 1_700_000_000_000, seed: [1; 32] }),
+        chance: Randomness::Kept(TimeAndSeed { now_millis: 1_700_000_000_000, seed: [1; 32] }),
         ..BuildEnvironment::default()
     };
     let source = serde_json::from_value(json!({"path": "app", "kustomize": kustomize})).expect("a source");
@@ -139,7 +139,7 @@ fn charts_share_the_limits_of_their_build() {
     let tree = tree(&format!("helmCharts:\n{charts}"), &["app/charts/web/"]);
     let build = |limits: &Limits| {
         let helm = KustomizeHelm {
-            chance: Chance::Fresh(TimeAndSeed { now_millis: 0, seed: [2; 32] }),
+            chance: Randomness::Fresh(TimeAndSeed { now_millis: 0, seed: [2; 32] }),
             ..KustomizeHelm::default()
         };
         let flags = KustomizeFlags { helm: Some(helm), ..KustomizeFlags::default() };

@@ -200,7 +200,7 @@ impl Backend {
 
     fn source<'a>(&'a self, remote: &'a Remote, chart: &'a Chart) -> Result<ChartClient<'a>, SourceError> {
         let label = &remote.label;
-        let Place::Http(place) = &remote.location else {
+        let RepositoryLocation::Http(place) = &remote.location else {
             let reason =
                 "Helm charts cannot be read from a local path; use an https://, http:// or oci:// URL".to_owned();
             return Err(SourceError::Url { repository: label.clone(), reason });

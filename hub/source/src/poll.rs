@@ -357,11 +357,11 @@ impl PollTask {
     async fn run(mut self) {
         let mirror = self.backend.mirror(&self.target.remote);
         let _follower = mirror.listings.follow(self.target.remote.fingerprint(), &self.target.wanted);
-        let (mut awaited, mut since) = (Awaited::Automatic, Instant::now());
+        let (mut awaited, mut since) = (PollTrigger::Automatic, Instant::now());
         loop {
             let outcome = self.backend.resolve_since(&self.target.remote, &self.target.wanted, since).await;
             self.polls += 1;
-            if awaited == Awaited::Refresh {
+            if awaited == PollTrigger::Refresh {
                 self.refreshed_at = Some(since);
             }
             let pause = self.pause(&outcome);
@@ -375,12 +375,12 @@ impl PollTask {
             tokio::pin!(sleep);
             (awaited, since) = loop {
                 tokio::select! {
-                    () = self.wake.notified() => break (Awaited::Refresh, Instant::now()),
-                    () = &mut sleep => break (Awaited::Automatic, Instant::now()),
-                    () = mirror.damage.notified() => break (Awaited::Automatic, Instant::now()),
+                    () = self.wake.notified() => break (PollTrigger::Refresh, Instant::now()),
+                    () = &mut sleep => break (PollTrigger::Automatic, Instant::now()),
+                    () = mirror.damage.notified() => break (PollTrigger::Automatic, Instant::now()),
                     () = mirror.listings.updated.notified(), if pause.is_some() => {
                         if let Some(began) = mirror.listings.newest(self.target.remote.fingerprint()) {
-                            break (Awaited::Automatic, began);
+                            break (PollTrigger::Automatic, began);
                         }
                     }
                 }
@@ -424,7 +424,7 @@ impl PollTask {
     fn publish(&self, outcome: Result<ResolvedRevision, SourceError>, began: Instant, awaited: PollTrigger) {
         let read_at = outcome.as_ref().ok().and_then(|resolved| resolved.listed_at).unwrap_or(began);
         self.state.send_if_modified(|state| {
-            let first = state.read_at.replace(read_at).is_none() || awaited == Awaited::Refresh;
+            let first = state.read_at.replace(read_at).is_none() || awaited == PollTrigger::Refresh;
             match outcome {
                 Ok(resolved) => {
                     let same = state.error.is_none() && state.commit.as_ref() == Some(&resolved.commit);

@@ -105,7 +105,7 @@ impl Client {
         let mut builder = reqwest::Client::builder();
         if let Some(roots) = connection.roots.as_ref().filter(|_| !connection.insecure) {
             let tls =
-                servers::client(roots, Others::System, None).map_err(|wrong| error("caRef", wrong.to_string()))?;
+                servers::client(roots, ExtraRoots::System, None).map_err(|wrong| error("caRef", wrong.to_string()))?;
             builder = builder.tls_backend_preconfigured(tls);
         }
         let client = builder

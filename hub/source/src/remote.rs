@@ -180,10 +180,10 @@ impl Remotes {
     async fn commit(&self, repository: &Repository, reference: &str) -> Result<CommitId, SourceError> {
         let key = format!("{}\n{}\n{reference}", repository.url, repository.origin().chart);
         let mut states = match self.held(&key, repository) {
-            Some(What::Reference(states)) => states,
+            Some(RemoteContent::Reference(states)) => states,
             _ => {
                 let states = self.sources.subscribe(repository, reference).await;
-                self.cache(key, repository, What::Reference(states.clone()));
+                self.cache(key, repository, RemoteContent::Reference(states.clone()));
                 states
             }
         };
@@ -197,13 +197,17 @@ impl Remotes {
     /// Returns the file at an HTTP URL, or `None` if there is none. The result is cached for one poll interval.
     async fn file(&self, address: &Repository) -> Result<Option<Arc<[u8]>>, SourceError> {
         let backend = self.sources.backend();
-        if let Some(What::File { read, content }) = self.held(&address.url, address)
+        if let Some(RemoteContent::File { read, content }) = self.held(&address.url, address)
             && read.elapsed() < backend.config().poll_period
         {
             return Ok(content);
         }
         let content = backend.read_file(address).await?.map(Arc::from);
-        self.cache(address.url.clone(), address, What::File { read: Instant::now(), content: content.clone() });
+        self.cache(
+            address.url.clone(),
+            address,
+            RemoteContent::File { read: Instant::now(), content: content.clone() },
+        );
         Ok(content)
     }
 

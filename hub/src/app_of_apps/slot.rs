@@ -272,12 +272,12 @@ impl ParentSync {
         let (application, uid) = (view.application.clone(), view.uid.clone());
         match &view.end {
             None => {}
-            Some(End::Done) => return Some((Receipt::Ended { application, uid }, None)),
-            Some(End::Failing(message)) if *message != self.reported_deletion_error => {
+            Some(DeletionProgress::Done) => return Some((Receipt::Ended { application, uid }, None)),
+            Some(DeletionProgress::Failing(message)) if *message != self.reported_deletion_error => {
                 self.reported_deletion_error.clone_from(message);
                 return Some((Receipt::EndFailed { application, uid, message: message.clone() }, None));
             }
-            Some(End::Failing(_) | End::Pending(_)) => return None,
+            Some(DeletionProgress::Failing(_) | DeletionProgress::Pending(_)) => return None,
         }
         if let Some(ended) = view.ended.pop().filter(|ended| view.operation.as_ref() != Some(ended)) {
             // Report the finished operation first, because a client may be waiting for it. The next report covers the

@@ -40,7 +40,7 @@ impl LeaderContact {
         let is_lost = now.saturating_duration_since(self.last) >= CONTACT_LOST;
         let turned = is_lost != self.is_lost;
         self.is_lost = is_lost;
-        turned.then_some(if is_lost { Turn::Lost } else { Turn::Found })
+        turned.then_some(if is_lost { ContactChange::Lost } else { ContactChange::Found })
     }
 }
 
@@ -57,10 +57,10 @@ mod tests {
         assert_eq!(contact.update(at(4), None), None);
         // An isolated leader reports the time since it last had a quorum.
         assert_eq!(contact.update(at(5), Some(Duration::from_secs(4))), None);
-        assert_eq!(contact.update(at(6), Some(Duration::from_secs(5))), Some(Turn::Lost));
+        assert_eq!(contact.update(at(6), Some(Duration::from_secs(5))), Some(ContactChange::Lost));
         assert_eq!(contact.update(at(7), None), None);
-        assert_eq!(contact.update(at(8), Some(Duration::from_millis(100))), Some(Turn::Found));
+        assert_eq!(contact.update(at(8), Some(Duration::from_millis(100))), Some(ContactChange::Found));
         assert_eq!(contact.update(at(12), None), None);
-        assert_eq!(contact.update(at(13), None), Some(Turn::Lost));
+        assert_eq!(contact.update(at(13), None), Some(ContactChange::Lost));
     }
 }

@@ -116,9 +116,9 @@ impl Outbox {
     pub(super) async fn connected(&self, admission: Admission) -> CommitOutcome {
         let (reply, answer) = oneshot::channel();
         self.change(|pending| pending.connected(admission, reply));
-        answer
-            .await
-            .unwrap_or_else(|_| Verdict::Unknown("a newer session of the same agent replaced this one".to_owned()))
+        answer.await.unwrap_or_else(|_| {
+            CommitOutcome::Unknown("a newer session of the same agent replaced this one".to_owned())
+        })
     }
 
     /// Schedules recording that a cluster has disconnected, after its last session on this hub has ended.
@@ -141,11 +141,11 @@ impl Outbox {
     pub(super) async fn receipts(&self, batch: ReceiptBatch) -> CommitOutcome {
         let count = u32::try_from(batch.receipts.len()).unwrap_or(u32::MAX);
         let Ok(_room) = self.room.acquire_many(count).await else {
-            return Verdict::Unknown("the hub is shutting down".to_owned());
+            return CommitOutcome::Unknown("the hub is shutting down".to_owned());
         };
         let (reply, answer) = oneshot::channel();
         self.change(|pending| pending.receipts(batch, reply));
-        answer.await.unwrap_or_else(|_| Verdict::Unknown("the hub is shutting down".to_owned()))
+        answer.await.unwrap_or_else(|_| CommitOutcome::Unknown("the hub is shutting down".to_owned()))
     }
 
     /// Records the end of stale sessions that the state still lists for hub `node`.
@@ -211,7 +211,7 @@ impl Outbox {
                 Err(error @ (CommandError::Rejected(_) | CommandError::Encoding(_))) => {
                     // Only a malformed batch is rejected as a whole. That is a bug, so a retry cannot help.
                     tracing::error!(%error, "internal error: a batch of agent session updates was rejected");
-                    batch.waiters.drain(..).for_each(|waiter| waiter.answer(Verdict::Unknown(error.to_string())));
+                    batch.waiters.drain(..).for_each(|waiter| waiter.answer(CommitOutcome::Unknown(error.to_string())));
                     return;
                 }
                 Err(error) => {

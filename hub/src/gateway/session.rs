@@ -311,7 +311,7 @@ impl Session {
 
     async fn handle_outbox_result(&mut self, answer: OutboxResult) -> anyhow::Result<()> {
         match answer {
-            Answer::Admitted(Verdict::Committed) => {
+            OutboxResult::Admitted(CommitOutcome::Committed) => {
                 self.admitted = true;
                 self.registration.set_agent_client(AgentClient::new(
                     self.connection.clone(),
@@ -326,13 +326,13 @@ impl Session {
                 // Pick up any changes since the session started.
                 self.command(SessionCommand::StateChanged)
             }
-            Answer::Admitted(Verdict::Refused(_)) => self.admissible().await,
-            Answer::Admitted(Verdict::Unknown(reason)) => Err(refused(&reason)),
-            Answer::Committed(up_to, Verdict::Committed) => {
+            OutboxResult::Admitted(CommitOutcome::Refused(_)) => self.admissible().await,
+            OutboxResult::Admitted(CommitOutcome::Unknown(reason)) => Err(refused(&reason)),
+            OutboxResult::Committed(up_to, CommitOutcome::Committed) => {
                 self.machine.handle_committed(up_to);
                 Ok(())
             }
-            Answer::Committed(_, Verdict::Refused(reason) | Verdict::Unknown(reason)) => {
+            OutboxResult::Committed(_, CommitOutcome::Refused(reason) | CommitOutcome::Unknown(reason)) => {
                 // Later reports are already in flight, and committing them would also acknowledge these. End the
                 // session, so that the agent resends all unacknowledged reports.
                 bail!("failed to commit the agent's status reports: {reason}")
@@ -453,7 +453,7 @@ impl Session {
             receipts: receipts.into_iter().map(|(_, receipt)| receipt).collect(),
         };
         let outbox = self.gateway.outbox.clone();
-        self.waiting = Some(Box::pin(async move { Answer::Committed(up_to, outbox.receipts(batch).await) }));
+        self.waiting = Some(Box::pin(async move { OutboxResult::Committed(up_to, outbox.receipts(batch).await) }));
     }
 
     async fn renew(&mut self, signing_request: &[u8]) -> anyhow::Result<String> {

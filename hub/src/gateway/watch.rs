@@ -72,11 +72,11 @@ impl PeriodicChecks {
         let age = self.gateway.replica.raft().leader_contact().await.filter(|_| self.gateway.bundles.has_current_key());
         match self.contact.update(Instant::now(), age) {
             None => {}
-            Some(Turn::Found) => {
+            Some(ContactChange::Found) => {
                 tracing::info!("this hub has regained contact with the leader and accepts agents again");
                 self.gateway.cut_off.store(false, Ordering::Relaxed);
             }
-            Some(Turn::Lost) => {
+            Some(ContactChange::Lost) => {
                 self.gateway.cut_off.store(true, Ordering::Relaxed);
                 let sessions = self.gateway.registry.leave(GoAway::NoQuorum, None);
                 tracing::warn!(

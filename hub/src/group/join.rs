@@ -50,8 +50,8 @@ impl JoinHandler {
             }
         };
         match &answer {
-            JoinAnswer::V1 { node, .. } => tracing::info!(node, %remote, "admitted a new hub to the hub cluster"),
-            JoinAnswer::Refused { reason, .. } => tracing::warn!(%remote, reason, "rejected a hub's join request"),
+            JoinResponse::V1 { node, .. } => tracing::info!(node, %remote, "admitted a new hub to the hub cluster"),
+            JoinResponse::Refused { reason, .. } => tracing::warn!(%remote, reason, "rejected a hub's join request"),
         }
         answer
     }
@@ -60,7 +60,7 @@ impl JoinHandler {
         let JoinRequest::V1 { token, signing_request, store, hub, operator_key } = request;
         let ours = match self.sealer.key_id() {
             Ok(ours) => ours.to_string(),
-            Err(error) => return JoinAnswer::Refused { reason: error.to_string(), later: true },
+            Err(error) => return JoinResponse::Refused { reason: error.to_string(), later: true },
         };
         if !operator_key.split(", ").any(|held| held == ours) {
             return refused(format!(
@@ -78,11 +78,11 @@ impl JoinHandler {
             Err(CommandError::Rejected(rejection)) => {
                 return refused(wording::translate(&rejection.to_string()).into_owned());
             }
-            Err(error) => return JoinAnswer::Refused { reason: error.to_string(), later: true },
+            Err(error) => return JoinResponse::Refused { reason: error.to_string(), later: true },
         };
         match self.welcome(replica, &key, reply.cluster) {
             Ok(answer) => answer,
-            Err(error) => JoinAnswer::Refused { reason: format!("{error:#}"), later: true },
+            Err(error) => JoinResponse::Refused { reason: format!("{error:#}"), later: true },
         }
     }
 
@@ -99,7 +99,7 @@ impl JoinHandler {
         let state = replica.state();
         let root = SigningRoot::open(state.trust(), &self.sealer)?;
         let serial = replica.new_serial()?;
-        Ok(JoinAnswer::V1 {
+        Ok(JoinResponse::V1 {
             node,
             cluster: *cluster.as_bytes(),
             trust_domain: state.meta().trust_domain.clone(),
@@ -141,7 +141,7 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
     };
     let request = encode(&request).map_err(anyhow::Error::msg)?;
     let answer = request_join(address, pin, request, patience).await?;
-    let JoinAnswer::V1 { node, cluster, trust_domain, issuer, roots } = answer else {
+    let JoinResponse::V1 { node, cluster, trust_domain, issuer, roots } = answer else {
         bail!("the hub at {address} rejected the join request without giving a reason");
     };
     Trust::adopt(&config.trust(), &sealer, &key, &issuer, &roots)?;
@@ -183,11 +183,11 @@ async fn request_join(
     loop {
         let failure = match join_call(address, pin, request.clone().into()).await {
             Ok(answer) => match decode::<JoinResponse>(&answer).map_err(anyhow::Error::msg)? {
-                JoinAnswer::Refused { reason, later: true } => anyhow::anyhow!(reason),
-                JoinAnswer::Refused { reason, later: false } => {
+                JoinResponse::Refused { reason, later: true } => anyhow::anyhow!(reason),
+                JoinResponse::Refused { reason, later: false } => {
                     bail!("the hub at {address} rejected the join request: {reason}")
                 }
-                accepted @ JoinAnswer::V1 { .. } => return Ok(accepted),
+                accepted @ JoinResponse::V1 { .. } => return Ok(accepted),
             },
             Err(error) => error.into(),
         };
@@ -215,5 +215,5 @@ fn is_final(failure: &anyhow::Error) -> bool {
 }
 
 fn refused(reason: String) -> JoinResponse {
-    JoinAnswer::Refused { reason, later: false }
+    JoinResponse::Refused { reason, later: false }
 }

@@ -85,7 +85,7 @@ async fn hubs_changed(effects: &mut tokio::sync::broadcast::Receiver<Arc<Vec<Eff
 
 fn next_step(state: &State, status: &Status) -> Option<MembershipChange> {
     if let Some(version) = state.next_version() {
-        return Some(Step::Raise(version));
+        return Some(MembershipChange::Raise(version));
     }
     let members: BTreeSet<u64> = status.voters.keys().chain(status.learners.keys()).copied().collect();
     // A leader that is being removed removes the other deleted hubs before itself.
@@ -93,20 +93,20 @@ fn next_step(state: &State, status: &Status) -> Option<MembershipChange> {
     let mut leaving: Vec<u64> = members.iter().copied().filter(removed).collect();
     leaving.sort_by_key(|node| *node == status.node);
     if let Some(node) = leaving.first() {
-        return Some(Step::Expel(*node));
+        return Some(MembershipChange::Expel(*node));
     }
     for (node, hub) in state.hubs() {
         let peer = peer(hub);
         match status.voters.get(&node).or_else(|| status.learners.get(&node)) {
-            None => return Some(Step::Learn(node, peer)),
-            Some(known) if *known != peer => return Some(Step::Relocate(node, peer)),
+            None => return Some(MembershipChange::Learn(node, peer)),
+            Some(known) if *known != peer => return Some(MembershipChange::Relocate(node, peer)),
             Some(_) => {}
         }
     }
     let newest = status.last_log.unwrap_or_default();
     let close =
         |node: &&u64| status.replicated.get(*node).copied().flatten().is_some_and(|index| index + LAG_MAX >= newest);
-    status.learners.keys().find(close).copied().map(Step::Promote)
+    status.learners.keys().find(close).copied().map(MembershipChange::Promote)
 }
 
 fn peer(hub: &HubRecord) -> Peer {
@@ -116,14 +116,14 @@ fn peer(hub: &HubRecord) -> Peer {
 async fn take(replica: &Replica, bundles: &Bundles, step: MembershipChange, status: &Status) -> Result<(), String> {
     let raft = replica.raft();
     let changed = match step {
-        Step::Raise(version) => {
+        MembershipChange::Raise(version) => {
             let raised = replica.propose("hub", "members", Vec::new(), Command::RaiseVersion { version }).await;
             return raised.map(drop).map_err(|error| error.to_string());
         }
-        Step::Expel(node) => raft.remove_member(node).await,
-        Step::Learn(node, peer) => raft.add_learner(node, peer).await,
-        Step::Relocate(node, peer) => raft.update_member(node, peer).await,
-        Step::Promote(node) => {
+        MembershipChange::Expel(node) => raft.remove_member(node).await,
+        MembershipChange::Learn(node, peer) => raft.add_learner(node, peer).await,
+        MembershipChange::Relocate(node, peer) => raft.update_member(node, peer).await,
+        MembershipChange::Promote(node) => {
             let learner = status_of(replica, node).await.ok_or("the learner did not respond")?;
             if learner.applied < status.applied.map(|index| index.saturating_sub(LAG_MAX)) {
                 return Err("the learner has not applied enough of the log yet".to_owned());
@@ -162,23 +162,27 @@ mod tests {
         let mut state = super::super::tests::state_of(hubs);
         assert_eq!(next_step(&state, status), expect, "{hubs:?} {status:?}");
         state = State::default();
-        assert_eq!(next_step(&state, status), state.next_version().map(Step::Raise), "an empty state comes first");
+        assert_eq!(
+            next_step(&state, status),
+            state.next_version().map(MembershipChange::Raise),
+            "an empty state comes first"
+        );
     }
 
     #[test]
     fn members_follow_the_hubs_one_step_at_a_time() {
         let all = [(1, false), (2, false), (3, false)];
         let peer = |node: u64| Peer { name: String::new(), address: format!("a:{node}") };
-        check(&all, &status(&[1], &[], &[]), Some(Step::Learn(2, peer(2))));
-        check(&all, &status(&[1], &[2], &[(2, 10)]), Some(Step::Learn(3, peer(3))));
-        check(&all, &status(&[1], &[2, 3], &[(2, 10), (3, 950)]), Some(Step::Promote(3)));
+        check(&all, &status(&[1], &[], &[]), Some(MembershipChange::Learn(2, peer(2))));
+        check(&all, &status(&[1], &[2], &[(2, 10)]), Some(MembershipChange::Learn(3, peer(3))));
+        check(&all, &status(&[1], &[2, 3], &[(2, 10), (3, 950)]), Some(MembershipChange::Promote(3)));
         check(&all, &status(&[1], &[2, 3], &[(2, 10), (3, 10)]), None);
         check(&all, &status(&[1, 2, 3], &[], &[]), None);
         let gone = [(1, true), (2, false), (3, true)];
-        check(&gone, &status(&[1, 2, 3], &[], &[]), Some(Step::Expel(3)));
-        check(&gone, &status(&[1, 2], &[], &[]), Some(Step::Expel(1)));
+        check(&gone, &status(&[1, 2, 3], &[], &[]), Some(MembershipChange::Expel(3)));
+        check(&gone, &status(&[1, 2], &[], &[]), Some(MembershipChange::Expel(1)));
         let mut moved = status(&[1, 2, 3], &[], &[]);
         moved.voters.insert(2, Peer { name: String::new(), address: "elsewhere:1".to_owned() });
-        check(&all, &moved, Some(Step::Relocate(2, peer(2))));
+        check(&all, &moved, Some(MembershipChange::Relocate(2, peer(2))));
     }
 }

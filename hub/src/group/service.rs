@@ -36,33 +36,35 @@ impl GroupService {
     async fn handle_request(&self, ask: PeerRequest) -> PeerResponse {
         let raft = self.replica.raft();
         match ask {
-            Ask::Propose(envelope) => match raft.propose(envelope).await {
-                Ok(answer) => Told::Answer(answer),
-                Err(ProposeError::NotLeader { .. }) => Told::NotLeader,
-                Err(ProposeError::Overloaded { .. }) => Told::Overloaded,
+            PeerRequest::Propose(envelope) => match raft.propose(envelope).await {
+                Ok(answer) => PeerResponse::Answer(answer),
+                Err(ProposeError::NotLeader { .. }) => PeerResponse::NotLeader,
+                Err(ProposeError::Overloaded { .. }) => PeerResponse::Overloaded,
                 Err(ProposeError::TooLarge { size, maximum }) => {
                     let bytes = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-                    Told::TooLarge { size: bytes(size), maximum: bytes(maximum) }
+                    PeerResponse::TooLarge { size: bytes(size), maximum: bytes(maximum) }
                 }
-                Err(error @ (ProposeError::Timeout | ProposeError::Stopped { .. })) => Told::Unknown(error.to_string()),
+                Err(error @ (ProposeError::Timeout | ProposeError::Stopped { .. })) => {
+                    PeerResponse::Unknown(error.to_string())
+                }
             },
-            Ask::ReadIndex => match raft.read_index().await {
-                Ok(index) => Told::Index(index),
-                Err(ReadError::NotLeader { .. }) => Told::NotLeader,
-                Err(error) => Told::Unknown(error.to_string()),
+            PeerRequest::ReadIndex => match raft.read_index().await {
+                Ok(index) => PeerResponse::Index(index),
+                Err(ReadError::NotLeader { .. }) => PeerResponse::NotLeader,
+                Err(error) => PeerResponse::Unknown(error.to_string()),
             },
-            Ask::Campaign => match raft.campaign().await {
-                Ok(()) => Told::Done,
-                Err(error) => Told::Failed(error.to_string()),
+            PeerRequest::Campaign => match raft.campaign().await {
+                Ok(()) => PeerResponse::Done,
+                Err(error) => PeerResponse::Failed(error.to_string()),
             },
-            Ask::Yield { to } => match yield_leadership(&self.replica, to).await {
-                Ok(()) => Told::Done,
-                Err(reason) => Told::Failed(reason),
+            PeerRequest::Yield { to } => match yield_leadership(&self.replica, to).await {
+                Ok(()) => PeerResponse::Done,
+                Err(reason) => PeerResponse::Failed(reason),
             },
-            Ask::Status => Told::Status(own_status(&self.replica, self.registry.count())),
-            Ask::Announce(event) => match self.polls.poll_now(&self.replica, event).await {
-                Ok(_) => Told::Done,
-                Err(WebhookNotDelivered) => Told::NotLeader,
+            PeerRequest::Status => PeerResponse::Status(own_status(&self.replica, self.registry.count())),
+            PeerRequest::Announce(event) => match self.polls.poll_now(&self.replica, event).await {
+                Ok(_) => PeerResponse::Done,
+                Err(WebhookNotDelivered) => PeerResponse::NotLeader,
             },
         }
     }

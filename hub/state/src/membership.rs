@@ -45,8 +45,8 @@ pub fn own_status(replica: &Replica, sessions: usize) -> MemberStatus {
 
 /// Queries the status of the hub `node`. Returns `None` if the request fails.
 pub async fn status_of(replica: &Replica, node: u64) -> Option<MemberStatus> {
-    match send_request(replica.peers()?, node, &Ask::Status, STATUS_TIME_MAX).await {
-        Ok(Told::Status(status)) => Some(status),
+    match send_request(replica.peers()?, node, &PeerRequest::Status, STATUS_TIME_MAX).await {
+        Ok(PeerResponse::Status(status)) => Some(status),
         _ => None,
     }
 }
@@ -67,9 +67,9 @@ pub fn transfer(replica: &Replica, to: Option<u64>) -> BoxFuture<'_, Result<(), 
             return Ok(());
         }
         let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
-        match send_request(peers, leader, &Ask::Yield { to }, YIELD_TIME_MAX).await {
-            Ok(Told::Done) => Ok(()),
-            Ok(Told::Failed(reason)) => Err(reason),
+        match send_request(peers, leader, &PeerRequest::Yield { to }, YIELD_TIME_MAX).await {
+            Ok(PeerResponse::Done) => Ok(()),
+            Ok(PeerResponse::Failed(reason)) => Err(reason),
             Ok(_) => Err("cannot transfer leadership: the leader sent an unexpected response".to_owned()),
             Err(error) => Err(error.to_string()),
         }
@@ -107,7 +107,7 @@ pub async fn yield_leadership(replica: &Replica, to: Option<u64>) -> Result<(), 
     }
     let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
     let campaign = async {
-        if let Err(error) = send_request(peers, successor, &Ask::Campaign, STATUS_TIME_MAX).await {
+        if let Err(error) = send_request(peers, successor, &PeerRequest::Campaign, STATUS_TIME_MAX).await {
             tracing::debug!(successor, %error, "failed to make the chosen successor start an election");
         }
     };

@@ -118,12 +118,12 @@ impl Replica {
             return self.raft.read_index().await.map(drop);
         };
         let not_leader = || ReadError::NotLeader { leader: Some(leader), address: None };
-        match send_request(peers, leader, &Ask::ReadIndex, LEADER_REQUEST_TIMEOUT).await {
-            Ok(Told::Index(index)) => {
+        match send_request(peers, leader, &PeerRequest::ReadIndex, LEADER_REQUEST_TIMEOUT).await {
+            Ok(PeerResponse::Index(index)) => {
                 let reached = self.raft.wait_applied(index, CATCH_UP_TIME_MAX).await;
                 if reached { Ok(()) } else { Err(not_leader()) }
             }
-            Ok(Told::Unknown(_)) => Err(ReadError::NoQuorum),
+            Ok(PeerResponse::Unknown(_)) => Err(ReadError::NoQuorum),
             _ => Err(not_leader()),
         }
     }
@@ -244,14 +244,14 @@ impl Replica {
         }
         let not_leader = || ProposeError::NotLeader { leader: Some(leader), address: None };
         let Some(peers) = &self.peers else { return Err(not_leader()) };
-        match send_request(peers, leader, &Ask::Propose(encoded.to_vec()), LEADER_REQUEST_TIMEOUT).await {
-            Ok(Told::Answer(answer)) => Ok(answer),
-            Ok(Told::Overloaded) => Err(ProposeError::Overloaded { limit: "raft.in_flight" }),
-            Ok(Told::TooLarge { size, maximum }) => Err(ProposeError::TooLarge {
+        match send_request(peers, leader, &PeerRequest::Propose(encoded.to_vec()), LEADER_REQUEST_TIMEOUT).await {
+            Ok(PeerResponse::Answer(answer)) => Ok(answer),
+            Ok(PeerResponse::Overloaded) => Err(ProposeError::Overloaded { limit: "raft.in_flight" }),
+            Ok(PeerResponse::TooLarge { size, maximum }) => Err(ProposeError::TooLarge {
                 size: usize::try_from(size).unwrap_or(usize::MAX),
                 maximum: usize::try_from(maximum).unwrap_or(usize::MAX),
             }),
-            Ok(Told::NotLeader) | Err(LinkError::Unreachable(_) | LinkError::Refused(_)) => Err(not_leader()),
+            Ok(PeerResponse::NotLeader) | Err(LinkError::Unreachable(_) | LinkError::Refused(_)) => Err(not_leader()),
             // The leader may have received and proposed the command.
             Ok(_) | Err(LinkError::Failed(_)) => Err(ProposeError::Timeout),
         }

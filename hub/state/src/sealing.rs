@@ -203,8 +203,8 @@ impl Sealer {
         let (present, keys) = (self.current_keys()?, self.keys());
         let key = keys.get(id)?;
         let derived = match names {
-            Names::Stay => present.derived,
-            Names::Renewed => key.derived,
+            DerivedKeyPolicy::Stay => present.derived,
+            DerivedKeyPolicy::Renewed => key.derived,
         };
         if present.key.id == id && present.derived == derived {
             return Ok(None);

@@ -128,9 +128,9 @@ impl Templates {
     /// The option is unknown.
     pub fn option(&mut self, option: &str) -> Result<(), Error> {
         self.missing = match option {
-            "missingkey=default" | "missingkey=invalid" => Missing::Default,
-            "missingkey=zero" => Missing::Zero,
-            "missingkey=error" => Missing::Error,
+            "missingkey=default" | "missingkey=invalid" => MissingKey::Default,
+            "missingkey=zero" => MissingKey::Zero,
+            "missingkey=error" => MissingKey::Error,
             _ => return Err(format!("unrecognized option: {option}").into()),
         };
         Ok(())

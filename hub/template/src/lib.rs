@@ -134,12 +134,12 @@ fn path_text(path: &[PathSegment<'_>]) -> String {
     let mut text = String::new();
     for step in path {
         match step {
-            Step::Key(key) if text.is_empty() => text.push_str(key),
-            Step::Key(key) => {
+            PathSegment::Key(key) if text.is_empty() => text.push_str(key),
+            PathSegment::Key(key) => {
                 text.push('.');
                 text.push_str(key);
             }
-            Step::Index(index) => text.push_str(&format!("[{index}]")),
+            PathSegment::Index(index) => text.push_str(&format!("[{index}]")),
         }
     }
     text
@@ -161,7 +161,7 @@ fn render_node<'a>(
         Value::Array(items) => {
             let mut rendered = Vec::with_capacity(items.len());
             for (index, item) in items.iter().enumerate() {
-                path.push(Step::Index(index));
+                path.push(PathSegment::Index(index));
                 rendered.push(render_node(item, params, budget, path)?);
                 path.pop();
             }
@@ -171,7 +171,7 @@ fn render_node<'a>(
             let mut rendered = Map::new();
             // Argo CD omits null fields.
             for (key, value) in map.iter().filter(|(_, value)| !value.is_null()) {
-                path.push(Step::Key(key));
+                path.push(PathSegment::Key(key));
                 let value = render_node(value, params, budget, path)?;
                 let key = render_text(key, params, budget)?;
                 if rendered.contains_key(&key) {

@@ -126,7 +126,7 @@ fn parse_node<'a>(
         Value::Array(items) => {
             let mut nodes = Vec::with_capacity(items.len());
             for (index, item) in items.iter().enumerate() {
-                path.push(Step::Index(index));
+                path.push(PathSegment::Index(index));
                 nodes.push(parse_node(item, set, path)?);
                 path.pop();
             }
@@ -135,7 +135,7 @@ fn parse_node<'a>(
         Value::Object(map) => {
             let mut nodes = Vec::with_capacity(map.len());
             for (key, value) in map.iter().filter(|(_, value)| !value.is_null()) {
-                path.push(Step::Key(key));
+                path.push(PathSegment::Key(key));
                 nodes.push((parse_text(key, set)?, parse_node(value, set, path)?));
                 path.pop();
             }
@@ -168,7 +168,7 @@ fn render_node<'a>(
         Node::List(items) => {
             let mut rendered = Vec::with_capacity(items.len());
             for (index, item) in items.iter().enumerate() {
-                path.push(Step::Index(index));
+                path.push(PathSegment::Index(index));
                 rendered.push(render_node(item, data, session, path)?);
                 path.pop();
             }
@@ -177,7 +177,7 @@ fn render_node<'a>(
         Node::Map(entries) => {
             let mut rendered = Map::new();
             for (key, value) in entries {
-                path.push(Step::Key(key.source()));
+                path.push(PathSegment::Key(key.source()));
                 let value = render_node(value, data, session, path)?;
                 let key = key.render(data, session)?;
                 if rendered.contains_key(&key) {

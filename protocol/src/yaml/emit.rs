@@ -59,10 +59,10 @@ pub fn to_yaml_documents<'v>(values: impl IntoIterator<Item = &'v Value>) -> Str
 /// Returns the scalar style in which the emitter would print `text`.
 pub(super) fn style_of(text: &str) -> Style {
     match Analysis::of(text).value_style(text) {
-        Look::Plain => Style::Plain,
-        Look::SingleQuoted => Style::SingleQuoted,
-        Look::DoubleQuoted => Style::DoubleQuoted,
-        Look::Literal => Style::Literal,
+        OutputStyle::Plain => Style::Plain,
+        OutputStyle::SingleQuoted => Style::SingleQuoted,
+        OutputStyle::DoubleQuoted => Style::DoubleQuoted,
+        OutputStyle::Literal => Style::Literal,
     }
 }
 
@@ -116,7 +116,7 @@ impl Emitter {
     }
 
     fn document(&mut self, value: &Value) {
-        self.node(value, Place::Root);
+        self.node(value, NodePosition::Root);
         self.write_indent();
         if !self.out.ends_with('\n') {
             self.line_feed();
@@ -154,13 +154,15 @@ impl Emitter {
         self.indent = Some(match before {
             None => 0,
             // A list under a key is not indented; one under `? ` or in a list is.
-            Some(columns) if place == Place::Value && !self.indention && self.layout == Layout::Compact => columns,
+            Some(columns) if place == NodePosition::Value && !self.indention && self.layout == Layout::Compact => {
+                columns
+            }
             Some(columns) => columns + INDENT,
         });
         for item in items {
             self.write_indent();
             self.block_indicator('-');
-            self.node(item, Place::Item);
+            self.node(item, NodePosition::Item);
         }
         self.indent = before;
     }
@@ -189,13 +191,13 @@ impl Emitter {
                 self.scalar(key, analysis.key_style(key), Breaks::Forbidden);
                 self.indicator(':', Gap::None);
             }
-            self.node(value, Place::Value);
+            self.node(value, NodePosition::Value);
         }
         self.indent = before;
     }
 
     fn plain_word(&mut self, word: &str) {
-        self.scalar(word, Look::Plain, Breaks::Forbidden);
+        self.scalar(word, OutputStyle::Plain, Breaks::Forbidden);
     }
 
     /// Writes a scalar, indenting its continuation lines by one more level.
@@ -203,10 +205,10 @@ impl Emitter {
         let before = self.indent;
         self.indent = Some(before.map_or(INDENT, |columns| columns + INDENT));
         match look {
-            Look::Plain => self.write_plain(text, breaks),
-            Look::SingleQuoted => self.write_single_quoted(text, breaks),
-            Look::DoubleQuoted => self.write_double_quoted(text, breaks),
-            Look::Literal => self.write_literal(text),
+            OutputStyle::Plain => self.write_plain(text, breaks),
+            OutputStyle::SingleQuoted => self.write_single_quoted(text, breaks),
+            OutputStyle::DoubleQuoted => self.write_double_quoted(text, breaks),
+            OutputStyle::Literal => self.write_literal(text),
         }
         self.indent = before;
     }

@@ -78,10 +78,10 @@ impl Verifier {
     fn new(listed: &str, others: ExtraRoots) -> Result<Self, ClientError> {
         let listed = certificates(listed)?;
         let chains: Arc<dyn ServerCertVerifier> = match others {
-            Others::System => {
+            ExtraRoots::System => {
                 Arc::new(rustls_platform_verifier::Verifier::new_with_extra_roots(listed.clone(), provider())?)
             }
-            Others::Nobody => {
+            ExtraRoots::Nobody => {
                 let mut roots = RootCertStore::empty();
                 listed.iter().try_for_each(|root| roots.add(root.clone()))?;
                 WebPkiServerVerifier::builder_with_provider(roots.into(), provider())
@@ -150,7 +150,7 @@ mod tests {
         let mut params = rcgen::CertificateParams::new(["git.example".to_owned()]).unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let [listed, other] = [(); 2].map(|()| params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap());
-        let verifier = Verifier::new(&listed.pem(), Others::Nobody).unwrap();
+        let verifier = Verifier::new(&listed.pem(), ExtraRoots::Nobody).unwrap();
         let holds = |shown: &rcgen::Certificate, name: &'static str, seconds| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
             verifier.verify_server_cert(shown.der(), &[], &name.try_into().unwrap(), &[], now).is_ok()

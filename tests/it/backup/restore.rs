@@ -138,7 +138,7 @@ async fn nothing_is_lost(group: &Group, delivery: &Delivery, site: &Site, lost: 
     let watch = format!("{APPLICATIONS}?watch=true&resourceVersion={lost}&timeoutSeconds=5");
     let answer = group.api().send(0, Method::GET, &watch, None).await;
     let told = match &answer {
-        Answer::Refused { code, .. } => *code == 410,
+        ApiResponse::Refused { code, .. } => *code == 410,
         other => format!("{other:?}").contains("410"),
     };
     ensure!(told, "a watch resumed from a resource version issued after the backup: {answer:?}");

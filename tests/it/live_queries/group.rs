@@ -277,7 +277,7 @@ async fn agent_gone(setting: Setting, hub: usize) -> Result<()> {
 /// Returns the retryable error of a hub for a request, using a client that does not retry.
 async fn busy(group: &Group, hub: usize, part: &str) -> Result<String> {
     match group.api().send(hub, Method::GET, &format!("{PATH}/{part}"), None).await {
-        Answer::NotDone(said) | Answer::Unknown(said) => Ok(said),
+        ApiResponse::NotDone(said) | ApiResponse::Unknown(said) => Ok(said),
         other => bail!("{other:?}"),
     }
 }

@@ -25,18 +25,18 @@ impl Defaults {
     /// Returns whether the live field at `path` has its default value. `beside` is the map that contains the field.
     pub(super) fn has(self, path: &[PathSegment<'_>], value: &Value, beside: &Map<String, Value>) -> bool {
         let Some(mut place) = self.0 else { return false };
-        let Some(Step::Key(field)) = path.last() else { return false };
+        let Some(PathSegment::Key(field)) = path.last() else { return false };
         if depends(field, beside).is_some_and(|default| default == *value) {
             return true;
         }
         for step in path {
             let next = match step {
-                Step::Key("template") => TABLE.get("Pod"),
-                Step::Key("jobTemplate") => TABLE.get("batch/Job"),
-                Step::Key("initContainers" | "ephemeralContainers") => place.get("containers"),
-                Step::Key("readinessProbe" | "startupProbe") => place.get("livenessProbe"),
-                Step::Key(key) => place.get(key),
-                Step::Index(_) => place.get(0),
+                PathSegment::Key("template") => TABLE.get("Pod"),
+                PathSegment::Key("jobTemplate") => TABLE.get("batch/Job"),
+                PathSegment::Key("initContainers" | "ephemeralContainers") => place.get("containers"),
+                PathSegment::Key("readinessProbe" | "startupProbe") => place.get("livenessProbe"),
+                PathSegment::Key(key) => place.get(key),
+                PathSegment::Index(_) => place.get(0),
             };
             let Some(next) = next else { return false };
             place = next;

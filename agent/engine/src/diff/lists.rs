@@ -47,7 +47,7 @@ impl<'a> DiffWalker<'a> {
     }
 
     fn has_parent(&self, parent: &str) -> bool {
-        self.path.iter().any(|step| matches!(step, Step::Key(key) if *key == parent))
+        self.path.iter().any(|step| matches!(step, PathSegment::Key(key) if *key == parent))
     }
 
     fn keyed(
@@ -66,7 +66,7 @@ impl<'a> DiffWalker<'a> {
                 .find(|(key, _)| identity(&Value::Object(key.clone()), keys) == wanted)
                 .map(|(_, below)| below)
                 .unwrap_or_default();
-            self.under(Step::Index(index), |walk| match (item, found) {
+            self.under(PathSegment::Index(index), |walk| match (item, found) {
                 (Value::Object(item), Some(Value::Object(found))) => walk.object(item, found, below, depth + 1),
                 _ => walk.note(None),
             });
@@ -78,7 +78,7 @@ impl<'a> DiffWalker<'a> {
                 continue;
             }
             if let Some((index, item)) = live.iter().enumerate().find(|(_, item)| identity(item, keys) == lost) {
-                self.under(Step::Index(index), |walk| walk.note(Some(item)));
+                self.under(PathSegment::Index(index), |walk| walk.note(Some(item)));
             }
         }
     }
@@ -86,14 +86,14 @@ impl<'a> DiffWalker<'a> {
     fn set(&mut self, desired: &'a [Value], live: &'a [Value], owned: OwnedFields<'a>) {
         for (index, item) in desired.iter().enumerate() {
             if !live.contains(item) {
-                self.under(Step::Index(index), |walk| walk.note(None));
+                self.under(PathSegment::Index(index), |walk| walk.note(None));
             }
         }
         for member in owned.members() {
             if !desired.contains(&member)
                 && let Some((index, item)) = live.iter().enumerate().find(|(_, item)| **item == member)
             {
-                self.under(Step::Index(index), |walk| walk.note(Some(item)));
+                self.under(PathSegment::Index(index), |walk| walk.note(Some(item)));
             }
         }
     }
@@ -107,7 +107,7 @@ impl<'a> DiffWalker<'a> {
             return;
         }
         for (index, (item, found)) in desired.iter().zip(live).enumerate() {
-            self.under(Step::Index(index), |walk| {
+            self.under(PathSegment::Index(index), |walk| {
                 walk.field(key, Some(item), Some(found), OwnedFields::default(), depth + 1)
             });
         }

@@ -21,7 +21,7 @@ pub fn keep_replicas(manifest: &mut Value, live: &Value) {
 /// Edits the manifest so that the write does not change the autoscaler's replica count. If possible the field is
 /// omitted, so that a concurrent scaling is not reverted. Otherwise the live count is copied.
 pub(crate) fn leave_replicas(manifest: &mut Value, live: &Value, writing: WriteMethod) {
-    if writing == Writing::Apply && fields::is_foreign(live, REPLICAS) {
+    if writing == WriteMethod::Apply && fields::is_foreign(live, REPLICAS) {
         json::remove(manifest, &["spec", "replicas"]);
     } else {
         keep_replicas(manifest, live);

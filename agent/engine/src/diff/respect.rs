@@ -40,7 +40,7 @@ impl IgnoredFields {
         for pointer in self.pointers.iter().chain(&in_manifest) {
             let Some(place) = manifest.pointer_mut(pointer) else { continue };
             match live.pointer(pointer) {
-                Some(value) if writing != Writing::Apply || !fields::is_foreign(live, pointer) => {
+                Some(value) if writing != WriteMethod::Apply || !fields::is_foreign(live, pointer) => {
                     *place = value.clone();
                 }
                 _ => remove(manifest, pointer),
@@ -52,8 +52,8 @@ impl IgnoredFields {
         for manager in &self.managers {
             for owned in fields::owned_by(live, manager) {
                 match writing {
-                    Writing::Apply => remove_owned(manifest, owned, 0),
-                    Writing::Merge | Writing::Whole => keep_owned(manifest, live, owned, 0),
+                    WriteMethod::Apply => remove_owned(manifest, owned, 0),
+                    WriteMethod::Merge | WriteMethod::Whole => keep_owned(manifest, live, owned, 0),
                 }
             }
         }
@@ -63,13 +63,13 @@ impl IgnoredFields {
 /// Returns whether a write that omits the field at `pointer` would remove or reset it.
 pub(super) fn is_reset_if_omitted(live: &Value, pointer: &str, writing: WriteMethod) -> bool {
     match writing {
-        Writing::Apply => fields::is_applied(live, pointer) && !fields::is_foreign(live, pointer),
-        Writing::Merge => {
+        WriteMethod::Apply => fields::is_applied(live, pointer) && !fields::is_foreign(live, pointer),
+        WriteMethod::Merge => {
             let noted = manifest::annotation(live, LAST_APPLIED_ANNOTATION);
             let noted = noted.and_then(|text| serde_json::from_str::<Value>(text).ok());
             noted.map_or_else(|| fields::is_applied(live, pointer), |noted| noted.pointer(pointer).is_some())
         }
-        Writing::Whole => true,
+        WriteMethod::Whole => true,
     }
 }
 

@@ -215,17 +215,17 @@ fn respected_fields_are_never_reverted() {
     let theirs = json!({"manager": "hpa", "operation": "Update", "fieldsV1": {"f:spec": {"f:replicas": {}}}});
     let live = |managers: Value| json!({"spec": {"replicas": 9}, "metadata": {"managedFields": managers}});
     let mut manifest = json!({"spec": {"replicas": 5}});
-    ignored.respect(&mut manifest, &live(json!([ours])), Writing::Apply, &NoExtension);
+    ignored.respect(&mut manifest, &live(json!([ours])), WriteMethod::Apply, &NoExtension);
     assert_eq!(manifest, json!({"spec": {"replicas": 9}}));
-    ignored.respect(&mut manifest, &live(json!([ours, theirs])), Writing::Apply, &NoExtension);
+    ignored.respect(&mut manifest, &live(json!([ours, theirs])), WriteMethod::Apply, &NoExtension);
     assert_eq!(manifest, json!({"spec": {}}));
     // The field was removed from Git. Its live value is sent if omitting it would reset it.
     for (managers, writing, expected) in [
-        (json!([ours]), Writing::Apply, json!({"spec": {"replicas": 9}})),
-        (json!([ours, theirs]), Writing::Apply, json!({})),
-        (json!([theirs]), Writing::Merge, json!({})),
-        (json!([ours, theirs]), Writing::Merge, json!({"spec": {"replicas": 9}})),
-        (json!([theirs]), Writing::Whole, json!({"spec": {"replicas": 9}})),
+        (json!([ours]), WriteMethod::Apply, json!({"spec": {"replicas": 9}})),
+        (json!([ours, theirs]), WriteMethod::Apply, json!({})),
+        (json!([theirs]), WriteMethod::Merge, json!({})),
+        (json!([ours, theirs]), WriteMethod::Merge, json!({"spec": {"replicas": 9}})),
+        (json!([theirs]), WriteMethod::Whole, json!({"spec": {"replicas": 9}})),
     ] {
         let mut manifest = json!({});
         ignored.respect(&mut manifest, &live(managers.clone()), writing, &NoExtension);
@@ -234,7 +234,7 @@ fn respected_fields_are_never_reverted() {
     // A replace must send the live values of an ignored manager's fields.
     let by_manager = IgnoredFields { managers: vec!["hpa".to_owned()], ..IgnoredFields::default() };
     for (writing, expected) in
-        [(Writing::Apply, json!({"spec": {}})), (Writing::Whole, json!({"spec": {"replicas": 9}}))]
+        [(WriteMethod::Apply, json!({"spec": {}})), (WriteMethod::Whole, json!({"spec": {"replicas": 9}}))]
     {
         let mut manifest = json!({"spec": {"replicas": 5}});
         by_manager.respect(&mut manifest, &live(json!([theirs])), writing, &NoExtension);

@@ -129,7 +129,7 @@ impl Table {
         }
         let rule = self.rules.last_mut().ok_or("a rule must begin with a line that names its group and kinds")?;
         if line.starts_with(NESTED) {
-            let Some(Step::Each(_, lines)) = rule.steps.last_mut() else {
+            let Some(RuleStep::Each(_, lines)) = rule.steps.last_mut() else {
                 return Err("an indented line must follow `each`");
             };
             lines.push(Line::parse(line)?);

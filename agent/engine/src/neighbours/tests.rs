@@ -31,8 +31,8 @@ fn judged(
 fn a_resource_in_another_application_is_not_deleted() {
     let claim = object("", "PersistentVolumeClaim");
     for leaver in [ASKED, UNASKED, ending(60)] {
-        assert_eq!(judged(&claim, leaver, Some(true), Some(Ignorance::LeftAlone)), Wanted::Yes);
-        assert_eq!(judged(&claim, leaver, Some(false), None), Wanted::No);
+        assert_eq!(judged(&claim, leaver, Some(true), Some(UnknownManifestsReason::LeftAlone)), MoveCheck::Yes);
+        assert_eq!(judged(&claim, leaver, Some(false), None), MoveCheck::No);
         let unread = judged(&claim, leaver, None, None).failure(leaver).unwrap();
         assert_eq!(unread.reason, FailureReason::NotYet);
     }
@@ -41,7 +41,9 @@ fn a_resource_in_another_application_is_not_deleted() {
 #[test]
 fn unknown_manifests_block_deletion_depending_on_its_cause() {
     let reason = |object: &ResourceKey, leaver: DeletingApplication| {
-        judged(object, leaver, Some(false), Some(Ignorance::LeftAlone)).failure(leaver).map(|failure| failure.reason)
+        judged(object, leaver, Some(false), Some(UnknownManifestsReason::LeftAlone))
+            .failure(leaver)
+            .map(|failure| failure.reason)
     };
     let (claim, oven) = (object("", "PersistentVolumeClaim"), object("kitchen.example", "Oven"));
     let (map, lease) = (object("", "ConfigMap"), object("coordination.k8s.io", "Lease"));
@@ -53,10 +55,11 @@ fn unknown_manifests_block_deletion_depending_on_its_cause() {
         assert_eq!(reason(kept, ending(60)), None);
     }
     assert_eq!((reason(&map, ASKED), reason(&lease, ASKED)), (None, None));
-    let broken = |object: &ResourceKey| judged(object, ending(60), Some(false), Some(Ignorance::Unreadable));
-    assert!(matches!(broken(&claim), Wanted::Perhaps(_)), "the Application's directory may have been renamed");
-    assert_eq!(broken(&map), Wanted::No);
-    let never = judged(&map, ending(60), Some(false), Some(Ignorance::NeverRead));
+    let broken =
+        |object: &ResourceKey| judged(object, ending(60), Some(false), Some(UnknownManifestsReason::Unreadable));
+    assert!(matches!(broken(&claim), MoveCheck::Perhaps(_)), "the Application's directory may have been renamed");
+    assert_eq!(broken(&map), MoveCheck::No);
+    let never = judged(&map, ending(60), Some(false), Some(UnknownManifestsReason::NeverRead));
     assert_eq!(never.failure(ending(60)).unwrap().reason, FailureReason::NotYet, "the deletion is retried");
 }
 
@@ -64,13 +67,13 @@ fn unknown_manifests_block_deletion_depending_on_its_cause() {
 fn approve_prune_overrides_an_application_that_was_never_rendered() {
     let approved = DeletingApplication { is_approved: true, ..ASKED };
     let judged = |kind: &str, leaver: DeletingApplication| {
-        judged(&object("", kind), leaver, Some(false), Some(Ignorance::NeverRead))
+        judged(&object("", kind), leaver, Some(false), Some(UnknownManifestsReason::NeverRead))
     };
-    let Wanted::Perhaps(message) = judged("ConfigMap", ASKED) else { panic!("the deletion must be blocked") };
+    let MoveCheck::Perhaps(message) = judged("ConfigMap", ASKED) else { panic!("the deletion must be blocked") };
     assert!(message.contains("argocd/other") && message.contains("--approve-prune"), "{message}");
-    assert_eq!(judged("ConfigMap", approved), Wanted::No);
+    assert_eq!(judged("ConfigMap", approved), MoveCheck::No);
     assert!(
-        matches!(judged("PersistentVolumeClaim", approved), Wanted::Perhaps(_)),
+        matches!(judged("PersistentVolumeClaim", approved), MoveCheck::Perhaps(_)),
         "the approval does not apply to data"
     );
 }
@@ -78,12 +81,14 @@ fn approve_prune_overrides_an_application_that_was_never_rendered() {
 #[test]
 fn a_broken_application_in_another_repository_and_namespace_blocks_nothing() {
     let name = NamespacedName::new("argocd", "other");
-    for (is_sibling, why) in
-        [(false, Ignorance::NeverRead), (false, Ignorance::Unreadable), (true, Ignorance::Unreadable)]
-    {
+    for (is_sibling, why) in [
+        (false, UnknownManifestsReason::NeverRead),
+        (false, UnknownManifestsReason::Unreadable),
+        (true, UnknownManifestsReason::Unreadable),
+    ] {
         let far = Neighbour { name: &name, is_near: false, is_sibling, wants: Some(false), unknown_reason: Some(why) };
         let claim = check_moved(&object("", "PersistentVolumeClaim"), UNASKED, [far].into_iter(), std::iter::empty());
-        assert_eq!(claim != Wanted::No, is_sibling, "{why:?}");
+        assert_eq!(claim != MoveCheck::No, is_sibling, "{why:?}");
     }
 }
 
@@ -100,17 +105,30 @@ fn a_broken_application_in_the_same_repository_blocks_pruning() {
         (("rbac.authorization.k8s.io", "ClusterRole"), ("apiextensions.k8s.io", "CustomResourceDefinition"));
     for (group, kind) in [("", "Namespace"), ("", "PersistentVolume"), crd] {
         for leaver in [UNASKED, ASKED] {
-            assert!(matches!(judge(group, kind, leaver, Ignorance::Unreadable), Wanted::Perhaps(_)), "{kind}");
-            assert!(matches!(judge(group, kind, leaver, Ignorance::LeftAlone), Wanted::Perhaps(_)), "{kind}");
+            assert!(
+                matches!(judge(group, kind, leaver, UnknownManifestsReason::Unreadable), MoveCheck::Perhaps(_)),
+                "{kind}"
+            );
+            assert!(
+                matches!(judge(group, kind, leaver, UnknownManifestsReason::LeftAlone), MoveCheck::Perhaps(_)),
+                "{kind}"
+            );
         }
-        assert!(matches!(judge(group, kind, ending(60), Ignorance::Unreadable), Wanted::Perhaps(_)), "{kind}");
+        assert!(
+            matches!(judge(group, kind, ending(60), UnknownManifestsReason::Unreadable), MoveCheck::Perhaps(_)),
+            "{kind}"
+        );
     }
     let (group, kind) = role;
-    assert!(matches!(judge(group, kind, UNASKED, Ignorance::Unreadable), Wanted::Perhaps(_)));
-    assert_eq!(judge(group, kind, ASKED, Ignorance::Unreadable), Wanted::No, "a ClusterRole can be restored from Git");
+    assert!(matches!(judge(group, kind, UNASKED, UnknownManifestsReason::Unreadable), MoveCheck::Perhaps(_)));
     assert_eq!(
-        judge(group, kind, UNASKED, Ignorance::LeftAlone),
-        Wanted::No,
+        judge(group, kind, ASKED, UnknownManifestsReason::Unreadable),
+        MoveCheck::No,
+        "a ClusterRole can be restored from Git"
+    );
+    assert_eq!(
+        judge(group, kind, UNASKED, UnknownManifestsReason::LeftAlone),
+        MoveCheck::No,
         "an Application may stay skipped indefinitely"
     );
 }
@@ -121,16 +139,16 @@ fn deletion_waits_for_new_applications() {
     let judge = |leaver: DeletingApplication, newcomers: &[(&str, &str)]| {
         check_moved(&claim, leaver, std::iter::empty(), newcomers.iter().copied())
     };
-    assert!(matches!(judge(ending(1), &[]), Wanted::Unknown(_)), "a new Application may still be created");
-    assert_eq!(judge(ending(3), &[]), Wanted::No);
+    assert!(matches!(judge(ending(1), &[]), MoveCheck::Unknown(_)), "a new Application may still be created");
+    assert_eq!(judge(ending(3), &[]), MoveCheck::No);
     assert_eq!(
         judge(ending(3), &[("argocd/web", "web")]),
-        Wanted::No,
+        MoveCheck::No,
         "the new Application deploys to another namespace"
     );
     let named = judge(ending(300), &[("argocd/web", "web"), ("argocd/renamed", "shop")]);
-    assert!(matches!(named, Wanted::Unknown(why) if why.contains("argocd/renamed")));
-    assert!(matches!(judge(ASKED, &[("argocd/renamed", "shop")]), Wanted::Unknown(_)), "a claim may contain data");
+    assert!(matches!(named, MoveCheck::Unknown(why) if why.contains("argocd/renamed")));
+    assert!(matches!(judge(ASKED, &[("argocd/renamed", "shop")]), MoveCheck::Unknown(_)), "a claim may contain data");
 }
 
 #[test]
@@ -140,9 +158,9 @@ fn pruning_data_waits_for_applications_from_the_same_commit() {
         check_moved(&object("", kind), leaver, std::iter::empty(), std::iter::empty())
     };
     for leaver in [ASKED, UNASKED] {
-        assert!(matches!(judge("PersistentVolumeClaim", early(leaver)), Wanted::Unknown(_)));
-        assert_eq!(judge("PersistentVolumeClaim", leaver), Wanted::No);
-        assert_eq!(judge("ConfigMap", early(leaver)), Wanted::No, "a ConfigMap can be restored from Git");
+        assert!(matches!(judge("PersistentVolumeClaim", early(leaver)), MoveCheck::Unknown(_)));
+        assert_eq!(judge("PersistentVolumeClaim", leaver), MoveCheck::No);
+        assert_eq!(judge("ConfigMap", early(leaver)), MoveCheck::No, "a ConfigMap can be restored from Git");
     }
 }
 

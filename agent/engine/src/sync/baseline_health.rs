@@ -23,7 +23,7 @@ use crate::{
     scope::ResolvedManifest,
 };
 
-const EXPIRED: HealthExemption = Excuse::While(HealthStatus::Missing);
+const EXPIRED: HealthExemption = HealthExemption::While(HealthStatus::Missing);
 
 impl Reconciler {
     /// Records the unhealthy resources once a newly released bundle is ready to sync. The record is saved with the
@@ -44,8 +44,8 @@ impl Reconciler {
         }
         if let Some(known) = self.record.sickness.take().filter(|known| !known.is_settled && known.good == good) {
             let judged = |(key, before): (ResourceKey, HealthExemption)| {
-                let now = find_exemption(&objects, &key).filter(|_| before != Excuse::Void);
-                (key, now.unwrap_or(Excuse::Void))
+                let now = find_exemption(&objects, &key).filter(|_| before != HealthExemption::Void);
+                (key, now.unwrap_or(HealthExemption::Void))
             };
             objects = known.objects.into_iter().filter(|(_, excuse)| *excuse != EXPIRED).map(judged).collect();
         }
@@ -63,10 +63,10 @@ impl Reconciler {
         let (mut new, mut touched) = (None, None);
         for (item, _, health) in self.unhealthy(comparison) {
             let worst: &mut Option<(&ResourceKey, Health)> = match find_exemption(&sickness.objects, &item.key) {
-                Some(Excuse::Lasting | Excuse::UntilHealthy) => continue,
-                Some(Excuse::While(was)) if was == health.status => continue,
-                Some(Excuse::Void) => &mut touched,
-                Some(Excuse::While(_)) | None => &mut new,
+                Some(HealthExemption::Lasting | HealthExemption::UntilHealthy) => continue,
+                Some(HealthExemption::While(was)) if was == health.status => continue,
+                Some(HealthExemption::Void) => &mut touched,
+                Some(HealthExemption::While(_)) | None => &mut new,
             };
             if worst.as_ref().is_none_or(|(_, worst)| health.status > worst.status) {
                 *worst = Some((&item.key, health));
@@ -92,9 +92,9 @@ impl Reconciler {
             return !task.affects_result || excuse.is_some();
         }
         match excuse {
-            Some(Excuse::Lasting | Excuse::UntilHealthy) => true,
-            Some(Excuse::While(was)) => self.status_of(&task.key) == Some(was),
-            Some(Excuse::Void) | None => false,
+            Some(HealthExemption::Lasting | HealthExemption::UntilHealthy) => true,
+            Some(HealthExemption::While(was)) => self.status_of(&task.key) == Some(was),
+            Some(HealthExemption::Void) | None => false,
         }
     }
 
@@ -133,8 +133,9 @@ impl Reconciler {
             let health = comparison.placed.items.get(key).and_then(|item| self.health_of(item, self.world.find(key)));
             health.is_some_and(|health| health.status == HealthStatus::Healthy)
         };
-        let has_arrived =
-            |(key, excuse): &&(ResourceKey, HealthExemption)| *excuse == Excuse::UntilHealthy && is_healthy(key);
+        let has_arrived = |(key, excuse): &&(ResourceKey, HealthExemption)| {
+            *excuse == HealthExemption::UntilHealthy && is_healthy(key)
+        };
         let arrived: Vec<ResourceKey> = known.objects.iter().filter(has_arrived).map(|(key, _)| key.clone()).collect();
         let is_back = !known.is_settled
             && known.good == Some(release)
@@ -159,7 +160,7 @@ impl Reconciler {
     /// Returns the existing resources that are unhealthy before the bundle is applied, each with its exemption.
     fn initial_exemptions(&self, comparison: &Comparison) -> Vec<(ResourceKey, HealthExemption)> {
         let there =
-            self.unhealthy(comparison).filter(|(item, ..)| matches!(self.world.find(&item.key), Known::Live(_)));
+            self.unhealthy(comparison).filter(|(item, ..)| matches!(self.world.find(&item.key), CacheLookup::Live(_)));
         there
             .map(|(item, verdict, health)| (item.key.clone(), exemption_for(&item.key, verdict, health.status)))
             .collect()
@@ -184,12 +185,12 @@ fn exemption_for(key: &ResourceKey, verdict: &ResourceComparison, health: Health
     let is_addressed =
         matches!((key.group.as_str(), key.kind.as_str()), ("", "Service") | ("networking.k8s.io", "Ingress"));
     match health {
-        HealthStatus::Suspended => Excuse::While(health),
-        HealthStatus::Progressing if is_addressed => Excuse::While(health),
-        _ if *verdict != Verdict::Synced && !verdict.differs_only_in_tracking() => Excuse::Void,
-        HealthStatus::Progressing => Excuse::UntilHealthy,
+        HealthStatus::Suspended => HealthExemption::While(health),
+        HealthStatus::Progressing if is_addressed => HealthExemption::While(health),
+        _ if *verdict != ResourceComparison::Synced && !verdict.differs_only_in_tracking() => HealthExemption::Void,
+        HealthStatus::Progressing => HealthExemption::UntilHealthy,
         HealthStatus::Healthy | HealthStatus::Missing | HealthStatus::Degraded | HealthStatus::Unknown => {
-            Excuse::Lasting
+            HealthExemption::Lasting
         }
     }
 }

@@ -29,26 +29,26 @@ impl Reconciler {
     /// Builds the tasks once the manifests and live objects are loaded. Resources to create are added to the inventory
     /// before any is written.
     pub(super) fn build(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
-        let Some(running) = self.record.running.clone() else { return Step::Wait };
+        let Some(running) = self.record.running.clone() else { return OperationStep::Wait };
         let digest = running.bundle.digest;
         if let Some(Err(error)) = self.bundles.get(&digest) {
             let message = format!("cannot load revision {}: {error}", running.bundle.revision);
             if let Cause::End(_) = running.cause {
                 // Without the manifests the delete hooks are unknown, so the deletion waits for a user.
                 operation.message = message;
-                return Step::Wait;
+                return OperationStep::Wait;
             }
             return self.finish(operation, OperationPhase::Error, message, now);
         }
         if !self.is_ready(&digest) {
             "waiting for the live resources to be read from the cluster".clone_into(&mut operation.message);
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         if let Some(problem) = self.comparisons.get(&digest).and_then(|comparison| comparison.placed.unplaced.clone()) {
             // As in Argo CD, manifests that cannot be compared are not synced.
             return self.finish(operation, OperationPhase::Failed, problem, now);
         }
-        let Some(mut tasks) = self.tasks(&running, operation) else { return Step::Wait };
+        let Some(mut tasks) = self.tasks(&running, operation) else { return OperationStep::Wait };
         if let Some(message) = empty_selection_error(&running.cause, &tasks) {
             self.results.clear();
             return self.finish(operation, OperationPhase::Failed, message, now);
@@ -68,7 +68,7 @@ impl Reconciler {
             self.looked = None;
         }
         operation.tasks = Some(tasks);
-        Step::Again
+        OperationStep::Again
     }
 
     /// Returns the destination namespace to create for `CreateNamespace=true`.

@@ -112,7 +112,7 @@ impl Comparison {
 
     /// Returns whether every resource could be compared.
     pub(super) fn is_known(&self) -> bool {
-        !self.verdicts.values().any(|verdict| matches!(verdict, Verdict::Unknown(_)))
+        !self.verdicts.values().any(|verdict| matches!(verdict, ResourceComparison::Unknown(_)))
     }
 
     /// Returns whether `argocd-cm` excludes the resource's kind.
@@ -146,20 +146,20 @@ pub(super) fn verdict(
     criteria: &Criteria<'_>,
 ) -> ResourceComparison {
     if item.is_forbidden {
-        return Verdict::Missing;
+        return ResourceComparison::Missing;
     }
     let live = match world.find(&item.key) {
-        Known::Live(live) => live,
-        Known::Absent => return Verdict::Missing,
-        Known::Unknown => {
+        CacheLookup::Live(live) => live,
+        CacheLookup::Absent => return ResourceComparison::Missing,
+        CacheLookup::Unknown => {
             let reason = world.error(&GroupKind::of(&item.key));
-            return Verdict::Unknown(
+            return ResourceComparison::Unknown(
                 reason.unwrap_or("the resource has not been read from the cluster yet").to_owned(),
             );
         }
     };
     if let Owner::Other(other) = &live.owner {
-        return Verdict::Shared(other.clone());
+        return ResourceComparison::Shared(other.clone());
     }
     let mut ignored = criteria.ignore.of(&item.key);
     if is_autoscaled {
@@ -167,7 +167,7 @@ pub(super) fn verdict(
     }
     let (desired, parsed) = match parse_pair(&item.manifest, &live.object, &ignored, criteria.extension) {
         Ok(pair) => pair,
-        Err(error) => return Verdict::Unknown(error),
+        Err(error) => return ResourceComparison::Unknown(error),
     };
     let difference = difference(&desired, &parsed, criteria);
     let known = world.baselines.get(&item.key).filter(|(sent, _)| *sent == sent_digest(&item.manifest));
@@ -189,7 +189,7 @@ pub(super) fn verdict(
     if live.object.owner_label().is_none() && is_written_by_us(&live.object.parse_fields(&["metadata"])) {
         difference.fields.insert(owner, Digest::of(b""));
     }
-    if difference.is_empty() { Verdict::Synced } else { Verdict::Different(difference) }
+    if difference.is_empty() { ResourceComparison::Synced } else { ResourceComparison::Different(difference) }
 }
 
 /// Parses a manifest and its live object for a comparison, without their ignored fields.

@@ -87,7 +87,7 @@ impl Reconciler {
             self.record.last_asked = asked.id;
             self.record_changed = true;
             if let Some(running) = self.record.running.as_mut().filter(|running| running.stop.is_none()) {
-                running.stop = Some(Stop::Terminated);
+                running.stop = Some(StopReason::Terminated);
             }
             return;
         }
@@ -105,15 +105,15 @@ impl Reconciler {
             return;
         };
         let patience = match &running.cause {
-            _ if asked.bundle.as_ref().is_some_and(|bundle| self.is_rollback_to(bundle)) => Patience::None,
-            _ if asked.dry_run => Patience::All,
+            _ if asked.bundle.as_ref().is_some_and(|bundle| self.is_rollback_to(bundle)) => SupersedePolicy::None,
+            _ if asked.dry_run => SupersedePolicy::All,
             // A rollout step must not wait forever for a rollback that is stuck.
-            Cause::Asked(_) if is_by_step && is_of_release(&running.cause) => Patience::Hooks,
+            Cause::Asked(_) if is_by_step && is_of_release(&running.cause) => SupersedePolicy::Hooks,
             // As in Argo CD, requested operations run one at a time.
-            Cause::Asked(_) => Patience::All,
-            Cause::Automatic | Cause::Heal(_) | Cause::End(_) => Patience::Hooks,
+            Cause::Asked(_) => SupersedePolicy::All,
+            Cause::Automatic | Cause::Heal(_) | Cause::End(_) => SupersedePolicy::Hooks,
         };
-        self.succeed_by(Successor { stop: Stop::Asked, policy: patience });
+        self.succeed_by(Successor { stop: StopReason::Asked, policy: patience });
     }
 
     /// Supersedes the running operation if a newer bundle has been released, because it would only delay that bundle.
@@ -126,8 +126,8 @@ impl Reconciler {
         };
         let Some(released) = self.assignment.released.as_ref() else { return };
         if follows && released.digest != running.bundle.digest {
-            let patience = if self.is_rollback_to(released) { Patience::None } else { Patience::Hooks };
-            self.succeed_by(Successor { stop: Stop::Released, policy: patience });
+            let patience = if self.is_rollback_to(released) { SupersedePolicy::None } else { SupersedePolicy::Hooks };
+            self.succeed_by(Successor { stop: StopReason::Released, policy: patience });
         }
     }
 
@@ -139,7 +139,7 @@ impl Reconciler {
         };
         let Some(comparison) = self.comparisons.get(&bundle.digest) else { return };
         let is_lost = |(key, verdict): (&ResourceKey, &ResourceComparison)| {
-            key.kind == "CustomResourceDefinition" && *verdict == Verdict::Missing && !keys.contains(key)
+            key.kind == "CustomResourceDefinition" && *verdict == ResourceComparison::Missing && !keys.contains(key)
         };
         if comparison.verdicts().any(is_lost) && !self.operation.as_ref().is_some_and(Operation::is_in_flight) {
             self.record.running = None;
@@ -159,7 +159,7 @@ impl Reconciler {
     /// Records that another operation is waiting to replace the running one. If several are waiting, the most urgent
     /// one applies.
     fn succeed_by(&mut self, successor: Successor) {
-        if successor.policy == Patience::None {
+        if successor.policy == SupersedePolicy::None {
             if let Some(running) = self.record.running.as_mut().filter(|running| running.stop.is_none()) {
                 running.stop = Some(successor.stop);
                 self.record_changed = true;
@@ -270,7 +270,7 @@ impl Reconciler {
         }
         let drifted = comparison
             .verdicts()
-            .filter(|(_, verdict)| matches!(verdict, Verdict::Missing | Verdict::Different(_)))
+            .filter(|(_, verdict)| matches!(verdict, ResourceComparison::Missing | ResourceComparison::Different(_)))
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.settled.contains(*key))
             .filter(|key| comparison.placed.items.get(*key).is_none_or(|item| item.denied.is_none()));
@@ -350,7 +350,7 @@ impl Reconciler {
         }
         let made_way = |report: &OperationReport| {
             report.phase == OperationPhase::Failed
-                && report.message == Stop::Released.as_str()
+                && report.message == StopReason::Released.as_str()
                 && report.bundle != released.digest
         };
         let has_failed = |attempt: &Attempt| !attempt.succeeded && attempt.digest != released.digest;
@@ -387,7 +387,7 @@ impl Reconciler {
         }
         let Some(comparison) = self.comparisons.get(&released.digest) else { return };
         let failed = self.record.attempt.as_ref().is_some_and(|it| self.is_same(it, &released) && !it.succeeded);
-        let synced = comparison.verdicts().all(|(_, verdict)| *verdict == Verdict::Synced);
+        let synced = comparison.verdicts().all(|(_, verdict)| *verdict == ResourceComparison::Synced);
         let prune = self.assignment.policy.automated.is_some_and(|automated| automated.prune);
         let leftover = match self.assignment.policy.automated {
             // Without automated sync, any resource left to prune requires a manual sync.
@@ -415,7 +415,7 @@ pub(super) fn run_at(started_at: Millis, bundle: &BundleRef) -> String {
 
 /// Returns whether a comparison result makes the resource OutOfSync.
 const fn is_change(verdict: &ResourceComparison) -> bool {
-    matches!(verdict, Verdict::Missing | Verdict::Different(_) | Verdict::Shared(_))
+    matches!(verdict, ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_))
 }
 
 /// Returns whether an operation syncs the whole bundle and is not a dry run.

@@ -41,7 +41,7 @@ impl DeletionState {
             requested: BTreeMap::new(),
             kept: BTreeSet::new(),
             failures: BTreeMap::new(),
-            state: End::Pending("waiting for the live resources to be read from the cluster".to_owned()),
+            state: DeletionProgress::Pending("waiting for the live resources to be read from the cluster".to_owned()),
         }
     }
 }
@@ -61,32 +61,32 @@ impl Reconciler {
         let running = self.record.running.as_ref().map(|running| &running.cause);
         let stage = self.record.end_stage;
         let hooks = match stage {
-            EndStage::PreDelete => Some(Phase::PreDelete),
-            EndStage::PostDelete => Some(Phase::PostDelete),
-            EndStage::Objects | EndStage::Over => None,
+            DeletionStage::PreDelete => Some(Phase::PreDelete),
+            DeletionStage::PostDelete => Some(Phase::PostDelete),
+            DeletionStage::Objects | DeletionStage::Over => None,
         };
         if running.is_some() && running != hooks.map(Cause::End).as_ref() {
             // The deletion cancels a running sync.
             self.record.running = None;
             self.operation = None;
             self.record_changed = true;
-            return EndStep::Operate;
+            return DeletionStep::Operate;
         }
         // An apply that is still in flight could recreate a deleted resource.
         if running.is_none() && self.in_flight.values().any(|purpose| matches!(purpose, Purpose::Task { .. })) {
-            return EndStep::Wait;
+            return DeletionStep::Wait;
         }
         if let Some(phase) = hooks {
             self.end_by_hooks(phase, now);
-            return EndStep::Operate;
+            return DeletionStep::Operate;
         }
-        let Some(mut ending) = self.ending.take() else { return EndStep::Wait };
+        let Some(mut ending) = self.ending.take() else { return DeletionStep::Wait };
         let work = self.next_end(&mut ending, now);
         self.ending = Some(ending);
         match work {
-            Some((work, key)) => EndStep::Act(self.act(work, Purpose::End(key))),
-            None if self.record_changed => EndStep::Operate,
-            None => EndStep::Wait,
+            Some((work, key)) => DeletionStep::Act(self.act(work, Purpose::End(key))),
+            None if self.record_changed => DeletionStep::Operate,
+            None => DeletionStep::Wait,
         }
     }
 
@@ -111,20 +111,22 @@ impl Reconciler {
             lost.and_then(|lost| lost.as_ref().err()).map(|error| format!("cannot load the hook manifests: {error}"))
         });
         ending.state = match failure {
-            Some(failure) => End::Failing(format!("deletion is blocked in the {} phase: {failure}", phase.as_str())),
-            None if message.ends_with(HOOK_STUCK) => {
-                End::Failing(format!("deletion is blocked in the {} phase: {message}", phase.as_str()))
+            Some(failure) => {
+                DeletionProgress::Failing(format!("deletion is blocked in the {} phase: {failure}", phase.as_str()))
             }
-            None => End::Pending(format!("{}: {message}", phase.as_str())),
+            None if message.ends_with(HOOK_STUCK) => {
+                DeletionProgress::Failing(format!("deletion is blocked in the {} phase: {message}", phase.as_str()))
+            }
+            None => DeletionProgress::Pending(format!("{}: {message}", phase.as_str())),
         };
     }
 
     /// Advances the deletion to its next stage.
     pub(super) fn leave_end_stage(&mut self) {
         self.record.end_stage = match self.record.end_stage {
-            EndStage::PreDelete => EndStage::Objects,
-            EndStage::Objects => EndStage::PostDelete,
-            EndStage::PostDelete | EndStage::Over => EndStage::Over,
+            DeletionStage::PreDelete => DeletionStage::Objects,
+            DeletionStage::Objects => DeletionStage::PostDelete,
+            DeletionStage::PostDelete | DeletionStage::Over => DeletionStage::Over,
         };
         self.record_changed = true;
     }
@@ -150,14 +152,14 @@ impl Reconciler {
             .map(|(key, live)| (key.clone(), order::wave(&live.object)))
             .collect();
         let Some(wave) = rest.iter().map(|(_, wave)| *wave).max() else {
-            if self.record.end_stage == EndStage::Objects {
+            if self.record.end_stage == DeletionStage::Objects {
                 self.leave_end_stage();
                 return None;
             }
             let forbidden = self.world.inventory().keys().find_map(|key| self.world.error(&GroupKind::of(key)));
             ending.state = match forbidden {
-                Some(error) => End::Failing(error.to_owned()),
-                None => End::Done,
+                Some(error) => DeletionProgress::Failing(error.to_owned()),
+                None => DeletionProgress::Done,
             };
             return None;
         };
@@ -201,7 +203,7 @@ impl Reconciler {
         let options = SyncOptions::new(&self.assignment.policy.sync_options);
         let customizations = &self.environment.customizations;
         let kept = self.world.ours().filter(|(key, live)| {
-            prune::delete_permission(&live.object, &options) == Verdict::Kept
+            prune::delete_permission(&live.object, &options) == DeletionPermission::Kept
                 || customizations.excludes(&key.group, &key.kind)
                 || !self.is_permitted(key)
         });
@@ -220,7 +222,7 @@ impl Reconciler {
         let uid = tracking::uid(live).to_owned();
         let propagation = match ending.cascade {
             // Delete hooks that their policy keeps are untracked instead of deleted.
-            _ if self.record.end_stage == EndStage::Over => {
+            _ if self.record.end_stage == DeletionStage::Over => {
                 return Some(Work::Untrack { key: key.clone(), uid: Some(uid) });
             }
             Cascade::Orphan => return Some(Work::Untrack { key: key.clone(), uid: Some(uid) }),
@@ -241,7 +243,7 @@ impl Reconciler {
             return None;
         }
         let options = SyncOptions::new(&self.assignment.policy.sync_options);
-        let asks = |live: &Packed| prune::delete_permission(live, &options) == Verdict::NeedsConfirmation;
+        let asks = |live: &Packed| prune::delete_permission(live, &options) == DeletionPermission::NeedsConfirmation;
         let mut unconfirmed = self.world.ours().filter(|(_, live)| asks(&live.object));
         let (first, _) = unconfirmed.next()?;
         let more = match unconfirmed.count() {
@@ -249,7 +251,7 @@ impl Reconciler {
             count => format!(" and {count} more"),
         };
         let name = &self.assignment.application;
-        Some(End::Failing(format!(
+        Some(DeletionProgress::Failing(format!(
             "deletion of {first}{more} needs confirmation: run `windlass app confirm-deletion {name}`"
         )))
     }
@@ -257,15 +259,15 @@ impl Reconciler {
     fn end_state(&self, ending: &DeletionState, stage: &[ResourceKey]) -> DeletionProgress {
         // A failure without a message is only a short delay.
         if let Some((key, (_, _, message))) = ending.failures.iter().find(|(_, (_, _, message))| !message.is_empty()) {
-            return End::Failing(format!("{key}: {message}"));
+            return DeletionProgress::Failing(format!("{key}: {message}"));
         }
-        let Some(first) = stage.first() else { return End::Pending(String::new()) };
+        let Some(first) = stage.first() else { return DeletionProgress::Pending(String::new()) };
         let live = self.world.object(first);
         let finalizers = live.map(Packed::finalizers).unwrap_or_default();
         let reason =
             if finalizers.is_empty() { String::new() } else { format!(" (finalizers: {})", finalizers.join(", ")) };
         let more = if stage.len() > 1 { format!(" and {} more", stage.len() - 1) } else { String::new() };
-        End::Pending(format!("waiting for deletion of {first}{more}{reason}"))
+        DeletionProgress::Pending(format!("waiting for deletion of {first}{more}{reason}"))
     }
 
     /// Processes the outcome of deleting or untracking one resource.

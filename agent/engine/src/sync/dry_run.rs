@@ -108,11 +108,11 @@ impl Reconciler {
             operation.trial.open.remove(&index);
             if let Some(work) = work {
                 operation.trial.asked.insert(index);
-                return Step::Act(Box::new(work), Purpose::Trial { sequence: self.record.sequence, index });
+                return OperationStep::Act(Box::new(work), Purpose::Trial { sequence: self.record.sequence, index });
             }
         }
         if !operation.trial.is_over() {
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         if operation.tasks().iter().any(|task| task.state == TaskState::Failed) {
             return self.fail(operation);
@@ -125,7 +125,7 @@ impl Reconciler {
         if is_doubtful && let Some(tasks) = &mut operation.tasks {
             plan::prune_last(tasks);
         }
-        Step::Again
+        OperationStep::Again
     }
 
     /// Returns the dry-run request for a task, or `None` if the task must wait, cannot be validated, or has failed.
@@ -164,7 +164,7 @@ impl Reconciler {
         let Some(comparison) = digest.and_then(|digest| self.comparisons.get(&digest)) else { return false };
         let defines = |manifest: &Packed| manifest.defined_kind().is_some_and(|(defined, _)| defined == kind);
         let mut items = comparison.placed.items.iter();
-        items.any(|(key, item)| defines(&item.manifest) && comparison.verdict(key) != Some(&Verdict::Synced))
+        items.any(|(key, item)| defines(&item.manifest) && comparison.verdict(key) != Some(&ResourceComparison::Synced))
     }
 
     /// Processes the outcome of a task's dry run.

@@ -114,9 +114,9 @@ impl Reconciler {
                 uid: Some(tracking::uid(live).to_owned()),
                 propagation: Propagation::Background,
             };
-            return Some(Step::Act(Box::new(work), purpose));
+            return Some(OperationStep::Act(Box::new(work), purpose));
         }
-        waits.then_some(Step::Wait)
+        waits.then_some(OperationStep::Wait)
     }
 
     /// Returns whether a user has deleted a failed `PreDelete` or `PostDelete` hook, which triggers a retry without
@@ -237,7 +237,7 @@ fn evaluate_resource(task: &mut Task, live: &Live) {
         return;
     };
     let asks = live.object.control_annotation(health::WAIT_READY_ANNOTATION) == Some("true");
-    if *basis == Basis::Conditions && !live.was_ready && !asks {
+    if *basis == HealthSource::Conditions && !live.was_ready && !asks {
         task.state = TaskState::Done;
         return;
     }

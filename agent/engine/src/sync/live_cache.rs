@@ -182,15 +182,15 @@ impl LiveCache {
 
     fn known<'a>(&self, key: &ResourceKey, live: Option<&'a Live>) -> CacheLookup<'a> {
         if let Some(live) = live {
-            return Known::Live(live);
+            return CacheLookup::Live(live);
         }
         let is_absent = self.watches(key).any(|watch| watch.complete && watch.asked.contains(key));
-        if is_absent { Known::Absent } else { Known::Unknown }
+        if is_absent { CacheLookup::Absent } else { CacheLookup::Unknown }
     }
 
     /// Returns whether the object is known to exist or known to be absent.
     pub(super) fn knows(&self, key: &ResourceKey) -> bool {
-        !matches!(self.find(key), Known::Unknown)
+        !matches!(self.find(key), CacheLookup::Unknown)
     }
 
     /// Returns the watch state of the object's kind. This is called very often, so it avoids allocating a lookup key.

@@ -91,7 +91,7 @@ impl Reconciler {
         let comparison = target.and_then(|target| self.comparisons.get(&target.digest));
         for (key, item) in comparison.into_iter().flat_map(|comparison| &comparison.placed.items) {
             let verdict = comparison.and_then(|comparison| comparison.verdict(key));
-            let modified = !matches!(verdict, None | Some(Verdict::Synced | Verdict::Unknown(_)));
+            let modified = !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(_)));
             let tracking_name = Some(self.assignment.tracking_name.clone());
             let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
             all.insert(key.clone(), self.managed_one(key, item.version.clone(), Some(target), modified, false));

@@ -96,11 +96,11 @@ impl Reconciler {
         let Some(comparison) = self.comparisons.get(&released.digest) else { return };
         if placed_new || self.settled_with != Some(released.digest) {
             self.settled_with = Some(released.digest);
-            let synced = comparison.verdicts().filter(|(_, verdict)| **verdict == Verdict::Synced);
+            let synced = comparison.verdicts().filter(|(_, verdict)| **verdict == ResourceComparison::Synced);
             self.settled.extend(synced.map(|(key, _)| key.clone()));
             return;
         }
-        let synced = changed.iter().filter(|key| comparison.verdict(key) == Some(&Verdict::Synced));
+        let synced = changed.iter().filter(|key| comparison.verdict(key) == Some(&ResourceComparison::Synced));
         self.settled.extend(synced.cloned());
     }
 
@@ -233,7 +233,9 @@ impl Reconciler {
     /// Returns whether each of these objects has been read, or has failed to be read. The keys must be sorted.
     fn knows_each<'a>(&'a self, keys: impl Iterator<Item = &'a ResourceKey> + Clone) -> bool {
         let mut known = keys.clone().zip(self.world.find_all(keys));
-        known.all(|(key, known)| !matches!(known, Known::Unknown) || self.world.error(&GroupKind::of(key)).is_some())
+        known.all(|(key, known)| {
+            !matches!(known, CacheLookup::Unknown) || self.world.error(&GroupKind::of(key)).is_some()
+        })
     }
 
     /// Calls `work` with the live object cache and the context needed to assess ownership and health.

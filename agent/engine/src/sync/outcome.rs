@@ -61,9 +61,9 @@ impl Reconciler {
             return None;
         }
         let live = match self.world.find(&task.key) {
-            Known::Live(live) => Some(live),
-            Known::Unknown if self.world.error(&kind).is_none() => return None,
-            Known::Absent | Known::Unknown => None,
+            CacheLookup::Live(live) => Some(live),
+            CacheLookup::Unknown if self.world.error(&kind).is_none() => return None,
+            CacheLookup::Absent | CacheLookup::Unknown => None,
         };
         let is_there = live.is_some();
         if self.record_ahead && !matches!(task.work, TaskWork::Apply { in_sync: true, .. } if is_there) {
@@ -187,10 +187,10 @@ impl Reconciler {
         let is_doubled = !diff::duplicate_keys(&parsed).is_empty();
         let writing = match mode {
             // The caller falls back to a client-side merge if server-side apply fails.
-            ApplyMode::ServerSide if is_doubled || validation == Validation::Ignore => Writing::Merge,
-            ApplyMode::ServerSide => Writing::Apply,
-            ApplyMode::ClientSide => Writing::Merge,
-            ApplyMode::Replace | ApplyMode::Recreate | ApplyMode::Create => Writing::Whole,
+            ApplyMode::ServerSide if is_doubled || validation == Validation::Ignore => WriteMethod::Merge,
+            ApplyMode::ServerSide => WriteMethod::Apply,
+            ApplyMode::ClientSide => WriteMethod::Merge,
+            ApplyMode::Replace | ApplyMode::Recreate | ApplyMode::Create => WriteMethod::Whole,
         };
         let mut object = prepare::into_prepared(parsed, &task.key, &self.assignment.tracking_name);
         let respects = options.is(manifest, "RespectIgnoreDifferences", "true");
@@ -319,7 +319,7 @@ impl Reconciler {
     fn may_prune(&self, live: &Packed) -> bool {
         let before = self.record.running.as_ref().and_then(|running| running.consent_before);
         let agreed = self.rules.deletion_approved.is_some_and(|approved| Some(approved) != before);
-        agreed || prune::prune_permission(live, &self.sync_options()) != prune::Verdict::NeedsConfirmation
+        agreed || prune::prune_permission(live, &self.sync_options()) != prune::DeletionPermission::NeedsConfirmation
     }
 
     /// Passes an action's outcome to the handler for its purpose.

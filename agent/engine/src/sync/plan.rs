@@ -329,17 +329,17 @@ impl TaskPlanner<'_> {
             .filter(|((item, _), _)| self.includes(&item.key))
             .map(|((item, verdict), known)| {
                 let key = &item.key;
-                let synced = *verdict == Verdict::Synced;
+                let synced = *verdict == ResourceComparison::Synced;
                 let in_sync = synced && !self.rewrites(key, &item.manifest) && !self.takes_over(&known, &item.manifest);
                 let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
                 let wave = order::wave(&item.manifest);
                 let mut task = Task::new(key.clone(), &item.version, Phase::Sync, wave, work);
-                task.is_settled = in_sync && matches!(known, Known::Live(live) if live.owner == Owner::Ours);
+                task.is_settled = in_sync && matches!(known, CacheLookup::Live(live) if live.owner == Owner::Ours);
                 let was_changed = self.changes.contains(key);
                 task.changes = !synced || was_changed;
                 task.affects_result = was_changed || !synced && !verdict.differs_only_in_tracking();
                 deny_task(&mut task, item.denied.as_deref());
-                if let Verdict::Unknown(reason) = verdict
+                if let ResourceComparison::Unknown(reason) = verdict
                     && reason.starts_with(IGNORE_FAILED)
                 {
                     // Without the jq result, the apply could overwrite fields that must be ignored.
@@ -363,7 +363,7 @@ impl TaskPlanner<'_> {
 
     /// Returns whether a resource that is in sync must be written anyway, to take over another tool's fields.
     fn takes_over(&self, known: &CacheLookup<'_>, manifest: &Packed) -> bool {
-        let Known::Live(live) = known else { return false };
+        let CacheLookup::Live(live) = known else { return false };
         let is = |option: &str, value: &str| self.options.is(manifest, option, value);
         let applies = !is("Replace", "true") && !is("ServerSideApply", "false") && !is("ApplyOutOfSyncOnly", "true");
         applies
@@ -375,7 +375,7 @@ impl TaskPlanner<'_> {
     /// Fails the task if another Application tracks the resource and `FailOnSharedResource=true` is set.
     fn deny_if_shared(&self, task: &mut Task, manifest: &Packed, verdict: &ResourceComparison) {
         if self.options.is(manifest, "FailOnSharedResource", "true")
-            && let Verdict::Shared(other) = verdict
+            && let ResourceComparison::Shared(other) = verdict
         {
             task.state = TaskState::Failed;
             task.is_refused = true;

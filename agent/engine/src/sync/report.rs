@@ -65,10 +65,12 @@ impl Reconciler {
             conditions,
             images: facts::images(self.permitted_objects().map(|(_, live)| &live.facts)),
             end: self.ending.as_ref().map(|ending| match &ending.state {
-                End::Pending(_) | End::Failing(_) if self.is_skipped() => End::Failing(format!(
-                    "deletion is paused because the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; \
+                DeletionProgress::Pending(_) | DeletionProgress::Failing(_) if self.is_skipped() => {
+                    DeletionProgress::Failing(format!(
+                        "deletion is paused because the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; \
                      remove the annotation to continue"
-                )),
+                    ))
+                }
                 state => state.clone(),
             }),
         }
@@ -112,7 +114,7 @@ impl Reconciler {
         let mut worst = HealthStatus::Healthy;
         for (item, known) in items.values().zip(self.world.find_all(items.keys())) {
             let health = match known {
-                Known::Unknown => None,
+                CacheLookup::Unknown => None,
                 known => Some(self.health_of(item, known).map_or(HealthStatus::Healthy, |health| health.status)),
             };
             // Most resources are healthy, so the annotation is read only for the others.
@@ -127,9 +129,11 @@ impl Reconciler {
     pub(super) fn health_of(&self, item: &ResolvedManifest, known: CacheLookup<'_>) -> Option<Health> {
         match known {
             _ if item.is_forbidden => Some(Health::new(HealthStatus::Missing, "")),
-            Known::Live(live) => live.health.as_ref().map(|(health, _)| self.with_pods(&item.key, health.clone())),
-            Known::Absent => Some(Health::new(HealthStatus::Missing, "")),
-            Known::Unknown => None,
+            CacheLookup::Live(live) => {
+                live.health.as_ref().map(|(health, _)| self.with_pods(&item.key, health.clone()))
+            }
+            CacheLookup::Absent => Some(Health::new(HealthStatus::Missing, "")),
+            CacheLookup::Unknown => None,
         }
     }
 
@@ -140,19 +144,23 @@ impl Reconciler {
         for ((item, verdict), known) in comparison.items().zip(known) {
             let key = &item.key;
             let status = match verdict {
-                Verdict::Synced => SyncStatus::Synced,
-                Verdict::Missing | Verdict::Different(_) | Verdict::Shared(_) => SyncStatus::OutOfSync,
-                Verdict::Unknown(_) => SyncStatus::Unknown,
+                ResourceComparison::Synced => SyncStatus::Synced,
+                ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
+                    SyncStatus::OutOfSync
+                }
+                ResourceComparison::Unknown(_) => SyncStatus::Unknown,
             };
             let message = match (failed.get(&key_parts(key)), verdict) {
                 (Some(result), _) => result.message.clone(),
                 (None, _) if item.is_forbidden => item.denied.clone().unwrap_or_default(),
                 // The differing keys would confirm a guess at the values.
-                (None, Verdict::Different(_)) if self.is_unmanaged_secret(key) => UNMANAGED_SECRET.to_owned(),
-                (None, Verdict::Different(difference)) => format!("differs: {}", difference.describe()),
-                (None, Verdict::Shared(other)) => format!("part of application {other}"),
-                (None, Verdict::Unknown(reason)) => reason.clone(),
-                (None, Verdict::Synced | Verdict::Missing) => String::new(),
+                (None, ResourceComparison::Different(_)) if self.is_unmanaged_secret(key) => {
+                    UNMANAGED_SECRET.to_owned()
+                }
+                (None, ResourceComparison::Different(difference)) => format!("differs: {}", difference.describe()),
+                (None, ResourceComparison::Shared(other)) => format!("part of application {other}"),
+                (None, ResourceComparison::Unknown(reason)) => reason.clone(),
+                (None, ResourceComparison::Synced | ResourceComparison::Missing) => String::new(),
             };
             let mut line = line(key, &item.version, status, message);
             line.health = self.health_of(item, known);
@@ -230,7 +238,7 @@ impl Reconciler {
         let operation = self.operation.as_ref();
         // Only a user's request is reported as Terminating. Hubs treat that phase as a request, and would terminate the
         // next operation too.
-        let is_terminated = running.stop == Some(Stop::Terminated);
+        let is_terminated = running.stop == Some(StopReason::Terminated);
         // After the backoff has expired, the operation is waiting only if a request is in flight.
         let is_held_up = self.seen_at < self.unavailable.until || !self.in_flight.is_empty();
         let unavailable = (is_held_up && !self.unavailable.message.is_empty())
@@ -277,20 +285,23 @@ impl Reconciler {
         }
         for (key, verdict) in comparison.verdicts() {
             match verdict {
-                Verdict::Shared(other) => {
+                ResourceComparison::Shared(other) => {
                     let text = format!(
                         "{}/{} is part of applications {} and {other}",
                         key.kind, key.name, self.assignment.tracking_name
                     );
                     conditions.push(Condition::new(conditions::SHARED_RESOURCE_WARNING, text));
                 }
-                Verdict::Unknown(reason) if self.world.error(&crate::GroupKind::of(key)).is_some() => {
+                ResourceComparison::Unknown(reason) if self.world.error(&crate::GroupKind::of(key)).is_some() => {
                     conditions.push(Condition::new(conditions::COMPARISON_ERROR, format!("{}: {reason}", key.kind)));
                 }
-                Verdict::Unknown(reason) if self.world.knows(key) => {
+                ResourceComparison::Unknown(reason) if self.world.knows(key) => {
                     conditions.push(Condition::new(conditions::COMPARISON_ERROR, format!("{key}: {reason}")));
                 }
-                Verdict::Unknown(_) | Verdict::Synced | Verdict::Missing | Verdict::Different(_) => {}
+                ResourceComparison::Unknown(_)
+                | ResourceComparison::Synced
+                | ResourceComparison::Missing
+                | ResourceComparison::Different(_) => {}
             }
         }
         conditions
@@ -306,7 +317,7 @@ impl Reconciler {
         health: HealthStatus,
     ) -> String {
         if let Some(ending) = &self.ending
-            && let End::Pending(text) | End::Failing(text) = &ending.state
+            && let DeletionProgress::Pending(text) | DeletionProgress::Failing(text) = &ending.state
         {
             return text.clone();
         }

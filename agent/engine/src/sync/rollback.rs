@@ -113,7 +113,7 @@ impl Reconciler {
             self.record.undo.get_or_insert_with(|| RollbackChanges { to, created: BTreeSet::new(), has_hooks: false });
         for task in tasks {
             match &task.work {
-                TaskWork::Apply { .. } if matches!(self.world.find(&task.key), Known::Absent) => {
+                TaskWork::Apply { .. } if matches!(self.world.find(&task.key), CacheLookup::Absent) => {
                     self.record_changed |= undo.created.insert(task.key.clone());
                 }
                 TaskWork::Apply { .. } if self.world.get(&task.key).is_some_and(|live| live.owner != Owner::Ours) => {
@@ -131,7 +131,8 @@ impl Reconciler {
     /// Returns whether a rollback to `bundle` deletes this resource even without `prune`, because the failed revision
     /// created it.
     pub(super) fn undoes(&self, bundle: Digest, key: &ResourceKey) -> bool {
-        let is_free = |live: &Packed| prune::prune_permission(live, &self.sync_options()) == prune::Verdict::Allowed;
+        let is_free =
+            |live: &Packed| prune::prune_permission(live, &self.sync_options()) == prune::DeletionPermission::Allowed;
         self.record.undo.as_ref().is_some_and(|undo| undo.to == bundle && undo.created.contains(key))
             && !self.may_contain_data(key)
             && self.world.object(key).is_some_and(is_free)

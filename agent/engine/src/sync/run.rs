@@ -132,9 +132,9 @@ impl Operation {
 impl Reconciler {
     /// Advances the running operation by one step.
     pub(super) fn step(&mut self, now: Millis) -> OperationStep {
-        let Some(mut operation) = self.operation.take() else { return Step::Wait };
+        let Some(mut operation) = self.operation.take() else { return OperationStep::Wait };
         let mut step = self.step_operation(&mut operation, now);
-        if matches!(step, Step::Wait) {
+        if matches!(step, OperationStep::Wait) {
             step = self.step_succession(&mut operation, now);
         }
         // `running` is cleared when the operation finishes.
@@ -145,7 +145,7 @@ impl Reconciler {
     }
 
     fn step_operation(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
-        let Some(running) = &self.record.running else { return Step::Wait };
+        let Some(running) = &self.record.running else { return OperationStep::Wait };
         if let Some(stop) = running.stop {
             return self.step_stop(operation, stop, now);
         }
@@ -156,13 +156,13 @@ impl Reconciler {
             }
             if now < at && !self.may_retry_at_once(operation) {
                 self.wake(at);
-                return Step::Wait;
+                return OperationStep::Wait;
             }
             return self.retry(operation);
         }
         if operation.is_outdated {
             if operation.is_in_flight() {
-                return Step::Wait;
+                return OperationStep::Wait;
             }
             *operation = Operation { rebuilds: operation.rebuilds, ..Operation::resumed() };
         }
@@ -172,7 +172,7 @@ impl Reconciler {
         self.refresh_tasks(operation);
         if self.record_changed {
             // Save a hook's result before acting on it.
-            return Step::Again;
+            return OperationStep::Again;
         }
         if let Some((phase, message)) = operation.verdict.clone() {
             return self.clean_up_hooks(operation, now).unwrap_or_else(|| self.finish(operation, phase, message, now));
@@ -184,7 +184,7 @@ impl Reconciler {
     /// Stops the operation early: starts no further tasks, and deletes running hooks.
     fn step_stop(&mut self, operation: &mut Operation, stop: StopReason, now: Millis) -> OperationStep {
         if operation.is_in_flight() {
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         let is_lost =
             self.record.running.as_ref().is_none_or(|it| matches!(self.bundles.get(&it.bundle.digest), Some(Err(_))));
@@ -194,7 +194,7 @@ impl Reconciler {
         }
         self.refresh_tasks(operation);
         if self.record_changed {
-            return Step::Again;
+            return OperationStep::Again;
         }
         if let Some(step) = self.clean_up_hooks(operation, now) {
             return step;
@@ -222,7 +222,7 @@ impl Reconciler {
         }
         self.record_changed = true;
         *operation = Operation::resumed();
-        Step::Again
+        OperationStep::Again
     }
 
     /// Advances the first wave that is not complete.
@@ -264,7 +264,7 @@ impl Reconciler {
             }
             if now < judged_from || tasks().any(|task| !task.is_final()) {
                 operation.message = self.waiting_for(tasks());
-                return Step::Wait;
+                return OperationStep::Wait;
             }
             operation.passed = Some(stage);
         }
@@ -321,13 +321,13 @@ impl Reconciler {
     fn step_groups(&mut self, operation: &mut Operation, stage: Stage, now: Millis) -> OperationStep {
         let open =
             || operation.tasks().iter().enumerate().filter(|(_, task)| task.stage() == stage && !task.is_issued());
-        let Some(first) = open().map(|(_, task)| task.group()).min() else { return Step::Again };
+        let Some(first) = open().map(|(_, task)| task.group()).min() else { return OperationStep::Again };
         let pending = open().filter(|(_, task)| task.group() == first && task.state == TaskState::Pending);
         let pending: Vec<usize> = pending.map(|(index, _)| index).collect();
         if self.is_interrupted(now) {
             // As in Argo CD, the operation continues when the window opens.
             "Sync operation blocked by sync window".clone_into(&mut operation.message);
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         "one or more tasks are running".clone_into(&mut operation.message);
         let (mut changed, mut waits) = (false, None);
@@ -342,7 +342,7 @@ impl Reconciler {
             }
             if let Some(work) = self.issue(task, now) {
                 let purpose = Purpose::Task { sequence: self.record.sequence, index, dry_run: self.is_dry_run() };
-                return Step::Act(Box::new(work), purpose);
+                return OperationStep::Act(Box::new(work), purpose);
             }
             changed |= task.state != TaskState::Pending;
             if !task.message.is_empty() && task.state == TaskState::Pending {
@@ -355,7 +355,7 @@ impl Reconciler {
         if let Some(message) = unconfirmed(operation.tasks()) {
             operation.message = message;
         }
-        if changed { Step::Again } else { Step::Wait }
+        if changed { OperationStep::Again } else { OperationStep::Wait }
     }
 
     /// Returns whether a sync window currently blocks the running operation from continuing.
@@ -391,7 +391,7 @@ impl Reconciler {
             running.failure = Some(message);
             self.record_changed = true;
         }
-        Step::Again
+        OperationStep::Again
     }
 
     fn step_failure(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
@@ -403,15 +403,15 @@ impl Reconciler {
                 return self.step_groups(operation, stage, now);
             }
             operation.message = self.waiting_for(tasks());
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         if operation.is_in_flight() {
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         if let Some(step) = self.clean_up_hooks(operation, now) {
             return step;
         }
-        let Some(running) = self.record.running.as_ref() else { return Step::Wait };
+        let Some(running) = self.record.running.as_ref() else { return OperationStep::Wait };
         let (message, retries) = (running.failure.clone().unwrap_or_default(), running.retries);
         let policy = self.retry_policy(&running.cause);
         if !self.is_dry_run() && !self.rules.held && (policy.limit < 0 || i64::from(retries) < policy.limit) {
@@ -419,7 +419,7 @@ impl Reconciler {
             operation.retry_at = Some(now.plus(wait));
             operation.message = format!("{message}. {RETRYING}{} in {}s.", retries + 1, wait.as_secs());
             self.note_results(operation);
-            return Step::Again;
+            return OperationStep::Again;
         }
         let message = if retries > 0 { format!("{message} (retried {retries} times).") } else { message };
         self.finish(operation, OperationPhase::Failed, message, now)
@@ -433,17 +433,17 @@ impl Reconciler {
         message: impl Into<String>,
         now: Millis,
     ) -> OperationStep {
-        let Some(running) = self.record.running.take() else { return Step::Wait };
+        let Some(running) = self.record.running.take() else { return OperationStep::Wait };
         self.record_changed = true;
         self.world.take_inventory_changed();
         if let Cause::End(_) = running.cause {
             self.leave_end_stage();
-            return Step::Again;
+            return OperationStep::Again;
         }
         let succeeded = phase == OperationPhase::Succeeded;
         // A superseded sync does not count as an attempt. A terminated one does, so that it is not restarted
         // automatically.
-        let counts = running.cause != Cause::Automatic || matches!(running.stop, None | Some(Stop::Terminated));
+        let counts = running.cause != Cause::Automatic || matches!(running.stop, None | Some(StopReason::Terminated));
         let follows = self.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
         if is_full_sync(&running.cause) && follows && counts {
             self.record.attempt = Some(self.attempt(&running.bundle, succeeded));
@@ -461,7 +461,7 @@ impl Reconciler {
             self.record.attempt = None;
         }
         if self.is_quiet(&running.cause) {
-            return Step::Again;
+            return OperationStep::Again;
         }
         let id = match &running.cause {
             Cause::Asked(asked) => Some(asked.id),
@@ -482,7 +482,7 @@ impl Reconciler {
         if operation.tasks.is_some() {
             self.note_results(operation);
         }
-        Step::Again
+        OperationStep::Again
     }
 
     /// Returns whether an operation is hidden from status reports. A self-heal after a failed sync is hidden, so that
@@ -508,7 +508,7 @@ impl Reconciler {
 /// Marks the operation as successful. It finishes once its hooks are cleaned up.
 fn conclude(operation: &mut Operation, message: &str) -> OperationStep {
     operation.verdict = Some((OperationPhase::Succeeded, message.to_owned()));
-    Step::Again
+    OperationStep::Again
 }
 
 pub(super) fn is_dry_run(cause: &Cause) -> bool {

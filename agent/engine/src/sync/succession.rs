@@ -44,35 +44,35 @@ impl Reconciler {
     pub(super) fn step_succession(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let Some(successor) = operation.successor else { return self.step_stuck(operation, now) };
         if self.is_stopping() || operation.is_in_flight() || operation.is_decided() {
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         if operation.tasks.is_none() && operation.resumed {
             // The hooks that were started before the restart are not known yet.
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         let runs = |task: &Task| is_running(task) || self.runs_since_before(task);
         let mut hooks = operation.tasks().iter().enumerate().filter(|(_, task)| runs(task)).peekable();
         let begins = match successor.policy {
-            Patience::None => true,
-            Patience::Hooks if hooks.peek().is_none() => true,
-            Patience::All if hooks.peek().is_none() => false,
-            Patience::Hooks | Patience::All => {
+            SupersedePolicy::None => true,
+            SupersedePolicy::Hooks if hooks.peek().is_none() => true,
+            SupersedePolicy::All if hooks.peek().is_none() => false,
+            SupersedePolicy::Hooks | SupersedePolicy::All => {
                 let hooks: Vec<usize> = hooks.map(|(index, _)| index).collect();
                 match self.look_at_hooks(operation, &hooks, now) {
-                    Look::Act(step) => return step,
-                    Look::Runs => false,
-                    Look::CannotRun => true,
+                    HookCheckResult::Act(step) => return step,
+                    HookCheckResult::Runs => false,
+                    HookCheckResult::CannotRun => true,
                 }
             }
         };
         if !begins {
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         if let Some(running) = &mut self.record.running {
             running.stop = Some(successor.stop);
             self.record_changed = true;
         }
-        Step::Again
+        OperationStep::Again
     }
 
     /// Returns whether a pending hook task was already started before the agent restarted.
@@ -84,30 +84,31 @@ impl Reconciler {
     /// Adds a note to the operation's message if its hooks cannot start, so that a user can fix them.
     fn step_stuck(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let Some(issued) = operation.issued_at().filter(|_| !self.is_stopping() && !operation.is_in_flight()) else {
-            return Step::Wait;
+            return OperationStep::Wait;
         };
         let running = || operation.tasks().iter().enumerate().filter(|(_, task)| is_running(task));
-        let has_begun = |task: &Task| task.start_check.is_some_and(|looked| looked.start == Start::Begun);
+        let has_begun = |task: &Task| task.start_check.is_some_and(|looked| looked.start == HookStart::Begun);
         let hooks: Vec<usize> = running().map(|(index, _)| index).collect();
         if hooks.is_empty() || operation.is_decided() || running().any(|(_, task)| has_begun(task)) {
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         if now < issued.plus(HOOK_START_TIMEOUT) {
             self.wake(issued.plus(HOOK_START_TIMEOUT));
-            return Step::Wait;
+            return OperationStep::Wait;
         }
         // Keep the last result while a new check is in flight, so that the message does not flap.
         let was_stuck = running().all(|(_, task)| task.start_check.is_some_and(|looked| looked.is_stuck(now)));
         let look = self.look_at_hooks(operation, &hooks, now);
-        let is_stuck = matches!(look, Look::CannotRun) || (was_stuck && matches!(look, Look::Act(_)));
+        let is_stuck =
+            matches!(look, HookCheckResult::CannotRun) || (was_stuck && matches!(look, HookCheckResult::Act(_)));
         if is_stuck && !operation.message.ends_with(HOOK_STUCK) {
             operation.message.push_str(HOOK_STUCK);
         }
-        if let Look::Act(step) = look {
+        if let HookCheckResult::Act(step) = look {
             return step;
         }
         self.wake(now.plus(LOOK_EVERY));
-        Step::Wait
+        OperationStep::Wait
     }
 
     /// Checks whether any of these hooks has started, listing their Pods if the hook's own status does not show it.
@@ -117,14 +118,14 @@ impl Reconciler {
             let Some(task) = operation.task_mut(index) else { continue };
             let Some(live) = self.world.object(&task.key) else { continue };
             let looked =
-                task.start_check.unwrap_or(HookStartCheck { since: now, at: Millis(0), start: Start::Waiting });
+                task.start_check.unwrap_or(HookStartCheck { since: now, at: Millis(0), start: HookStart::Waiting });
             let start = match hook::start(&live.parse(), &[]) {
-                Start::Waiting if live.kind() != "Pod" => {
+                HookStart::Waiting if live.kind() != "Pod" => {
                     if now >= looked.at.plus(LOOK_EVERY) {
                         task.start_check = Some(looked);
                         let (owner, uid) = (task.key.clone(), tracking::uid(live).to_owned());
                         let purpose = Purpose::Pods { sequence: self.record.sequence, index };
-                        return Look::Act(Step::Act(
+                        return HookCheckResult::Act(OperationStep::Act(
                             Box::new(Work::Pods { owner, uid, selector: String::new() }),
                             purpose,
                         ));
@@ -135,18 +136,18 @@ impl Reconciler {
             };
             task.start_check = Some(looked);
             match start {
-                Start::Begun => {
+                HookStart::Begun => {
                     self.wake(looked.at.plus(LOOK_EVERY).max(now.plus(Millis(1))));
-                    return Look::Runs;
+                    return HookCheckResult::Runs;
                 }
-                Start::Waiting if now < looked.since.plus(HOOK_START_TIMEOUT) => {
+                HookStart::Waiting if now < looked.since.plus(HOOK_START_TIMEOUT) => {
                     self.wake(now.plus(LOOK_EVERY));
                     waits = true;
                 }
-                Start::Waiting | Start::Stuck => {}
+                HookStart::Waiting | HookStart::Stuck => {}
             }
         }
-        if waits { Look::Runs } else { Look::CannotRun }
+        if waits { HookCheckResult::Runs } else { HookCheckResult::CannotRun }
     }
 
     /// Records whether a hook has started. If its Pods could not be listed (`None`), the hook is assumed to be running.
@@ -154,7 +155,7 @@ impl Reconciler {
         let Some(task) = self.operation.as_mut().and_then(|operation| operation.task_mut(index)) else { return };
         let start = pods
             .zip(self.world.object(&task.key))
-            .map_or(Start::Begun, |(pods, live)| hook::start(&live.parse(), pods));
+            .map_or(HookStart::Begun, |(pods, live)| hook::start(&live.parse(), pods));
         let since = task.start_check.map_or(now, |looked| looked.since);
         task.start_check = Some(HookStartCheck { since, at: now, start });
     }
@@ -174,9 +175,9 @@ impl HookStartCheck {
     /// Returns whether the hook's Pods report that they cannot start, or have not started within the timeout.
     fn is_stuck(&self, now: Millis) -> bool {
         match self.start {
-            Start::Begun => false,
-            Start::Waiting => now >= self.since.plus(HOOK_START_TIMEOUT),
-            Start::Stuck => true,
+            HookStart::Begun => false,
+            HookStart::Waiting => now >= self.since.plus(HOOK_START_TIMEOUT),
+            HookStart::Stuck => true,
         }
     }
 }

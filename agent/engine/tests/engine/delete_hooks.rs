@@ -24,7 +24,7 @@ fn hooks_run_around_the_deletion() {
         assert_eq!(driver.writes(), ["apply ConfigMap default/a"], "a sync must not run delete hooks");
         driver.reconciler.end(cascade);
         driver.run(MINUTE);
-        assert_eq!(driver.status().end, Some(End::Done));
+        assert_eq!(driver.status().end, Some(DeletionProgress::Done));
         let expected = [
             "apply batch/Job default/before",
             "delete batch/Job default/before",
@@ -45,7 +45,7 @@ fn a_non_cascading_deletion_runs_no_hooks() {
     driver.writes();
     driver.reconciler.end(Cascade::Orphan);
     driver.run(MINUTE);
-    assert_eq!(driver.status().end, Some(End::Done));
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
     assert_eq!(driver.writes(), ["untrack ConfigMap default/a"]);
 }
 
@@ -60,7 +60,7 @@ fn a_postponed_deletion_is_retried_soon() {
     assert!(driver.live("ConfigMap", "a").is_some());
     driver.cluster.faults.accept("ConfigMap", "a");
     driver.run(Millis(2_000));
-    assert_eq!(driver.status().end, Some(End::Done));
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_failing_hook_blocks_the_deletion_and_is_reported() {
         driver.run(SECOND);
         driver.reconciler.end(Cascade::Background);
         driver.run(SECOND);
-        let Some(End::Failing(message)) = driver.status().end else { panic!("{:?}", driver.status().end) };
+        let Some(DeletionProgress::Failing(message)) = driver.status().end else { panic!("{:?}", driver.status().end) };
         let cause = "hook batch/Job default/before failed: Job has reached the specified backoff limit";
         assert!(message.contains("PreDelete") && message.ends_with(cause), "{message}");
         driver.run(Millis(600_000));
@@ -89,7 +89,7 @@ fn a_failing_hook_blocks_the_deletion_and_is_reported() {
     // A user gives up on the hook.
     driver.reconciler.end(Cascade::Orphan);
     driver.run(MINUTE);
-    assert_eq!(driver.status().end, Some(End::Done));
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
     assert!(driver.live("ConfigMap", "a").is_some());
 }
 
@@ -105,7 +105,7 @@ fn the_hooks_are_those_of_the_bundle_that_was_applied_last() {
     driver.writes();
     driver.reconciler.end(Cascade::Background);
     driver.run(MINUTE);
-    assert_eq!(driver.status().end, Some(End::Done));
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
     assert_eq!((driver.count("apply batch/Job default/before"), driver.count("apply batch/Job default/other")), (1, 0));
     // If no bundle was ever applied, no delete hook runs.
     let mut driver = Driver::new(None);
@@ -113,7 +113,7 @@ fn the_hooks_are_those_of_the_bundle_that_was_applied_last() {
     driver.run(SECOND);
     driver.reconciler.end(Cascade::Background);
     driver.run(MINUTE);
-    assert_eq!(driver.status().end, Some(End::Done));
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
     assert!(driver.writes().is_empty());
 }
 
@@ -137,7 +137,7 @@ fn each_delete_hook_runs_once_despite_a_crash() {
             let mut driver = Driver::new(Some(ALL));
             driver.crash_at = Some((at, after));
             script(&mut driver);
-            assert_eq!(driver.status().end, Some(End::Done), "crash at {at}, performed: {after}");
+            assert_eq!(driver.status().end, Some(DeletionProgress::Done), "crash at {at}, performed: {after}");
             for name in ["before", "after"] {
                 let created = driver.count(&format!("apply batch/Job default/{name}"));
                 assert_eq!(created, 1, "{name}: crash at {at}, performed: {after}: {:?}", driver.log);

@@ -225,9 +225,9 @@ fn deletion_removes_owned_resources_from_high_waves_to_low() {
         foreign.unwrap();
         driver.writes();
         driver.reconciler.end(cascade);
-        assert!(matches!(driver.status().end, Some(End::Pending(_))));
+        assert!(matches!(driver.status().end, Some(DeletionProgress::Pending(_))));
         driver.run(MINUTE);
-        assert_eq!(driver.status().end, Some(End::Done), "{cascade:?}");
+        assert_eq!(driver.status().end, Some(DeletionProgress::Done), "{cascade:?}");
         assert_eq!(driver.live("ConfigMap", "low").is_some(), kept);
         assert_eq!(driver.live("Deployment", "web").is_some(), kept);
         assert!(driver.live("ConfigMap", "foreign").is_some());
@@ -247,12 +247,12 @@ fn deletion_waits_for_finalizers_and_reports_them() {
     driver.run(SECOND);
     driver.reconciler.end(Cascade::Background);
     driver.run(MINUTE);
-    let Some(End::Pending(reason)) = driver.status().end else { panic!("not pending") };
+    let Some(DeletionProgress::Pending(reason)) = driver.status().end else { panic!("not pending") };
     assert!(reason.contains("held") && reason.contains("example.com/wait"), "{reason}");
     let key = ResourceKey::of(driver.live("ConfigMap", "held").unwrap());
     driver.cluster.patch(&key, &json!({"metadata": {"finalizers": null}}), "x").unwrap();
     driver.run(SECOND);
-    assert_eq!(driver.status().end, Some(End::Done));
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
 }
 
 #[test]

@@ -116,7 +116,7 @@ fn a_deletion_continues_after_a_crash() {
         driver.reconciler.end(Cascade::Foreground);
         driver.run(Millis(20_000));
         assert!(driver.managed().is_empty(), "crash at {at}");
-        assert_eq!(driver.status().end, Some(windlass_engine::End::Done), "crash at {at}");
+        assert_eq!(driver.status().end, Some(windlass_engine::DeletionProgress::Done), "crash at {at}");
     }
 }
 

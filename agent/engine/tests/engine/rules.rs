@@ -79,11 +79,13 @@ fn a_skipped_application_is_not_reconciled() {
     driver.reconciler.end(Cascade::Foreground);
     driver.run(MINUTE);
     assert_eq!(driver.writes(), [""; 0]);
-    assert!(matches!(driver.status().end, Some(End::Failing(reason)) if reason.contains("skip-reconcile")));
+    assert!(
+        matches!(driver.status().end, Some(DeletionProgress::Failing(reason)) if reason.contains("skip-reconcile"))
+    );
 
     driver.say(skipped(false));
     driver.run(MINUTE);
-    assert_eq!(driver.status().end, Some(End::Done));
+    assert_eq!(driver.status().end, Some(DeletionProgress::Done));
     assert_eq!(driver.managed(), [""; 0]);
 }
 
@@ -138,7 +140,7 @@ fn a_deletion_removes_nothing_until_it_is_confirmed() {
         assert_eq!(driver.managed().len(), 2);
         let waits = driver.status().end;
         assert!(
-            matches!(&waits, Some(End::Failing(text)) if text.contains("app confirm-deletion argocd/shop")),
+            matches!(&waits, Some(DeletionProgress::Failing(text)) if text.contains("app confirm-deletion argocd/shop")),
             "{waits:?}"
         );
         if consent_of_object {
@@ -148,7 +150,7 @@ fn a_deletion_removes_nothing_until_it_is_confirmed() {
             driver.say(approved(1));
         }
         driver.run(MINUTE);
-        assert_eq!((driver.status().end, driver.managed().len()), (Some(End::Done), 0));
+        assert_eq!((driver.status().end, driver.managed().len()), (Some(DeletionProgress::Done), 0));
     }
 }
 

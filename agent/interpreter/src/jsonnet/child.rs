@@ -49,12 +49,12 @@ pub(super) fn serve() -> io::Result<()> {
     program.register_native_func(program.intern_str("__yaml"), &[program.intern_str("str")]);
     match Files::default().evaluate(&mut program, &order, content.into()) {
         Ok(text) => {
-            frame::write(&mut stdout(), &Said::Done)?;
+            frame::write(&mut stdout(), &ChildMessage::Done)?;
             frame::write_bytes(&mut stdout(), text.as_bytes(), TEXT_MAX)
         }
         Err(Failure { place, message }) => {
             let message = message.chars().take(MESSAGE_MAX).collect();
-            frame::write(&mut stdout(), &Said::Failed(Failure { place, message }))
+            frame::write(&mut stdout(), &ChildMessage::Failed(Failure { place, message }))
         }
     }
 }
@@ -208,7 +208,7 @@ impl<'p> Callbacks<'p> for Files<'p> {
 }
 
 fn request_import(from: &str, path: &str) -> io::Result<Result<SourceFile, String>> {
-    frame::write(&mut stdout(), &Said::Import { from: from.to_owned(), path: path.to_owned() })?;
+    frame::write(&mut stdout(), &ChildMessage::Import { from: from.to_owned(), path: path.to_owned() })?;
     Ok(match frame::read(&mut stdin())? {
         Ok(path) => Ok(SourceFile { path, content: frame::read_bytes(&mut stdin(), TEXT_MAX)?.into() }),
         Err(reason) => Err(reason),

@@ -59,9 +59,9 @@ impl Watch {
                 Err(end) => end,
             };
             let error = match end {
-                End::Unwanted => return,
-                End::Failed(error) => error,
-                End::Expired | End::Closed(_) => {
+                WatchEnd::Unwanted => return,
+                WatchEnd::Failed(error) => error,
+                WatchEnd::Expired | WatchEnd::Closed(_) => {
                     self.failures = self.failures.saturating_add(1);
                     sleep(self.pause()).await;
                     continue;
@@ -85,7 +85,7 @@ impl Watch {
         let mut params = self.cluster.list_params(OWNER_LABEL);
         let version = loop {
             let page = self.cluster.list_page(&self.resource, "", &params, std::convert::identity).await;
-            let (objects, end) = page.map_err(End::Failed)?;
+            let (objects, end) = page.map_err(WatchEnd::Failed)?;
             for object in objects {
                 before.remove(&object.key());
                 let change = self.present(object);
@@ -105,7 +105,7 @@ impl Watch {
     }
 
     async fn send(&self, change: Change) -> Result<(), WatchEnd> {
-        self.changes.send(change).await.map_err(|_| End::Unwanted)
+        self.changes.send(change).await.map_err(|_| WatchEnd::Unwanted)
     }
 
     /// Watches from `version`, and resumes whenever the server closes the watch. Returns when it cannot be resumed.
@@ -113,7 +113,7 @@ impl Watch {
         loop {
             let opened = Instant::now();
             match self.follow_once(version).await {
-                End::Closed(next) => version = next,
+                WatchEnd::Closed(next) => version = next,
                 end => return end,
             }
             // Limit the request rate if the server closes the watch immediately.
@@ -129,13 +129,13 @@ impl Watch {
         let params = WatchParams::default().labels(OWNER_LABEL).timeout(seconds);
         let request = match Request::new(collection(&self.resource, "")).watch(&params, &version) {
             Ok(request) => request,
-            Err(error) => return End::Failed(ClusterError::Unreadable(error.to_string())),
+            Err(error) => return WatchEnd::Failed(ClusterError::Unreadable(error.to_string())),
         };
         let opened = self.cluster.bounded(self.cluster.client.request_events::<CanonicalJson>(request)).await;
         match opened {
             Ok(events) => self.drain(events, version, Instant::now() + lifetime + GRACE).await,
-            Err(error) if error.code() == 410 => End::Expired,
-            Err(error) => End::Failed(error),
+            Err(error) if error.code() == 410 => WatchEnd::Expired,
+            Err(error) => WatchEnd::Failed(error),
         }
     }
 
@@ -147,9 +147,9 @@ impl Watch {
         loop {
             let event = match timeout_at(deadline, events.next()).await {
                 Ok(Some(Ok(event))) => event,
-                Ok(None) => return End::Closed(version),
-                Ok(Some(Err(error))) => return End::Failed(translate(error)),
-                Err(_) => return End::Failed(ClusterError::Timeout(self.cluster.shared.watch_deadline.as_secs())),
+                Ok(None) => return WatchEnd::Closed(version),
+                Ok(Some(Err(error))) => return WatchEnd::Failed(translate(error)),
+                Err(_) => return WatchEnd::Failed(ClusterError::Timeout(self.cluster.shared.watch_deadline.as_secs())),
             };
             self.failures = 0;
             let change = match event {
@@ -167,13 +167,13 @@ impl Watch {
                     version = bookmark.metadata.resource_version;
                     None
                 }
-                WatchEvent::Error(status) if status.code == 410 => return End::Expired,
-                WatchEvent::Error(status) => return End::Failed(translate(kube::Error::Api(status))),
+                WatchEvent::Error(status) if status.code == 410 => return WatchEnd::Expired,
+                WatchEvent::Error(status) => return WatchEnd::Failed(translate(kube::Error::Api(status))),
             };
             if let Some(change) = change
                 && self.changes.send(change).await.is_err()
             {
-                return End::Unwanted;
+                return WatchEnd::Unwanted;
             }
         }
     }

@@ -64,7 +64,7 @@ pub(super) async fn paused(options: &GroupOptions) -> Result<String> {
     };
     let (answers, resumed) = tokio::join!(join_all(asked), resume);
     resumed?;
-    let current = answers.iter().filter(|(read, _)| *read == Some(Trust::Linearizable)).count();
+    let current = answers.iter().filter(|(read, _)| *read == Some(ReadConsistency::Linearizable)).count();
     let written = answers.iter().filter(|(_, write)| *write == Some(Outcome::Done)).count();
     let (_, term) = stage.group.leader_and_term().await.unwrap_or_default();
     ensure!(term > 1, "no new leader was elected while the leader was paused");

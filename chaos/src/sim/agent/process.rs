@@ -254,14 +254,14 @@ impl Process {
                 self.reports.offer(&view, now);
                 slot.machine.acknowledge_report();
             }
-            Some(End::Failing(message)) => self.reports.failing(&key.0, &key.1, message),
-            Some(End::Pending(_) | End::Done) => {}
+            Some(DeletionProgress::Failing(message)) => self.reports.failing(&key.0, &key.1, message),
+            Some(DeletionProgress::Pending(_) | DeletionProgress::Done) => {}
         }
     }
 
     /// Removes and returns the assignments whose deletion has completed. The caller removes them from the disk.
     fn take_ended(&mut self) -> Vec<Key> {
-        let done = |slot: &Slot| matches!(slot.machine.status().end, Some(End::Done));
+        let done = |slot: &Slot| matches!(slot.machine.status().end, Some(DeletionProgress::Done));
         let ended: Vec<Key> =
             self.slots.iter().filter(|(_, slot)| slot.ending && done(slot)).map(|(key, _)| key.clone()).collect();
         for key in &ended {

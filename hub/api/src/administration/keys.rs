@@ -41,7 +41,7 @@ impl ApiServer {
         let bytes = self.read_body(body).await?;
         let input = body::optional_object(&request.headers, &bytes)?;
         let is_set = |flag: &str| json::at(&input, &["spec", flag]).and_then(Value::as_bool).unwrap_or_default();
-        let names = if is_set("afterTheft") { Names::Renewed } else { Names::Stay };
+        let names = if is_set("afterTheft") { DerivedKeyPolicy::Renewed } else { DerivedKeyPolicy::Stay };
         let (replica, sealer) = (&self.context.replica, &self.context.sealer);
         self.read_key_file();
         if sealer.keys_in_file().is_empty() {
@@ -58,7 +58,7 @@ impl ApiServer {
             replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
             let after_theft = is_set("afterTheft");
             tracing::info!(from = %present, to = %newest, after_theft, "rotated the operator key");
-        } else if matches!(names, Names::Renewed) {
+        } else if matches!(names, DerivedKeyPolicy::Renewed) {
             return Err(ApiError::bad_request(format!(
                 "the operator key was not rotated: {newest}, the newest key in this hub's key file, is already in \
                  use. If that key was stolen, first add a new key to the key file of every hub"

@@ -33,13 +33,13 @@ impl ApiServer {
         replica.read_barrier().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
         let state = replica.state();
         let record = match step {
-            Rotation::Begin => {
+            RotationStep::Begin => {
                 let serials = [replica.new_serial()?, replica.new_serial()?];
                 let mut serials = serials.into_iter();
                 let now = replica.time_of_day();
                 trust::begin(state.trust(), &self.context.sealer, now, || serials.next().unwrap_or(1))
             }
-            Rotation::Finish => {
+            RotationStep::Finish => {
                 let forced = json::at(&input, &["spec", "force"]).and_then(Value::as_bool).unwrap_or_default();
                 let (names, count) = trust::unready_clusters(&state).map_err(refused)?;
                 if count > 0 && !forced && trust::is_rotating(state.trust()) {

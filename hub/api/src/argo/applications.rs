@@ -234,7 +234,7 @@ async fn validate(gate: &ArgoRequest<'_>, namespace: &str, application: &Value) 
     let record = ObjectRecord::unstored(application);
     let state = gate.api.context.replica.state();
     let invalid = |problems: String| ArgoError::invalid(format!("application spec for {name} is invalid: {problems}"));
-    let Prepared::Blocked(change) =
+    let PreparedApplication::Blocked(change) =
         Repositories::new(&state, &gate.api.context.sealer).applications(&state).prepare(&key.name, &record)
     else {
         let path = format!("{}/manifests", object(Kind::Application, namespace, &name));

@@ -59,11 +59,11 @@ impl CredentialRoute {
                 [] => return Some(Self::Accounts),
                 [name] => return Some(Self::Account(percent::decode(name))),
                 [name, "password"] => return Some(Self::Password(percent::decode(name))),
-                [name, rest @ ..] => (Whose::Account(percent::decode(name)), rest),
+                [name, rest @ ..] => (TokenHolderPath::Account(percent::decode(name)), rest),
             },
             ["apis", "argoproj.io", "v1alpha1", "namespaces", CONTROL_NAMESPACE, "appprojects", rest @ ..] => {
                 let [project, "roles", role, rest @ ..] = rest else { return None };
-                (Whose::Role { project: percent::decode(project), role: percent::decode(role) }, rest)
+                (TokenHolderPath::Role { project: percent::decode(project), role: percent::decode(role) }, rest)
             }
             _ => return None,
         };
@@ -81,13 +81,17 @@ impl CredentialRoute {
         let action = if is_read { "get" } else { "update" };
         match self {
             Self::Accounts => Some(Need::new(Resource::Accounts, action, "*")),
-            Self::Tokens(Whose::Role { project, .. }, _) => Some(Need::new(Resource::Projects, action, project)),
+            Self::Tokens(TokenHolderPath::Role { project, .. }, _) => {
+                Some(Need::new(Resource::Projects, action, project))
+            }
             Self::Password(name) if is_own(who, name) => None,
-            Self::Account(name) | Self::Password(name) | Self::Tokens(Whose::Account(name), _) => match is_read {
-                true if is_own(who, name) => None,
-                false if name == ADMIN_ACCOUNT => Some(Need::everything()),
-                _ => Some(Need::new(Resource::Accounts, action, name)),
-            },
+            Self::Account(name) | Self::Password(name) | Self::Tokens(TokenHolderPath::Account(name), _) => {
+                match is_read {
+                    true if is_own(who, name) => None,
+                    false if name == ADMIN_ACCOUNT => Some(Need::everything()),
+                    _ => Some(Need::new(Resource::Accounts, action, name)),
+                }
+            }
         }
     }
 }
@@ -102,7 +106,7 @@ impl ApiServer {
         if request.method == Method::GET {
             return self.show_credentials(route).await;
         }
-        if request.query.mode()? == Mode::DryRun {
+        if request.query.mode()? == WriteMode::DryRun {
             return Err(ApiError::bad_request("dryRun is not supported for tokens and passwords: nothing was changed"));
         }
         let input = self.small_body(body).await?;
@@ -289,8 +293,8 @@ fn account<'a>(settings: &'a Settings, name: &str) -> Result<&'a Account, ApiErr
 
 fn holder(state: &State, settings: &Settings, whose: &TokenHolderPath) -> Result<Holder, ApiError> {
     match whose {
-        Whose::Account(name) => account(settings, name).map(|_| Holder::Account(name.clone())),
-        Whose::Role { project, role } => Holder::role(state, project, role)
+        TokenHolderPath::Account(name) => account(settings, name).map(|_| Holder::Account(name.clone())),
+        TokenHolderPath::Role { project, role } => Holder::role(state, project, role)
             .ok_or_else(|| absent(format!("role '{role}' does not exist in project '{project}'"))),
     }
 }

@@ -114,7 +114,7 @@ impl ApiServer {
         };
         guesses.addresses.uncount(&from);
         names.uncount(&who);
-        let basis = Basis::Password { account: name.to_owned(), fingerprint: hash.fingerprint() };
+        let basis = SessionCredential::Password { account: name.to_owned(), fingerprint: hash.fingerprint() };
         Ok(VerifiedCredential { identity: Identity::account(name), basis, expires_at: None })
     }
 }

@@ -109,7 +109,7 @@ impl ApiServer {
     ) -> Result<String, ApiError> {
         let vault = self.vault()?;
         let proven = self.verify_password_or_token(name, secret, address).await?;
-        if !matches!(proven.basis, Basis::Password { .. }) {
+        if !matches!(proven.basis, SessionCredential::Password { .. }) {
             self.audit_sign_in(name, address, SignInOutcome::SignedIn);
             return Ok(secret.to_owned());
         }
@@ -162,7 +162,7 @@ impl ApiServer {
         let basis = self.sign_out(&parts.headers, address).await?.map(|session| session.basis);
         let settings = self.sign_in_settings(&self.context.replica.state())?;
         let url = match (basis, &settings.provider) {
-            (Some(Basis::Provider(grant)), Ok(provider)) => {
+            (Some(SessionCredential::Provider(grant)), Ok(provider)) => {
                 provider.logout_url(&grant, &base_url(&settings, parts)).await
             }
             _ => None,

@@ -87,7 +87,7 @@ impl Route {
             Self::Manifests { .. }
                 | Self::Generate { .. }
                 | Self::RepositoryCheck
-                | Self::Live { part: AskPart::Actions, .. }
+                | Self::Live { part: LiveSubresource::Actions, .. }
         )
     }
 
@@ -138,14 +138,14 @@ fn live_permission(
 ) -> Permission {
     let to = |resource, action: &str| objects.on_application(resource, action, application);
     let more = match part {
-        AskPart::Logs => to(Resource::Logs, "get"),
-        AskPart::Events | AskPart::ResourceTree => Permission::NONE,
-        AskPart::Actions | AskPart::ManagedResources if input.method == Method::GET => Permission::NONE,
-        AskPart::Actions => {
+        LiveSubresource::Logs => to(Resource::Logs, "get"),
+        LiveSubresource::Events | LiveSubresource::ResourceTree => Permission::NONE,
+        LiveSubresource::Actions | LiveSubresource::ManagedResources if input.method == Method::GET => Permission::NONE,
+        LiveSubresource::Actions => {
             let (object, action) = live::action_of(input.body);
             to(Resource::Applications, &format!("action/{}/{}/{action}", object.group, object.kind))
         }
-        AskPart::ManagedResources => {
+        LiveSubresource::ManagedResources => {
             let verb = if input.method == Method::DELETE { Verb::Delete } else { Verb::Update };
             objects.on_deployed(verb, application, &live::object_of(input.query, "namespace"))
         }

@@ -90,7 +90,7 @@ impl ApiServer {
         let (Some(record), Some(old)) = (record, old) else {
             return match self.create_at(request, key, new, &warnings).await? {
                 Err(error @ CommandError::Rejected(Rejection::AlreadyExists { .. })) => {
-                    Err(Attempt::Conflict(ApiError::of_command(error, key)))
+                    Err(AttemptError::Conflict(ApiError::of_command(error, key)))
                 }
                 done => done.map_err(|error| ApiError::of_command(error, key).into()),
             };
@@ -170,9 +170,9 @@ pub(crate) fn record_field_manager(
 
 fn half(kind: Kind, part: TargetPart) -> WriteScope {
     match part {
-        TargetPart::Status => Half::Status,
-        TargetPart::Whole if kind.info().status => Half::Main,
-        TargetPart::Whole => Half::Whole,
+        TargetPart::Status => WriteScope::Status,
+        TargetPart::Whole if kind.info().status => WriteScope::Main,
+        TargetPart::Whole => WriteScope::Whole,
     }
 }
 

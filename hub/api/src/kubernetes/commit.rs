@@ -104,7 +104,7 @@ impl ApiServer {
         self.authorize_writes(request, &writes, mode, &mut preconditions)?;
         let keys: Vec<ObjectKey> = writes.iter().map(|write| write.key().clone()).collect();
         let command = Command::Write { writes };
-        if mode == Mode::Commit {
+        if mode == WriteMode::Commit {
             return replica.propose(&request.subject, &request.source, preconditions, command).await;
         }
         let envelope = Envelope {

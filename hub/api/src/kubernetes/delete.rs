@@ -104,7 +104,7 @@ impl Options {
         };
         let mode = match options.get("dryRun").and_then(Value::as_array).map(Vec::as_slice) {
             None | Some([]) => request.query.mode()?,
-            Some(list) if list.iter().all(|one| *one == "All") => Mode::DryRun,
+            Some(list) if list.iter().all(|one| *one == "All") => WriteMode::DryRun,
             Some(list) => {
                 let list = Value::Array(list.to_vec());
                 return invalid("dryRun", format!("Unsupported value: {list}: supported values: \"All\""));
@@ -153,7 +153,7 @@ impl ApiServer {
         let record = state.object(key).cloned().ok_or_else(|| ApiError::not_found(key))?;
         fits(&record)?;
         self.delete_one(request, key, &options).await?;
-        if options.mode == Mode::DryRun {
+        if options.mode == WriteMode::DryRun {
             return Ok(response::json(StatusCode::OK, &deleted(key, &record.uid)));
         }
         if options.propagation == Propagation::Orphan {

@@ -85,5 +85,5 @@ fn text_key(presentation: &Presentation, info: &'static KindInfo, record: &Objec
 /// Returns whether objects can be sent exactly as they are stored, without encoding them again.
 pub(crate) fn is_stored_text(presentation: &Presentation) -> bool {
     let plain = !matches!(presentation.kind, Kind::Secret | Kind::Application | Kind::Namespace | Kind::Rollout);
-    presentation.form == Form::Full && plain
+    presentation.form == Representation::Full && plain
 }

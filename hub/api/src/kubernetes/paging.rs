@@ -94,15 +94,15 @@ impl Paging {
             return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
         }
         let version = match (revision, matching) {
-            (None, _) => Match::Newest,
+            (None, _) => RevisionMatch::Newest,
             (Some(StateRevision::ZERO), _) | (Some(_), Some("NotOlderThan")) => {
-                Match::NotOlderThan(revision.unwrap_or_default())
+                RevisionMatch::NotOlderThan(revision.unwrap_or_default())
             }
-            (Some(revision), Some(_)) => Match::Exact(revision),
+            (Some(revision), Some(_)) => RevisionMatch::Exact(revision),
             // Without `resourceVersionMatch`, Kubernetes uses `Exact` for a paginated list and `NotOlderThan`
             // otherwise.
-            (Some(revision), None) if limit.is_some() => Match::Exact(revision),
-            (Some(revision), None) => Match::NotOlderThan(revision),
+            (Some(revision), None) if limit.is_some() => RevisionMatch::Exact(revision),
+            (Some(revision), None) => RevisionMatch::NotOlderThan(revision),
         };
         Ok(Self { version, limit, token })
     }

@@ -77,8 +77,8 @@ impl Query {
 
     pub(crate) fn mode(&self) -> Result<WriteMode, ApiError> {
         match self.get("dryRun") {
-            None => Ok(Mode::Commit),
-            Some("All") => Ok(Mode::DryRun),
+            None => Ok(WriteMode::Commit),
+            Some("All") => Ok(WriteMode::DryRun),
             Some(other) => {
                 Err(ApiError::bad_request(format!("dryRun: Unsupported value: {other:?}: supported values: \"All\"")))
             }

@@ -153,9 +153,9 @@ impl ApiServer {
             return Ok((state, pinned));
         }
         match paging.version {
-            Match::Newest => self.read_state(None).await,
-            Match::NotOlderThan(revision) => self.read_state(Some(revision)).await,
-            Match::Exact(revision) => {
+            RevisionMatch::Newest => self.read_state(None).await,
+            RevisionMatch::NotOlderThan(revision) => self.read_state(Some(revision)).await,
+            RevisionMatch::Exact(revision) => {
                 self.wait_for(revision).await?;
                 let expired = || ApiError::expired("The resourceVersion for the provided list is too old.");
                 at(revision).map(|state| (state, pinned)).ok_or_else(expired)

@@ -48,10 +48,10 @@ pub(crate) enum Header {
 impl Presentation {
     pub(crate) fn new(kind: Kind, form: Representation, query: &Query, now: Millis) -> Result<Self, ApiError> {
         let included = match query.get("includeObject") {
-            None | Some("Metadata") => Included::Metadata,
-            Some("None") => Included::Nothing,
-            Some("Object") => Included::Object,
-            Some("Summary") => Included::Summary,
+            None | Some("Metadata") => IncludeObject::Metadata,
+            Some("None") => IncludeObject::Nothing,
+            Some("Object") => IncludeObject::Object,
+            Some("Summary") => IncludeObject::Summary,
             Some(other) => return Err(ApiError::bad_request(format!("unrecognized includeObject value: {other:?}"))),
         };
         Ok(Self { kind, form, included, now })
@@ -70,9 +70,9 @@ impl Presentation {
         header: Header,
     ) -> Result<String, ApiError> {
         match self.form {
-            Form::Full => view.text(key, record).map(std::borrow::Cow::into_owned),
-            Form::Partial => Ok(partial(&mut record.value()).to_string()),
-            Form::Table => {
+            Representation::Full => view.text(key, record).map(std::borrow::Cow::into_owned),
+            Representation::Partial => Ok(partial(&mut record.value()).to_string()),
+            Representation::Table => {
                 let mut row = String::new();
                 self.row(view, key, record, &mut row)?;
                 // `rows` is the last field of a table, so the row can be inserted before the closing brackets.
@@ -93,12 +93,14 @@ impl Presentation {
             crate::server::response::put(&mut metadata, "remainingItemCount", json!(remaining));
         }
         let (kind, version, rest) = match self.form {
-            Form::Table => {
+            Representation::Table => {
                 let columns = Value::Array(self.definitions());
                 ("Table".to_owned(), META_VERSION.to_owned(), format!("\"columnDefinitions\":{columns},\"rows\""))
             }
-            Form::Full => (format!("{}List", info.name), info.api_version(), "\"items\"".to_owned()),
-            Form::Partial => ("PartialObjectMetadataList".to_owned(), META_VERSION.to_owned(), "\"items\"".to_owned()),
+            Representation::Full => (format!("{}List", info.name), info.api_version(), "\"items\"".to_owned()),
+            Representation::Partial => {
+                ("PartialObjectMetadataList".to_owned(), META_VERSION.to_owned(), "\"items\"".to_owned())
+            }
         };
         // Writing to a String cannot fail.
         let _ = write!(text, "{{\"kind\":\"{kind}\",\"apiVersion\":\"{version}\",\"metadata\":{metadata},{rest}:[");
@@ -113,9 +115,9 @@ impl Presentation {
         text: &mut String,
     ) -> Result<(), ApiError> {
         match self.form {
-            Form::Full => text.push_str(&view.text(key, record)?),
-            Form::Partial => text.push_str(&partial(&mut record.value()).to_string()),
-            Form::Table => self.row(view, key, record, text)?,
+            Representation::Full => text.push_str(&view.text(key, record)?),
+            Representation::Partial => text.push_str(&partial(&mut record.value()).to_string()),
+            Representation::Table => self.row(view, key, record, text)?,
         }
         Ok(())
     }
@@ -123,10 +125,10 @@ impl Presentation {
     /// Returns a key that is equal for presentations that encode an object identically, apart from its age.
     pub(crate) const fn shape(&self) -> (Representation, u8) {
         let included = match self.included {
-            Included::Nothing => 0,
-            Included::Metadata => 1,
-            Included::Object => 2,
-            Included::Summary => 3,
+            IncludeObject::Nothing => 0,
+            IncludeObject::Metadata => 1,
+            IncludeObject::Object => 2,
+            IncludeObject::Summary => 3,
         };
         (self.form, included)
     }
@@ -140,9 +142,9 @@ impl Presentation {
         }
         let partial = json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
         match self.form {
-            Form::Full => json!({"kind": info.name, "apiVersion": info.api_version(), "metadata": metadata}),
-            Form::Partial => partial,
-            Form::Table => {
+            Representation::Full => json!({"kind": info.name, "apiVersion": info.api_version(), "metadata": metadata}),
+            Representation::Partial => partial,
+            Representation::Table => {
                 let cells: Vec<Value> = vec![json!(""); self.columns().len()];
                 self.table(vec![json!({"cells": cells, "object": partial})], revision, header)
             }
@@ -170,7 +172,7 @@ impl Presentation {
 
     /// Returns the name, type, description and priority of each table column.
     fn columns(&self) -> Vec<(&'static str, &'static str, &'static str, u8)> {
-        if self.included == Included::Summary {
+        if self.included == IncludeObject::Summary {
             summary::columns(self.kind).into_iter().map(|(name, kind)| (name, kind, "", 0)).collect()
         } else {
             columns(self.kind).iter().map(|it| (it.name, it.kind, it.description, it.priority)).collect()
@@ -180,17 +182,19 @@ impl Presentation {
     fn row(&self, view: &View, key: &ObjectKey, record: &ObjectRecord, text: &mut String) -> Result<(), ApiError> {
         // For most kinds, the stored object has all the fields that the cells need.
         let mut value = match (self.included, key.kind) {
-            (Included::Summary, _) => return summary::row(view, key, record, text),
-            (Included::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout | Kind::Cluster) => {
+            (IncludeObject::Summary, _) => return summary::row(view, key, record, text),
+            (IncludeObject::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout | Kind::Cluster) => {
                 view.value(key, record)?
             }
             _ => record.value(),
         };
         let cells = cells(self.kind, &value, self.now);
         let row = match self.included {
-            Included::Nothing => json!({"cells": cells}),
-            Included::Object | Included::Summary => [("cells", cells.into()), ("object", value)].into_iter().collect(),
-            Included::Metadata => json!({"cells": cells, "object": partial(&mut value)}),
+            IncludeObject::Nothing => json!({"cells": cells}),
+            IncludeObject::Object | IncludeObject::Summary => {
+                [("cells", cells.into()), ("object", value)].into_iter().collect()
+            }
+            IncludeObject::Metadata => json!({"cells": cells, "object": partial(&mut value)}),
         };
         text.push_str(&row.to_string());
         Ok(())

@@ -108,14 +108,14 @@ impl ApiServer {
             _permit: request.permit.clone(),
         };
         match initial {
-            Initial::None => {}
-            Initial::Objects | Initial::ObjectsAndBookmark => {
+            InitialEvents::None => {}
+            InitialEvents::Objects | InitialEvents::ObjectsAndBookmark => {
                 let namespace = target.namespace.as_deref();
                 let objects = state.objects(target.kind, namespace);
                 let matching = objects.filter(|(key, record)| watch.selector.matches(key, record));
                 watch.pending = matching.map(|(key, record)| (key.clone(), Arc::clone(record))).collect();
                 watch.cursor = state.meta().revision;
-                watch.end_of_initial = initial == Initial::ObjectsAndBookmark;
+                watch.end_of_initial = initial == InitialEvents::ObjectsAndBookmark;
             }
         }
         let (pieces, sent) = mpsc::channel(QUEUED_BATCHES);
@@ -168,11 +168,11 @@ fn initial(request: &ApiRequest, revision: Option<StateRevision>) -> Result<Init
         return Err(ApiError::invalid_options("ListOptions", &errors));
     }
     Ok(match sending {
-        Some("true" | "1" | "True") if query.flag("allowWatchBookmarks") => Initial::ObjectsAndBookmark,
-        Some("true" | "1" | "True") => Initial::Objects,
-        Some(_) => Initial::None,
-        None if revision.is_some() => Initial::None,
-        None => Initial::Objects,
+        Some("true" | "1" | "True") if query.flag("allowWatchBookmarks") => InitialEvents::ObjectsAndBookmark,
+        Some("true" | "1" | "True") => InitialEvents::Objects,
+        Some(_) => InitialEvents::None,
+        None if revision.is_some() => InitialEvents::None,
+        None => InitialEvents::Objects,
     })
 }
 
@@ -395,7 +395,7 @@ impl Watch {
             }
             return Ok(out.into());
         }
-        let tabled = presentation.form == Form::Table;
+        let tabled = presentation.form == Representation::Table;
         let found: Option<Vec<Bytes>> =
             if tabled && header == Header::Present || events.iter().any(|event| event.is_private) {
                 None

@@ -174,8 +174,8 @@ impl ApiServer {
         let mut attempt = 1;
         loop {
             match write(state).await {
-                Err(Attempt::Conflict(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
-                Err(Attempt::Conflict(error) | Attempt::Failed(error)) => return Err(error),
+                Err(AttemptError::Conflict(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
+                Err(AttemptError::Conflict(error) | AttemptError::Failed(error)) => return Err(error),
                 Ok(response) => return Ok(response),
             }
             state = self.newest_state().await?;
@@ -196,7 +196,7 @@ impl ApiServer {
         let mut new = patch.apply(old.clone())?;
         let named = json::text(&new, &["metadata", "resourceVersion"]).to_owned();
         if !named.is_empty() && named != record.revision.to_string() {
-            return Err(Attempt::Conflict(ApiError::conflict(key, MODIFIED)));
+            return Err(AttemptError::Conflict(ApiError::conflict(key, MODIFIED)));
         }
         unchanged_identity(key, &old, &new)?;
         set_defaults(request, key, &mut new);
@@ -227,7 +227,7 @@ impl ApiServer {
         match self.commit(request, vec![precondition], vec![write], request.query.mode()?).await {
             Ok(reply) => Ok(self.write_response(request, StatusCode::OK, key, &reply, sealed, warnings).await?),
             Err(error @ CommandError::Rejected(Rejection::Conflict { .. })) => {
-                Err(Attempt::Conflict(ApiError::of_command(error, key)))
+                Err(AttemptError::Conflict(ApiError::of_command(error, key)))
             }
             Err(error) => Err(ApiError::of_command(error, key).into()),
         }

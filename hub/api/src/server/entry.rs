@@ -122,15 +122,15 @@ impl ApiServer {
 
     async fn handle_public(&self, route: PublicRoute, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {
         match route {
-            Public::Webhook => self.webhook(parts, body).await,
-            Public::Badge => self.badge(&parts.uri).await,
-            Public::SignIn(route) => Box::pin(self.sign_in(route, parts, body)).await,
-            Public::Version => Ok(response::json(StatusCode::OK, &discovery::version())),
-            Public::Ready => Ok(match self.not_ready_reason() {
+            PublicRoute::Webhook => self.webhook(parts, body).await,
+            PublicRoute::Badge => self.badge(&parts.uri).await,
+            PublicRoute::SignIn(route) => Box::pin(self.sign_in(route, parts, body)).await,
+            PublicRoute::Version => Ok(response::json(StatusCode::OK, &discovery::version())),
+            PublicRoute::Ready => Ok(match self.not_ready_reason() {
                 Some(reason) => response::plain(StatusCode::SERVICE_UNAVAILABLE, reason),
                 None => response::plain(StatusCode::OK, "ok"),
             }),
-            Public::Health => Ok(response::plain(StatusCode::OK, "ok")),
+            PublicRoute::Health => Ok(response::plain(StatusCode::OK, "ok")),
         }
     }
 

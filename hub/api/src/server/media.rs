@@ -25,7 +25,7 @@ pub(crate) fn accepted(headers: &HeaderMap) -> Vec<MediaType<'_>> {
 pub(crate) fn form(headers: &HeaderMap) -> Result<Representation, ApiError> {
     let accepted = accepted(headers);
     if accepted.is_empty() {
-        return Ok(Form::Full);
+        return Ok(Representation::Full);
     }
     accepted.iter().find_map(form_of).ok_or_else(|| {
         let message = "only the following media types are accepted: application/json, \
@@ -40,9 +40,9 @@ fn form_of(media: &MediaType<'_>) -> Option<Representation> {
     }
     let meta = media.parameter("g") == Some("meta.k8s.io") && media.parameter("v") == Some("v1");
     match media.parameter("as") {
-        None => Some(Form::Full),
-        Some("Table") if meta => Some(Form::Table),
-        Some("PartialObjectMetadata" | "PartialObjectMetadataList") if meta => Some(Form::Partial),
+        None => Some(Representation::Full),
+        Some("Table") if meta => Some(Representation::Table),
+        Some("PartialObjectMetadata" | "PartialObjectMetadataList") if meta => Some(Representation::Partial),
         Some(_) => None,
     }
 }
@@ -84,11 +84,11 @@ mod tests {
         let table = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,\
                      application/json";
         for (accept, form) in [
-            (table, Some(Form::Table)),
-            ("application/json", Some(Form::Full)),
-            ("application/vnd.kubernetes.protobuf, application/json", Some(Form::Full)),
-            ("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", Some(Form::Partial)),
-            ("*/*", Some(Form::Full)),
+            (table, Some(Representation::Table)),
+            ("application/json", Some(Representation::Full)),
+            ("application/vnd.kubernetes.protobuf, application/json", Some(Representation::Full)),
+            ("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", Some(Representation::Partial)),
+            ("*/*", Some(Representation::Full)),
             ("application/vnd.kubernetes.protobuf", None),
         ] {
             let mut headers = HeaderMap::new();

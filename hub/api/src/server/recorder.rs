@@ -126,7 +126,7 @@ async fn write_in_background(recorder: Weak<AuditRecorder>) {
 
 impl AuditQueue {
     fn offer(&mut self, deed: AuditEvent, now: Instant) {
-        if deed.verdict == Verdict::Denied {
+        if deed.verdict == AuditOutcome::Denied {
             let has_own =
                 deed.verb != SIGN_IN && (self.denials.len() < QUOTAS_MAX || self.denials.contains_key(&deed.subject));
             let subject = if has_own { deed.subject.as_str() } else { "" };
@@ -169,7 +169,7 @@ impl AuditQueue {
                 self.waiting.extend((more > 0).then(|| {
                     sum(
                         &subject,
-                        Verdict::Denied,
+                        AuditOutcome::Denied,
                         format!("{more} more denied requests were not recorded individually"),
                     )
                 }));
@@ -179,7 +179,7 @@ impl AuditQueue {
                 "{lost} requests were not recorded because the hubs had no majority; see the log of the hub that \
                  served them"
             );
-            self.waiting.extend((lost > 0).then(|| sum("hub", Verdict::Allowed, detail)));
+            self.waiting.extend((lost > 0).then(|| sum("hub", AuditOutcome::Allowed, detail)));
         }
         self.has_writer_task = !self.waiting.is_empty() || !self.denials.is_empty();
         self.has_writer_task
@@ -202,7 +202,7 @@ mod tests {
             address: String::new(),
             verb: verb.to_owned(),
             object: String::new(),
-            verdict: Verdict::Denied,
+            verdict: AuditOutcome::Denied,
             detail: String::new(),
         };
         for number in 0..500 {

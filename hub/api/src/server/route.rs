@@ -164,9 +164,9 @@ impl Route {
     pub(crate) fn of(path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         match parts.as_slice() {
-            ["version"] => Some(Self::Public(Public::Version)),
-            ["healthz" | "livez", ..] => Some(Self::Public(Public::Health)),
-            ["readyz", ..] => Some(Self::Public(Public::Ready)),
+            ["version"] => Some(Self::Public(PublicRoute::Version)),
+            ["healthz" | "livez", ..] => Some(Self::Public(PublicRoute::Health)),
+            ["readyz", ..] => Some(Self::Public(PublicRoute::Ready)),
             ["api"] => Some(Self::CoreVersions),
             ["apis"] => Some(Self::Groups),
             ["apis", group] => Some(Self::Group((*group).to_owned())),
@@ -180,17 +180,17 @@ impl Route {
             ["openapi", "v3", "apis", group, version] => {
                 Some(Self::OpenApiV3Of { group: (*group).to_owned(), version: (*version).to_owned() })
             }
-            ["api", "badge"] => Some(Self::Public(Public::Badge)),
-            ["auth", name] => SignInRoute::of(name).map(|route| Self::Public(Public::SignIn(route))),
-            ["api", "webhook"] => Some(Self::Public(Public::Webhook)),
+            ["api", "badge"] => Some(Self::Public(PublicRoute::Badge)),
+            ["auth", name] => SignInRoute::of(name).map(|route| Self::Public(PublicRoute::SignIn(route))),
+            ["api", "webhook"] => Some(Self::Public(PublicRoute::Webhook)),
             ["hub", "status"] | ["apis", "windlass.io", "v1alpha1", "hubstatus"] => Some(Self::HubStatus),
             ["apis", "windlass.io", "v1alpha1", "hubbackup"] => Some(Self::HubBackup),
             ["apis", "windlass.io", "v1alpha1", "hubtokens"] => Some(Self::HubToken),
             ["apis", "windlass.io", "v1alpha1", "repositorychecks"] => Some(Self::RepositoryCheck),
             ["apis", "windlass.io", "v1alpha1", "rolloutdecisions"] => Some(Self::RolloutDecisions),
             ["apis", "windlass.io", "v1alpha1", "auditrecords"] => Some(Self::AuditRecords),
-            ["apis", "windlass.io", "v1alpha1", "hubtrust", "rotate"] => Some(Self::HubTrust(Rotation::Begin)),
-            ["apis", "windlass.io", "v1alpha1", "hubtrust", "finish"] => Some(Self::HubTrust(Rotation::Finish)),
+            ["apis", "windlass.io", "v1alpha1", "hubtrust", "rotate"] => Some(Self::HubTrust(RotationStep::Begin)),
+            ["apis", "windlass.io", "v1alpha1", "hubtrust", "finish"] => Some(Self::HubTrust(RotationStep::Finish)),
             ["apis", "windlass.io", "v1alpha1", "hubkeys"] => Some(Self::HubKeys),
             ["apis", "windlass.io", "v1alpha1", "hubkeys", "rotate"] => Some(Self::RotateHubKey),
             ["apis", "windlass.io", "v1alpha1", "hubs", node, "remove"] => {

@@ -107,7 +107,7 @@ impl ApiServer {
             address: address.map(|address| address.to_string()).unwrap_or_default(),
             verb: "authenticate".to_owned(),
             object: String::new(),
-            verdict: Verdict::Denied,
+            verdict: AuditOutcome::Denied,
             detail: "the token is unknown, revoked or expired".to_owned(),
         });
     }
@@ -116,9 +116,9 @@ impl ApiServer {
     /// password into the name field.
     pub(crate) fn audit_sign_in(&self, name: &str, address: Option<IpAddr>, outcome: SignInOutcome) {
         let (verb, verdict) = match outcome {
-            SignInOutcome::SignedIn => (SIGN_IN, Verdict::Allowed),
-            SignInOutcome::Refused => (SIGN_IN, Verdict::Denied),
-            SignInOutcome::SignedOut => ("sign-out", Verdict::Allowed),
+            SignInOutcome::SignedIn => (SIGN_IN, AuditOutcome::Allowed),
+            SignInOutcome::Refused => (SIGN_IN, AuditOutcome::Denied),
+            SignInOutcome::SignedOut => ("sign-out", AuditOutcome::Allowed),
         };
         let (subject, address) =
             (format!("user:{name}"), address.map(|address| address.to_string()).unwrap_or_default());

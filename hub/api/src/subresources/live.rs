@@ -56,24 +56,24 @@ impl ApiServer {
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
         let changes = match part {
-            AskPart::Actions => api_request.method == Method::POST,
-            AskPart::ManagedResources => matches!(api_request.method, Method::DELETE | Method::PATCH),
-            AskPart::Logs | AskPart::Events | AskPart::ResourceTree => false,
+            LiveSubresource::Actions => api_request.method == Method::POST,
+            LiveSubresource::ManagedResources => matches!(api_request.method, Method::DELETE | Method::PATCH),
+            LiveSubresource::Logs | LiveSubresource::Events | LiveSubresource::ResourceTree => false,
         };
         if !changes {
             require_method(api_request, &Method::GET)?;
         }
         let query = &api_request.query;
         match part {
-            AskPart::Logs => self.logs(api_request, namespace, name).await,
-            AskPart::Events => {
+            LiveSubresource::Logs => self.logs(api_request, namespace, name).await,
+            LiveSubresource::Events => {
                 let (object, uid) = (object_of(query, "resourceNamespace"), query.get("resourceUID"));
                 let object = (!object.name.is_empty() || uid.is_some()).then_some(object);
                 let items = self.events(api_request, namespace, name, object, uid.unwrap_or_default()).await?;
                 let list = json!({"apiVersion": "v1", "kind": "EventList", "metadata": {"resourceVersion": ""}, "items": items});
                 Ok(response::json(StatusCode::OK, &list))
             }
-            AskPart::ManagedResources if changes => {
+            LiveSubresource::ManagedResources if changes => {
                 let object = object_of(query, "namespace");
                 let change = match api_request.method {
                     Method::DELETE => ObjectChange::Delete { orphan: query.flag("orphan"), force: query.flag("force") },
@@ -83,7 +83,7 @@ impl ApiServer {
                 self.change_object(api_request, namespace, name, object, change).await?;
                 Ok(response::json(StatusCode::OK, &json!({})))
             }
-            AskPart::ManagedResources => {
+            LiveSubresource::ManagedResources => {
                 let only = ResourceKey {
                     name: query.get("name").unwrap_or_default().to_owned(),
                     ..object_of(query, "namespace")
@@ -91,18 +91,18 @@ impl ApiServer {
                 let items = self.managed_resources(api_request, namespace, name, &only).await?;
                 Ok(response::json(StatusCode::OK, &json!({"items": items})))
             }
-            AskPart::Actions if api_request.method == Method::POST => {
+            LiveSubresource::Actions if api_request.method == Method::POST => {
                 let bytes = self.read_body(body).await?;
                 let input = body::optional_object(&api_request.headers, &bytes)?;
                 let (object, action) = action_of(&input);
                 self.run_action(api_request, namespace, name, object, &action, parameters(&input)?).await?;
                 Ok(response::json(StatusCode::OK, &json!({})))
             }
-            AskPart::Actions => {
+            LiveSubresource::Actions => {
                 let actions = self.actions(api_request, namespace, name, object_of(query, "namespace")).await?;
                 Ok(response::json(StatusCode::OK, &json!({"actions": actions})))
             }
-            AskPart::ResourceTree => {
+            LiveSubresource::ResourceTree => {
                 let tree = self.resource_tree(api_request, namespace, name).await?;
                 Ok(response::json(StatusCode::OK, &tree))
             }

@@ -182,7 +182,7 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
         skip_tests: choice.skip_tests,
         skip_schema_validation: choice.skip_schema_validation,
         is_upgrade: choice.is_upgrade,
-        chance: Chance::Fresh(circumstances),
+        chance: Randomness::Fresh(circumstances),
         warnings: Some(warnings.clone()),
         given_up: None,
     };
@@ -190,9 +190,9 @@ fn documents(options: &Template, global: &Global, warnings: &HelmWarnings) -> Re
     let content = |name: &str| read(name).map_err(|error| format!("{error:#}"));
     let documents = if path.is_dir() {
         let (disk, start) = Disk::containing(&fs::canonicalize(path)?, limits.source_file_bytes);
-        helm_template(ChartAt::Directory(&disk, &start), &values, &content, &helm_options, &limits)?
+        helm_template(ChartLocation::Directory(&disk, &start), &values, &content, &helm_options, &limits)?
     } else if path.exists() {
-        helm_template(ChartAt::Archive(&fs::read(path)?), &values, &content, &helm_options, &limits)?
+        helm_template(ChartLocation::Archive(&fs::read(path)?), &values, &content, &helm_options, &limits)?
     } else {
         let message = format!(
             "path {chart:?} not found; this command does not download charts, so run `helm pull` first for a \

@@ -103,17 +103,17 @@ pub fn authorize(
     let Some(record) = state.object(&parent_key) else { return Ok(()) };
     let ours = application::project(&record.value()).to_owned();
     if *key == parent_key {
-        return Err(NotAllowed::Itself(parent.clone()));
+        return Err(HubObjectDenied::Itself(parent.clone()));
     }
     if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
         let above = ancestors(state, parent);
         if above.contains(&key.name) && key.kind == Kind::Application {
-            return Err(NotAllowed::Itself(key.name.clone()));
+            return Err(HubObjectDenied::Itself(key.name.clone()));
         }
         // An ApplicationSet does not add a level: its Applications are as deep as direct children.
         if above.len() + 2 > DEPTH_MAX {
             let path: Vec<String> = above.iter().rev().chain([parent]).map(ToString::to_string).collect();
-            return Err(NotAllowed::TooDeep { child: key.name.clone(), path: path.join(" > ") });
+            return Err(HubObjectDenied::TooDeep { child: key.name.clone(), path: path.join(" > ") });
         }
     }
     let live = state.object(key).map(|record| record.value());
@@ -134,7 +134,7 @@ pub fn authorize(
         };
         let listed = annotation_patterns(state, &ours, HUB_OBJECTS);
         let is_listed = listed.iter().any(|pattern| glob::matches(pattern, &key.name.name, Dialect::Text));
-        let refused = || NotAllowed::Setting { object: key.clone(), why, project: ours };
+        let refused = || HubObjectDenied::Setting { object: key.clone(), why, project: ours };
         return is_listed.then_some(()).ok_or_else(refused);
     }
     let allowed = child_projects(state, &ours);
@@ -142,13 +142,13 @@ pub fn authorize(
         for theirs in projects(key, object) {
             let own = theirs == ours && key.kind != Kind::AppProject;
             if !own && !allowed.iter().any(|pattern| glob::matches(pattern, &theirs, Dialect::Text)) {
-                return Err(NotAllowed::Project { object: key.clone(), theirs, ours });
+                return Err(HubObjectDenied::Project { object: key.clone(), theirs, ours });
             }
         }
     }
     if key.kind == Kind::ApplicationSet && parent.namespace != CONTROL_NAMESPACE {
         let lack = sets::beyond_tenant(state, &parent.namespace, &key.name, (&live.unwrap_or_default(), wanted));
-        return lack.map_or(Ok(()), |lack| Err(NotAllowed::Reach(key.clone(), lack)));
+        return lack.map_or(Ok(()), |lack| Err(HubObjectDenied::Reach(key.clone(), lack)));
     }
     if key.kind == Kind::AppProject { check_no_escalation(state, ours, key, wanted) } else { Ok(()) }
 }
@@ -162,7 +162,7 @@ fn check_no_escalation(state: &State, ours: String, key: &ObjectKey, wanted: &Va
         let is_held =
             |pattern: &String| held.iter().any(|own| own == pattern || glob::matches(own, pattern, Dialect::Text));
         if let Some(pattern) = patterns(wanted, annotation).into_iter().find(|pattern| !is_held(pattern)) {
-            return Err(NotAllowed::Raise { object: key.clone(), annotation, pattern, ours });
+            return Err(HubObjectDenied::Raise { object: key.clone(), annotation, pattern, ours });
         }
     }
     Ok(())
@@ -207,7 +207,7 @@ pub fn check_hub_object(state: &State, parent: &NamespacedName, key: &ObjectKey)
     let Some(record) = state.object(key).filter(|_| *key != ObjectKey::application(parent)) else { return Ok(()) };
     match authorize(state, parent, key, &record.value()) {
         // These two limit what a manifest may contain, and are checked after the object's project.
-        Ok(()) | Err(NotAllowed::Raise { .. } | NotAllowed::Reach(..)) => Ok(()),
+        Ok(()) | Err(HubObjectDenied::Raise { .. } | HubObjectDenied::Reach(..)) => Ok(()),
         Err(denied) => Err(denied),
     }
 }

@@ -44,9 +44,9 @@ impl ApplicationFilter {
             let mut grant = Grant { allows: Vec::new(), denies: Vec::new() };
             for rule in rules {
                 let names = match rule.object.covers(&prefix) {
-                    Extent::None => continue,
-                    Extent::All => Names::All,
-                    Extent::Some => {
+                    MatchExtent::None => continue,
+                    MatchExtent::All => Names::All,
+                    MatchExtent::Some => {
                         let start = rule.object.start().strip_prefix(&prefix).unwrap_or_default().into();
                         Names::Some { start, rule: Arc::clone(rule) }
                     }

@@ -103,11 +103,11 @@ impl Pattern {
     /// Returns whether the pattern matches all, some or none of the strings that start with `prefix`.
     pub(super) fn covers(&self, prefix: &str) -> MatchExtent {
         match (prefix.strip_prefix(&self.start), &self.rest) {
-            (Some(_), Rest::Anything) => Extent::All,
-            (Some(rest), Rest::Path) if rest.contains('/') => Extent::All,
-            (Some(_), Rest::Path | Rest::End(_) | Rest::Glob(_) | Rest::Regex(_)) => Extent::Some,
-            _ if self.start.starts_with(prefix) => Extent::Some,
-            _ => Extent::None,
+            (Some(_), Rest::Anything) => MatchExtent::All,
+            (Some(rest), Rest::Path) if rest.contains('/') => MatchExtent::All,
+            (Some(_), Rest::Path | Rest::End(_) | Rest::Glob(_) | Rest::Regex(_)) => MatchExtent::Some,
+            _ if self.start.starts_with(prefix) => MatchExtent::Some,
+            _ => MatchExtent::None,
         }
     }
 

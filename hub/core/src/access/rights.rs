@@ -186,18 +186,18 @@ impl Rights {
             // The empty name represents projects that do not exist yet.
             let mut projects = self.policy.projects_in(namespace).chain([""]);
             return projects.any(|project| {
-                self.extent(Some(project), resource, action, &qualified(project, &start)) != Extent::None
+                self.extent(Some(project), resource, action, &qualified(project, &start)) != MatchExtent::None
             });
         }
-        self.extent(None, resource, action, "") != Extent::None
-            || self.in_roles(resource, action).any(|extent| extent != Extent::None)
+        self.extent(None, resource, action, "") != MatchExtent::None
+            || self.in_roles(resource, action).any(|extent| extent != MatchExtent::None)
     }
 
     fn everywhere(&self, resource: Resource, action: &str) -> bool {
-        self.given.by_default.extent(resource, action, "") == Extent::All
+        self.given.by_default.extent(resource, action, "") == MatchExtent::All
             || self.given.confined_to.is_none()
-                && self.extent(None, resource, action, "") == Extent::All
-                && self.in_roles(resource, action).all(|extent| extent == Extent::All)
+                && self.extent(None, resource, action, "") == MatchExtent::All
+                && self.in_roles(resource, action).all(|extent| extent == MatchExtent::All)
     }
 
     /// Returns, for each project in which the identity has a role, on how many of its objects the action is allowed.
@@ -205,9 +205,9 @@ impl Rights {
         self.given.in_projects.keys().map(move |project| {
             if resource == Resource::Projects {
                 return if self.allow(&Need::new(resource, action, project.clone())) {
-                    Extent::All
+                    MatchExtent::All
                 } else {
-                    Extent::None
+                    MatchExtent::None
                 };
             }
             let prefix = format!("{project}/");
@@ -216,7 +216,7 @@ impl Rights {
     }
 
     fn extent(&self, project: Option<&str>, resource: Resource, action: &str, prefix: &str) -> MatchExtent {
-        self.grants(project).map(|grant| grant.extent(resource, action, prefix)).max().unwrap_or(Extent::None)
+        self.grants(project).map(|grant| grant.extent(resource, action, prefix)).max().unwrap_or(MatchExtent::None)
     }
 
     fn grants(&self, project: Option<&str>) -> impl Iterator<Item = &Grant> {
@@ -293,18 +293,22 @@ impl Grant {
     fn extent(&self, resource: Resource, action: &str, prefix: &str) -> MatchExtent {
         let covers = |rule: &Arc<PolicyRule>| {
             if resource.is_always_in_project() && rule.object.covers_paths() {
-                Extent::All
+                MatchExtent::All
             } else {
                 rule.object.covers(prefix)
             }
         };
         let of = |effect| {
-            self.about(resource, action).filter(|rule| rule.effect == effect).map(covers).max().unwrap_or(Extent::None)
+            self.about(resource, action)
+                .filter(|rule| rule.effect == effect)
+                .map(covers)
+                .max()
+                .unwrap_or(MatchExtent::None)
         };
         match of(Effect::Deny) {
-            Extent::All => Extent::None,
-            Extent::Some => of(Effect::Allow).min(Extent::Some),
-            Extent::None => of(Effect::Allow),
+            MatchExtent::All => MatchExtent::None,
+            MatchExtent::Some => of(Effect::Allow).min(MatchExtent::Some),
+            MatchExtent::None => of(Effect::Allow),
         }
     }
 }

@@ -19,7 +19,7 @@ impl Explainer<'_> {
     pub(super) fn place(&self, step: usize, member: &RolloutMember) -> (MemberProgress, Wait) {
         let application = &member.application;
         let record = self.state.assignment(application).filter(|record| record.cluster == member.cluster);
-        let Some(record) = record else { return (Place::Superseded, Wait::default()) };
+        let Some(record) = record else { return (MemberProgress::Superseded, Wait::default()) };
         let look = |wait: Wait| wait.or(format!("windlass app get {application}"), "shows details");
         // An Application that was deleted and recreated is still updated if its step has not started.
         let is_ahead = step > self.rollout.step;
@@ -27,7 +27,7 @@ impl Explainer<'_> {
         if self.state.is_overridden(self.name, member) {
             let how = self.state.status_inputs(application, &record.uid).health();
             return (
-                Place::Superseded,
+                MemberProgress::Superseded,
                 look(Wait::new(format!("a user has manually synced the change anyway; the Application is {how}"))),
             );
         }
@@ -39,45 +39,49 @@ impl Explainer<'_> {
                 None if is_back => "; rolled back to the previous revision".to_owned(),
                 None => String::new(),
             };
-            return (Place::Failed, look(Wait::new(format!("{words}{back}"))));
+            return (MemberProgress::Failed, look(Wait::new(format!("{words}{back}"))));
         }
         if let Some(open) = self.gates.and_then(|gates| gates.open.get(application)) {
-            return (Place::Progressing, self.in_progress_reason(step, record, member, Some(open)));
+            return (MemberProgress::Progressing, self.in_progress_reason(step, record, member, Some(open)));
         }
         if let Some(commit) = self.state.unproven_commit(member).filter(|_| self.goes_back()) {
             let wait = Wait::new(format!("not updated; it keeps commit {commit}, whose rollout never completed"));
-            return (Place::Waiting, look(wait));
+            return (MemberProgress::Waiting, look(wait));
         }
         let keeps_it = record.released.as_ref().is_some_and(|released| released.digest == member.digest);
         match stands {
             None if keeps_it && self.rollout.phase == RolloutPhase::Aborted => (
-                Place::Progressing,
+                MemberProgress::Progressing,
                 look(Wait::new(format!("keeps the change after the abort: {}", self.reported_message(member, record)))),
             ),
-            Some(MemberState::Proven) if is_back => (Place::Returned, Wait::default()),
+            Some(MemberState::Proven) if is_back => (MemberProgress::Returned, Wait::default()),
             Some(MemberState::Proven) if self.lacks_answers(application) => {
-                (Place::Progressing, Wait::new("healthy, but one of its checks has no passing result"))
+                (MemberProgress::Progressing, Wait::new("healthy, but one of its checks has no passing result"))
             }
-            Some(MemberState::Proven) => (Place::Proven, Wait::default()),
-            Some(MemberState::Superseded | MemberState::Gone) => (Place::Superseded, Wait::default()),
+            Some(MemberState::Proven) => (MemberProgress::Proven, Wait::default()),
+            Some(MemberState::Superseded | MemberState::Gone) => (MemberProgress::Superseded, Wait::default()),
             Some(MemberState::Manual) => {
                 let wait = Wait::new("waiting for a manual sync").or(format!("windlass app sync {application}"), "");
-                (Place::Waiting, wait)
+                (MemberProgress::Waiting, wait)
             }
-            Some(MemberState::Failed) => (Place::Failed, look(Wait::new(self.reported_message(member, record)))),
-            Some(MemberState::Unreached) => (Place::Unreachable, self.unreached(member, record, keeps_it)),
+            Some(MemberState::Failed) => {
+                (MemberProgress::Failed, look(Wait::new(self.reported_message(member, record))))
+            }
+            Some(MemberState::Unreached) => (MemberProgress::Unreachable, self.unreached(member, record, keeps_it)),
             Some(MemberState::Skipped) => {
                 let why = if keeps_it {
                     self.reported_message(member, record)
                 } else {
                     "it will be updated by the next rollout".to_owned()
                 };
-                (Place::Skipped, Wait::new(format!("skipped by a user; {why}")))
+                (MemberProgress::Skipped, Wait::new(format!("skipped by a user; {why}")))
             }
-            None if self.gates.is_none() => (Place::Progressing, self.in_progress_reason(step, record, member, None)),
+            None if self.gates.is_none() => {
+                (MemberProgress::Progressing, self.in_progress_reason(step, record, member, None))
+            }
             None => match self.unreleased(step, application) {
-                Some(wait) => (Place::Waiting, wait),
-                None => (Place::Superseded, Wait::default()),
+                Some(wait) => (MemberProgress::Waiting, wait),
+                None => (MemberProgress::Superseded, Wait::default()),
             },
         }
     }

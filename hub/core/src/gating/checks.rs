@@ -116,18 +116,18 @@ impl CheckRules {
     #[must_use]
     pub fn evaluate(&self, answer: &CheckResult) -> CheckOutcome {
         match answer {
-            CheckAnswer::Values { lowest, highest } => {
+            CheckResult::Values { lowest, highest } => {
                 let Some((lowest, highest)) = number(Some(lowest)).zip(number(Some(highest))) else {
-                    return Verdict::Open;
+                    return CheckOutcome::Open;
                 };
                 let is_below = number(self.min.as_ref()).is_some_and(|min| lowest < min);
                 let is_above = number(self.max.as_ref()).is_some_and(|max| highest > max);
-                if is_below || is_above { Verdict::Outside } else { Verdict::Within }
+                if is_below || is_above { CheckOutcome::Outside } else { CheckOutcome::Within }
             }
-            CheckAnswer::Status(200..=299) => Verdict::Within,
-            CheckAnswer::Status(_) => Verdict::Outside,
-            CheckAnswer::NoData if self.passes_without_data => Verdict::Within,
-            CheckAnswer::NoData | CheckAnswer::Unanswered(_) => Verdict::Open,
+            CheckResult::Status(200..=299) => CheckOutcome::Within,
+            CheckResult::Status(_) => CheckOutcome::Outside,
+            CheckResult::NoData if self.passes_without_data => CheckOutcome::Within,
+            CheckResult::NoData | CheckResult::Unanswered(_) => CheckOutcome::Open,
         }
     }
 
@@ -179,17 +179,17 @@ mod tests {
     #[test]
     fn values_are_compared_with_limits() {
         let judge = |check: Value, lowest: &str, highest: &str| {
-            let answer = CheckAnswer::Values { lowest: lowest.to_owned(), highest: highest.to_owned() };
+            let answer = CheckResult::Values { lowest: lowest.to_owned(), highest: highest.to_owned() };
             read(json!([check])).unwrap()[0].evaluate(&answer)
         };
         let errors = json!({"name": "errors", "query": "errors", "max": 0.01});
-        assert_eq!(judge(errors.clone(), "0", "0.01"), Verdict::Within);
-        assert_eq!(judge(errors.clone(), "0", "0.0101"), Verdict::Outside, "the worst of several values decides");
-        assert_eq!(judge(errors.clone(), "0", "+Inf"), Verdict::Outside);
-        assert_eq!(judge(errors, "NaN", "NaN"), Verdict::Open);
+        assert_eq!(judge(errors.clone(), "0", "0.01"), CheckOutcome::Within);
+        assert_eq!(judge(errors.clone(), "0", "0.0101"), CheckOutcome::Outside, "the worst of several values decides");
+        assert_eq!(judge(errors.clone(), "0", "+Inf"), CheckOutcome::Outside);
+        assert_eq!(judge(errors, "NaN", "NaN"), CheckOutcome::Open);
         let both = json!({"name": "load", "query": "load", "min": "1", "max": 4});
-        assert_eq!(judge(both.clone(), "0.5", "2"), Verdict::Outside);
-        assert_eq!(judge(both, "1", "4"), Verdict::Within);
+        assert_eq!(judge(both.clone(), "0.5", "2"), CheckOutcome::Outside);
+        assert_eq!(judge(both, "1", "4"), CheckOutcome::Within);
     }
 
     #[test]
@@ -197,12 +197,12 @@ mod tests {
         let waits = read(json!([{"name": "a", "query": "a", "max": 1}])).unwrap();
         let passes = read(json!([{"name": "a", "query": "a", "max": 1, "noData": "pass"}])).unwrap();
         assert_eq!(
-            (waits[0].evaluate(&CheckAnswer::NoData), passes[0].evaluate(&CheckAnswer::NoData)),
-            (Verdict::Open, Verdict::Within)
+            (waits[0].evaluate(&CheckResult::NoData), passes[0].evaluate(&CheckResult::NoData)),
+            (CheckOutcome::Open, CheckOutcome::Within)
         );
         assert_eq!(
             passes[0].evaluate(&CheckResult::unanswered("refused")),
-            Verdict::Open,
+            CheckOutcome::Open,
             "a failed request is not the same as no data"
         );
     }
@@ -211,8 +211,8 @@ mod tests {
     fn an_http_check_needs_a_2xx_status() {
         let check = &read(json!([{"name": "smoke", "endpoint": "shop", "path": "/healthz?full=1"}])).unwrap()[0];
         assert_eq!(
-            [204, 302, 503].map(|status| check.evaluate(&CheckAnswer::Status(status))),
-            [Verdict::Within, Verdict::Outside, Verdict::Outside]
+            [204, 302, 503].map(|status| check.evaluate(&CheckResult::Status(status))),
+            [CheckOutcome::Within, CheckOutcome::Outside, CheckOutcome::Outside]
         );
     }
 

@@ -6,7 +6,7 @@ use super::{MemberRole, StepCandidate, StepRules};
 /// others get it.
 pub fn lead(cohorts: &mut Vec<(StepRules, Vec<usize>)>, members: &[StepCandidate<'_>]) {
     let member = |index: &usize| members.get(*index);
-    let changes = |index: &usize| member(index).is_some_and(|member| member.role == Role::Changes);
+    let changes = |index: &usize| member(index).is_some_and(|member| member.role == MemberRole::Changes);
     let Some(place) = cohorts.iter().position(|(_, taken)| taken.iter().any(changes)) else { return };
     let Some((rules, taken)) = cohorts.get_mut(place) else { return };
     let changing: Vec<usize> = taken.iter().copied().filter(changes).collect();
@@ -43,10 +43,10 @@ mod tests {
         let labels = BTreeMap::new();
         let member = |role, is_healthy| StepCandidate { cluster: &labels, application: &labels, is_healthy, role };
         let members = [
-            member(Role::Changes, false),
-            member(Role::Changes, true),
-            member(Role::Changes, true),
-            member(Role::MustRecover, false),
+            member(MemberRole::Changes, false),
+            member(MemberRole::Changes, true),
+            member(MemberRole::Changes, true),
+            member(MemberRole::MustRecover, false),
         ];
         let steps = |policy: serde_json::Value| -> Vec<(String, bool, Vec<usize>)> {
             let mut cohorts = Policy::read(&policy).unwrap().cohorts(&members, |_| true);

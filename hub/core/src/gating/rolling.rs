@@ -116,7 +116,7 @@ impl Rolling {
         for (index, step) in self.steps.iter().enumerate() {
             let mut step = ParsedStep::read("spec", index, step.clone(), &defaults, &mut problems);
             if gates.is_none() {
-                (step.rules.max_failures, step.rules.failure) = (usize::MAX, Failure::Wait);
+                (step.rules.max_failures, step.rules.failure) = (usize::MAX, FailureAction::Wait);
             }
             steps.push(step);
         }
@@ -141,7 +141,7 @@ impl Policy {
             let size = sizes.get(&index).copied().unwrap_or_default();
             let Some(most) = step.max_update.map(|share| share.of(size)) else { continue };
             step.max_update = Some(Budget::Count(most));
-            if step.rules.failure == Failure::Wait && most > 0 {
+            if step.rules.failure == FailureAction::Wait && most > 0 {
                 // With this many failures, Argo CD would wait forever with no slot left for another Application.
                 step.rules.max_failures = usize::try_from(most - 1).unwrap_or(usize::MAX);
             }

@@ -132,7 +132,7 @@ impl ParsedStep {
             max_update: None,
             max_failures: 0,
             skips_unreachable: true,
-            failure: Failure::Rollback,
+            failure: FailureAction::Rollback,
             blocked_by: String::new(),
             checks: Vec::new(),
         })
@@ -168,8 +168,8 @@ impl ParsedStep {
                 .unreachable
                 .map_or(inherited.skips_unreachable, |unreachable| unreachable == Unreachable::Skip),
             failure: match step.on_failure {
-                Some(OnFailure::Rollback) => Failure::Rollback,
-                Some(OnFailure::Pause) => Failure::Pause,
+                Some(OnFailure::Rollback) => FailureAction::Rollback,
+                Some(OnFailure::Pause) => FailureAction::Pause,
                 None => inherited.failure,
             },
             blocked_by: String::new(),

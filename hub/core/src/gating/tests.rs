@@ -12,7 +12,7 @@ fn labels(region: &str, ring: &str) -> Labels {
 }
 
 fn changes<'a>(cluster: &'a Labels, application: &'a Labels, is_healthy: bool) -> StepCandidate<'a> {
-    StepCandidate { cluster, application, is_healthy, role: Role::Changes }
+    StepCandidate { cluster, application, is_healthy, role: MemberRole::Changes }
 }
 
 /// Returns the name and the members of each step for a fleet.
@@ -55,8 +55,8 @@ fn steps_inherit_the_top_level_defaults() {
     let members: Vec<_> = fleet.iter().map(|(cluster, is_healthy)| changes(cluster, &nothing, *is_healthy)).collect();
     let rules: Vec<_> =
         Policy::read(&spec).unwrap().cohorts(&members, |_| true).into_iter().map(|(rules, _)| rules).collect();
-    assert_eq!((rules[0].approval, rules[0].soak, rules[0].failure), (false, Millis(90_000), Failure::Pause));
-    assert_eq!((rules[1].approval, rules[1].soak, rules[1].failure), (true, Millis(0), Failure::Rollback));
+    assert_eq!((rules[0].approval, rules[0].soak, rules[0].failure), (false, Millis(90_000), FailureAction::Pause));
+    assert_eq!((rules[1].approval, rules[1].soak, rules[1].failure), (true, Millis(0), FailureAction::Rollback));
     assert!(rules.iter().all(|rules| rules.deadline == Millis(300_000) && rules.max_update == Some(2)));
 }
 

@@ -228,7 +228,7 @@ impl Applications {
             // The hub keeps syncing it even if no child is left in Git, because the last child must be pruned.
             render.by_hub();
         }
-        Prepared::Render(Box::new(render))
+        PreparedApplication::Render(Box::new(render))
     }
 
     /// Resolves a destination. Also returns an error that blocks the Application, or one that applies only if it needs
@@ -476,7 +476,7 @@ fn enable_automation_for_steps(spec: &mut ApplicationSpec) {
 
 fn blocked(mut change: TargetChange, problems: Vec<Condition>) -> PreparedApplication {
     change.conditions = problems;
-    Prepared::Blocked(Box::new(change))
+    PreparedApplication::Blocked(Box::new(change))
 }
 
 fn invalid(message: String) -> Condition {

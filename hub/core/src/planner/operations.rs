@@ -116,18 +116,22 @@ pub fn pending_requests_of(
     if let Some(operation) = value.get("operation").filter(|operation| operation.is_object()) {
         let parsed = parse::<ApplicationOperation>("operation", operation);
         let operation = parsed.map(|parsed| Box::new(parsed.value)).map_err(|error| error.to_string());
-        found.push(Asked::Operation { application: application.clone(), record: Arc::clone(record), operation });
+        found.push(PendingRequest::Operation {
+            application: application.clone(),
+            record: Arc::clone(record),
+            operation,
+        });
     }
     let terminating = ApplicationStatus::of(&value).operation_state().phase() == Some(OperationPhase::Terminating);
     // The phase stays Terminating until the agent responds, so check whether the request was already sent.
     let told = || state.assignment(application).is_none_or(|it| it.operation.as_ref().is_some_and(|it| it.terminate));
     if terminating && !told() {
-        found.push(Asked::Terminate { application: application.clone(), record: Arc::clone(record) });
+        found.push(PendingRequest::Terminate { application: application.clone(), record: Arc::clone(record) });
     }
     let refresh = json::text(&value, &["metadata", "annotations", REFRESH_ANNOTATION]);
     if !refresh.is_empty() {
         let hard = refresh == "hard";
-        found.push(Asked::Refresh { application: application.clone(), record: Arc::clone(record), hard });
+        found.push(PendingRequest::Refresh { application: application.clone(), record: Arc::clone(record), hard });
     }
     found
 }

@@ -142,13 +142,13 @@ impl<'a> Graph<'a> {
         let references = value.pointer("/metadata/ownerReferences").and_then(Value::as_array)?;
         let standing: Vec<OwnerState> = references.iter().map(|reference| self.owner_state(key, reference)).collect();
         let count = |owner: OwnerState| standing.iter().filter(|one| **one == owner).count();
-        let (solid, waiting) = (count(Owner::Solid), count(Owner::Waiting));
+        let (solid, waiting) = (count(OwnerState::Solid), count(OwnerState::Waiting));
         if solid == standing.len() {
             return None;
         }
         if solid > 0 {
             // Keep the object, with references to the remaining owners only.
-            let kept = references.iter().zip(&standing).filter(|(_, owner)| **owner == Owner::Solid);
+            let kept = references.iter().zip(&standing).filter(|(_, owner)| **owner == OwnerState::Solid);
             let kept: Vec<Value> = kept.map(|(reference, _)| reference.clone()).collect();
             let mut value = value.clone();
             json::set(&mut value, &["metadata", "ownerReferences"], Value::Array(kept));
@@ -169,20 +169,20 @@ impl<'a> Graph<'a> {
     fn owner_state(&self, key: &ObjectKey, reference: &Value) -> OwnerState {
         let uid = json::text(reference, &["uid"]);
         let Some((owner, record)) = self.owners.get(uid) else {
-            return if uid.is_empty() || !is_known(reference) { Owner::Solid } else { Owner::Absent };
+            return if uid.is_empty() || !is_known(reference) { OwnerState::Solid } else { OwnerState::Absent };
         };
         let namespaced = owner.kind.info().namespaced;
         if namespaced && owner.name.namespace != key.name.namespace {
             // A namespaced owner must be in the dependent's namespace. A cluster-scoped object with such an owner is
             // kept.
-            return if key.kind.info().namespaced { Owner::Absent } else { Owner::Solid };
+            return if key.kind.info().namespaced { OwnerState::Absent } else { OwnerState::Solid };
         }
         // With reverse deletion order, the ApplicationSet deletes its Applications step by step instead.
         if record.deleting && has_finalizer(&record.value(), FOREGROUND_FINALIZER) && reversed(owner, record).is_none()
         {
-            Owner::Waiting
+            OwnerState::Waiting
         } else {
-            Owner::Solid
+            OwnerState::Solid
         }
     }
 

@@ -48,14 +48,17 @@ impl ReachabilityMonitor {
                     let began = self.disconnected_since.get(uid).copied().unwrap_or(now);
                     away.insert(uid.clone(), began);
                     if now.since(began) >= self.limit {
-                        changes.push(Silence::Begins { cluster: uid.clone(), since: last_contact(state, record) });
+                        changes.push(ReachabilityChange::Begins {
+                            cluster: uid.clone(),
+                            since: last_contact(state, record),
+                        });
                     }
                 }
                 (Some(_), Some(_)) => {
                     let began = self.reconnected_at.get(uid).copied().unwrap_or(now);
                     back.insert(uid.clone(), began);
                     if now.since(began) >= REPORT_GRACE_PERIOD {
-                        changes.push(Silence::Ends { cluster: uid.clone() });
+                        changes.push(ReachabilityChange::Ends { cluster: uid.clone() });
                     }
                 }
                 (Some(_), None) | (None, Some(_)) => {}
@@ -76,7 +79,7 @@ fn last_contact(state: &State, record: &ClusterRecord) -> Millis {
 fn commands(state: &State, changes: Vec<ReachabilityChange>) -> Vec<Command> {
     let (mut commands, mut open, mut applications) = (Vec::new(), Vec::new(), 0);
     for change in changes {
-        let (Silence::Begins { cluster, .. } | Silence::Ends { cluster }) = &change;
+        let (ReachabilityChange::Begins { cluster, .. } | ReachabilityChange::Ends { cluster }) = &change;
         applications += state.assignments_of(cluster).count() + 1;
         if applications > APPLICATIONS_MAX && !open.is_empty() {
             commands.push(Command::Silence { changes: std::mem::take(&mut open) });

@@ -28,13 +28,15 @@ pub fn tried(state: &State, change: &TargetChange, found: &SourceResolution) -> 
     let target = assignment.and_then(|record| record.target.as_ref());
     let (revision, outcome) = match (found, &change.target) {
         // The target came from a different source, so it does not describe this one.
-        (Found::Unread, _) if assignment.is_some_and(|it| it.policy.parameters != change.policy.parameters) => {
+        (SourceResolution::Unread, _)
+            if assignment.is_some_and(|it| it.policy.parameters != change.policy.parameters) =>
+        {
             ("", TriedOutcome::Failed)
         }
-        (Found::Unread, _) => return None,
-        (Found::Nothing, _) => ("", TriedOutcome::Failed),
-        (Found::Commit(revision), None) => (revision.as_str(), TriedOutcome::Failed),
-        (Found::Commit(revision), Some(bundle)) => {
+        (SourceResolution::Unread, _) => return None,
+        (SourceResolution::Nothing, _) => ("", TriedOutcome::Failed),
+        (SourceResolution::Commit(revision), None) => (revision.as_str(), TriedOutcome::Failed),
+        (SourceResolution::Commit(revision), Some(bundle)) => {
             // A fix may produce the same manifests as an earlier revision.
             let was_failing = known.is_some_and(|known| known.outcome == TriedOutcome::Failed);
             let is_target = target.is_some_and(|target| target.digest == bundle.digest);

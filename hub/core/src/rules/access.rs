@@ -81,8 +81,8 @@ impl ProjectAccess {
         }
         let user = match &self.acts_as {
             None => None,
-            Some(ActsAs::User(user)) => Some(user.clone()),
-            Some(ActsAs::Nobody(reason)) => return Err(AccessDenied::NoServiceAccount(reason.clone())),
+            Some(SyncIdentity::User(user)) => Some(user.clone()),
+            Some(SyncIdentity::Nobody(reason)) => return Err(AccessDenied::NoServiceAccount(reason.clone())),
         };
         Ok(AskScope { permitted: self.permitted.clone(), user })
     }

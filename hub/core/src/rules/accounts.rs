@@ -44,11 +44,13 @@ pub(super) fn of(state: &State, application: &Value, names: &[String]) -> SyncId
         is_server && fits(json::text(entry, &["namespace"]), &namespace)
     });
     match entry.map(|entry| json::text(entry, &["defaultServiceAccount"])) {
-        Some(account) if account.contains(':') => ActsAs::User(format!("system:serviceaccount:{account}")),
-        Some(account) if !account.is_empty() => ActsAs::User(format!("system:serviceaccount:{namespace}:{account}")),
+        Some(account) if account.contains(':') => SyncIdentity::User(format!("system:serviceaccount:{account}")),
+        Some(account) if !account.is_empty() => {
+            SyncIdentity::User(format!("system:serviceaccount:{namespace}:{account}"))
+        }
         _ => {
             let server = names.first().map_or(written.as_str(), String::as_str);
-            ActsAs::Nobody(format!(
+            SyncIdentity::Nobody(format!(
                 "no matching service account found for destination server {server} and namespace {namespace}"
             ))
         }

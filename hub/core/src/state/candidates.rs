@@ -384,15 +384,15 @@ impl State {
         let object = self.object(&key).filter(|object| !object.deleting && !rules::is_skipped(object))?;
         let tried = self.tried(application).filter(|tried| tried.uid == object.uid);
         if tried.is_some_and(|it| it.outcome == TriedOutcome::Failed && Some(it.revision.as_str()) == revision) {
-            return Some(Testimony::Missing(format!("the commit gives {application} no manifests")));
+            return Some(UnchangedMemberEffect::Missing(format!("the commit gives {application} no manifests")));
         }
         let known = self.assignment(application).and_then(|record| Some((record, record.target.as_ref()?)));
         let Some((record, target)) = known else {
-            return Some(Testimony::Missing(format!("{application} has no manifests yet")));
+            return Some(UnchangedMemberEffect::Missing(format!("{application} has no manifests yet")));
         };
         if let Some(held) = self.quarantine(&key, &target.digest).filter(|held| held.by.starts_with(BY_ROLLOUT)) {
             let what = if held.is_left_out { "was left out of" } else { "went back from" };
-            return Some(Testimony::Held(format!("{application} {what} commit {}", held.revision)));
+            return Some(UnchangedMemberEffect::Held(format!("{application} {what} commit {}", held.revision)));
         }
         let runs_target = record.released.as_ref().is_some_and(|released| released.digest == target.digest);
         let has_ended =
@@ -401,7 +401,7 @@ impl State {
         // When the same commit is rolled out again, Applications that already have it must be verified again.
         let begins_anew = Some(target.revision.as_str()) == revision && record.rollout.as_ref().is_some_and(has_ended);
         if runs_target && begins_anew && !is_good {
-            return Some(Testimony::Doubtful);
+            return Some(UnchangedMemberEffect::Doubtful);
         }
         let stands = record.rollout.as_ref().and_then(|name| self.rollout(name)?.done.get(application));
         let gates = record.rollout.as_ref().and_then(|name| self.gates(name));
@@ -415,7 +415,7 @@ impl State {
             .as_ref()
             .is_some_and(|receipt| receipt.applied == Some(target.digest) && receipt.health == HealthStatus::Healthy);
         (is_doubtful && !is_healthy && !self.succeeded_with_preexisting_failures(application, record))
-            .then_some(Testimony::Doubtful)
+            .then_some(UnchangedMemberEffect::Doubtful)
     }
 }
 

@@ -44,31 +44,31 @@ impl CheckProgress {
     /// Returns the record of a check that starts at `now`.
     #[must_use]
     pub const fn started_at(now: Millis) -> Self {
-        Self { answer: None, verdict: Verdict::Open, at: now, good_at: now, outside: 0 }
+        Self { answer: None, verdict: CheckOutcome::Open, at: now, good_at: now, outside: 0 }
     }
 
     /// Records a new result.
     pub fn record_result(&mut self, answer: &CheckResult, verdict: CheckOutcome, now: Millis) {
         (self.answer, self.verdict, self.at) = (Some(answer.clone()), verdict, now);
         match verdict {
-            Verdict::Within => (self.good_at, self.outside) = (now, 0),
-            Verdict::Outside => self.outside = self.outside.saturating_add(1),
+            CheckOutcome::Within => (self.good_at, self.outside) = (now, 0),
+            CheckOutcome::Outside => self.outside = self.outside.saturating_add(1),
             // An inconclusive result neither resets nor increases the count.
-            Verdict::Open => {}
+            CheckOutcome::Open => {}
         }
     }
 
     /// Returns whether the latest result is recent and within the limits.
     #[must_use]
     pub fn is_good(&self, now: Millis) -> bool {
-        self.verdict == Verdict::Within && now.since(self.at) < ANSWER_AGE_MAX
+        self.verdict == CheckOutcome::Within && now.since(self.at) < ANSWER_AGE_MAX
     }
 
     /// Returns whether the latest result is recent and outside the limits. Such a check is decided by its next results,
     /// not by the step's deadline.
     #[must_use]
     pub fn is_outside(&self, now: Millis) -> bool {
-        self.verdict == Verdict::Outside && now.since(self.at) < ANSWER_AGE_MAX
+        self.verdict == CheckOutcome::Outside && now.since(self.at) < ANSWER_AGE_MAX
     }
 
     #[must_use]
@@ -82,11 +82,11 @@ impl CheckProgress {
         let name = &rules.question.name;
         match &self.answer {
             None => format!("check {name} has no answer yet"),
-            Some(answer) if self.verdict == Verdict::Outside => {
+            Some(answer) if self.verdict == CheckOutcome::Outside => {
                 format!("check {name} is {answer}, not {}", rules.limits())
             }
-            Some(CheckAnswer::Unanswered(why)) => format!("check {name} has no answer: {why}"),
-            Some(CheckAnswer::NoData) => format!("check {name} has no data"),
+            Some(CheckResult::Unanswered(why)) => format!("check {name} has no answer: {why}"),
+            Some(CheckResult::NoData) => format!("check {name} has no data"),
             Some(_) if now.since(self.at) >= ANSWER_AGE_MAX => {
                 format!("check {name} has had no answer for {} s", now.since(self.at).as_secs())
             }

@@ -271,7 +271,7 @@ impl GatesRecord {
     #[must_use]
     pub fn gives_way_to(&self, rollout: &RolloutRecord, revision: Option<&str>) -> bool {
         let is_other = revision.is_some_and(|revision| revision != rollout.spec.revision);
-        let is_argos = self.rule(rollout.step).is_some_and(|rules| rules.failure == Failure::Wait);
+        let is_argos = self.rule(rollout.step).is_some_and(|rules| rules.failure == FailureAction::Wait);
         let is_on_way = self.stage == Stage::Releasing && self.paused_by.is_empty();
         self.may_be_replaced(rollout) || is_other && is_argos && is_on_way
     }

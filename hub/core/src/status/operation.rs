@@ -75,9 +75,9 @@ pub(crate) fn record_request(status: &mut Value, asked: Value, id: OperationId, 
     json::set(&mut operation, &["info"], Value::Array(infos));
     let mut state = json!({"operation": operation, "startedAt": now, "retryCount": 0});
     let (phase, message) = match begun {
-        Begun::Waits(message) => (OperationPhase::Running, *message),
-        Begun::Refused(message) => (OperationPhase::Error, *message),
-        Begun::Terminated => (OperationPhase::Failed, TERMINATED),
+        OperationStart::Waits(message) => (OperationPhase::Running, *message),
+        OperationStart::Refused(message) => (OperationPhase::Error, *message),
+        OperationStart::Terminated => (OperationPhase::Failed, TERMINATED),
     };
     if phase.is_final() {
         json::set(&mut state, &["finishedAt"], json!(now));

@@ -58,7 +58,7 @@ impl Login {
     pub(super) fn new(mut question: ProviderQuery, secret: &str, objects: &dyn Objects) -> Result<Self, ProviderError> {
         let entry = |key: &str| {
             let reference = SecretRef { secret_name: secret.to_owned(), key: key.to_owned() };
-            let value = objects.secret(Chosen::ByAdministrator, CONTROL_NAMESPACE, &reference)?;
+            let value = objects.secret(SecretChooser::ByAdministrator, CONTROL_NAMESPACE, &reference)?;
             Ok(value.map(|value| value.trim().to_owned()).filter(|value| !value.is_empty()))
         };
         let required = |key: &str| {
@@ -67,21 +67,21 @@ impl Login {
         };
         let app = GithubApp { id: required("githubAppID")?, private_key: required("githubAppPrivateKey")? };
         let (api, owner) = match &mut question {
-            Question::Repositories(spec) => spec.github.as_mut().map(|one| (&mut one.api, &one.organization)),
-            Question::PullRequests(spec) => spec.github.as_mut().map(|one| (&mut one.api, &one.owner)),
-            Question::Plugin(..) => None,
+            ProviderQuery::Repositories(spec) => spec.github.as_mut().map(|one| (&mut one.api, &one.organization)),
+            ProviderQuery::PullRequests(spec) => spec.github.as_mut().map(|one| (&mut one.api, &one.owner)),
+            ProviderQuery::Plugin(..) => None,
         }
         .ok_or(ProviderError::NoProvider)?;
         if api.is_empty() {
             *api = entry("githubAppEnterpriseBaseUrl")?.unwrap_or_default();
         }
-        let service = Service::new(Forge::Github, api, "github.api", None)?;
+        let service = Service::new(ScmProviderKind::Github, api, "github.api", None)?;
         let owner = segment("github.organization", owner)?;
         let find = format!("orgs/{owner}/installation");
         let mut new = Self { question, service, app, owner, calls: Calls::new() };
         match entry("githubAppInstallationID")? {
             Some(installation) => new.request_token(&segment("githubAppInstallationID", &installation)?)?,
-            None => new.push(Method::Get, &find, Step::OrganizationInstallation)?,
+            None => new.push(Method::Get, &find, LoginStep::OrganizationInstallation)?,
         }
         Ok(new)
     }
@@ -99,14 +99,14 @@ impl Login {
         match self.calls.take(id) {
             None => Ok(None),
             // The owner may be a user instead of an organization.
-            Some((_, Step::OrganizationInstallation)) if response.status == 404 => self
-                .push(Method::Get, &format!("users/{}/installation", self.owner), Step::UserInstallation)
+            Some((_, LoginStep::OrganizationInstallation)) if response.status == 404 => self
+                .push(Method::Get, &format!("users/{}/installation", self.owner), LoginStep::UserInstallation)
                 .map(|()| None),
-            Some((call, Step::OrganizationInstallation | Step::UserInstallation)) => {
+            Some((call, LoginStep::OrganizationInstallation | LoginStep::UserInstallation)) => {
                 let installation: Installation = response.read(&call)?;
                 self.request_token(&installation.id.to_string()).map(|()| None)
             }
-            Some((call, Step::Token)) => {
+            Some((call, LoginStep::Token)) => {
                 let token: Token = response.read(&call)?;
                 Ok(Some((self.question.clone(), token.token)))
             }
@@ -114,7 +114,7 @@ impl Login {
     }
 
     fn request_token(&mut self, installation: &str) -> Result<(), ProviderError> {
-        self.push(Method::Post, &format!("app/installations/{installation}/access_tokens"), Step::Token)
+        self.push(Method::Post, &format!("app/installations/{installation}/access_tokens"), LoginStep::Token)
     }
 
     fn push(&mut self, method: Method, path: &str, step: LoginStep) -> Result<(), ProviderError> {

@@ -85,15 +85,15 @@ impl ScmFilters {
 
     pub(super) fn evaluate(&self, subject: Subject<'_>) -> FilterResult {
         if self.branches.is_empty() {
-            return Verdict::Kept;
+            return FilterResult::Kept;
         }
         for one in &self.branches {
             match one.evaluate(subject) {
-                Verdict::Dropped => {}
+                FilterResult::Dropped => {}
                 decided => return decided,
             }
         }
-        Verdict::Dropped
+        FilterResult::Dropped
     }
 }
 
@@ -105,17 +105,17 @@ impl CompiledFilter {
 
     fn evaluate(&self, subject: Subject<'_>) -> FilterResult {
         if !self.fits(subject.repository, subject.labels) || !matches_pattern(self.branch.as_ref(), subject.branch) {
-            return Verdict::Dropped;
+            return FilterResult::Dropped;
         }
         let wanted = self.paths_exist.iter().map(|path| (path, true));
         for (path, wanted) in wanted.chain(self.paths_do_not_exist.iter().map(|path| (path, false))) {
             match subject.paths.get(path) {
-                None => return Verdict::NeedsPath(path.clone()),
-                Some(exists) if *exists != wanted => return Verdict::Dropped,
+                None => return FilterResult::NeedsPath(path.clone()),
+                Some(exists) if *exists != wanted => return FilterResult::Dropped,
                 Some(_) => {}
             }
         }
-        Verdict::Kept
+        FilterResult::Kept
     }
 }
 

@@ -133,15 +133,15 @@ impl Pulls {
             Ok(format!("repos/{owner}/{}/pulls", segment(&format!("{kind}.repo"), name)?))
         };
         let (service, path, query, labels) = if let Some(github) = &spec.github {
-            let service = Service::new(Forge::Github, &github.api, "github.api", token)?;
+            let service = Service::new(ScmProviderKind::Github, &github.api, "github.api", token)?;
             (service, repository("github", &github.owner, &github.repo)?, Vec::new(), github.labels.clone())
         } else if let Some(gitlab) = &spec.gitlab {
-            let service = Service::new(Forge::Gitlab, &gitlab.api, "gitlab.api", token)?;
+            let service = Service::new(ScmProviderKind::Gitlab, &gitlab.api, "gitlab.api", token)?;
             let path = format!("projects/{}/merge_requests", segment("gitlab.project", &gitlab.project)?);
             let query = [("labels", gitlab.labels.join(",")), ("state", gitlab.pull_request_state.clone())];
             (service, path, query.into_iter().filter(|(_, value)| !value.is_empty()).collect(), Vec::new())
         } else if let Some(gitea) = &spec.gitea {
-            let service = Service::new(Forge::Gitea, &gitea.api, "gitea.api", token)?;
+            let service = Service::new(ScmProviderKind::Gitea, &gitea.api, "gitea.api", token)?;
             let path = repository("gitea", &gitea.owner, &gitea.repo)?;
             (service, path, vec![("state", "open".to_owned())], gitea.labels.clone())
         } else {
@@ -164,8 +164,8 @@ impl Pulls {
             return Ok(());
         }
         let pulls: Vec<Pull> = match self.service.forge {
-            Forge::Gitlab => response.read::<Vec<MergeBody>>(&call)?.into_iter().map(Pull::from).collect(),
-            Forge::Github | Forge::Gitea => {
+            ScmProviderKind::Gitlab => response.read::<Vec<MergeBody>>(&call)?.into_iter().map(Pull::from).collect(),
+            ScmProviderKind::Github | ScmProviderKind::Gitea => {
                 response.read::<Vec<PullBody>>(&call)?.into_iter().map(Pull::from).collect()
             }
         };

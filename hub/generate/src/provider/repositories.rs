@@ -130,12 +130,12 @@ impl Repositories {
         let scope = |all_branches, skip_archived| Scope { all_branches, skip_archived, over_https };
         let (service, listing, owner, scope) = if let Some(github) = &spec.github {
             let path = format!("orgs/{}/repos", segment("github.organization", &github.organization)?);
-            let service = Service::new(Forge::Github, &github.api, "github.api", token)?;
+            let service = Service::new(ScmProviderKind::Github, &github.api, "github.api", token)?;
             let scope = scope(github.all_branches, github.exclude_archived_repos);
             (service, (path, Vec::new(), None), &github.organization, scope)
         } else if let Some(gitlab) = &spec.gitlab {
             let path = format!("groups/{}/projects", segment("gitlab.group", &gitlab.group)?);
-            let service = Service::new(Forge::Gitlab, &gitlab.api, "gitlab.api", token)?;
+            let service = Service::new(ScmProviderKind::Gitlab, &gitlab.api, "gitlab.api", token)?;
             let shared = gitlab.include_shared_projects.unwrap_or(true);
             let mut query = vec![("include_subgroups", flag(gitlab.include_subgroups)), ("with_shared", flag(shared))];
             // `archived=true` would list only archived projects, so omit the parameter to list both.
@@ -144,7 +144,7 @@ impl Repositories {
             (service, (path, query, topic), &gitlab.group, scope(gitlab.all_branches, false))
         } else if let Some(gitea) = &spec.gitea {
             let path = format!("orgs/{}/repos", segment("gitea.owner", &gitea.owner)?);
-            let service = Service::new(Forge::Gitea, &gitea.api, "gitea.api", token)?;
+            let service = Service::new(ScmProviderKind::Gitea, &gitea.api, "gitea.api", token)?;
             let scope = scope(gitea.all_branches, gitea.exclude_archived_repos);
             (service, (path, Vec::new(), None), &gitea.owner, scope)
         } else {
@@ -163,14 +163,14 @@ impl Repositories {
     pub(super) fn handle(&mut self, id: usize, response: &Response) -> Result<(), ProviderError> {
         let Some((call, step)) = self.calls.take(id) else { return Ok(()) };
         match step {
-            Step::Repositories(page) => {
+            ListingStep::Repositories(page) => {
                 let bodies: Vec<RepositoryBody> = response.read(&call)?;
                 if let Some(next) = page.after(response, bodies.len())? {
                     self.list_repositories(next)?;
                 }
                 bodies.into_iter().try_for_each(|body| self.add_repository(body, &call))
             }
-            Step::Labels(repository, page) => {
+            ListingStep::Labels(repository, page) => {
                 let labels: Vec<NameFields> = response.read(&call)?;
                 let next = page.after(response, labels.len())?;
                 if let Some(found) = self.found.get_mut(repository) {
@@ -181,17 +181,17 @@ impl Repositories {
                     None => self.request_branches(repository),
                 }
             }
-            Step::Branch(repository) => {
+            ListingStep::Branch(repository) => {
                 // A missing default branch means that the repository is empty. Gitea lists only existing default
                 // branches, so there it is an error.
-                if response.status == 404 && self.service.forge != Forge::Gitea {
+                if response.status == 404 && self.service.forge != ScmProviderKind::Gitea {
                     return Ok(());
                 }
                 let body: BranchBody = response.read(&call)?;
                 self.add_branch(repository, body)
             }
-            Step::Branches(repository, page) => {
-                if response.status == 404 && self.service.forge == Forge::Gitlab {
+            ListingStep::Branches(repository, page) => {
+                if response.status == 404 && self.service.forge == ScmProviderKind::Gitlab {
                     return Ok(());
                 }
                 let bodies: Vec<BranchBody> = response.read(&call)?;
@@ -200,12 +200,12 @@ impl Repositories {
                 }
                 bodies.into_iter().try_for_each(|body| self.add_branch(repository, body))
             }
-            Step::File(branch, path) => match response.status {
-                404 if self.service.forge == Forge::Gitlab => self.request_directory(branch, path),
+            ListingStep::File(branch, path) => match response.status {
+                404 if self.service.forge == ScmProviderKind::Gitlab => self.request_directory(branch, path),
                 404 => self.learn(branch, path, false),
                 _ => response.check(&call).and_then(|()| self.learn(branch, path, true)),
             },
-            Step::Directory(branch, path) => {
+            ListingStep::Directory(branch, path) => {
                 // Old GitLab versions return `[]` for a missing directory. Git has no empty directories, so this is
                 // unambiguous.
                 let exists = response.status != 404 && !response.read::<Vec<Value>>(&call)?.is_empty();
@@ -248,7 +248,7 @@ impl Repositories {
         let mut query: Vec<(&str, &str)> = query.clone();
         query.extend(topic.as_ref().map(|topic| ("topic", topic.as_str())));
         let call = self.service.list(path, &query, page);
-        self.calls.push(call, Step::Repositories(page))
+        self.calls.push(call, ListingStep::Repositories(page))
     }
 
     fn add_repository(&mut self, body: RepositoryBody, call: &str) -> Result<(), ProviderError> {
@@ -261,7 +261,7 @@ impl Repositories {
         }
         let over_https = self.scope.over_https;
         let found = match self.service.forge {
-            Forge::Github => ListedRepository {
+            ScmProviderKind::Github => ListedRepository {
                 organization: body.owner.and_then(|owner| owner.login).unwrap_or_default(),
                 name: body.name.unwrap_or_default(),
                 url: if over_https { body.clone_url } else { body.ssh_url }.unwrap_or_default(),
@@ -269,7 +269,7 @@ impl Repositories {
                 id: body.id,
                 default_branch: body.default_branch.unwrap_or_default(),
             },
-            Forge::Gitlab => ListedRepository {
+            ScmProviderKind::Gitlab => ListedRepository {
                 organization: body.namespace.and_then(|namespace| namespace.full_path).unwrap_or_default(),
                 name: body.path.unwrap_or_default(),
                 url: if over_https { body.http_url_to_repo } else { body.ssh_url_to_repo }.unwrap_or_default(),
@@ -278,7 +278,7 @@ impl Repositories {
                 id: body.id,
                 default_branch: body.default_branch.unwrap_or_default(),
             },
-            Forge::Gitea => ListedRepository {
+            ScmProviderKind::Gitea => ListedRepository {
                 organization: self.owner.clone(),
                 name: body.name.unwrap_or_default(),
                 url: if over_https { body.html_url } else { body.ssh_url }.unwrap_or_default(),
@@ -294,8 +294,8 @@ impl Repositories {
         let repository = self.found.len();
         self.found.push(found);
         match self.service.forge {
-            Forge::Gitea => self.list_labels(repository, Page::FIRST),
-            Forge::Github | Forge::Gitlab => self.request_branches(repository),
+            ScmProviderKind::Gitea => self.list_labels(repository, Page::FIRST),
+            ScmProviderKind::Github | ScmProviderKind::Gitlab => self.request_branches(repository),
         }
     }
 
@@ -303,8 +303,8 @@ impl Repositories {
     fn path(&self, repository: usize) -> String {
         let Some(found) = self.found.get(repository) else { return String::new() };
         match self.service.forge {
-            Forge::Gitlab => format!("projects/{}", found.id),
-            Forge::Github | Forge::Gitea => {
+            ScmProviderKind::Gitlab => format!("projects/{}", found.id),
+            ScmProviderKind::Github | ScmProviderKind::Gitea => {
                 format!("repos/{}/{}", percent::encode(&found.organization), percent::encode(&found.name))
             }
         }
@@ -312,7 +312,7 @@ impl Repositories {
 
     fn list_labels(&mut self, repository: usize, page: Page) -> Result<(), ProviderError> {
         let call = self.service.list(&format!("{}/labels", self.path(repository)), &[], page);
-        self.calls.push(call, Step::Labels(repository, page))
+        self.calls.push(call, ListingStep::Labels(repository, page))
     }
 
     /// Requests the default branch or all branches of a repository, unless the filters exclude the repository.
@@ -330,17 +330,17 @@ impl Repositories {
         }
         let branch = percent::encode(&found.default_branch);
         let mut path = format!("{}/branches/{branch}", self.path(repository));
-        if self.service.forge == Forge::Gitlab {
+        if self.service.forge == ScmProviderKind::Gitlab {
             path = format!("{}/repository/branches/{branch}", self.path(repository));
         }
         let call = self.service.get(&path, &[], Reads::Everything);
-        self.calls.push(call, Step::Branch(repository))
+        self.calls.push(call, ListingStep::Branch(repository))
     }
 
     fn list_branches(&mut self, repository: usize, page: Page) -> Result<(), ProviderError> {
-        let middle = if self.service.forge == Forge::Gitlab { "/repository" } else { "" };
+        let middle = if self.service.forge == ScmProviderKind::Gitlab { "/repository" } else { "" };
         let call = self.service.list(&format!("{}{middle}/branches", self.path(repository)), &[], page);
-        self.calls.push(call, Step::Branches(repository, page))
+        self.calls.push(call, ListingStep::Branches(repository, page))
     }
 
     fn add_branch(&mut self, repository: usize, body: BranchBody) -> Result<(), ProviderError> {
@@ -368,12 +368,12 @@ impl Repositories {
         let (repository, labels) = (found.name.as_str(), found.labels.as_slice());
         let subject = Subject { repository, labels, branch: &branch.name, paths: &branch.paths };
         match self.filters.evaluate(subject) {
-            Verdict::Dropped => Ok(()),
-            Verdict::Kept => {
+            FilterResult::Dropped => Ok(()),
+            FilterResult::Kept => {
                 branch.kept = true;
                 Ok(())
             }
-            Verdict::NeedsPath(path) => self.request_file(index, path),
+            FilterResult::NeedsPath(path) => self.request_file(index, path),
         }
     }
 
@@ -381,11 +381,11 @@ impl Repositories {
         let Some(asked) = self.branches.get(branch) else { return Ok(()) };
         let repository = self.path(asked.repository);
         let place = match self.service.forge {
-            Forge::Gitlab => format!("{repository}/repository/files/{}", percent::encode(&path)),
-            Forge::Github | Forge::Gitea => format!("{repository}/contents/{}", escape_path(&path)),
+            ScmProviderKind::Gitlab => format!("{repository}/repository/files/{}", percent::encode(&path)),
+            ScmProviderKind::Github | ScmProviderKind::Gitea => format!("{repository}/contents/{}", escape_path(&path)),
         };
         let call = self.service.get(&place, &[("ref", &asked.name)], Reads::Status);
-        self.calls.push(call, Step::File(branch, path))
+        self.calls.push(call, ListingStep::File(branch, path))
     }
 
     fn request_directory(&mut self, branch: usize, path: String) -> Result<(), ProviderError> {
@@ -393,6 +393,6 @@ impl Repositories {
         let place = format!("{}/repository/tree", self.path(asked.repository));
         let query = [("path", path.as_str()), ("ref", asked.name.as_str()), ("per_page", "1")];
         let call = self.service.get(&place, &query, Reads::Everything);
-        self.calls.push(call, Step::Directory(branch, path))
+        self.calls.push(call, ListingStep::Directory(branch, path))
     }
 }

@@ -82,18 +82,18 @@ impl Service {
         token: Option<String>,
     ) -> Result<Self, ProviderError> {
         let api = match forge {
-            Forge::Github if api.is_empty() => "https://api.github.com/",
-            Forge::Gitlab if api.is_empty() => "https://gitlab.com/",
-            Forge::Github | Forge::Gitlab | Forge::Gitea => api,
+            ScmProviderKind::Github if api.is_empty() => "https://api.github.com/",
+            ScmProviderKind::Gitlab if api.is_empty() => "https://gitlab.com/",
+            ScmProviderKind::Github | ScmProviderKind::Gitlab | ScmProviderKind::Gitea => api,
         };
         let host = check_url(api, field)?;
         let mut base = format!("{}/", api.trim_end_matches('/'));
         let path = match forge {
             // This is how GitHub's Go client distinguishes github.com-style hosts from GitHub Enterprise.
-            Forge::Github if host.starts_with("api.") || host.contains(".api.") => "",
-            Forge::Github => "api/v3/",
-            Forge::Gitlab => "api/v4/",
-            Forge::Gitea => "api/v1/",
+            ScmProviderKind::Github if host.starts_with("api.") || host.contains(".api.") => "",
+            ScmProviderKind::Github => "api/v3/",
+            ScmProviderKind::Gitlab => "api/v4/",
+            ScmProviderKind::Gitea => "api/v1/",
         };
         if !base.ends_with(&format!("/{path}")) {
             base.push_str(path);
@@ -109,9 +109,9 @@ impl Service {
             url.push_str(&format!("{name}={}", percent::encode(value)));
         }
         let authorization = self.token.as_ref().map(|token| match self.forge {
-            Forge::Github => Authorization::Header("authorization", format!("Bearer {token}")),
-            Forge::Gitlab => Authorization::Header("private-token", token.clone()),
-            Forge::Gitea => Authorization::Header("authorization", format!("token {token}")),
+            ScmProviderKind::Github => Authorization::Header("authorization", format!("Bearer {token}")),
+            ScmProviderKind::Gitlab => Authorization::Header("private-token", token.clone()),
+            ScmProviderKind::Gitea => Authorization::Header("authorization", format!("token {token}")),
         });
         Call { id: 0, method: Method::Get, url, authorization, body: None, reads }
     }
@@ -119,7 +119,8 @@ impl Service {
     /// Returns a GET request for one page of a list.
     pub(super) fn list(&self, path: &str, query: &[(&str, &str)], page: Page) -> Call {
         let (number, limit) = (page.number.to_string(), GITEA_PAGE_SIZE.to_string());
-        let size = if self.forge == Forge::Gitea { ("limit", limit.as_str()) } else { ("per_page", PAGE_SIZE) };
+        let size =
+            if self.forge == ScmProviderKind::Gitea { ("limit", limit.as_str()) } else { ("per_page", PAGE_SIZE) };
         let query = [query, &[size, ("page", &number)]].concat();
         self.get(path, &query, Reads::Everything)
     }

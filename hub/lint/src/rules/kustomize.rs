@@ -124,7 +124,7 @@ impl TrialBuilder<'_> {
         self.left = self.left.checked_sub(1)?;
         let limits = windlass_render::Limits::default();
         // The output is never deployed, so a fixed time and seed are enough.
-        let chance = Chance::Fresh(TimeAndSeed { now_millis: 0, seed: [0; 32] });
+        let chance = Randomness::Fresh(TimeAndSeed { now_millis: 0, seed: [0; 32] });
         let helm = Some(KustomizeHelm { chance, ..KustomizeHelm::default() });
         let flags = KustomizeFlags { helm, ..KustomizeFlags::default() };
         kustomize_build(tree, parent(path), &flags, &limits).ok().map(|built| built.manifests)

@@ -104,7 +104,7 @@ impl Planner {
             else {
                 continue;
             };
-            let Prepared::Render(render) = applications.prepare(&name, record) else { continue };
+            let PreparedApplication::Render(render) = applications.prepare(&name, record) else { continue };
             let since = *self.fresh.entry(name).or_insert_with(Instant::now);
             for SourceRef { repository, reference } in SourceRef::followed(&render, repositories) {
                 if self.read_fresh(&repository, &reference, since).await.is_none() {
@@ -186,13 +186,15 @@ impl Planner {
                     // Forget it, so that it is planned again when it is no longer skipped or paused.
                     self.planned.remove(name);
                     if let Some(change) = planner::initial_skipped_status(name, record) {
-                        proposals.add(record, change, &Found::Nothing, None).await;
+                        proposals.add(record, change, &SourceResolution::Nothing, None).await;
                     }
                     continue;
                 }
                 let job = match applications.prepare(name, record) {
-                    Prepared::Blocked(change) => Job::Known(Box::new((*change, Found::Nothing)), Vec::new()),
-                    Prepared::Render(render) => self.job(name, record, render, repositories).await,
+                    PreparedApplication::Blocked(change) => {
+                        Job::Known(Box::new((*change, SourceResolution::Nothing)), Vec::new())
+                    }
+                    PreparedApplication::Render(render) => self.job(name, record, render, repositories).await,
                 };
                 rendering.push(job.run(name.clone(), Arc::clone(record), self.renderer.clone()));
             }
@@ -269,14 +271,14 @@ impl Planner {
             });
         }
         let (mut places, mut commits) = (Vec::with_capacity(named.len()), Vec::new());
-        let (mut errors, mut found) = (Vec::new(), Found::Unread);
+        let (mut errors, mut found) = (Vec::new(), SourceResolution::Unread);
         for (one, state) in named.iter().zip(SourceRef::unify(&named, &states)) {
             let Some(state) = state else { return Job::Pending };
             places.push(self.shared.of(one.key(), RefSnapshot::of(&state)));
             match (state.commit, state.error) {
                 (None, None) => return Job::Pending,
                 (_, Some(error)) if error.is_definitive() => {
-                    found = Found::Nothing;
+                    found = SourceResolution::Nothing;
                     errors.push(error.to_string());
                 }
                 (commit, error) => {
@@ -347,7 +349,7 @@ impl Job {
 impl RenderJob {
     async fn run(self, name: NamespacedName, record: Arc<ObjectRecord>, renderer: &Renderer) -> PlanResult {
         let reader = self.repositories.reader(&self.sources, &self.render.rules);
-        let mut found = Found::Commit(rendering::revision(&self.commits));
+        let mut found = SourceResolution::Commit(rendering::revision(&self.commits));
         let opened = match OpenedSource::all(
             &reader,
             &SourceRef::followed(&self.render, &self.repositories),
@@ -363,8 +365,10 @@ impl RenderJob {
             }
             // This error is transient. Do not record the Application as planned, so that the next pass retries.
             Err(error) => {
-                let change =
-                    Some((self.render.finish(Err(vec![unreadable_source_message(&error, None)])), Found::Unread));
+                let change = Some((
+                    self.render.finish(Err(vec![unreadable_source_message(&error, None)])),
+                    SourceResolution::Unread,
+                ));
                 return PlanResult { name, record, seen: None, change, lease: None, rerendered: None };
             }
         };
@@ -376,7 +380,7 @@ impl RenderJob {
             Err(refused) => {
                 let mut problems = refused.problems;
                 if refused.is_transient || reader.is_incomplete() {
-                    found = Found::Unread;
+                    found = SourceResolution::Unread;
                     // This marker tells `app wait` to keep waiting instead of failing.
                     problems.iter_mut().for_each(|problem| problem.push_str(&format!("; {UNREAD}")));
                 }
@@ -393,7 +397,8 @@ impl RenderJob {
         change
             .conditions
             .extend(self.errors.into_iter().map(|error| Condition::new(conditions::COMPARISON_ERROR, error)));
-        let seen = (found != Found::Unread).then(|| PlannedInputs::new(&record, self.places, read.as_deref()));
+        let seen =
+            (found != SourceResolution::Unread).then(|| PlannedInputs::new(&record, self.places, read.as_deref()));
         PlanResult { name, record, seen, change: Some((change, found)), lease, rerendered }
     }
 

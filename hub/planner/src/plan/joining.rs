@@ -69,7 +69,7 @@ impl Planner {
         let rendered = async {
             let name = &newcomer.application;
             let record = state.object(&ObjectKey::application(name)).ok_or("the Application no longer exists")?;
-            let Prepared::Render(render) = applications.prepare(name, record) else {
+            let PreparedApplication::Render(render) = applications.prepare(name, record) else {
                 return Err("the Application's spec is invalid or not permitted by its project".to_owned());
             };
             let revisions = sources::requested_revisions(render.sources.len(), &newcomer.revision, &[]);

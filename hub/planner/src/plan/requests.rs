@@ -111,9 +111,9 @@ impl Planner {
             .collect();
         for asked in asked {
             let (name, what) = match &asked {
-                Asked::Operation { application, .. } => (application.clone(), What::Operation),
-                Asked::Refresh { application, .. } => (application.clone(), What::Refresh),
-                Asked::Terminate { application, record } => {
+                PendingRequest::Operation { application, .. } => (application.clone(), RequestKind::Operation),
+                PendingRequest::Refresh { application, .. } => (application.clone(), RequestKind::Refresh),
+                PendingRequest::Terminate { application, record } => {
                     let (application, uid) = (application.clone(), record.uid.clone());
                     let operation = planner::termination();
                     self.propose("operation", Command::Operate { application, uid, operation }).await;
@@ -124,15 +124,15 @@ impl Planner {
             let since = waiting.remove(&key).unwrap_or_else(Instant::now);
             let patience = GitWait { since, limit: self.waiting.limit };
             let answer = match asked {
-                Asked::Operation { application, record, operation } => {
+                PendingRequest::Operation { application, record, operation } => {
                     self.begin_operation(application, record, operation, patience, repositories).await
                 }
-                Asked::Refresh { application, record, hard } => {
+                PendingRequest::Refresh { application, record, hard } => {
                     self.refresh(application, &record, hard, patience, repositories).await
                 }
-                Asked::Terminate { .. } => Answer::Done,
+                PendingRequest::Terminate { .. } => RequestOutcome::Done,
             };
-            if matches!(answer, Answer::Later) {
+            if matches!(answer, RequestOutcome::Later) {
                 self.waiting.since.insert(key, since);
             }
         }
@@ -165,20 +165,20 @@ impl Planner {
         let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_have_request(record);
         if !state.object(&ObjectKey::application(&application)).is_some_and(asks) {
             // The request was withdrawn in the meantime.
-            return Answer::Done;
+            return RequestOutcome::Done;
         }
         let command = match resolved {
-            Ok(Resolved::Begin(operation, commits)) => {
+            Ok(ResolvedOperation::Begin(operation, commits)) => {
                 if let Some(commits) = commits {
                     self.record_polled_revision(&application, &uid, &commits).await;
                 }
                 Command::Operate { application, uid, operation: *operation }
             }
-            Ok(Resolved::Later) => return Answer::Later,
+            Ok(ResolvedOperation::Later) => return RequestOutcome::Later,
             Err(message) => Command::RefuseOperation { application, uid, message },
         };
         self.propose("operation", command).await;
-        Answer::Done
+        RequestOutcome::Done
     }
 
     /// Resolves a requested sync to an operation and its manifests. Returns an error message if the sync is rejected.
@@ -198,13 +198,13 @@ impl Planner {
         let other = planner::with_sources(record, &sync);
         let mut render = match repositories.applications(&state).prepare(application, other.as_ref().unwrap_or(record))
         {
-            Prepared::Render(render) => render,
-            Prepared::Blocked(change) => return Err(reasons(&change.conditions)),
+            PreparedApplication::Render(render) => render,
+            PreparedApplication::Blocked(change) => return Err(reasons(&change.conditions)),
         };
         let earlier_version = planner::rollback_version(&state, &record.value(), asked);
         render.state_version = earlier_version.unwrap_or(render.state_version);
         let is_as_planned = other.is_none() && earlier_version.is_none();
-        let begin = |bundle, commit| Ok(Resolved::Begin(Box::new(planner::operation(asked, bundle)), commit));
+        let begin = |bundle, commit| Ok(ResolvedOperation::Begin(Box::new(planner::operation(asked, bundle)), commit));
         let standing = state.status_inputs(application, &record.uid);
         let target = standing.assignment.and_then(|assignment| assignment.target.as_ref());
         let revisions = sources::requested_revisions(render.sources.len(), &sync.revision, &sync.revisions);
@@ -229,10 +229,10 @@ impl Planner {
                 // Plan the newest commit first, so that the rollback quarantines it and it is not deployed afterwards.
                 if self.planned_since(application, record, &own, patience.since).await.is_none() {
                     self.watches.schedule_pass();
-                    return Ok(Resolved::Later);
+                    return Ok(ResolvedOperation::Later);
                 }
             }
-            let Some(commits) = self.commits(&named, patience).await? else { return Ok(Resolved::Later) };
+            let Some(commits) = self.commits(&named, patience).await? else { return Ok(ResolvedOperation::Later) };
             return begin(Some(self.bundle_at(&render, &named, commits, repositories).await?), None);
         }
         let read = self.planned_since(application, record, &own, patience.since).await;
@@ -243,7 +243,9 @@ impl Planner {
         }
         let mut read = read.into_iter().flatten();
         let commits = own.iter().map(|named| commit(read.next(), self.watches.state(&named.key()), patience));
-        let Some(commits) = commits.collect::<Result<Option<Vec<_>>, _>>()? else { return Ok(Resolved::Later) };
+        let Some(commits) = commits.collect::<Result<Option<Vec<_>>, _>>()? else {
+            return Ok(ResolvedOperation::Later);
+        };
         if standing.is_failing() || target.is_none() {
             return Err(reasons(&problems));
         }
@@ -340,7 +342,7 @@ impl Planner {
         let state = self.replica.state();
         if !rules::is_skipped(record)
             && pause_message(&state, &application).is_none()
-            && let Prepared::Render(render) = repositories.applications(&state).prepare(&application, record)
+            && let PreparedApplication::Render(render) = repositories.applications(&state).prepare(&application, record)
         {
             let named = SourceRef::followed(&render, repositories);
             match self.planned_since(&application, record, &named, patience.since).await {
@@ -353,12 +355,12 @@ impl Planner {
                 }
                 // After the timeout, complete the refresh with the last known state.
                 None if patience.is_over() => {}
-                None => return Answer::Later,
+                None => return RequestOutcome::Later,
             }
         }
         let uid = record.uid.clone();
         self.propose("refresh", Command::Refreshed { application, uid, hard }).await;
-        Answer::Done
+        RequestOutcome::Done
     }
 
     /// Records the polled revision so that the Application's status shows it, even if it did not change the manifests.

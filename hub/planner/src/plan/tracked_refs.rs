@@ -128,7 +128,7 @@ impl Planner {
             self.followed.iter().map(|(source, followed)| (Arc::clone(source), followed.reference.clone())).collect();
         for (source, planned) in sources {
             self.watches.keep(&source);
-            let now = self.watches.state(&source).map_or(RefSeen::Pending, |state| RefSnapshot::of(&state));
+            let now = self.watches.state(&source).map_or(RefSnapshot::Pending, |state| RefSnapshot::of(&state));
             if planned.as_deref() == Some(&now) {
                 continue;
             }
@@ -144,8 +144,9 @@ impl Planner {
     /// Returns the Applications whose reference has changed since they were planned, without checking whether the
     /// change affects them.
     pub(super) fn outdated_applications(&self) -> Vec<NamespacedName> {
-        let now =
-            |source: &Arc<RefKey>| self.watches.state(source).map_or(RefSeen::Pending, |state| RefSnapshot::of(&state));
+        let now = |source: &Arc<RefKey>| {
+            self.watches.state(source).map_or(RefSnapshot::Pending, |state| RefSnapshot::of(&state))
+        };
         let moved = self.followed.iter().map(|(source, followed)| (source, now(source), &followed.reference));
         let moved: BTreeMap<&Arc<RefKey>, RefSnapshot> = moved
             .filter(|(_, now, planned)| planned.as_deref() != Some(now))
@@ -186,7 +187,7 @@ impl Planner {
     ) -> Vec<NamespacedName> {
         let mut commits: BTreeMap<CommitId, usize> = BTreeMap::new();
         for place in self.planned.values().flat_map(|seen| &seen.sources).filter(|place| place.source == *source) {
-            if let RefSeen::Commit(old, None) = place.reference.as_ref() {
+            if let RefSnapshot::Commit(old, None) = place.reference.as_ref() {
                 match commits.get_mut(old) {
                     Some(count) => *count += 1,
                     None => drop(commits.insert(old.clone(), 1)),
@@ -194,7 +195,7 @@ impl Planner {
             }
         }
         let mut changes = BTreeMap::new();
-        if let RefSeen::Commit(new, None) = now.as_ref() {
+        if let RefSnapshot::Commit(new, None) = now.as_ref() {
             for (old, _) in commits.into_iter().filter(|(old, count)| *count >= COMPARED_MIN && old != new) {
                 if let Some(changed) = self.changes(source, &old, new, repositories).await {
                     changes.insert(old, changed);
@@ -205,7 +206,7 @@ impl Planner {
         for (name, seen) in &mut self.planned {
             for place in seen.sources.iter_mut().filter(|place| place.source == *source && place.reference != *now) {
                 let changes = match place.reference.as_ref() {
-                    RefSeen::Commit(old, None) => changes.get(old),
+                    RefSnapshot::Commit(old, None) => changes.get(old),
                     _ => None,
                 };
                 match (changes, &seen.read) {
@@ -238,7 +239,7 @@ impl Planner {
     }
 
     async fn tree(&self, source: &RefKey, at: &RefSnapshot, repositories: &Repositories) -> Option<Arc<dyn Tree>> {
-        let RefSeen::Commit(commit, _) = at else { return None };
+        let RefSnapshot::Commit(commit, _) = at else { return None };
         let opened = self.sources.tree(&repositories.at(&source.0), commit).await;
         opened.ok().map(|tree| tree as Arc<dyn Tree>)
     }

@@ -72,7 +72,7 @@ impl Lookup for ObjectReader<'_> {
         let name = &reference.secret_name;
         let problem = |message: &str| missing(Kind::Secret, namespace, name, message);
         let record = self.object(Kind::Secret, namespace, name)?;
-        let must_be_labelled = self.objects.labelled_only && chosen == Chosen::ByAuthor;
+        let must_be_labelled = self.objects.labelled_only && chosen == SecretChooser::ByAuthor;
         if must_be_labelled && record.labels.get(SECRET_TYPE_LABEL).is_none_or(|kind| kind != "scm-creds") {
             return Err(problem("may not be used: it lacks the label argocd.argoproj.io/secret-type: scm-creds"));
         }

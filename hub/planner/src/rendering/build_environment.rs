@@ -33,13 +33,13 @@ impl EnvironmentBuilder {
         let facts = application.cluster().and_then(|uid| facts(&state, uid)).unwrap_or_default();
         let cluster = application.cluster().and_then(|uid| state.cluster(uid)).map(|record| record.name.clone());
         let chance = match self.sealer.templates() {
-            Err(_) => Chance::None,
+            Err(_) => Randomness::None,
             Ok(secret) => {
                 // Seed by cluster and namespace, so that an Application that takes over these resources generates the
                 // same passwords.
                 let place = format!("charts in {} {}", cluster.unwrap_or_default(), application.namespace());
                 let Digest(seed) = Digest::keyed(&secret, place.as_bytes());
-                Chance::Kept(TimeAndSeed { now_millis: period(&state, name), seed })
+                Randomness::Kept(TimeAndSeed { now_millis: period(&state, name), seed })
             }
         };
         BuildEnvironment {
@@ -83,8 +83,8 @@ fn period(state: &State, application: &windlass_protocol::ids::NamespacedName) -
 /// random seed.
 pub(super) fn chart_inputs_digest(environment: &BuildEnvironment) -> Digest {
     let chance = match environment.chance {
-        Chance::None => None,
-        Chance::Fresh(chance) | Chance::Kept(chance) => Some((chance.now_millis, Digest::of(&chance.seed))),
+        Randomness::None => None,
+        Randomness::Fresh(chance) | Randomness::Kept(chance) => Some((chance.now_millis, Digest::of(&chance.seed))),
     };
     let text = format!("{} {} {chance:?}", environment.kube_version, environment.api_versions.join(" "));
     Digest::of(text.as_bytes())

@@ -87,17 +87,17 @@ impl Hello {
             ));
         }
         match expected {
-            Expected::Known(known) if known.as_bytes() != store => Err(format!(
+            PeerMembership::Known(known) if known.as_bytes() != store => Err(format!(
                 "node {node} has store ID {} instead of {known}, so its disk was wiped or replaced; remove it \
                  with `windlass hub remove {node}` and join it again",
                 StoreId::from_bytes(*store)
             )),
-            Expected::Impostor => Err(format!(
+            PeerMembership::Impostor => Err(format!(
                 "the certificate of node {node} was not signed with that node's issuing key: another hub, \
                  possibly a removed one, is impersonating it"
             )),
-            Expected::Removed => Err(removed(*node)),
-            Expected::Known(_) | Expected::Unknown => Ok(AcceptedPeer { software }),
+            PeerMembership::Removed => Err(removed(*node)),
+            PeerMembership::Known(_) | PeerMembership::Unknown => Ok(AcceptedPeer { software }),
         }
     }
 }
@@ -125,10 +125,10 @@ mod tests {
 
     #[test]
     fn every_mismatch_has_a_distinct_message() {
-        let known = Expected::Known(StoreId::from_bytes([2; 16]));
+        let known = PeerMembership::Known(StoreId::from_bytes([2; 16]));
         let sound = Hello::new(&identity(1, 2, 2), "windlass-hub 1");
         let own = identity(1, 1, 1);
-        for expected in [known, Expected::Unknown] {
+        for expected in [known, PeerMembership::Unknown] {
             assert_eq!(sound.check(&own, "x", 2, expected).unwrap().software, "windlass-hub 1");
         }
         let cases = [
@@ -136,8 +136,8 @@ mod tests {
             (refusal(&sound, 3, known), "issued to node 3"),
             (refusal(&Hello::new(&identity(1, 1, 2), "s"), 1, known), "a data directory was copied"),
             (refusal(&Hello::new(&identity(1, 2, 7), "s"), 2, known), "`windlass hub remove 2`"),
-            (refusal(&sound, 2, Expected::Impostor), "impersonating"),
-            (refusal(&sound, 2, Expected::Removed), "node 2 was removed"),
+            (refusal(&sound, 2, PeerMembership::Impostor), "impersonating"),
+            (refusal(&sound, 2, PeerMembership::Removed), "node 2 was removed"),
         ];
         for (message, expected) in cases {
             assert!(message.contains(expected), "{message}");

@@ -174,14 +174,14 @@ impl PeerSlot {
         content: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<Bytes, LinkError> {
         let deadline = Instant::now() + limits::SNAPSHOT_STALL_TIMEOUT;
-        let _place = self.acquire_permit(Class::Snapshot, deadline).await?;
+        let _place = self.acquire_permit(StreamClass::Snapshot, deadline).await?;
         let connection = self.connection(shared, deadline).await?;
         let (send, mut receive) = connection.open_bi().await.map_err(failed)?;
         let mut send = ResetOnDrop(Some(send));
         let sending = async {
             let Some(stream) = send.0.as_mut() else { return Ok(()) };
-            stream.set_priority(Class::Snapshot.priority());
-            stream.send(&Class::Snapshot.request(header)).await?;
+            stream.set_priority(StreamClass::Snapshot.priority());
+            stream.send(&StreamClass::Snapshot.request(header)).await?;
             stream.send_content(content).await?;
             // All content has been written, so the stream must no longer be reset on drop.
             send.0 = None;
@@ -191,7 +191,7 @@ impl PeerSlot {
         let answering = async {
             loop {
                 match timeout(limits::SNAPSHOT_STALL_TIMEOUT, receive.recv::<StreamResponse>()).await {
-                    Ok(Ok(Some(Answer::Working))) => {}
+                    Ok(Ok(Some(StreamResponse::Working))) => {}
                     Ok(frame) => return of_answer(frame),
                     Err(_) => {
                         let reason = format!("the snapshot transfer to node {} has stalled", self.node);
@@ -229,8 +229,8 @@ impl PeerSlot {
         let connection = self.connection(shared, deadline).await?;
         let opening = async {
             let (mut send, receive) = connection.open_bi().await.map_err(failed)?;
-            send.set_priority(Class::Stream.priority());
-            send.send(&Class::Stream.request(request)).await.map_err(failed)?;
+            send.set_priority(StreamClass::Stream.priority());
+            send.send(&StreamClass::Stream.request(request)).await.map_err(failed)?;
             Ok(PeerStream { receive, _send: send, _place: place })
         };
         timeout_at(deadline, opening).await.unwrap_or_else(|_| {
@@ -240,11 +240,11 @@ impl PeerSlot {
 
     async fn acquire_permit(&self, class: StreamClass, deadline: Instant) -> Result<SemaphorePermit<'_>, LinkError> {
         let (places, limit, most) = match class {
-            Class::Raft => (&self.raft, "peers.raft_calls", RAFT_CALLS_MAX),
-            Class::Service => (&self.service, "peers.service_calls", SERVICE_CALLS_MAX),
-            Class::Bulk => (&self.bulk, "peers.bulk_calls", BULK_CALLS_MAX),
-            Class::Snapshot => (&self.snapshots, "peers.snapshot_streams", SNAPSHOT_STREAMS_MAX),
-            Class::Stream => (&*self.streamed, "peers.streamed_calls", STREAMED_CALLS_MAX),
+            StreamClass::Raft => (&self.raft, "peers.raft_calls", RAFT_CALLS_MAX),
+            StreamClass::Service => (&self.service, "peers.service_calls", SERVICE_CALLS_MAX),
+            StreamClass::Bulk => (&self.bulk, "peers.bulk_calls", BULK_CALLS_MAX),
+            StreamClass::Snapshot => (&self.snapshots, "peers.snapshot_streams", SNAPSHOT_STREAMS_MAX),
+            StreamClass::Stream => (&*self.streamed, "peers.streamed_calls", STREAMED_CALLS_MAX),
         };
         match timeout_at(deadline, places.acquire()).await {
             Ok(Ok(place)) => Ok(place),
@@ -273,8 +273,8 @@ impl PeerStream {
     pub async fn next(&mut self) -> Result<Option<Bytes>, LinkError> {
         loop {
             match self.receive.recv::<StreamResponse>().await {
-                Ok(Some(Answer::Part(bytes))) => return Ok(Some(bytes.into())),
-                Ok(Some(Answer::Working)) => {}
+                Ok(Some(StreamResponse::Part(bytes))) => return Ok(Some(bytes.into())),
+                Ok(Some(StreamResponse::Working)) => {}
                 frame => return of_answer(frame).map(|_| None),
             }
         }
@@ -298,7 +298,7 @@ impl Drop for ResetOnDrop {
 async fn answer(receive: &mut FrameReceiver) -> Result<Bytes, LinkError> {
     loop {
         let frame = receive.recv::<StreamResponse>().await;
-        if !matches!(frame, Ok(Some(Answer::Working))) {
+        if !matches!(frame, Ok(Some(StreamResponse::Working))) {
             return of_answer(frame);
         }
     }
@@ -306,9 +306,9 @@ async fn answer(receive: &mut FrameReceiver) -> Result<Bytes, LinkError> {
 
 fn of_answer(frame: Result<Option<StreamResponse>, StreamError>) -> Result<Bytes, LinkError> {
     match frame {
-        Ok(Some(Answer::Done(bytes))) => Ok(bytes.into()),
-        Ok(Some(Answer::Refused(reason))) => Err(LinkError::Refused(reason)),
-        Ok(Some(Answer::Working | Answer::Part(_)) | None) => {
+        Ok(Some(StreamResponse::Done(bytes))) => Ok(bytes.into()),
+        Ok(Some(StreamResponse::Refused(reason))) => Err(LinkError::Refused(reason)),
+        Ok(Some(StreamResponse::Working | StreamResponse::Part(_)) | None) => {
             Err(LinkError::Failed("the peer closed the stream without a response".into()))
         }
         Err(error) => Err(failed(error)),

@@ -24,7 +24,7 @@ struct Link {
 
 impl PeerLink for Link {
     fn call(&self, request: Bytes, limit: Duration) -> PeerFuture<'_> {
-        Box::pin(async move { self.slot.call(&self.shared, Class::Raft, &request, limit).await })
+        Box::pin(async move { self.slot.call(&self.shared, StreamClass::Raft, &request, limit).await })
     }
 
     fn stream(&self, header: Bytes, mut content: SnapshotStream) -> PeerFuture<'_> {

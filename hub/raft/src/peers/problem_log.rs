@@ -38,8 +38,8 @@ impl PeerProblemLog {
         told.insert((way, node), reason.to_owned());
         drop(told);
         match way {
-            Way::Out => tracing::warn!(peer = node, reason, "cannot connect to another hub"),
-            Way::In => tracing::warn!(peer = node, reason, "rejected a connection from another hub"),
+            Direction::Out => tracing::warn!(peer = node, reason, "cannot connect to another hub"),
+            Direction::In => tracing::warn!(peer = node, reason, "rejected a connection from another hub"),
         }
     }
 

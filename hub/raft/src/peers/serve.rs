@@ -51,7 +51,7 @@ async fn admit(shared: Arc<TransportState>, connection: Connection, number: u64)
                 Ok(node) => {
                     let issuer = Digest(identity.issuer_digest.unwrap_or_default());
                     if let Err(reason) = accept_handshake(&shared, &connection, node, issuer).await {
-                        shared.problem_log.report(Way::In, node, &reason);
+                        shared.problem_log.report(Direction::In, node, &reason);
                         connection.close(REFUSED, shortened(&reason));
                         return;
                     }
@@ -62,7 +62,9 @@ async fn admit(shared: Arc<TransportState>, connection: Connection, number: u64)
                     match end {
                         // The dialling hub checks this hub's handshake second, and rejects it by closing the
                         // connection.
-                        Closed::Peer { code: REFUSED, reason } => shared.problem_log.report(Way::In, node, &reason),
+                        Closed::Peer { code: REFUSED, reason } => {
+                            shared.problem_log.report(Direction::In, node, &reason)
+                        }
                         end => tracing::debug!(peer = node, reason = %end, "inbound peer connection closed"),
                     }
                 }
@@ -94,14 +96,14 @@ async fn accept_handshake(
     match theirs.check(&shared.identity, &shared.software, node, expected) {
         Ok(greeted) => {
             let own = Hello::new(&shared.identity, &shared.software);
-            send.send(&Reply::Welcome(own)).await.map_err(unclear)?;
+            send.send(&HelloReply::Welcome(own)).await.map_err(unclear)?;
             send.finish().await.map_err(unclear)?;
-            shared.problem_log.clear(Way::In, node);
+            shared.problem_log.clear(Direction::In, node);
             tracing::debug!(peer = node, software = greeted.software, "peer connected");
             Ok(())
         }
         Err(reason) => {
-            send.send(&Reply::Refused(reason.clone())).await.map_err(unclear)?;
+            send.send(&HelloReply::Refused(reason.clone())).await.map_err(unclear)?;
             send.finish().await.map_err(unclear)?;
             // Wait for delivery: closing the connection now would discard the rejection message.
             let _ = timeout(limits::CLOSE_TIMEOUT, send.delivered()).await;
@@ -119,10 +121,10 @@ async fn serve(shared: &Arc<TransportState>, connection: &Connection, node: Node
         let accepted = tokio::select! {
             accepted = connection.accept_bi() => accepted,
             _ = look.tick() => {
-                removed = if (shared.expectations)(node, issuer) == Expected::Removed { removed + 1 } else { 0 };
+                removed = if (shared.expectations)(node, issuer) == PeerMembership::Removed { removed + 1 } else { 0 };
                 if removed >= limits::REMOVAL_CHECKS {
                     let reason = hello::removed(node);
-                    shared.problem_log.report(Way::In, node, &reason);
+                    shared.problem_log.report(Direction::In, node, &reason);
                     connection.close(REFUSED, shortened(&reason));
                 }
                 continue;
@@ -145,11 +147,11 @@ async fn stream(shared: Arc<TransportState>, node: NodeId, mut send: FrameSender
             return reply(&mut send, Err(STARTING.to_owned())).await;
         };
         let (kind, class, bytes) = match request {
-            Request::Raft(bytes) => (CallKind::Raft, Class::Raft, bytes),
-            Request::Service(bytes) => (CallKind::Service, Class::Service, bytes),
-            Request::Bulk(bytes) => (CallKind::Bulk, Class::Bulk, bytes),
+            Request::Raft(bytes) => (CallKind::Raft, StreamClass::Raft, bytes),
+            Request::Service(bytes) => (CallKind::Service, StreamClass::Service, bytes),
+            Request::Bulk(bytes) => (CallKind::Bulk, StreamClass::Bulk, bytes),
             Request::Stream(bytes) => {
-                send.set_priority(Class::Stream.priority());
+                send.set_priority(StreamClass::Stream.priority());
                 return parts(service.as_ref(), bytes.into(), &mut send, &mut receive).await;
             }
             Request::Snapshot(header) => {
@@ -182,7 +184,7 @@ async fn snapshot(
         loop {
             tokio::select! {
                 answer = &mut installing => break answer,
-                _ = progress.tick() => send.send(&AnswerRef::Working).await?,
+                _ = progress.tick() => send.send(&StreamResponseRef::Working).await?,
             }
         }
     };
@@ -203,7 +205,7 @@ async fn parts(
             Err(_) => return reply(send, Err("the hub timed out while handling the request".to_owned())).await,
         };
         while let Some(part) = parts.next().await {
-            send.send(&AnswerRef::Part(&part)).await?;
+            send.send(&StreamResponseRef::Part(&part)).await?;
         }
         reply(send, Ok(Bytes::new())).await
     };
@@ -216,12 +218,12 @@ async fn parts(
 
 async fn reply(send: &mut FrameSender, answer: Result<Bytes, String>) -> Result<(), StreamError> {
     match &answer {
-        Ok(bytes) => match send.send(&AnswerRef::Done(bytes)).await {
+        Ok(bytes) => match send.send(&StreamResponseRef::Done(bytes)).await {
             // Encoding failed before anything was sent, so the stream can still carry the error.
-            Err(StreamError::Codec(error)) => send.send(&AnswerRef::Refused(&error.to_string())).await?,
+            Err(StreamError::Codec(error)) => send.send(&StreamResponseRef::Refused(&error.to_string())).await?,
             sent => sent?,
         },
-        Err(reason) => send.send(&AnswerRef::Refused(reason)).await?,
+        Err(reason) => send.send(&StreamResponseRef::Refused(reason)).await?,
     }
     send.finish().await
 }

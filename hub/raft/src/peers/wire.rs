@@ -89,20 +89,20 @@ mod tests {
     fn written_and_read_forms_have_the_same_golden_bytes() {
         let request = |class: StreamClass| codec::to_bytes(&class.request(b"ab"), 100).unwrap();
         for (class, read, golden) in [
-            (Class::Raft, Request::Raft(b"ab".to_vec()), [0, 2, b'a', b'b']),
-            (Class::Service, Request::Service(b"ab".to_vec()), [1, 2, b'a', b'b']),
-            (Class::Bulk, Request::Bulk(b"ab".to_vec()), [2, 2, b'a', b'b']),
-            (Class::Snapshot, Request::Snapshot(b"ab".to_vec()), [3, 2, b'a', b'b']),
-            (Class::Stream, Request::Stream(b"ab".to_vec()), [4, 2, b'a', b'b']),
+            (StreamClass::Raft, Request::Raft(b"ab".to_vec()), [0, 2, b'a', b'b']),
+            (StreamClass::Service, Request::Service(b"ab".to_vec()), [1, 2, b'a', b'b']),
+            (StreamClass::Bulk, Request::Bulk(b"ab".to_vec()), [2, 2, b'a', b'b']),
+            (StreamClass::Snapshot, Request::Snapshot(b"ab".to_vec()), [3, 2, b'a', b'b']),
+            (StreamClass::Stream, Request::Stream(b"ab".to_vec()), [4, 2, b'a', b'b']),
         ] {
             assert_eq!(request(class), golden);
             assert_eq!(codec::from_bytes::<Request>(&golden, 100).unwrap(), read);
         }
         for (written, read, golden) in [
-            (AnswerRef::Done(b"a"), Answer::Done(b"a".to_vec()), &[0, 1, b'a'][..]),
-            (AnswerRef::Refused("a"), Answer::Refused("a".into()), &[1, 1, b'a']),
-            (AnswerRef::Working, Answer::Working, &[2]),
-            (AnswerRef::Part(b"a"), Answer::Part(b"a".to_vec()), &[3, 1, b'a']),
+            (StreamResponseRef::Done(b"a"), StreamResponse::Done(b"a".to_vec()), &[0, 1, b'a'][..]),
+            (StreamResponseRef::Refused("a"), StreamResponse::Refused("a".into()), &[1, 1, b'a']),
+            (StreamResponseRef::Working, StreamResponse::Working, &[2]),
+            (StreamResponseRef::Part(b"a"), StreamResponse::Part(b"a".to_vec()), &[3, 1, b'a']),
         ] {
             assert_eq!(codec::to_bytes(&written, 100).unwrap(), golden);
             assert_eq!(codec::from_bytes::<StreamResponse>(golden, 100).unwrap(), read);

@@ -224,7 +224,7 @@ fn parse(text: &[u8]) -> Result<Json, String> {
 }
 
 fn install_order(kind: String) -> InstallOrder {
-    KINDS.iter().position(|known| *known == kind).map_or(Place::Other(kind), Place::Known)
+    KINDS.iter().position(|known| *known == kind).map_or(InstallOrder::Other(kind), InstallOrder::Known)
 }
 
 /// Splits `text` at every line that starts with `---`, whatever follows on that line, and drops blank parts.

@@ -79,7 +79,7 @@ impl Parser<'_> {
     }
 
     const fn is_literal(&self) -> bool {
-        matches!(self.reading, Reading::Literal)
+        matches!(self.reading, ValueSyntax::Literal)
     }
 
     fn key(&mut self, table: &Map, level: usize) -> Result<(), Stop> {
@@ -190,8 +190,8 @@ impl Parser<'_> {
     /// Parses the value after `=`.
     fn value(&mut self) -> Result<Value, Stop> {
         match self.reading {
-            Reading::Json => return self.json(),
-            Reading::Literal => {
+            ValueSyntax::Json => return self.json(),
+            ValueSyntax::Literal => {
                 let rest: String = self.text.get(self.place..).unwrap_or_default().iter().collect();
                 self.place = self.text.len();
                 return Ok(rest.into());
@@ -219,9 +219,9 @@ impl Parser<'_> {
 
     fn read(&self, text: String) -> Result<Value, Stop> {
         match self.reading {
-            Reading::Typed => Ok(typed(text)),
-            Reading::File(read) => Ok(read(&text)?.into()),
-            Reading::Text | Reading::Json | Reading::Literal => Ok(text.into()),
+            ValueSyntax::Typed => Ok(typed(text)),
+            ValueSyntax::File(read) => Ok(read(&text)?.into()),
+            ValueSyntax::Text | ValueSyntax::Json | ValueSyntax::Literal => Ok(text.into()),
         }
     }
 
@@ -304,24 +304,24 @@ mod tests {
 
     #[test]
     fn arguments_are_read_as_helm_reads_them() {
-        check("a=1,b.c=x,d={y,2},e=", &Reading::Typed, r#"{"a":1,"b":{"c":"x"},"d":["y",2],"e":""}"#);
-        check("a=007,b=null,c=TRUE,d=1.5", &Reading::Typed, r#"{"a":"007","b":null,"c":true,"d":"1.5"}"#);
-        check(r"a\.b=one\,two,c=x=y", &Reading::Typed, r#"{"a.b":"one,two","c":"x=y"}"#);
-        check("list[1]=B,map.y=2", &Reading::Typed, r#"{"list":["a","B"]}"#);
-        check("new[1].name=x", &Reading::Typed, r#"{"new":[null,{"name":"x"}]}"#);
-        check("a=1,b={true}", &Reading::Text, r#"{"a":"1","b":["true"]}"#);
-        check(r#"a={"b":[1]}, c=2"#, &Reading::Json, r#"{" c":2,"a":{"b":[1]}}"#);
-        check("a.b={x},c=1", &Reading::Literal, r#"{"a":{"b":"{x},c=1"}}"#);
+        check("a=1,b.c=x,d={y,2},e=", &ValueSyntax::Typed, r#"{"a":1,"b":{"c":"x"},"d":["y",2],"e":""}"#);
+        check("a=007,b=null,c=TRUE,d=1.5", &ValueSyntax::Typed, r#"{"a":"007","b":null,"c":true,"d":"1.5"}"#);
+        check(r"a\.b=one\,two,c=x=y", &ValueSyntax::Typed, r#"{"a.b":"one,two","c":"x=y"}"#);
+        check("list[1]=B,map.y=2", &ValueSyntax::Typed, r#"{"list":["a","B"]}"#);
+        check("new[1].name=x", &ValueSyntax::Typed, r#"{"new":[null,{"name":"x"}]}"#);
+        check("a=1,b={true}", &ValueSyntax::Text, r#"{"a":"1","b":["true"]}"#);
+        check(r#"a={"b":[1]}, c=2"#, &ValueSyntax::Json, r#"{" c":2,"a":{"b":[1]}}"#);
+        check("a.b={x},c=1", &ValueSyntax::Literal, r#"{"a":{"b":"{x},c=1"}}"#);
     }
 
     #[test]
     fn syntax_errors_have_helms_messages() {
-        check("justkey", &Reading::Typed, r#"key "justkey" has no value"#);
-        check("a,b=1", &Reading::Typed, r#"key "a" has no value (cannot end with ,)"#);
-        check("a={x", &Reading::Typed, "list must terminate with '}'");
-        check("a[-1]=x", &Reading::Typed, "negative -1 index not allowed");
-        check("a[70000]=x", &Reading::Typed, "index of 70000 is greater than maximum supported index of 65536");
+        check("justkey", &ValueSyntax::Typed, r#"key "justkey" has no value"#);
+        check("a,b=1", &ValueSyntax::Typed, r#"key "a" has no value (cannot end with ,)"#);
+        check("a={x", &ValueSyntax::Typed, "list must terminate with '}'");
+        check("a[-1]=x", &ValueSyntax::Typed, "negative -1 index not allowed");
+        check("a[70000]=x", &ValueSyntax::Typed, "index of 70000 is greater than maximum supported index of 65536");
         let given = "unable to parse key: interface conversion: interface {} is string, not map[string]interface {}";
-        check("text.deep=1", &Reading::Typed, given);
+        check("text.deep=1", &ValueSyntax::Typed, given);
     }
 }

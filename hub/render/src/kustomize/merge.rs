@@ -27,7 +27,7 @@ pub(super) fn strategic_merge(target: Node, patch: Node, schema: &Schema) -> Res
 /// Merges `over` into `target`. Returns `None` if the merge deletes `target`.
 pub(super) fn merge(target: Node, over: Node, schema: &Schema) -> Result<Option<Node>, Problem> {
     let merge = Merge { schema };
-    merge.walk(Some(target), Source::Node(over), &Known::Unknown).map(|outcome| outcome.map(|merged| merged.node))
+    merge.walk(Some(target), Source::Node(over), &SchemaType::Unknown).map(|outcome| outcome.map(|merged| merged.node))
 }
 
 /// The patch's value at one position of a strategic merge.
@@ -91,16 +91,16 @@ impl Merge<'_> {
             Source::Node(node) if !node.is_null() => Some(node),
             Source::Node(_) | Source::Missing | Source::Same => None,
         });
-        let Some(told) = told else { return self.walk_map(dest, source, &Known::Unknown) };
+        let Some(told) = told else { return self.walk_map(dest, source, &SchemaType::Unknown) };
         check_kinds(told, &dest, &source)?;
         let known = match known {
-            Known::Unknown => self.known_from(dest.as_ref(), &source),
-            Known::Object(_) | Known::Field(_) => known.clone(),
+            SchemaType::Unknown => self.known_from(dest.as_ref(), &source),
+            SchemaType::Object(_) | SchemaType::Field(_) => known.clone(),
         };
         match told {
             Node::Mapping(_) => self.walk_map(dest, source, &known),
             Node::Sequence(_) => match known {
-                Known::Field(FieldType::MergeList { keys, items }) => self.walk_list(dest, source, &keys, items),
+                SchemaType::Field(FieldType::MergeList { keys, items }) => self.walk_list(dest, source, &keys, items),
                 _ => Ok(patch_or_destination(dest, source)),
             },
             Node::Scalar(_) => Ok(patch_or_destination(dest, source)),
@@ -119,10 +119,10 @@ impl Merge<'_> {
                 && !kind.is_empty()
                 && let Some(of) = self.schema.of_kind(api_version, kind)
             {
-                return Known::Object(of);
+                return SchemaType::Object(of);
             }
         }
-        Known::Unknown
+        SchemaType::Unknown
     }
 
     fn walk_map(&self, dest: Option<Node>, source: Source, known: &SchemaType) -> Result<Option<MergeResult>, Problem> {
@@ -205,13 +205,13 @@ impl Merge<'_> {
 
     fn below(&self, known: &SchemaType, name: &str) -> SchemaType {
         let of = match known {
-            Known::Object(of) | Known::Field(FieldType::Object(of)) => *of,
-            Known::Unknown | Known::Field(_) => return Known::Unknown,
+            SchemaType::Object(of) | SchemaType::Field(FieldType::Object(of)) => *of,
+            SchemaType::Unknown | SchemaType::Field(_) => return SchemaType::Unknown,
         };
         match self.schema.field(of, name) {
-            Some(FieldType::Object(of)) => Known::Object(of),
-            Some(field) => Known::Field(field),
-            None => Known::Unknown,
+            Some(FieldType::Object(of)) => SchemaType::Object(of),
+            Some(field) => SchemaType::Field(field),
+            None => SchemaType::Unknown,
         }
     }
 }

@@ -14,14 +14,14 @@ pub(super) fn lookup<'n>(node: &'n mut Node, path: &[String]) -> Result<Option<&
     let mut here = node;
     for part in path.iter().map(|part| part.trim()).filter(|part| !part.is_empty()) {
         let next = match step(part)? {
-            Step::Index(index) => sequence(here)?.and_then(|items| items.get_mut(index)),
-            Step::Last => match sequence(here)? {
+            PathSegment::Index(index) => sequence(here)?.and_then(|items| items.get_mut(index)),
+            PathSegment::Last => match sequence(here)? {
                 Some([]) => return Err(Problem::patch("an empty list has no last item")),
                 Some(items) => items.last_mut(),
                 None => None,
             },
-            Step::Every => return Err(Problem::patch("wildcard is not supported in PathGetter")),
-            Step::Match(name, value) => sequence(here)?.and_then(|items| {
+            PathSegment::Every => return Err(Problem::patch("wildcard is not supported in PathGetter")),
+            PathSegment::Match(name, value) => sequence(here)?.and_then(|items| {
                 items.iter_mut().find(|item| {
                     if name.is_empty() {
                         raw(item) == value
@@ -30,7 +30,7 @@ pub(super) fn lookup<'n>(node: &'n mut Node, path: &[String]) -> Result<Option<&
                     }
                 })
             }),
-            Step::Field(name) => lookup_or_create(here, name, Create::No)?,
+            PathSegment::Field(name) => lookup_or_create(here, name, Create::No)?,
         };
         match next {
             None => return Ok(None),
@@ -54,17 +54,19 @@ enum PathSegment<'p> {
 fn step(part: &str) -> Result<PathSegment<'_>, Problem> {
     if let Ok(index) = part.parse::<i64>() {
         return usize::try_from(index)
-            .map(Step::Index)
+            .map(PathSegment::Index)
             .map_err(|_| Problem::patch(format!("array index {index} cannot be negative")));
     }
     match part {
-        "-" => Ok(Step::Last),
-        "*" => Ok(Step::Every),
+        "-" => Ok(PathSegment::Last),
+        "*" => Ok(PathSegment::Every),
         _ => match part.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')) {
-            None => Ok(Step::Field(part)),
-            Some(inner) => inner.split_once('=').map(|(name, value)| Step::Match(name, value)).ok_or_else(|| {
-                Problem::patch("list path element must contain fieldName=fieldValue for element to match")
-            }),
+            None => Ok(PathSegment::Field(part)),
+            Some(inner) => {
+                inner.split_once('=').map(|(name, value)| PathSegment::Match(name, value)).ok_or_else(|| {
+                    Problem::patch("list path element must contain fieldName=fieldValue for element to match")
+                })
+            }
         },
     }
 }
@@ -148,7 +150,7 @@ impl Visitor<'_> {
     }
 
     fn matching(&mut self, node: &mut Node, part: &str, rest: &[String]) -> Result<usize, Problem> {
-        let Step::Match(name, pattern) = step(part)? else { return Ok(0) };
+        let PathSegment::Match(name, pattern) = step(part)? else { return Ok(0) };
         let regex = pattern::compile(pattern, pattern)?;
         let items = match node {
             Node::Sequence(items) => items,

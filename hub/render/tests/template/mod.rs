@@ -16,7 +16,7 @@ pub(crate) fn render(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, Strin
         namespace: "ns".to_owned(),
         kube_version: "1.34".to_owned(),
         include_crds: true,
-        chance: Chance::Fresh(CIRCUMSTANCES),
+        chance: Randomness::Fresh(CIRCUMSTANCES),
         ..HelmOptions::default()
     };
     let (mut values, mut shown) = (HelmValues::default(), Vec::new());
@@ -54,7 +54,8 @@ pub(crate) fn render(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, Strin
     let mut tree = MemoryTree::default();
     gather(&folder.join("chart"), "chart", &mut tree);
     let read = |name: &str| fs::read(folder.join(name)).map_err(|error| error.to_string());
-    let documents = helm_template(ChartAt::Directory(&tree, "chart"), &values, &read, &options, &Limits::default());
+    let documents =
+        helm_template(ChartLocation::Directory(&tree, "chart"), &values, &read, &options, &Limits::default());
     let text = documents.map(|documents| helm_text(&documents)).map_err(|error| error.to_string())?;
     if shown.is_empty() {
         return Ok(text);

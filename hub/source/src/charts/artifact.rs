@@ -41,9 +41,9 @@ impl Chart {
         let text = text.trim();
         match TargetRevision::parse_version(text) {
             version if !self.is_artifact() => version,
-            Ok(Wanted::Head) => Ok(Wanted::Name("latest".to_owned())),
+            Ok(TargetRevision::Head) => Ok(TargetRevision::Name("latest".to_owned())),
             Ok(version) => Ok(version),
-            Err(_) if is_tag(text) || parse_digest(text).is_some() => Ok(Wanted::Name(text.to_owned())),
+            Err(_) if is_tag(text) || parse_digest(text).is_some() => Ok(TargetRevision::Name(text.to_owned())),
             Err(_) => Err(SourceError::Reference {
                 reference: text.chars().take(200).collect(),
                 reason: "the revision of an OCI artifact must be a tag, a version range, or a digest (sha256: and 64 \
@@ -59,7 +59,8 @@ impl ChartClient<'_> {
     pub(super) async fn find_artifact(&self, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
         let (began, mut registry) = (Instant::now(), self.registry(self.base_url.clone()));
-        let versions = if matches!(wanted, Wanted::Range { .. }) { registry.versions().await? } else { Vec::new() };
+        let versions =
+            if matches!(wanted, TargetRevision::Range { .. }) { registry.versions().await? } else { Vec::new() };
         let unknown = || SourceError::UnknownReference {
             repository: self.remote.label.clone(),
             reference: wanted.text().to_owned(),

@@ -51,9 +51,9 @@ pub(super) fn releases(index: &[u8], chart: &str) -> Result<Option<Vec<ChartVers
         return Ok(Some(valid_versions(entries)));
     }
     let (text, inside) = match extract_chart(text, chart) {
-        Cut::Absent => return Ok(None),
-        Cut::Part(part) => (part, false),
-        Cut::Unknown => (text.to_owned(), true),
+        Extraction::Absent => return Ok(None),
+        Extraction::Part(part) => (part, false),
+        Extraction::Unknown => (text.to_owned(), true),
     };
     let mut documents = yaml::values(text.as_bytes(), &OPTIONS).map_err(|error| unreadable(&error))?;
     let mut value = documents.drain(..).next().map(|document| document.value).unwrap_or_default();
@@ -105,7 +105,7 @@ enum Extraction {
 fn extract_chart(text: &str, chart: &str) -> Extraction {
     let mut lines = text.split_inclusive('\n').skip_while(|line| line.trim_end() != "entries:").skip(1).peekable();
     if lines.peek().is_none() {
-        return Cut::Unknown;
+        return Extraction::Unknown;
     }
     let says_something = |line: &str| !matches!(line.trim_start().as_bytes().first(), None | Some(b'#'));
     let indent = |line: &str| line.len() - line.trim_start_matches(' ').len();
@@ -125,15 +125,15 @@ fn extract_chart(text: &str, chart: &str) -> Extraction {
         let own = *own.get_or_insert(column);
         let inner = line.get(own..).unwrap_or_default();
         if column < own {
-            return Cut::Unknown;
+            return Extraction::Unknown;
         }
         if column == own && !inner.starts_with('-') {
             if !part.is_empty() {
                 break;
             }
-            let Some((key, _)) = inner.split_once(':') else { return Cut::Unknown };
+            let Some((key, _)) = inner.split_once(':') else { return Extraction::Unknown };
             if key.starts_with(['&', '*', '!', '?', '{']) {
-                return Cut::Unknown;
+                return Extraction::Unknown;
             }
             if key.trim_matches(['"', '\'']) == chart {
                 part.push_str(inner);
@@ -142,7 +142,7 @@ fn extract_chart(text: &str, chart: &str) -> Extraction {
             part.push_str(inner);
         }
     }
-    if part.is_empty() { Cut::Absent } else { Cut::Part(part) }
+    if part.is_empty() { Extraction::Absent } else { Extraction::Part(part) }
 }
 
 #[cfg(test)]
@@ -174,7 +174,7 @@ mod tests {
     fn a_chart_is_cut_out_of_a_large_index() {
         let expect = pairs(&[("1.2.0", "https://e.example/redis-1.2.0.tgz"), ("1.1.0", "charts/redis-1.1.0.tgz")]);
         assert_eq!(found(&index(), "redis"), expect);
-        assert!(matches!(extract_chart(&index(), "redis"), Cut::Part(_)));
+        assert!(matches!(extract_chart(&index(), "redis"), Extraction::Part(_)));
         assert_eq!(found(&index(), "redis-cluster"), pairs(&[("3.0.0", "c.tgz")]));
         assert_eq!(releases(index().as_bytes(), "red"), Ok(None));
         let first = releases(index().as_bytes(), "redis").unwrap().unwrap().remove(0);

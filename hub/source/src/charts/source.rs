@@ -63,7 +63,7 @@ impl ChartClient<'_> {
         let mut registry = self.registry(place);
         // Try the exact tag first: one lookup is cheaper than listing thousands of tags.
         let exact = match wanted {
-            Wanted::Name(version) => registry.archive(version).await?.map(|archive| (version.clone(), archive)),
+            TargetRevision::Name(version) => registry.archive(version).await?.map(|archive| (version.clone(), archive)),
             _ => None,
         };
         let (version, archive) = match exact {
@@ -293,7 +293,7 @@ impl ChartClient<'_> {
         SourceError::UnknownVersion {
             repository: self.remote.label.clone(),
             chart: self.chart.name.clone(),
-            version: if *wanted == Wanted::Head {
+            version: if *wanted == TargetRevision::Head {
                 "that is not a pre-release".to_owned()
             } else {
                 format!("{:?}", wanted.text())

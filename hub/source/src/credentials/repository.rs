@@ -227,7 +227,7 @@ impl Remote {
         if let Some(chart) = remote.chart.as_ref().filter(|chart| chart.tls != TlsOptions::default()) {
             remote.access.tls = chart.tls.clone();
         }
-        if repository.scope.is_unlisted && matches!(remote.location, Place::Local(_)) {
+        if repository.scope.is_unlisted && matches!(remote.location, RepositoryLocation::Local(_)) {
             let reason = "it is on the hub's own disk, and the project does not permit it in sourceRepos".to_owned();
             return Err(SourceError::Url { repository: remote.label, reason });
         }
@@ -270,7 +270,7 @@ impl Remote {
     }
 
     fn ssh(url: &str, refuse: impl Fn(&str) -> SourceError) -> Result<Self, SourceError> {
-        let place = Place::Ssh(ssh::Address::parse(url).map_err(refuse)?);
+        let place = RepositoryLocation::Ssh(ssh::Address::parse(url).map_err(refuse)?);
         // The label keeps the user name, because a relative path resolves in that user's home directory.
         Ok(Self { location: place, credentials: None, access: Access::default(), label: url.to_owned(), chart: None })
     }
@@ -280,7 +280,7 @@ impl Remote {
             return Err(refuse("the path of a local repository must be absolute"));
         }
         Ok(Self {
-            location: Place::Local(path),
+            location: RepositoryLocation::Local(path),
             credentials: None,
             access: Access::default(),
             label: redact(url),
@@ -340,7 +340,7 @@ impl Remote {
         parsed.set_username("").and_then(|()| parsed.set_password(None)).map_err(|()| refuse("the URL has no host"))?;
         let label = parsed.as_str().trim_end_matches('/').to_owned();
         Ok(Self {
-            location: Place::Http(parsed),
+            location: RepositoryLocation::Http(parsed),
             credentials: credentials.or(embedded),
             access: Access::default(),
             label,

@@ -95,7 +95,7 @@ impl Backend {
     /// Parses a repository's URL. Rejects a local repository if the configuration does not allow those.
     pub(crate) fn admit(&self, repository: &Repository) -> Result<Remote, SourceError> {
         let remote = repository.parse()?;
-        if self.config.local == LocalAccess::Refused && matches!(remote.location, Place::Local(_)) {
+        if self.config.local == LocalAccess::Refused && matches!(remote.location, RepositoryLocation::Local(_)) {
             return Err(SourceError::LocalRefused { repository: remote.label });
         }
         Ok(remote)
@@ -236,7 +236,7 @@ impl Backend {
     /// damaged.
     pub(crate) async fn tree(&self, remote: &Arc<Remote>, commit: &CommitId) -> Result<Arc<CommitTree>, SourceError> {
         let mirror = self.mirror(remote);
-        let wanted = Wanted::Commit(commit.clone());
+        let wanted = TargetRevision::Commit(commit.clone());
         let known = self.is_local(remote) || mirror.admitted(remote.fingerprint());
         if !known || mirror.readable().is_empty() {
             self.resolve(remote, &wanted).await?;
@@ -288,6 +288,6 @@ impl Backend {
     }
 
     fn is_local(&self, remote: &Remote) -> bool {
-        matches!(remote.location, Place::Local(_))
+        matches!(remote.location, RepositoryLocation::Local(_))
     }
 }

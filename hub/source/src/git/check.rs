@@ -93,8 +93,8 @@ async fn run(backend: Arc<Backend>, remote: Remote) -> Result<(), SourceError> {
 
 fn list(backend: &Backend, config: &SourceConfig, remote: &Arc<Remote>, guard: &Guard) -> Result<(), SourceError> {
     match &remote.location {
-        Place::Local(path) => LocalRepository::open(path, config, guard).map(drop),
-        Place::Http(_) | Place::Ssh(_) => {
+        RepositoryLocation::Local(path) => LocalRepository::open(path, config, guard).map(drop),
+        RepositoryLocation::Http(_) | RepositoryLocation::Ssh(_) => {
             let probe = backend.probe().repository(config, &remote.label)?;
             Server { client: backend.client(), remote, guard }.list(&probe).map(drop)
         }

@@ -130,7 +130,7 @@ impl Checkout {
         let (remote, tree) = self.of.wait(&submodule.path, async move {
             let remote = Arc::new(backend.admit(&repository)?);
             if !backend.has(&remote, &commit).await {
-                let wanted = Wanted::Commit(commit.clone());
+                let wanted = TargetRevision::Commit(commit.clone());
                 backend
                     .fetch_on_demand(&remote, format!("commit {commit}"), move |job| job.resolve(&wanted).map(drop))
                     .await?;

@@ -147,11 +147,11 @@ impl Server<'_> {
 
     fn connect(self) -> Result<Box<dyn Transport>, SourceError> {
         match &self.remote.location {
-            Place::Http(url) => {
+            RepositoryLocation::Http(url) => {
                 let session = self.client.session(self.remote, url, self.credentials()?.as_ref(), self.guard);
                 Ok(Box::new(http::Transport::new_http(session, self.url()?, Protocol::V2, false)))
             }
-            Place::Ssh(address) => {
+            RepositoryLocation::Ssh(address) => {
                 let pipe = self.execute(address, &format!("git-upload-pack {}", address.quoted_path()))?;
                 Ok(Box::new(Connection::new(
                     pipe.clone(),
@@ -163,7 +163,7 @@ impl Server<'_> {
                     false,
                 )))
             }
-            Place::Local(_) => {
+            RepositoryLocation::Local(_) => {
                 Err(self.protocol_error("cannot fetch over the network from a repository on the hub's own disk"))
             }
         }

@@ -88,7 +88,7 @@ impl Job {
 impl Server<'_> {
     /// Returns the repository's LFS endpoint, once for each form of the credentials to try.
     fn endpoints(self) -> Result<Vec<Link>, SourceError> {
-        if let Place::Ssh(address) = &self.remote.location {
+        if let RepositoryLocation::Ssh(address) = &self.remote.location {
             let pipe = self.execute(address, &format!("git-lfs-authenticate {} download", address.quoted_path()))?;
             let link = Link::deserialize(&mut serde_json::Deserializer::from_reader(pipe.take(RESPONSE_BYTES_MAX)));
             self.guard.check()?;

@@ -62,8 +62,8 @@ impl Listings {
         let wanted: Vec<TargetRevision> =
             self.shared().followers.values().filter(|(of, _)| *of == who).map(|(_, wanted)| wanted.clone()).collect();
         let selected = wanted.iter().filter_map(|wanted| match wanted.select(listed) {
-            Selected::Ref(chosen) => Some(chosen),
-            Selected::Abbreviated(_) | Selected::Unknown => None,
+            RefSelection::Ref(chosen) => Some(chosen),
+            RefSelection::Abbreviated(_) | RefSelection::Unknown => None,
         });
         selected.collect()
     }

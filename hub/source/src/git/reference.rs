@@ -188,9 +188,9 @@ impl TargetRevision {
             }
         };
         match (found, self) {
-            (Some(listed), _) => Selected::Ref(listed),
-            (None, Self::Name(text)) if is_abbreviated(text) => Selected::Abbreviated(text.to_ascii_lowercase()),
-            (None, _) => Selected::Unknown,
+            (Some(listed), _) => RefSelection::Ref(listed),
+            (None, Self::Name(text)) if is_abbreviated(text) => RefSelection::Abbreviated(text.to_ascii_lowercase()),
+            (None, _) => RefSelection::Unknown,
         }
     }
 

@@ -53,8 +53,8 @@ impl Job {
     /// Resolves a revision to a commit and makes sure that the commit is in the mirror.
     pub(crate) fn resolve(&self, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let outcome = match &self.remote.location {
-            Place::Local(path) => self.resolve_local(path, wanted),
-            Place::Http(_) | Place::Ssh(_) => self.resolve_remote(self.server(), wanted),
+            RepositoryLocation::Local(path) => self.resolve_local(path, wanted),
+            RepositoryLocation::Http(_) | RepositoryLocation::Ssh(_) => self.resolve_remote(self.server(), wanted),
         };
         if let Err(SourceError::Unauthorized { .. } | SourceError::NotFound { .. }) = outcome {
             self.mirror.revoke(self.remote.fingerprint());
@@ -80,7 +80,7 @@ impl Job {
     fn resolve_remote(&self, server: Server<'_>, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let who = self.remote.fingerprint();
         let edition = self.mirror.generation()?;
-        if let Wanted::Commit(commit) = wanted
+        if let TargetRevision::Commit(commit) = wanted
             && self.mirror.admitted(who)
             && !edition.is_damaged()
             && self.in_mirror(commit)
@@ -99,11 +99,11 @@ impl Job {
             }
         };
         let found = match wanted {
-            Wanted::Commit(commit) => self.fetch_commit(server, commit, &listed),
+            TargetRevision::Commit(commit) => self.fetch_commit(server, commit, &listed),
             _ => match wanted.select(&listed) {
-                Selected::Ref(chosen) => self.fetch_ref(server, wanted, chosen, &listed),
-                Selected::Abbreviated(prefix) => self.fetch_abbreviated(server, &prefix, &listed),
-                Selected::Unknown => self.fetch_unlisted_ref(server, wanted),
+                RefSelection::Ref(chosen) => self.fetch_ref(server, wanted, chosen, &listed),
+                RefSelection::Abbreviated(prefix) => self.fetch_abbreviated(server, &prefix, &listed),
+                RefSelection::Unknown => self.fetch_unlisted_ref(server, wanted),
             },
         }?;
         Ok(ResolvedRevision { listed_at: Some(began), ..found })
@@ -114,7 +114,7 @@ impl Job {
     fn fetch_unlisted_ref(&self, server: Server<'_>, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let name = wanted.other_name().ok_or_else(|| self.unknown(wanted.text()))?;
         let listed = server.list_only(&self.mirror.generation()?.repository(), &[&name])?;
-        let Selected::Ref(chosen) = wanted.select(&listed) else { return Err(self.unknown(wanted.text())) };
+        let RefSelection::Ref(chosen) = wanted.select(&listed) else { return Err(self.unknown(wanted.text())) };
         self.fetch_ref(server, wanted, chosen, &listed)
     }
 
@@ -137,7 +137,7 @@ impl Job {
         let listed = fetched?;
         // The reference may have moved between listing and fetching.
         let chosen = match wanted.select(&listed) {
-            Selected::Ref(now) if now.name == chosen.name => now,
+            RefSelection::Ref(now) if now.name == chosen.name => now,
             _ => chosen,
         };
         if !self.mirror.generation()?.contains(&chosen.target) {
@@ -281,7 +281,7 @@ impl Job {
 
     fn resolve_local(&self, path: &Path, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
         let edition = self.mirror.generation()?;
-        if let Wanted::Commit(commit) = wanted
+        if let TargetRevision::Commit(commit) = wanted
             && !edition.is_damaged()
             && self.in_mirror(commit)
         {
@@ -289,15 +289,15 @@ impl Job {
         }
         let local = LocalRepository::open(path, &self.config, &self.guard)?;
         let found = match wanted {
-            Wanted::Commit(commit) => ResolvedRevision { commit: commit.clone(), name: None, listed_at: None },
+            TargetRevision::Commit(commit) => ResolvedRevision { commit: commit.clone(), name: None, listed_at: None },
             _ => match wanted.select(&local.list()?) {
-                Selected::Ref(chosen) => self.resolved(wanted, chosen, local.repository()),
-                Selected::Abbreviated(prefix) => ResolvedRevision {
+                RefSelection::Ref(chosen) => self.resolved(wanted, chosen, local.repository()),
+                RefSelection::Abbreviated(prefix) => ResolvedRevision {
                     listed_at: None,
                     commit: self.lookup(local.repository(), &prefix)?.ok_or_else(|| self.unknown(&prefix))?,
                     name: None,
                 },
-                Selected::Unknown => return Err(self.unknown(wanted.text())),
+                RefSelection::Unknown => return Err(self.unknown(wanted.text())),
             },
         };
         if !edition.is_damaged() && self.in_mirror(&found.commit) {

@@ -76,8 +76,8 @@ impl VerificationCache {
         };
         let verdict = match &outcome {
             Ok(until) => Ok(*until),
-            Err(Doubt::Refused(reason)) => Err(reason.clone()),
-            Err(Doubt::Missing(_) | Doubt::Failed(_)) => return outcome,
+            Err(VerifyError::Refused(reason)) => Err(reason.clone()),
+            Err(VerifyError::Missing(_) | VerifyError::Failed(_)) => return outcome,
         };
         if self.0.len() >= CACHED_RESULTS_MAX {
             self.0.pop_first();
@@ -103,15 +103,17 @@ impl Sources {
         let tag = backend.mirror(&remote).tag(reference.trim(), commit);
         let question = VerificationKey { commit: commit.object_id(), tag, demand, keyring: keyring.digest };
         let mut outcome = backend.verify_locally(&remote, question.clone(), keyring).await;
-        if let Err(Doubt::Missing(missing)) = outcome {
+        if let Err(VerifyError::Missing(missing)) = outcome {
             let (what, head) = (format!("the history of commit {commit}"), commit.clone());
             backend.fetch_on_demand(&remote, what, move |job| job.fetch_history(&head, &missing.into())).await?;
             outcome = backend.verify_locally(&remote, question, keyring).await;
         }
         outcome.map(drop).map_err(|doubt| match doubt {
-            Doubt::Refused(reason) => repository.unverified(reason),
-            Doubt::Missing(id) => SourceError::UnknownCommit { repository: remote.label.clone(), commit: id.into() },
-            Doubt::Failed(error) => error,
+            VerifyError::Refused(reason) => repository.unverified(reason),
+            VerifyError::Missing(id) => {
+                SourceError::UnknownCommit { repository: remote.label.clone(), commit: id.into() }
+            }
+            VerifyError::Failed(error) => error,
         })
     }
 }
@@ -128,7 +130,7 @@ impl Backend {
         let mut verdicts = Arc::clone(&mirror.verifications).lock_owned().await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         if let Some(verdict) = verdicts.get(&question, now) {
-            return verdict.map_err(Doubt::Refused);
+            return verdict.map_err(VerifyError::Refused);
         }
         let guard = Guard::new(&remote.label, self.config(), self.shutdown().clone());
         let (backend, remote, keyring) = (Arc::clone(self), Arc::clone(remote), Arc::clone(keyring));
@@ -136,8 +138,8 @@ impl Backend {
             let editions = mirror.readable();
             let mut repositories: Vec<_> = editions.iter().map(|edition| edition.repository()).collect();
             // The mirror of a local repository has no history, so read the history from the repository itself.
-            if let (Place::Local(path), true) = (&remote.location, question.demand.is_strict) {
-                let local = LocalRepository::open(path, backend.config(), &guard).map_err(Doubt::Failed)?;
+            if let (RepositoryLocation::Local(path), true) = (&remote.location, question.demand.is_strict) {
+                let local = LocalRepository::open(path, backend.config(), &guard).map_err(VerifyError::Failed)?;
                 repositories.push(local.repository().clone());
             }
             let keyring =
@@ -145,6 +147,8 @@ impl Backend {
             let signers = Signers { keyring, listed: &question.demand.keys, now };
             verdicts.find(&question, &SignatureVerifier { repositories, signers, guard: &guard })
         });
-        judging.await.unwrap_or_else(|error| Err(Doubt::Refused(format!("the verification ended abnormally: {error}"))))
+        judging
+            .await
+            .unwrap_or_else(|error| Err(VerifyError::Refused(format!("the verification ended abnormally: {error}"))))
     }
 }

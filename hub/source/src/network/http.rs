@@ -78,7 +78,7 @@ impl Client {
         }
         if !access.tls.is_unverified && !access.roots.is_empty() {
             let own = access.tls.certificate.as_ref().map(|(chain, key)| (chain.as_str(), key.as_str()));
-            let tls = servers::client(&access.roots, Others::System, own).map_err(|error| {
+            let tls = servers::client(&access.roots, ExtraRoots::System, own).map_err(|error| {
                 format!(
                     "the certificates in {} or the repository's TLS client certificate cannot be used: {error}",
                     crate::TLS_CERTS_CONFIG_MAP

@@ -22,7 +22,7 @@ impl Backend {
         let (base, query) =
             address.url.split_once('?').map_or((address.url.as_str(), None), |(base, query)| (base, Some(query)));
         let remote = self.admit(&Repository { url: base.to_owned(), ..address.clone() })?;
-        let Place::Http(origin) = &remote.location else { return Ok(None) };
+        let RepositoryLocation::Http(origin) = &remote.location else { return Ok(None) };
         let mut origin = origin.clone();
         origin.set_query(query);
         let _permits = self.permits(&remote).await?;

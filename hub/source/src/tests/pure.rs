@@ -30,9 +30,9 @@ fn check_select(wanted: &str, expect: Option<&str>) {
         "refs/tags/v2.0.0-rc.1",
     ]);
     let selected = match TargetRevision::parse(wanted).unwrap().select(&refs) {
-        Selected::Ref(found) => Some(found.name),
-        Selected::Abbreviated(prefix) => Some(format!("abbreviated {prefix}")),
-        Selected::Unknown => None,
+        RefSelection::Ref(found) => Some(found.name),
+        RefSelection::Abbreviated(prefix) => Some(format!("abbreviated {prefix}")),
+        RefSelection::Unknown => None,
     };
     assert_eq!(selected.as_deref(), expect, "{wanted}");
 }
@@ -114,7 +114,9 @@ fn secrets_are_redacted() {
     let parsed = repository.parse().unwrap();
     let shown = format!("{repository:?} {basic:?} {parsed:?} {:?}", parsed.fingerprint());
     assert!(!shown.contains("hunter"), "{shown}");
-    assert!(matches!(&parsed.location, Place::Http(url) if url.as_str() == "https://git.example.com/a/b.git"));
+    assert!(
+        matches!(&parsed.location, RepositoryLocation::Http(url) if url.as_str() == "https://git.example.com/a/b.git")
+    );
 }
 
 #[test]

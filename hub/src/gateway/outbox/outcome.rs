@@ -25,7 +25,7 @@ pub(in crate::gateway) struct Admission {
 impl Admission {
     /// Returns whether the state already records this session and its certificate, so that no log entry is needed.
     pub(super) fn is_recorded(&self, state: &State, node: u64) -> bool {
-        self.outcome(state, node) == Some(Verdict::Committed)
+        self.outcome(state, node) == Some(CommitOutcome::Committed)
             && state
                 .cluster(&self.cluster)
                 .is_some_and(|record| record.serial == Some(self.serial) && record.previous_serial.is_none())
@@ -33,12 +33,12 @@ impl Admission {
 
     fn outcome(&self, state: &State, node: u64) -> Option<CommitOutcome> {
         if let Err(refusal) = state.admit_key(&self.cluster, &self.serial, &self.key, self.incarnation) {
-            return Some(Verdict::Refused(refusal.to_string()));
+            return Some(CommitOutcome::Refused(refusal.to_string()));
         }
         let recorded = state
             .cluster(&self.cluster)
             .is_some_and(|record| record.session == Some(node) && record.incarnation == self.incarnation);
-        recorded.then_some(Verdict::Committed)
+        recorded.then_some(CommitOutcome::Committed)
     }
 }
 
@@ -57,7 +57,7 @@ enum AwaitedChange {
 
 impl Waiter {
     pub(super) const fn admission(admission: Admission, reply: oneshot::Sender<CommitOutcome>) -> Self {
-        Self { what: What::Admission(admission), reply }
+        Self { what: AwaitedChange::Admission(admission), reply }
     }
 
     pub(super) const fn receipts(
@@ -66,7 +66,7 @@ impl Waiter {
         up_to: ReceiptSeq,
         reply: oneshot::Sender<CommitOutcome>,
     ) -> Self {
-        Self { what: What::Receipts { cluster, incarnation, up_to }, reply }
+        Self { what: AwaitedChange::Receipts { cluster, incarnation, up_to }, reply }
     }
 
     pub(super) fn is_gone(&self) -> bool {
@@ -74,12 +74,12 @@ impl Waiter {
     }
 
     pub(super) fn is_about_session(&self, change: &SessionChange) -> bool {
-        matches!((&self.what, change), (What::Admission(admission), SessionChange::Connected { cluster, .. })
+        matches!((&self.what, change), (AwaitedChange::Admission(admission), SessionChange::Connected { cluster, .. })
             if admission.cluster == *cluster)
     }
 
     pub(super) fn is_about_receipts(&self, batch: &ReceiptBatch) -> bool {
-        matches!(&self.what, What::Receipts { cluster, up_to, .. } if batch.cluster == *cluster && batch.up_to == *up_to)
+        matches!(&self.what, AwaitedChange::Receipts { cluster, up_to, .. } if batch.cluster == *cluster && batch.up_to == *up_to)
     }
 
     pub(super) fn answer(self, verdict: CommitOutcome) {
@@ -91,13 +91,16 @@ impl Waiter {
     /// waiter.
     pub(super) fn resolve(self, state: &State, node: u64, late: bool) -> Option<Self> {
         let verdict = match &self.what {
-            What::Admission(admission) => admission.outcome(state, node),
-            What::Receipts { cluster, incarnation, up_to } => reports_outcome(state, cluster, *incarnation, *up_to),
+            AwaitedChange::Admission(admission) => admission.outcome(state, node),
+            AwaitedChange::Receipts { cluster, incarnation, up_to } => {
+                reports_outcome(state, cluster, *incarnation, *up_to)
+            }
         };
         match verdict {
             Some(verdict) => self.answer(verdict),
-            None if late => self
-                .answer(Verdict::Unknown("timed out waiting for the change to appear in this hub's state".to_owned())),
+            None if late => self.answer(CommitOutcome::Unknown(
+                "timed out waiting for the change to appear in this hub's state".to_owned(),
+            )),
             None => return Some(self),
         }
         None
@@ -106,13 +109,13 @@ impl Waiter {
 
 fn reports_outcome(state: &State, cluster: &str, incarnation: Incarnation, up_to: ReceiptSeq) -> Option<CommitOutcome> {
     let Some(record) = state.cluster(cluster) else {
-        return Some(Verdict::Refused(format!("cluster {cluster} is not registered")));
+        return Some(CommitOutcome::Refused(format!("cluster {cluster} is not registered")));
     };
     if record.incarnation > incarnation {
         let newest = record.incarnation;
-        return Some(Verdict::Refused(format!(
+        return Some(CommitOutcome::Refused(format!(
             "a newer agent process (incarnation {newest}) has replaced this one (incarnation {incarnation})"
         )));
     }
-    (record.incarnation == incarnation && record.receipts >= up_to).then_some(Verdict::Committed)
+    (record.incarnation == incarnation && record.receipts >= up_to).then_some(CommitOutcome::Committed)
 }

@@ -166,7 +166,7 @@ impl PendingQueue {
             let Some(Changes { connected, acknowledged, facts }) = self.changes.remove(&cluster) else { continue };
             if let Some((admission, reply)) = connected {
                 if admission.is_recorded(state, node) {
-                    Waiter::admission(admission, reply).answer(Verdict::Committed);
+                    Waiter::admission(admission, reply).answer(CommitOutcome::Committed);
                 } else if !reply.is_closed() {
                     let Admission { cluster, incarnation, serial, .. } = admission.clone();
                     batch.sessions.push(SessionChange::Connected { cluster, incarnation, serial });

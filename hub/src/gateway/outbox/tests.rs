@@ -119,7 +119,7 @@ async fn the_first_session_is_not_delayed_and_a_burst_creates_few_entries() {
     let log = Log::new(1_200);
     let (outbox, _, _stop) = start(&log);
     let begin = Instant::now();
-    assert_eq!(outbox.connected(admission(0)).await, Verdict::Committed);
+    assert_eq!(outbox.connected(admission(0)).await, CommitOutcome::Committed);
     assert!(begin.elapsed() < Duration::from_millis(10), "the first waited {:?}", begin.elapsed());
     assert_eq!(log.record(0).session, Some(NODE));
 
@@ -130,7 +130,7 @@ async fn the_first_session_is_not_delayed_and_a_burst_creates_few_entries() {
         })
         .collect();
     for one in storm {
-        assert_eq!(one.await.unwrap(), Verdict::Committed);
+        assert_eq!(one.await.unwrap(), CommitOutcome::Committed);
     }
     let entries = log.entries();
     assert!(entries.len() <= 5, "{} entries for 1,200 sessions", entries.len());
@@ -141,14 +141,14 @@ async fn only_an_agent_that_does_not_reconnect_is_recorded_as_disconnected() {
     let log = Log::new(2);
     let (outbox, registry, _stop) = start(&log);
     for cluster in 0..2 {
-        assert_eq!(outbox.connected(admission(cluster)).await, Verdict::Committed);
+        assert_eq!(outbox.connected(admission(cluster)).await, CommitOutcome::Committed);
         outbox.disconnected(&uid(cluster), Incarnation(5));
     }
     let entries = log.entries().len();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let registration = registry.register(&uid(0));
     registration.admitted(Incarnation(5));
-    assert_eq!(outbox.connected(admission(0)).await, Verdict::Committed);
+    assert_eq!(outbox.connected(admission(0)).await, CommitOutcome::Committed);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(log.record(0).session, Some(NODE));
     assert_eq!(log.record(1).session, None);
@@ -159,7 +159,7 @@ async fn only_an_agent_that_does_not_reconnect_is_recorded_as_disconnected() {
 async fn an_agent_that_went_to_another_hub_is_not_reported_as_gone() {
     let log = Log::new(1);
     let (outbox, _, _stop) = start(&log);
-    assert_eq!(outbox.connected(admission(0)).await, Verdict::Committed);
+    assert_eq!(outbox.connected(admission(0)).await, CommitOutcome::Committed);
     outbox.disconnected(&uid(0), Incarnation(5));
     let (cluster, incarnation, serial) = (uid(0), Incarnation(5), SERIAL);
     log.apply(Command::Batch {
@@ -178,7 +178,7 @@ async fn rejected_reports_do_not_block_other_sessions() {
     let log = Log::new(3);
     let (outbox, _, _stop) = start(&log);
     for cluster in 0..3 {
-        assert_eq!(outbox.connected(admission(cluster)).await, Verdict::Committed);
+        assert_eq!(outbox.connected(admission(cluster)).await, CommitOutcome::Committed);
     }
     // Another process of agent 1 has taken over.
     let (cluster, serial) = (uid(1), SERIAL);
@@ -190,8 +190,8 @@ async fn rejected_reports_do_not_block_other_sessions() {
         outbox.receipts(receipts(1, 5, 1)),
         outbox.receipts(receipts(2, 5, 1)),
     );
-    assert_eq!((first, third), (Verdict::Committed, Verdict::Committed));
-    assert!(matches!(second, Verdict::Refused(reason) if reason.contains("(incarnation 6)")));
+    assert_eq!((first, third), (CommitOutcome::Committed, CommitOutcome::Committed));
+    assert!(matches!(second, CommitOutcome::Refused(reason) if reason.contains("(incarnation 6)")));
     assert_eq!(log.record(0).receipts, ReceiptSeq(1));
     assert_eq!(log.record(1).receipts, ReceiptSeq(0));
     assert!(log.entries().len() <= before + 2, "receipts of several agents share entries");
@@ -201,7 +201,7 @@ async fn rejected_reports_do_not_block_other_sessions() {
 async fn without_a_leader_receipts_wait_and_are_committed_once_there_is_one() {
     let log = Log::new(2);
     let (outbox, _, _stop) = start(&log);
-    assert_eq!(outbox.connected(admission(0)).await, Verdict::Committed);
+    assert_eq!(outbox.connected(admission(0)).await, CommitOutcome::Committed);
     log.has_leader.store(false, Ordering::Relaxed);
     let waiting = tokio::spawn({
         let outbox = Arc::clone(&outbox);
@@ -213,7 +213,7 @@ async fn without_a_leader_receipts_wait_and_are_committed_once_there_is_one() {
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert!(!waiting.is_finished());
     log.has_leader.store(true, Ordering::Relaxed);
-    assert_eq!(waiting.await.unwrap(), Verdict::Committed);
+    assert_eq!(waiting.await.unwrap(), CommitOutcome::Committed);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(log.record(0).receipts, ReceiptSeq(3));
     assert_eq!(log.record(1).session, None);
@@ -223,14 +223,14 @@ async fn without_a_leader_receipts_wait_and_are_committed_once_there_is_one() {
 async fn changes_that_the_state_already_has_create_no_entry() {
     let log = Log::new(1);
     let (outbox, _, _stop) = start(&log);
-    assert_eq!(outbox.connected(admission(0)).await, Verdict::Committed);
+    assert_eq!(outbox.connected(admission(0)).await, CommitOutcome::Committed);
     let facts = Json(json!({"agentVersion": "1"}));
     outbox.facts(&uid(0), facts.clone());
     tokio::time::sleep(Duration::from_secs(1)).await;
     let entries = log.entries().len();
     outbox.facts(&uid(0), facts);
     outbox.acknowledged(&uid(0), log.state().meta().epoch, log.record(0).acknowledged);
-    assert_eq!(outbox.connected(admission(0)).await, Verdict::Committed);
+    assert_eq!(outbox.connected(admission(0)).await, CommitOutcome::Committed);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(log.entries().len(), entries);
 }
@@ -240,7 +240,7 @@ async fn shutdown_records_pending_disconnections() {
     let log = Log::new(2);
     let (outbox, _, stop) = start(&log);
     for cluster in 0..2 {
-        assert_eq!(outbox.connected(admission(cluster)).await, Verdict::Committed);
+        assert_eq!(outbox.connected(admission(cluster)).await, CommitOutcome::Committed);
         outbox.disconnected(&uid(cluster), Incarnation(5));
     }
     stop.cancel();
@@ -267,7 +267,7 @@ async fn reports_of_maximum_size_fit_into_log_entries() {
         })
         .collect();
     for one in all {
-        assert_eq!(one.await.unwrap(), Verdict::Committed);
+        assert_eq!(one.await.unwrap(), CommitOutcome::Committed);
     }
     for (_, entry) in log.entries() {
         assert!(codec::to_bytes(&entry, ENVELOPE_BYTES_MAX).is_ok());

@@ -40,7 +40,7 @@ impl Session {
         self.admissible().await?;
         let (outbox, cluster) = (self.gateway.outbox.clone(), self.cluster.clone());
         let admission = Admission { cluster, incarnation, serial: self.serial, key: self.key };
-        self.waiting = Some(Box::pin(async move { Answer::Admitted(outbox.connected(admission).await) }));
+        self.waiting = Some(Box::pin(async move { OutboxResult::Admitted(outbox.connected(admission).await) }));
         Ok(())
     }
 

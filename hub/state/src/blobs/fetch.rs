@@ -92,9 +92,9 @@ impl Bundles {
         while !wanted.is_empty() {
             let digests = wanted.iter().take(GET_DIGESTS_MAX).copied().collect();
             let offset = u64::try_from(incoming.partial.len()).unwrap_or(u64::MAX);
-            let answer = self.send_request(group, from, &Request::Get { digests, offset }, GET_TIMEOUT).await;
+            let answer = self.send_request(group, from, &PeerBlobRequest::Get { digests, offset }, GET_TIMEOUT).await;
             let answer = match answer {
-                Ok(Answer::Pieces(pieces)) => incoming.take(pieces, &mut wanted, &mut fetched.absent),
+                Ok(PeerBlobResponse::Pieces(pieces)) => incoming.take(pieces, &mut wanted, &mut fetched.absent),
                 Ok(_) => Err("the hub sent an unexpected type of response".to_owned()),
                 Err(error) => Err(error.to_string()),
             };

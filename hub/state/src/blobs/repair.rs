@@ -111,8 +111,8 @@ impl Bundles {
     /// Returns [`LinkError`] if that hub does not respond.
     pub async fn completeness_of(&self, node: NodeId) -> Result<Completeness, LinkError> {
         let group = self.group().ok_or_else(|| LinkError::Unreachable("this hub is starting".to_owned()))?;
-        match self.send_request(&group, node, &Request::Complete, COMPLETENESS_TIMEOUT).await? {
-            Answer::Complete { revision, missing, lost } => {
+        match self.send_request(&group, node, &PeerBlobRequest::Complete, COMPLETENESS_TIMEOUT).await? {
+            PeerBlobResponse::Complete { revision, missing, lost } => {
                 let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
                 Ok(Completeness { revision, missing: count(missing), lost: count(lost) })
             }

@@ -168,11 +168,11 @@ impl Bundles {
         digests: Vec<Digest>,
         deadline: Instant,
     ) -> Result<(), String> {
-        let request = Request::Hold { digests };
+        let request = PeerBlobRequest::Hold { digests };
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let reason = match self.send_request(group, node, &request, left).await {
-                Ok(Answer::Held) => return Ok(()),
+                Ok(PeerBlobResponse::Held) => return Ok(()),
                 Ok(_) => return Err("the hub sent an unexpected type of response".to_owned()),
                 Err(error) => error.to_string(),
             };

@@ -27,16 +27,16 @@ impl Bundles {
         })?;
         let group = self.group().ok_or("this hub is starting; try again")?;
         let answer = match request {
-            Request::Hold { digests } => self.hold_for(&group, from, digests).await?,
-            Request::Get { digests, offset } => {
+            PeerBlobRequest::Hold { digests } => self.hold_for(&group, from, digests).await?,
+            PeerBlobRequest::Get { digests, offset } => {
                 let this = self.clone();
                 blocking(move || this.pieces(&digests, offset)).await.map_err(|error| error.to_string())?
             }
-            Request::Complete => {
+            PeerBlobRequest::Complete => {
                 let complete = self.completeness().await.map_err(|error| error.to_string())?;
                 let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
                 let (missing, lost) = (count(complete.missing), count(complete.lost));
-                Answer::Complete { revision: complete.revision, missing, lost }
+                PeerBlobResponse::Complete { revision: complete.revision, missing, lost }
             }
         };
         codec::to_bytes(&answer, MESSAGE_BYTES_MAX).map(Bytes::from).map_err(|error| error.to_string())
@@ -53,7 +53,7 @@ impl Bundles {
         let missing = self.missing(&digests);
         let fetched = self.fetch(group, from, missing).await.map_err(|error| error.to_string())?;
         match fetched.absent.first() {
-            None => Ok(Answer::Held),
+            None => Ok(PeerBlobResponse::Held),
             Some(digest) => Err(format!(
                 "cannot replicate blob {digest}: node {from} requested this but did not supply a valid copy"
             )),
@@ -85,6 +85,6 @@ impl Bundles {
             }
             offset = 0;
         }
-        Ok(Answer::Pieces(pieces))
+        Ok(PeerBlobResponse::Pieces(pieces))
     }
 }

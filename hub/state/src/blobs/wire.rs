@@ -60,14 +60,14 @@ mod tests {
         let digest = Digest([7; 32]);
         let seven = [7; 32];
         let encode = |request: &PeerBlobRequest| codec::to_bytes(request, MESSAGE_BYTES_MAX).unwrap();
-        assert_eq!(encode(&Request::Hold { digests: vec![digest] }), [&[0, 1], seven.as_slice()].concat());
-        let get = Request::Get { digests: vec![digest], offset: 5 };
+        assert_eq!(encode(&PeerBlobRequest::Hold { digests: vec![digest] }), [&[0, 1], seven.as_slice()].concat());
+        let get = PeerBlobRequest::Get { digests: vec![digest], offset: 5 };
         assert_eq!(encode(&get), [&[1, 1], seven.as_slice(), &[5]].concat());
-        assert_eq!(encode(&Request::Complete), [2]);
+        assert_eq!(encode(&PeerBlobRequest::Complete), [2]);
         let encode = |answer: &PeerBlobResponse| codec::to_bytes(answer, MESSAGE_BYTES_MAX).unwrap();
-        assert_eq!(encode(&Answer::Held), [0]);
-        let pieces = Answer::Pieces(vec![Piece::Absent, Piece::Part { total: 9, content: vec![1, 2] }]);
+        assert_eq!(encode(&PeerBlobResponse::Held), [0]);
+        let pieces = PeerBlobResponse::Pieces(vec![Piece::Absent, Piece::Part { total: 9, content: vec![1, 2] }]);
         assert_eq!(encode(&pieces), [1, 2, 0, 1, 9, 2, 1, 2]);
-        assert_eq!(encode(&Answer::Complete { revision: 1, missing: 2, lost: 3 }), [2, 1, 2, 3]);
+        assert_eq!(encode(&PeerBlobResponse::Complete { revision: 1, missing: 2, lost: 3 }), [2, 1, 2, 3]);
     }
 }

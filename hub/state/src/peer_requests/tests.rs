@@ -23,15 +23,15 @@ fn text(text: &str) -> String {
 fn requests_have_their_golden_bytes() {
     let push = PushHint { urls: vec![text("u")], reference: text("refs/heads/main") };
     let pull_request = PullRequestHint { repository: text("a/b"), project: Some(7) };
-    check(&Ask::Propose(vec![1, 2]), "00020102");
-    check(&Ask::ReadIndex, "01");
-    check(&Ask::Campaign, "02");
-    check(&Ask::Yield { to: None }, "0300");
-    check(&Ask::Yield { to: Some(300) }, "0301fb2c01");
-    check(&Ask::Status, "04");
-    check(&Ask::Announce(Event::Ping), "0500");
-    check(&Ask::Announce(Event::Push(push)), "05010101750f726566732f68656164732f6d61696e");
-    check(&Ask::Announce(Event::PullRequest(pull_request)), "050203612f620107");
+    check(&PeerRequest::Propose(vec![1, 2]), "00020102");
+    check(&PeerRequest::ReadIndex, "01");
+    check(&PeerRequest::Campaign, "02");
+    check(&PeerRequest::Yield { to: None }, "0300");
+    check(&PeerRequest::Yield { to: Some(300) }, "0301fb2c01");
+    check(&PeerRequest::Status, "04");
+    check(&PeerRequest::Announce(Event::Ping), "0500");
+    check(&PeerRequest::Announce(Event::Push(push)), "05010101750f726566732f68656164732f6d61696e");
+    check(&PeerRequest::Announce(Event::PullRequest(pull_request)), "050203612f620107");
 }
 
 #[test]
@@ -44,18 +44,18 @@ fn responses_have_their_golden_bytes() {
         software: text("0.1.0"),
         hash: Some((2, Digest([1; 32]))),
     };
-    check(&Told::Answer(vec![1, 2]), "00020102");
-    check(&Told::Index(300), "01fb2c01");
-    check(&Told::Done, "02");
-    check(&Told::NotLeader, "03");
-    check(&Told::Overloaded, "04");
-    check(&Told::TooLarge { size: 2, maximum: 1 }, "050201");
-    check(&Told::Unknown(text("why")), "0603776879");
+    check(&PeerResponse::Answer(vec![1, 2]), "00020102");
+    check(&PeerResponse::Index(300), "01fb2c01");
+    check(&PeerResponse::Done, "02");
+    check(&PeerResponse::NotLeader, "03");
+    check(&PeerResponse::Overloaded, "04");
+    check(&PeerResponse::TooLarge { size: 2, maximum: 1 }, "050201");
+    check(&PeerResponse::Unknown(text("why")), "0603776879");
     check(
-        &Told::Status(status),
+        &PeerResponse::Status(status),
         "0701050104000305302e312e3001020101010101010101010101010101010101010101010101010101010101010101",
     );
-    check(&Told::Failed(text("why")), "0803776879");
+    check(&PeerResponse::Failed(text("why")), "0803776879");
 }
 
 #[test]
@@ -70,8 +70,8 @@ fn joins_have_their_golden_bytes() {
     let request =
         JoinRequest::V1 { token: text("t"), signing_request: vec![1, 2], store: [3; 16], hub, operator_key: text("k") };
     let answer =
-        JoinAnswer::V1 { node: 2, cluster: [4; 16], trust_domain: text("d"), issuer: text("i"), roots: text("r") };
+        JoinResponse::V1 { node: 2, cluster: [4; 16], trust_domain: text("d"), issuer: text("i"), roots: text("r") };
     check(&request, "00017402010203030303030303030303030303030303016106613a373434340106613a3734343305302e312e3005016b");
     check(&answer, "000204040404040404040404040404040404016401690172");
-    check(&JoinAnswer::Refused { reason: text("why"), later: true }, "010377687901");
+    check(&JoinResponse::Refused { reason: text("why"), later: true }, "010377687901");
 }

@@ -60,8 +60,8 @@ fn digests_and_template_seeds_survive_a_key_rotation() {
     let new = both.keys_in_file()[1];
     apply(&live, Command::HoldKeys { node: 1, keys: HeldKeys { held: both.keys_in_file(), disk: id } });
     let change = |names| change_key(live.state().trust(), &both, (new, names), Vec::new()).unwrap();
-    apply(&live, Command::ChangeKey { change: Box::new(change(Names::Stay).unwrap()) });
-    assert_eq!(change(Names::Stay), None, "done already");
+    apply(&live, Command::ChangeKey { change: Box::new(change(DerivedKeyPolicy::Stay).unwrap()) });
+    assert_eq!(change(DerivedKeyPolicy::Stay), None, "done already");
 
     assert_eq!((both.key_id().unwrap(), both.name(b"x").unwrap()), (new, name));
     let fresh = both.seal(b"a", b"fresh").unwrap();
@@ -86,8 +86,8 @@ fn digests_and_template_seeds_survive_a_key_rotation() {
     old.reload(&format!("{OLD}\n{NEW}")).unwrap();
     assert_eq!(old.name(b"x").unwrap(), name, "reloading the key file must be enough, without a restart");
 
-    apply(&live, Command::ChangeKey { change: Box::new(change(Names::Renewed).unwrap()) });
-    assert_eq!(change(Names::Renewed), None, "done already");
+    apply(&live, Command::ChangeKey { change: Box::new(change(DerivedKeyPolicy::Renewed).unwrap()) });
+    assert_eq!(change(DerivedKeyPolicy::Renewed), None, "done already");
     let fresh = Sealer::parse(NEW).unwrap();
     assert_eq!(
         (both.name(b"x"), both.templates()),

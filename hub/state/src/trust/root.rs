@@ -87,7 +87,7 @@ pub fn change_key(
         trust_version: known.version,
         root_key,
         away,
-        ends_tokens: matches!(names, Names::Renewed),
+        ends_tokens: matches!(names, DerivedKeyPolicy::Renewed),
     }))
 }
 

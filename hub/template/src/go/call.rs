@@ -104,7 +104,7 @@ impl<'t> Executor<'t> {
         self.check_count(name, &signature, arguments.len(), last.is_some())?;
         let values = self.arguments(dot, &signature, arguments, last)?;
         let result = object.call(name, &self.call_context(), Arguments(&values));
-        self.returned(At::Term(term), name, result)
+        self.returned(CurrentNode::Term(term), name, result)
     }
 
     fn returned(&mut self, node: CurrentNode<'t>, name: &str, result: Result<Value, Error>) -> Result<Operand, Error> {
@@ -170,7 +170,7 @@ impl<'t> Executor<'t> {
     }
 
     fn argument(&mut self, dot: &Operand, declared: Type, term: &'t Term) -> Result<Value, Error> {
-        self.at = At::Term(term);
+        self.at = CurrentNode::Term(term);
         let value = match &term.kind {
             TermKind::Dot => dot.clone(),
             TermKind::Nil => {
@@ -187,7 +187,7 @@ impl<'t> Executor<'t> {
             }
             TermKind::Pipe(pipe) => self.pipeline(dot, pipe)?,
             TermKind::Function { name, function } => {
-                self.function(dot, At::Term(term), (*name, *function), &[], None)?
+                self.function(dot, CurrentNode::Term(term), (*name, *function), &[], None)?
             }
             TermKind::Bool(_) | TermKind::Number(_) | TermKind::Text(_) => return self.literal(declared, term),
         };

@@ -23,7 +23,7 @@ enum EntryStorage {
 
 impl Default for Entries {
     fn default() -> Self {
-        Self(Kept::Few(Vec::new()))
+        Self(EntryStorage::Few(Vec::new()))
     }
 }
 
@@ -31,8 +31,8 @@ impl Entries {
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.0 {
-            Kept::Few(list) => list.len(),
-            Kept::Many(tree) => tree.len(),
+            EntryStorage::Few(list) => list.len(),
+            EntryStorage::Many(tree) => tree.len(),
         }
     }
 
@@ -44,44 +44,44 @@ impl Entries {
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&Value> {
         match &self.0 {
-            Kept::Few(list) => list.iter().find(|(known, _)| known.bytes() == key).map(|(_, value)| value),
-            Kept::Many(tree) => tree.get(key),
+            EntryStorage::Few(list) => list.iter().find(|(known, _)| known.bytes() == key).map(|(_, value)| value),
+            EntryStorage::Many(tree) => tree.get(key),
         }
     }
 
     /// Sets `key` and returns its previous value.
     pub fn insert(&mut self, key: Text, value: Value) -> Option<Value> {
         match &mut self.0 {
-            Kept::Few(list) => match list.binary_search_by(|(known, _)| known.cmp(&key)) {
+            EntryStorage::Few(list) => match list.binary_search_by(|(known, _)| known.cmp(&key)) {
                 Ok(place) => list.get_mut(place).map(|(_, known)| std::mem::replace(known, value)),
                 Err(place) => {
                     list.insert(place, (key, value));
                     if list.len() > FEW {
-                        self.0 = Kept::Many(std::mem::take(list).into_iter().collect());
+                        self.0 = EntryStorage::Many(std::mem::take(list).into_iter().collect());
                     }
                     None
                 }
             },
-            Kept::Many(tree) => tree.insert(key, value),
+            EntryStorage::Many(tree) => tree.insert(key, value),
         }
     }
 
     /// Removes `key` and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<Value> {
         match &mut self.0 {
-            Kept::Few(list) => {
+            EntryStorage::Few(list) => {
                 let place = list.iter().position(|(known, _)| known.bytes() == key)?;
                 Some(list.remove(place).1)
             }
-            Kept::Many(tree) => tree.remove(key),
+            EntryStorage::Many(tree) => tree.remove(key),
         }
     }
 
     #[must_use]
     pub fn iter(&self) -> Iter<'_> {
         Iter(match &self.0 {
-            Kept::Few(list) => Inner::Few(list.iter()),
-            Kept::Many(tree) => Inner::Many(tree.iter()),
+            EntryStorage::Few(list) => Inner::Few(list.iter()),
+            EntryStorage::Many(tree) => Inner::Many(tree.iter()),
         })
     }
 
@@ -100,10 +100,10 @@ impl FromIterator<(Text, Value)> for Entries {
         let list: Vec<(Text, Value)> = entries.into_iter().collect();
         let is_sorted = list.is_sorted_by(|(first, _), (second, _)| first < second);
         if is_sorted && list.len() <= FEW {
-            return Self(Kept::Few(list));
+            return Self(EntryStorage::Few(list));
         }
         let tree: BTreeMap<Text, Value> = list.into_iter().collect();
-        Self(if tree.len() > FEW { Kept::Many(tree) } else { Kept::Few(tree.into_iter().collect()) })
+        Self(if tree.len() > FEW { EntryStorage::Many(tree) } else { EntryStorage::Few(tree.into_iter().collect()) })
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn execute(templates: &Templates, tree: &Tree, data: &Value, session:
     let mut variables = Vec::with_capacity(VARIABLES);
     variables.push(("$", dot.clone()));
     let output = Vec::with_capacity(OUTPUT);
-    let mut executor = Executor { templates, session, tree, at: At::Nothing, variables, base: 0, output };
+    let mut executor = Executor { templates, session, tree, at: CurrentNode::Nothing, variables, base: 0, output };
     executor.statements(&dot, tree.root)?;
     session.charge_text(executor.output.len())?;
     Ok(executor.output)
@@ -97,14 +97,14 @@ impl<'t> Executor<'t> {
     pub(super) fn fail<T>(&self, message: impl AsRef<str>) -> Result<T, Error> {
         let parsed = self.parsed();
         let (position, context) = match self.at {
-            At::Nothing => (0, String::new()),
-            At::Pipe(pipe) => (pipe.position as usize, parsed.shown(pipe).to_string()),
-            At::Term(term) => (term.position as usize, parsed.shown(term).to_string()),
-            At::Command(command) => {
+            CurrentNode::Nothing => (0, String::new()),
+            CurrentNode::Pipe(pipe) => (pipe.position as usize, parsed.shown(pipe).to_string()),
+            CurrentNode::Term(term) => (term.position as usize, parsed.shown(term).to_string()),
+            CurrentNode::Command(command) => {
                 let first = parsed.terms(command.terms).first();
                 (first.map_or(0, |first| first.position as usize), parsed.shown(command).to_string())
             }
-            At::Invocation(invocation) => (invocation.name.start(), parsed.shown(invocation).to_string()),
+            CurrentNode::Invocation(invocation) => (invocation.name.start(), parsed.shown(invocation).to_string()),
         };
         let location = self.tree.location(position);
         let name = quoted(&self.tree.name);
@@ -259,7 +259,7 @@ impl<'t> Executor<'t> {
     }
 
     fn invoke(&mut self, dot: &Operand, invocation: &'t Invocation) -> Result<(), Error> {
-        self.at = At::Invocation(invocation);
+        self.at = CurrentNode::Invocation(invocation);
         let name = self.parsed().literal(invocation.name);
         let name = lossy(&name);
         let Some(tree) = self.templates.tree(&name) else {
@@ -280,7 +280,7 @@ impl<'t> Executor<'t> {
 
     pub(super) fn pipeline(&mut self, dot: &Operand, pipe: &'t Pipe) -> Result<Operand, Error> {
         self.session.enter()?;
-        self.at = At::Pipe(pipe);
+        self.at = CurrentNode::Pipe(pipe);
         let parsed = self.parsed();
         let mut last = None;
         for command in parsed.commands(pipe.commands) {
@@ -308,8 +308,8 @@ impl<'t> Executor<'t> {
                 return self.fields(dot, first, arguments, last);
             }
             TermKind::Function { name, function } => {
-                self.at = At::Term(first);
-                return self.function(dot, At::Command(command), (*name, *function), arguments, last);
+                self.at = CurrentNode::Term(first);
+                return self.function(dot, CurrentNode::Command(command), (*name, *function), arguments, last);
             }
             TermKind::Pipe(pipe) => {
                 self.not_a_function(first, arguments, last.as_ref())?;
@@ -317,7 +317,7 @@ impl<'t> Executor<'t> {
             }
             _ => {}
         }
-        self.at = At::Term(first);
+        self.at = CurrentNode::Term(first);
         self.not_a_function(first, arguments, last.as_ref())?;
         match &first.kind {
             TermKind::Dot => Ok(dot.clone()),
@@ -370,7 +370,7 @@ impl<'t> Executor<'t> {
         arguments: &'t [Term],
         last: Option<Operand>,
     ) -> Result<Operand, Error> {
-        self.at = At::Term(term);
+        self.at = CurrentNode::Term(term);
         let parsed = self.parsed();
         let start;
         let (mut receiver, fields) = match &term.kind {
@@ -409,10 +409,12 @@ impl<'t> Executor<'t> {
 
     /// Evaluates the term that a field chain starts from.
     fn base(&mut self, dot: &Operand, term: &'t Term) -> Result<Operand, Error> {
-        self.at = At::Term(term);
+        self.at = CurrentNode::Term(term);
         match &term.kind {
             TermKind::Pipe(pipe) => self.pipeline(dot, pipe),
-            TermKind::Function { name, function } => self.function(dot, At::Term(term), (*name, *function), &[], None),
+            TermKind::Function { name, function } => {
+                self.function(dot, CurrentNode::Term(term), (*name, *function), &[], None)
+            }
             _ => self.constant(term).map(Operand::from),
         }
     }
@@ -432,7 +434,7 @@ impl<'t> Executor<'t> {
         }
         let field = lossy(name);
         match &receiver.value {
-            Value::Missing if self.templates.missing == Missing::Error => {
+            Value::Missing if self.templates.missing == MissingKey::Error => {
                 return self.fail(format!("nil data; no entry for key {}", quoted(&field)));
             }
             Value::Missing => return Ok(Value::Missing.into()),
@@ -467,9 +469,9 @@ impl<'t> Executor<'t> {
             return Ok(Operand::element(value, map.element()));
         }
         match self.templates.missing {
-            Missing::Default => Ok(Value::Missing.into()),
-            Missing::Zero => Ok(Operand::element(zero(map.element()), map.element())),
-            Missing::Error => self.fail(format!("map has no entry for key {}", quoted(&lossy(name)))),
+            MissingKey::Default => Ok(Value::Missing.into()),
+            MissingKey::Zero => Ok(Operand::element(zero(map.element()), map.element())),
+            MissingKey::Error => self.fail(format!("map has no entry for key {}", quoted(&lossy(name)))),
         }
     }
 }

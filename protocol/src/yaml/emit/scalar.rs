@@ -45,10 +45,10 @@ impl Analysis {
     /// Returns the style in which to print `text` as a value.
     pub(super) fn value_style(self, text: &str) -> OutputStyle {
         if text.contains('\n') {
-            return if self.literal_forbidden { Look::DoubleQuoted } else { Look::Literal };
+            return if self.literal_forbidden { OutputStyle::DoubleQuoted } else { OutputStyle::Literal };
         }
         if !reads_back_as_string(text) {
-            return Look::DoubleQuoted;
+            return OutputStyle::DoubleQuoted;
         }
         self.without_breaks()
     }
@@ -56,18 +56,18 @@ impl Analysis {
     /// Returns the style in which to print `text` as a single-line key.
     pub(super) fn key_style(self, text: &str) -> OutputStyle {
         if !reads_back_as_string(text) {
-            return Look::DoubleQuoted;
+            return OutputStyle::DoubleQuoted;
         }
         self.without_breaks()
     }
 
     fn without_breaks(self) -> OutputStyle {
         if !self.plain_forbidden {
-            Look::Plain
+            OutputStyle::Plain
         } else if self.single_quoted_forbidden {
-            Look::DoubleQuoted
+            OutputStyle::DoubleQuoted
         } else {
-            Look::SingleQuoted
+            OutputStyle::SingleQuoted
         }
     }
 }

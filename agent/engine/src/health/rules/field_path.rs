@@ -125,9 +125,9 @@ impl FieldPath {
         let values = found.iter().filter_map(|it| it.value);
         if self.is_count {
             // Lists of a Kubernetes object are far from 2^32 elements.
-            return Amount::Number(f64::from(u32::try_from(values.count()).unwrap_or(u32::MAX)));
+            return FieldValue::Number(f64::from(u32::try_from(values.count()).unwrap_or(u32::MAX)));
         }
-        values.map(FieldValue::of).fold(Amount::Nothing, FieldValue::and)
+        values.map(FieldValue::of).fold(FieldValue::Nothing, FieldValue::and)
     }
 }
 

@@ -196,7 +196,7 @@ impl Subject {
             return Condition::parse(Some(holder), types, claim).map(Self::Condition);
         }
         if let (Some(subject), "") = (subject.strip_suffix('?'), claim) {
-            return Ok(Self::Field(FieldPath::parse(subject).ok_or(INVALID_PATH)?, Claim::IsSet));
+            return Ok(Self::Field(FieldPath::parse(subject).ok_or(INVALID_PATH)?, FieldPredicate::IsSet));
         }
         Ok(Self::Field(FieldPath::parse(subject).ok_or(INVALID_PATH)?, FieldPredicate::parse(claim)?))
     }
@@ -297,14 +297,14 @@ impl FieldPredicate {
             Self::Exists => found.value.is_some_and(|value| !is_empty(value)),
             Self::IsSet => found.value.is_some(),
             Self::IsCompleteRatio | Self::Among(_) | Self::Same(_) | Self::Compares(..) => {
-                self.matches_value(&found.value.map_or(Amount::Nothing, FieldValue::of), object, found.element)
+                self.matches_value(&found.value.map_or(FieldValue::Nothing, FieldValue::of), object, found.element)
             }
         }
     }
 
     fn matches_value(&self, amount: &FieldValue<'_>, object: &Value, element: &Value) -> bool {
         match self {
-            Self::Exists | Self::IsSet => *amount != Amount::Nothing,
+            Self::Exists | Self::IsSet => *amount != FieldValue::Nothing,
             Self::IsCompleteRatio => {
                 let ratio = amount.to_string();
                 ratio.split_once('/').is_some_and(|(part, whole)| part == whole && whole.parse::<u64>().is_ok())

@@ -64,7 +64,7 @@ pub(crate) struct VerifiedCredential {
 impl VerifiedCredential {
     pub(crate) fn by_provider(provider: &Provider, grant: Grant) -> Option<Self> {
         let (identity, expires_at) = (provider.identity(&grant)?, grant.ends_at());
-        Some(Self { identity, expires_at, basis: Basis::Provider(Box::new(grant)) })
+        Some(Self { identity, expires_at, basis: SessionCredential::Provider(Box::new(grant)) })
     }
 }
 
@@ -100,11 +100,11 @@ impl Session {
     /// Returns the session's user, or `None` if the credential that created the session is no longer valid.
     pub(crate) fn identity(&self, vault: &Vault, state: &State, settings: &Settings) -> Option<Identity> {
         match &self.basis {
-            Basis::Password { account, fingerprint } => {
+            SessionCredential::Password { account, fingerprint } => {
                 (settings.password(account)?.fingerprint() == *fingerprint).then(|| Identity::account(account))
             }
-            Basis::Token(hash) => hash.check(vault, state, settings).map(|(identity, _)| identity),
-            Basis::Provider(grant) => settings.provider.as_ref().ok()?.identity(grant),
+            SessionCredential::Token(hash) => hash.check(vault, state, settings).map(|(identity, _)| identity),
+            SessionCredential::Provider(grant) => settings.provider.as_ref().ok()?.identity(grant),
         }
     }
 
@@ -115,8 +115,8 @@ impl Session {
     /// Returns a short-lived ticket for this session, which the client has to renew.
     pub(crate) fn short_ticket(&self, purpose: Purpose, now: u64) -> Ticket {
         let confirmed_at = match &self.basis {
-            Basis::Provider(grant) if grant.ends_at().is_none() => grant.confirmed_at,
-            Basis::Provider(_) | Basis::Password { .. } | Basis::Token(_) => now,
+            SessionCredential::Provider(grant) if grant.ends_at().is_none() => grant.confirmed_at,
+            SessionCredential::Provider(_) | SessionCredential::Password { .. } | SessionCredential::Token(_) => now,
         };
         let until = (now + TICKET_SECONDS).min(confirmed_at + UNCONFIRMED_SECONDS_MAX).min(self.ends_at);
         Ticket { session: self.id.clone(), purpose, until }
@@ -132,7 +132,7 @@ impl Session {
     pub(crate) async fn refresh(vault: &Vault, provider: &Provider, id: &str) -> Result<(), VaultError> {
         let (state, now) = (vault.replica.state(), vault.now());
         let Some(mut session) = Self::find(vault, &state, id) else { return Ok(()) };
-        let Basis::Provider(grant) = &mut session.basis else { return Ok(()) };
+        let SessionCredential::Provider(grant) = &mut session.basis else { return Ok(()) };
         if grant.ends_at().is_some() || now < grant.refresh_at {
             return Ok(());
         }
@@ -142,7 +142,7 @@ impl Session {
         let old = grant.clone();
         session.save(vault, &state).await?;
         match provider.refresh(&old, now).await {
-            Ok(grant) => session.basis = Basis::Provider(Box::new(grant)),
+            Ok(grant) => session.basis = SessionCredential::Provider(Box::new(grant)),
             Err(OidcError::Refused(_)) => return Self::end(vault, id).await,
             Err(error) => {
                 tracing::warn!(%error, "failed to refresh a session with the identity provider");

@@ -71,7 +71,8 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
     if passwords != swept.passwords {
         let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
         let has_lost_password = |session: Session| {
-            matches!(session.basis, Basis::Password { .. }) && session.identity(vault, &state, &settings).is_none()
+            matches!(session.basis, SessionCredential::Password { .. })
+                && session.identity(vault, &state, &settings).is_none()
         };
         let all = sessions::all(&state).map(|(_, key, _)| key);
         let lost = all.filter(|key| vault.get(&state, &key.name.name).is_some_and(has_lost_password));

@@ -28,16 +28,16 @@ pub(super) fn of_group(dialect: Dialect, group: &str) -> Map<String, Value> {
         let object = format!("{collection}/{{name}}");
         let operations = Operations { dialect, info };
         if info.status {
-            paths.insert(format!("{object}/status"), operations.path(OF_STATUS, Place::Status));
+            paths.insert(format!("{object}/status"), operations.path(OF_STATUS, PathScope::Status));
         }
         if info.namespaced {
             paths.insert(
                 format!("{root}/{}/{}", info.version, info.plural),
-                operations.path(OF_ALL, Place::AllNamespaces),
+                operations.path(OF_ALL, PathScope::AllNamespaces),
             );
         }
-        paths.insert(object, operations.path(OF_OBJECT, Place::Object));
-        paths.insert(collection, operations.path(OF_COLLECTION, Place::Collection));
+        paths.insert(object, operations.path(OF_OBJECT, PathScope::Object));
+        paths.insert(collection, operations.path(OF_COLLECTION, PathScope::Collection));
     }
     paths
 }
@@ -58,10 +58,10 @@ struct Operations<'a> {
 impl Operations<'_> {
     fn path(&self, operations: &[(&str, &str, &str)], place: PathScope) -> Value {
         let mut parameters = Vec::new();
-        if matches!(place, Place::Object | Place::Status) {
+        if matches!(place, PathScope::Object | PathScope::Status) {
             parameters.push(self.parameter("name", "path", "string", &format!("name of the {}", self.info.name)));
         }
-        if self.info.namespaced && place != Place::AllNamespaces {
+        if self.info.namespaced && place != PathScope::AllNamespaces {
             let description = "object name and auth scope, such as for teams and projects";
             parameters.push(self.parameter("namespace", "path", "string", description));
         }
@@ -79,12 +79,12 @@ impl Operations<'_> {
             .map(|(name, kind, _, description)| self.parameter(name, "query", kind, description))
             .collect();
         let group: String = self.info.group.split('.').map(capital).collect();
-        let scope = if self.info.namespaced && place != Place::AllNamespaces { "Namespaced" } else { "" };
+        let scope = if self.info.namespaced && place != PathScope::AllNamespaces { "Namespaced" } else { "" };
         let group = if group.is_empty() { "Core".to_owned() } else { group };
         let end = match place {
-            Place::AllNamespaces => "ForAllNamespaces",
-            Place::Status => "Status",
-            Place::Collection | Place::Object => "",
+            PathScope::AllNamespaces => "ForAllNamespaces",
+            PathScope::Status => "Status",
+            PathScope::Collection | PathScope::Object => "",
         };
         let (version, kind) = (capital(self.info.version), self.info.name);
         let mut operation = json!({
@@ -192,7 +192,7 @@ fn capital(word: &str) -> String {
 }
 
 fn describe(action: &str, kind: &str, place: PathScope) -> String {
-    let part = if place == Place::Status { "status of the specified" } else { "the specified" };
+    let part = if place == PathScope::Status { "status of the specified" } else { "the specified" };
     match action {
         "list" => format!("list or watch objects of kind {kind}"),
         "post" => format!("create one {kind}"),

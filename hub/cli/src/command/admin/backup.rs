@@ -86,8 +86,8 @@ struct ListBackups {
 pub(super) async fn run(global: &Global, options: Backup, output: &mut Output) -> Result<()> {
     match options.command {
         None => fetch(&Client::new(global).await?, &options.to, options.force, output).await,
-        Some(Look::List(options)) => list(&Client::new(global).await?, &options, output).await,
-        Some(Look::Verify(options)) => verify(options, output),
+        Some(BackupCommand::List(options)) => list(&Client::new(global).await?, &options, output).await,
+        Some(BackupCommand::Verify(options)) => verify(options, output),
     }
 }
 

@@ -195,8 +195,8 @@ fn act(trial: &ResourceUnderTest, action: &str, parameters: &[(String, String)],
                 now(),
             );
             vec![match deed.map_err(Failure::usage)? {
-                Deed::Job(job) => Change::Create(job),
-                Deed::Patch(mut patch) => {
+                ActionWrite::Job(job) => Change::Create(job),
+                ActionWrite::Patch(mut patch) => {
                     // The patch's metadata only ties it to one live object in a cluster.
                     json::remove(&mut patch, &["metadata"]);
                     let mut changed = trial.object.clone();

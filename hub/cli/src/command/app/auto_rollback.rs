@@ -88,17 +88,19 @@ async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<
     let left = limit.saturating_sub(Duration::from_secs(begun.elapsed().as_secs()));
     let waited = wait::until(client, keys.clone(), Some(left), output, view::resource_rows, done).await;
     let verdict = verdict.take();
-    if let (Ok(()), Some(Verdict::Failed(why))) = (&waited.ended, &verdict) {
+    if let (Ok(()), Some(DeploymentResult::Failed(why))) = (&waited.ended, &verdict) {
         return roll_back(client, &name, why, options.output, output).await.map(Some);
     }
     wait::print(&waited.last, options.output, view::resource_rows, output)?;
     match (waited.ended, verdict) {
         (Err(error), _) if begun.elapsed() >= limit => Ok(Some(Failure::with_code(TIMED_OUT, format!("{error:#}")))),
         (Err(error), _) => Err(error),
-        (Ok(()), Some(Verdict::Unchanged(why))) => {
+        (Ok(()), Some(DeploymentResult::Unchanged(why))) => {
             Ok(Some(Failure::with_code(UNCHANGED, format!("{name}: {why}; nothing was changed"))))
         }
-        (Ok(()), Some(Verdict::Quarantined(code, why))) => Ok(Some(Failure::with_code(code, format!("{name}: {why}")))),
+        (Ok(()), Some(DeploymentResult::Quarantined(code, why))) => {
+            Ok(Some(Failure::with_code(code, format!("{name}: {why}"))))
+        }
         (Ok(()), _) => Ok(None),
     }
 }
@@ -110,7 +112,7 @@ fn evaluate_deployment(app: &Value, degraded: &mut Option<Instant>) -> Option<De
         return None;
     }
     if let Some(problems) = wait::render_errors(app) {
-        return Some(Verdict::Unchanged(problems));
+        return Some(DeploymentResult::Unchanged(problems));
     }
     // While the hub cannot read Git, the deployed manifests may belong to an older commit.
     if blocking_conditions(app, &[conditions::COMPARISON_ERROR]).next().is_some() || is_operating(app) {
@@ -123,16 +125,20 @@ fn evaluate_deployment(app: &Value, degraded: &mut Option<Instant>) -> Option<De
         return None;
     }
     if let Some(failure) = sync_failed(app) {
-        return Some(if has_changed(app) { Verdict::Failed(failure) } else { Verdict::Unchanged(failure) });
+        return Some(if has_changed(app) {
+            DeploymentResult::Failed(failure)
+        } else {
+            DeploymentResult::Unchanged(failure)
+        });
     }
     let health = view::health(app);
     if !matches!(health, "Degraded" | "Missing") {
         *degraded = None;
-        return (view::sync_status(app) == "Synced" && health == "Healthy").then_some(Verdict::Healthy);
+        return (view::sync_status(app) == "Synced" && health == "Healthy").then_some(DeploymentResult::Healthy);
     }
     let why = ApplicationStatus::of(app).health().message();
     let why = if why.is_empty() { health.to_owned() } else { format!("{health}: {why}") };
-    (degraded.get_or_insert_with(Instant::now).elapsed() >= DEGRADED_GRACE).then_some(Verdict::Failed(why))
+    (degraded.get_or_insert_with(Instant::now).elapsed() >= DEGRADED_GRACE).then_some(DeploymentResult::Failed(why))
 }
 
 /// Returns the result for an Application whose latest revision is quarantined, or `None` while its rollback is in
@@ -144,8 +150,10 @@ fn evaluate_quarantined(app: &Value, why: &str) -> Option<DeploymentResult> {
         return None;
     }
     match sync_failed(app).filter(|_| !is_of_held) {
-        Some(failure) => Some(Verdict::Quarantined(UNKNOWN, format!("{why}; the last sync failed: {failure}"))),
-        None => (view::health(app) == "Healthy").then(|| Verdict::Quarantined(ROLLED_BACK, why.to_owned())),
+        Some(failure) => {
+            Some(DeploymentResult::Quarantined(UNKNOWN, format!("{why}; the last sync failed: {failure}")))
+        }
+        None => (view::health(app) == "Healthy").then(|| DeploymentResult::Quarantined(ROLLED_BACK, why.to_owned())),
     }
 }
 

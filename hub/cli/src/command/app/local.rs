@@ -127,12 +127,13 @@ async fn cluster(client: &Client, spec: &Value) -> Option<Value> {
 /// Returns a different random seed and time for the second rendering, or `None` if the first had no source of
 /// randomness.
 fn different_randomness(chance: Randomness) -> Option<Randomness> {
-    let (Chance::Fresh(TimeAndSeed { now_millis, seed }) | Chance::Kept(TimeAndSeed { now_millis, seed })) = chance
+    let (Randomness::Fresh(TimeAndSeed { now_millis, seed }) | Randomness::Kept(TimeAndSeed { now_millis, seed })) =
+        chance
     else {
         return None;
     };
     let now_millis = now_millis.checked_sub(ANOTHER_TIME_MILLIS)?;
-    Some(Chance::Fresh(TimeAndSeed { now_millis, seed: seed.map(|byte| !byte) }))
+    Some(Randomness::Fresh(TimeAndSeed { now_millis, seed: seed.map(|byte| !byte) }))
 }
 
 /// Replaces each value that differs between two renderings (`manifests` and `other`) with its value in the hub's

@@ -211,8 +211,8 @@ pub(super) struct SourceChoice {
 
 impl SourceChoice {
     pub(super) fn source_ref(&self) -> Option<SourceRef> {
-        let name = self.source_name.clone().map(SourcePlace::Name);
-        self.source_position.map(|position| SourcePlace::Position(position.into())).or(name)
+        let name = self.source_name.clone().map(SourceRef::Name);
+        self.source_position.map(|position| SourceRef::Position(position.into())).or(name)
     }
 }
 
@@ -238,11 +238,11 @@ pub(super) fn source_mut(spec: &mut Value, place: Option<SourceRef>) -> Result<&
 pub(super) fn index_of(spec: &Value, count: usize, place: Option<SourceRef>) -> Result<usize> {
     let failure = match place {
         None => format!("the Application has {count} sources: select one with --source-position or --source-name"),
-        Some(SourcePlace::Position(position)) if (1..=count).contains(&position) => return Ok(position - 1),
-        Some(SourcePlace::Position(position)) => {
+        Some(SourceRef::Position(position)) if (1..=count).contains(&position) => return Ok(position - 1),
+        Some(SourceRef::Position(position)) => {
             format!("--source-position {position}: the Application has {count} sources, numbered from 1")
         }
-        Some(SourcePlace::Name(name)) => {
+        Some(SourceRef::Name(name)) => {
             let mut sources = view::items(spec, &["sources"]);
             match sources.position(|source| json::text(source, &["name"]) == name) {
                 Some(index) => return Ok(index),

@@ -29,7 +29,7 @@ pub(super) enum StartError {
 
 /// Returns whether the error means that the Application is being deleted or no longer exists.
 pub(super) fn is_deletion_error(error: &Error) -> bool {
-    matches!(error.downcast_ref(), Some(Refused::Deleting(_)))
+    matches!(error.downcast_ref(), Some(StartError::Deleting(_)))
         || error.downcast_ref().is_some_and(ApiError::is_not_found)
 }
 
@@ -37,7 +37,7 @@ pub(super) fn is_deletion_error(error: &Error) -> bool {
 /// that blocks it.
 pub(super) fn check_can_start(apps: &[Value], is_dry_run: bool) -> Result<(), StartError> {
     if let Some(app) = apps.iter().find(|app| is_deleting(app)) {
-        return Err(Refused::Deleting(view::qualified(app)));
+        return Err(StartError::Deleting(view::qualified(app)));
     }
     let busy: Vec<&Value> =
         apps.iter().filter(|app| is_operating(app) && !can_replace_operation(app, is_dry_run)).collect();
@@ -50,7 +50,7 @@ pub(super) fn check_can_start(apps: &[Value], is_dry_run: bool) -> Result<(), St
     let awaits_hook = |app: &&Value| ApplicationStatus::of(app).operation_state().message().contains(HOOK_AWAITED);
     let hint = if busy.iter().any(awaits_hook) { HOOK_HINT } else { "" };
     let others = if apps.len() > busy.len() { ". No operation was started on the other Applications" } else { "" };
-    Err(Refused::Busy { names: names.join(" "), one, hint, others })
+    Err(StartError::Busy { names: names.join(" "), one, hint, others })
 }
 
 /// Requests an operation and returns the version of the Application that the request was based on. If the Application

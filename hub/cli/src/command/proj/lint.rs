@@ -154,7 +154,7 @@ fn denials(
     let refused = is_refused.then(|| last.to_owned());
     if clusters.is_none() {
         // Without the cluster list, rely on the hub's conditions for the rules that depend on the destination.
-        denials.retain(|denial| denial.rule != projects::Rule::Destination);
+        denials.retain(|denial| denial.rule != projects::ProjectRule::Destination);
         let said = ApplicationStatus::of(app).conditions().map(|condition| condition.message().to_owned());
         let said = said.filter(|message| message.contains(" in project "));
         return Ok(denials.into_iter().map(|denial| denial.message).chain(said).chain(refused).collect());

@@ -244,8 +244,8 @@ pub(super) async fn cluster_kind(
     output: &mut Output,
 ) -> Result<()> {
     let field = match options.list {
-        List::Allow => "clusterResourceWhitelist",
-        List::Deny => "clusterResourceBlacklist",
+        KindList::Allow => "clusterResourceWhitelist",
+        KindList::Deny => "clusterResourceBlacklist",
     };
     let place = Kinds { project: &options.project, field, list: options.list, scope: "cluster" };
     place.change(client, &options.group, &options.kind, allow, output).await
@@ -258,8 +258,8 @@ pub(super) async fn namespaced_kind(
     output: &mut Output,
 ) -> Result<()> {
     let field = match options.list {
-        List::Allow => "namespaceResourceWhitelist",
-        List::Deny => "namespaceResourceBlacklist",
+        KindList::Allow => "namespaceResourceWhitelist",
+        KindList::Deny => "namespaceResourceBlacklist",
     };
     let place = Kinds { project: &options.project, field, list: options.list, scope: "namespaced" };
     place.change(client, &options.group, &options.kind, allow, output).await
@@ -278,8 +278,8 @@ impl Kinds<'_> {
     /// does the reverse.
     async fn change(&self, client: &Client, group: &str, kind: &str, allow: bool, output: &mut Output) -> Result<()> {
         let (grows, which) = match self.list {
-            List::Allow => (allow, "allowed"),
-            List::Deny => (!allow, "denied"),
+            KindList::Allow => (allow, "allowed"),
+            KindList::Deny => (!allow, "denied"),
         };
         let entry = json!({"group": group, "kind": kind});
         let change = if grows {

@@ -119,7 +119,7 @@ pub(crate) fn environment(app: &Value) -> BuildEnvironment {
         project_name: view::project(app.get("spec").unwrap_or(&Value::Null)).to_owned(),
         revision: ApplicationStatus::of(app).sync().revision().to_owned(),
         // Without a random seed, only charts that use random functions fail, with their own error.
-        chance: circumstances().map_or(Chance::None, Chance::Fresh),
+        chance: circumstances().map_or(Randomness::None, Randomness::Fresh),
         jsonnet: Some(&Jsonnet::BOUNDED),
         is_listed_source: app.get("spec").and_then(windlass_protocol::sources::listed).is_some(),
         allows_unresolved_secrets: allows_unresolved_secrets(app),

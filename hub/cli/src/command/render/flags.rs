@@ -119,7 +119,7 @@ impl Flags {
             Ok::<_, anyhow::Error>(KustomizeHelm {
                 kube_version: self.helm_kube_version.clone(),
                 api_versions: self.helm_api_versions.clone(),
-                chance: Chance::Fresh(circumstances()?),
+                chance: Randomness::Fresh(circumstances()?),
             })
         };
         Ok(KustomizeFlags {

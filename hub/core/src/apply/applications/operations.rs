@@ -91,7 +91,7 @@ impl Transaction {
                 if json::text(&asked, &["initiatedBy", "username"]).is_empty() {
                     json::set(&mut asked, &["initiatedBy"], json!({"username": operation.initiated_by}));
                 }
-                operation::record_request(&mut status, asked, operation.id, &Begun::Waits(&waits), &now);
+                operation::record_request(&mut status, asked, operation.id, &OperationStart::Waits(&waits), &now);
             } else if unreported || operation::awaits_first_report(&status) {
                 // The agent has not started an operation, so it would never report the termination.
                 end(&mut status, &now);
@@ -118,7 +118,7 @@ impl Transaction {
         let id = self.next_operation(&key.name, known.as_deref());
         let asked = old.get("operation").cloned().unwrap_or_default();
         let mut status = new.get("status").cloned().unwrap_or_else(|| json!({}));
-        operation::record_request(&mut status, asked, id, &Begun::Terminated, &self.wall.rfc3339());
+        operation::record_request(&mut status, asked, id, &OperationStart::Terminated, &self.wall.rfc3339());
         json::set(new, &["status"], status);
         true
     }
@@ -149,7 +149,7 @@ impl Transaction {
             self.edit_application(application, uid, |value| {
                 let asked = json::remove(value, &["operation"]).unwrap_or_default();
                 let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
-                operation::record_request(&mut status, asked, id, &Begun::Refused(message), &now);
+                operation::record_request(&mut status, asked, id, &OperationStart::Refused(message), &now);
                 json::set(value, &["status"], status);
             })?;
             self.release_after_refusal(application);

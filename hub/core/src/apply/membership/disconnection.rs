@@ -19,16 +19,16 @@ impl Transaction {
     pub(in crate::apply) fn silence(&mut self, changes: &[ReachabilityChange]) -> Result<(), Rejection> {
         within_limit(changes.len())?;
         for change in changes {
-            let (Silence::Begins { cluster, .. } | Silence::Ends { cluster }) = change;
+            let (ReachabilityChange::Begins { cluster, .. } | ReachabilityChange::Ends { cluster }) = change;
             // The agent may have connected or disconnected since this was proposed.
             let Some(record) = self.state.cluster(cluster).cloned() else { continue };
             let is_true = match change {
-                Silence::Begins { since, .. } if record.session.is_none() => {
+                ReachabilityChange::Begins { since, .. } if record.session.is_none() => {
                     self.state.silent.insert_mut(cluster.clone(), Arc::new(DisconnectionRecord { since: *since }));
                     true
                 }
-                Silence::Ends { .. } if record.session.is_some() => self.state.silent.remove_mut(cluster),
-                Silence::Begins { .. } | Silence::Ends { .. } => false,
+                ReachabilityChange::Ends { .. } if record.session.is_some() => self.state.silent.remove_mut(cluster),
+                ReachabilityChange::Begins { .. } | ReachabilityChange::Ends { .. } => false,
             };
             if is_true {
                 let applications = self.state.assignments_of(cluster).map(|(name, _)| name.clone());

@@ -136,9 +136,9 @@ impl Transaction {
         let witnesses = self.state.relevant_unchanged_members(owner, applications);
         let others = witnesses.iter().map(|(name, testimony)| {
             let role = match testimony {
-                Testimony::Doubtful => Role::MustRecover,
-                Testimony::Held(why) => Role::RolledBack(why),
-                Testimony::Missing(why) => Role::Missing(why),
+                UnchangedMemberEffect::Doubtful => MemberRole::MustRecover,
+                UnchangedMemberEffect::Held(why) => MemberRole::RolledBack(why),
+                UnchangedMemberEffect::Missing(why) => MemberRole::Missing(why),
             };
             (name, role)
         });
@@ -146,7 +146,7 @@ impl Transaction {
             let is_sick = self.state.assignment(name).is_some_and(|record| {
                 is_degraded_and_unverified(record) && !self.state.succeeded_with_preexisting_failures(name, record)
             });
-            (name, if is_sick { Role::MustRecover } else { Role::Changes })
+            (name, if is_sick { MemberRole::MustRecover } else { MemberRole::Changes })
         });
         let known: Vec<_> =
             changes.chain(others).map(|(name, role)| (name, role, self.state.assignment(name))).collect();

@@ -67,7 +67,7 @@ impl Transaction {
             Decision::Rollback => {
                 // An explicit rollback overrides a pause.
                 gates.paused_by.clear();
-                self.fail(name, gates, format!("{by} said so"), Failure::Rollback);
+                self.fail(name, gates, format!("{by} said so"), FailureAction::Rollback);
                 return Ok(());
             }
             Decision::Skip => self.skip(name, &mut gates),

@@ -40,7 +40,7 @@ impl Transaction {
         }
         let mut gates = gates.clone();
         if let Some(revision) = self.reverted_by(&gates, &rollout) {
-            return self.fail(name, gates, format!("commit {revision} reverts it"), Failure::Rollback);
+            return self.fail(name, gates, format!("commit {revision} reverts it"), FailureAction::Rollback);
         }
         match gates.stage {
             Stage::Releasing => self.evaluate_step(name, &rollout, gates),
@@ -99,7 +99,7 @@ impl Transaction {
         let is_stalled = !gates.is_promoted && gates.stalled.is_some();
         let is_decided = gates.next >= step.len() && gates.open.is_empty() && !is_stalled;
         let is_done = is_decided && !self.soaks(&gates, rollout, &rules);
-        let is_end = is_done && rules.failure == Failure::Wait;
+        let is_end = is_done && rules.failure == FailureAction::Wait;
         if gates.failures > if is_end { 0 } else { rules.max_failures } {
             return self.fail_step(name, rollout, gates, &rules);
         }
@@ -146,7 +146,7 @@ impl Transaction {
     /// Fails the Rollout if Applications of earlier steps fail while the next step waits for approval or its window. A
     /// rollback needs no approval.
     fn fail_while_waiting(&mut self, name: &NamespacedName, rollout: &RolloutRecord, gates: GatesRecord) {
-        let rules = gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait);
+        let rules = gates.rule(rollout.step).filter(|rules| rules.failure != FailureAction::Wait);
         if let Some(rules) = rules.filter(|rules| gates.failures > rules.max_failures).cloned() {
             self.fail_step(name, rollout, gates, &rules);
         }
@@ -160,7 +160,7 @@ impl Transaction {
         let step = step.and_then(|step| gates.rule(step)).unwrap_or(rules);
         let reason = format!("step {} failed on {}", step.name, failed(rollout, &gates));
         let elsewhere = self.unrelated_failure_message(name, rollout, &gates, rules.max_failures);
-        if let Some(elsewhere) = elsewhere.filter(|_| rules.failure != Failure::Wait) {
+        if let Some(elsewhere) = elsewhere.filter(|_| rules.failure != FailureAction::Wait) {
             (gates.reason, gates.stage) = (format!("{reason}; {elsewhere}"), Stage::Halted);
             return self.save_progress(name, gates);
         }
@@ -315,8 +315,8 @@ impl Transaction {
     ) {
         gates.reason = reason;
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
-        if failure != Failure::Rollback || rollout.is_first_install() {
-            gates.stage = if failure == Failure::Wait { Stage::Unhealthy } else { Stage::Halted };
+        if failure != FailureAction::Rollback || rollout.is_first_install() {
+            gates.stage = if failure == FailureAction::Wait { Stage::Unhealthy } else { Stage::Halted };
             return self.save_progress(name, gates);
         }
         gates.stage = Stage::Returning;

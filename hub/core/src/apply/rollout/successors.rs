@@ -20,7 +20,7 @@ impl Transaction {
     /// Returns the commit that reverts the change for all members, if there is one. This does not apply to plain
     /// RollingSync steps, which never roll back.
     pub(in crate::apply) fn reverted_by(&self, gates: &GatesRecord, rollout: &RolloutRecord) -> Option<String> {
-        gates.rule(rollout.step).filter(|rules| rules.failure != Failure::Wait && !gates.is_rolling_back())?;
+        gates.rule(rollout.step).filter(|rules| rules.failure != FailureAction::Wait && !gates.is_rolling_back())?;
         let changed = rollout.members().filter(|member| member.previous.is_some_and(|it| it != member.digest));
         let mut revision = None;
         for member in changed.filter(|member| !self.state.is_gone(member)) {

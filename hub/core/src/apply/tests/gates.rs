@@ -412,7 +412,7 @@ fn a_commit_rolled_back_on_the_canary_reaches_no_other_application() {
 #[test]
 fn a_disconnected_canary_blocks_the_fleet() {
     let mut hub = fleet(CHOSEN);
-    let silent = vec![Silence::Begins { cluster: CLUSTER.to_owned(), since: Millis(1) }];
+    let silent = vec![ReachabilityChange::Begins { cluster: CLUSTER.to_owned(), since: Millis(1) }];
     hub.commit("v2");
     hub.disconnect(1);
     hub.apply(Command::Silence { changes: silent }).unwrap();
@@ -643,8 +643,8 @@ fn a_member_that_stops_being_healthy_counts_toward_max_update_again() {
 #[test]
 fn an_unrenderable_application_does_not_block_the_first_install() {
     for (words, found) in [
-        ("path web: no such directory", Found::Commit("commit-of-v1".to_owned())),
-        ("git.example.com does not answer; the hub goes on trying", Found::Unread),
+        ("path web: no such directory", SourceResolution::Commit("commit-of-v1".to_owned())),
+        ("git.example.com does not answer; the hub goes on trying", SourceResolution::Unread),
     ] {
         let mut hub = made_by(&json!({}), true);
         hub.policy(CANARY);
@@ -659,7 +659,7 @@ fn an_unrenderable_application_does_not_block_the_first_install() {
 fn a_disconnected_cluster_is_updated_after_it_reconnects() {
     let mut hub = fleet(CANARY);
     let silent = |cluster: &str, since| Command::Silence {
-        changes: vec![Silence::Begins { cluster: cluster.to_owned(), since }],
+        changes: vec![ReachabilityChange::Begins { cluster: cluster.to_owned(), since }],
     };
     hub.disconnect(1);
     hub.apply(silent(CLUSTER, Millis(1))).unwrap();
@@ -668,7 +668,7 @@ fn a_disconnected_cluster_is_updated_after_it_reconnects() {
     let (cluster, incarnation) = (CLUSTER.to_owned(), Incarnation(2));
     let back = vec![SessionChange::Connected { cluster: cluster.clone(), incarnation, serial: [9; 16] }];
     hub.apply(Command::Batch { hub: 1, sessions: back, receipts: Vec::new() }).unwrap();
-    hub.apply(Command::Silence { changes: vec![Silence::Ends { cluster }] }).unwrap();
+    hub.apply(Command::Silence { changes: vec![ReachabilityChange::Ends { cluster }] }).unwrap();
     hub.proceed();
     assert_eq!(hub.runs(), "v2 v1 v1 v1");
 }

@@ -53,8 +53,8 @@ fn told(hub: &Hub) -> BTreeSet<String> {
     });
     changes.fold(BTreeSet::new(), |mut all, concerned| {
         match concerned {
-            Concerned::All => all.insert("all".to_owned()),
-            Concerned::These(clusters) => {
+            AffectedClusters::All => all.insert("all".to_owned()),
+            AffectedClusters::These(clusters) => {
                 all.extend(clusters);
                 false
             }

@@ -112,14 +112,14 @@ fn an_unrenderable_commit_makes_sync_unknown_and_keeps_health() {
     let rollout = NamespacedName::new("argocd", "failed");
     hub.activate(rollout, ObjectKey::new(Kind::Application, "argocd", "web"), failing()).unwrap();
     assert_eq!(hub.status("/sync/status"), "Synced", "older hubs must store the same status");
-    hub.try_commit(&failing(), &Found::Commit("broken".to_owned()));
+    hub.try_commit(&failing(), &SourceResolution::Commit("broken".to_owned()));
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("Unknown"), json!("broken")));
     assert_eq!(
         (hub.status("/health/status"), hub.status("/conditions/0/type")),
         (json!("Healthy"), json!("ComparisonError"))
     );
     assert_eq!(
-        planner::tried(&hub.state, &failing(), &Found::Commit("broken".to_owned())),
+        planner::tried(&hub.state, &failing(), &SourceResolution::Commit("broken".to_owned())),
         None,
         "the commit is already recorded"
     );
@@ -127,10 +127,10 @@ fn an_unrenderable_commit_makes_sync_unknown_and_keeps_health() {
     assert_eq!(released, Some(bundle("v1")), "the deployed bundle is kept");
 
     // The fix renders the same bundle as before, and the status shows the fix's commit.
-    hub.try_commit(&change("web", "u1", "v1", true), &Found::Commit("mended".to_owned()));
+    hub.try_commit(&change("web", "u1", "v1", true), &SourceResolution::Commit("mended".to_owned()));
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("Synced"), json!("mended")));
     // A new target replaces the record of the failed commit.
-    hub.try_commit(&failing(), &Found::Nothing);
+    hub.try_commit(&failing(), &SourceResolution::Nothing);
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("Unknown"), Value::Null));
     hub.target("web", "u1", "v2", true).unwrap();
     assert_eq!((hub.status("/sync/status"), hub.status("/sync/revision")), (json!("OutOfSync"), json!("commit-of-v2")));
@@ -140,12 +140,15 @@ fn an_unrenderable_commit_makes_sync_unknown_and_keeps_health() {
 #[test]
 fn an_unreachable_source_does_not_invalidate_its_own_target() {
     let hub = Hub::running(true);
-    assert_eq!(planner::tried(&hub.state, &failing(), &Found::Unread), None);
+    assert_eq!(planner::tried(&hub.state, &failing(), &SourceResolution::Unread), None);
     let mut other = failing();
     other.policy.parameters = 7;
-    let tried = planner::tried(&hub.state, &other, &Found::Unread).expect("the target is of another source");
+    let tried = planner::tried(&hub.state, &other, &SourceResolution::Unread).expect("the target is of another source");
     assert_eq!((tried.revision.as_str(), tried.outcome), ("", TriedOutcome::Failed));
-    assert_eq!(planner::tried(&hub.state, &change("web", "u1", "v1", true), &Found::Commit("later".to_owned())), None);
+    assert_eq!(
+        planner::tried(&hub.state, &change("web", "u1", "v1", true), &SourceResolution::Commit("later".to_owned())),
+        None
+    );
 }
 
 #[test]

@@ -75,8 +75,8 @@ fn logs_need_the_kind_pod() {
 
 #[test]
 fn impersonation_needs_an_account_and_an_enforcing_agent() {
-    let impersonating = ProjectAccess { acts_as: Some(ActsAs::User("deployer".into())), ..access() };
-    let without_account = ProjectAccess { acts_as: Some(ActsAs::Nobody("none".into())), ..access() };
+    let impersonating = ProjectAccess { acts_as: Some(SyncIdentity::User("deployer".into())), ..access() };
+    let without_account = ProjectAccess { acts_as: Some(SyncIdentity::Nobody("none".into())), ..access() };
     for request in requests(&key("apps", "Deployment", "shop")) {
         assert!(!access().needs_enforcing_agent(&request, &[]));
         assert!(impersonating.needs_enforcing_agent(&request, &[]));

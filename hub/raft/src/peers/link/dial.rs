@@ -36,15 +36,15 @@ impl PeerSlot {
         let mut changes = self.link.subscribe();
         loop {
             match self.step() {
-                Step::Use(connection) => return Ok(connection),
-                Step::Fail(error) => return Err(error),
-                Step::Dial(_) if shared.socket().is_none() => self.shut_down(),
-                Step::Dial(attempt) => {
+                DialAction::Use(connection) => return Ok(connection),
+                DialAction::Fail(error) => return Err(error),
+                DialAction::Dial(_) if shared.socket().is_none() => self.shut_down(),
+                DialAction::Dial(attempt) => {
                     // Connect in a separate task, so that one caller's timeout does not abort the attempt for the
                     // others.
                     shared.runtime.spawn(Arc::clone(self).run_connection(Arc::clone(shared), attempt));
                 }
-                Step::Wait => {}
+                DialAction::Wait => {}
             }
             if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
                 return Err(LinkError::Unreachable(format!("timed out connecting to node {}", self.node)));
@@ -53,15 +53,15 @@ impl PeerSlot {
     }
 
     fn step(&self) -> DialAction {
-        let mut step = Step::Wait;
+        let mut step = DialAction::Wait;
         self.link.send_if_modified(|link| {
             match link {
                 Link::Up { connection, .. } if connection.close_reason().is_none() => {
-                    step = Step::Use(connection.clone());
+                    step = DialAction::Use(connection.clone());
                     return false;
                 }
                 Link::Down { since, error } if since.elapsed() < limits::RETRY_AFTER => {
-                    step = Step::Fail(error.clone());
+                    step = DialAction::Fail(error.clone());
                     return false;
                 }
                 Link::Dialling { .. } => return false,
@@ -69,7 +69,7 @@ impl PeerSlot {
             }
             let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
             addresses.attempts += 1;
-            step = Step::Dial(addresses.attempts);
+            step = DialAction::Dial(addresses.attempts);
             *link = Link::Dialling { attempt: addresses.attempts };
             true
         });
@@ -97,10 +97,10 @@ impl PeerSlot {
         let connection = match established {
             Ok((connection, _)) if up => connection,
             Ok((connection, _)) => return connection.close(CloseCode::DONE, "the peer has a new address"),
-            Err(error) if ours => return shared.problem_log.report(Way::Out, self.node, &error.to_string()),
+            Err(error) if ours => return shared.problem_log.report(Direction::Out, self.node, &error.to_string()),
             Err(_) => return,
         };
-        shared.problem_log.clear(Way::Out, self.node);
+        shared.problem_log.clear(Direction::Out, self.node);
         tracing::info!(peer = self.node, address = %connection.remote_address(), "connected to peer");
         let end = connection.closed().await;
         tracing::info!(peer = self.node, reason = %end, "connection to peer closed");
@@ -155,8 +155,8 @@ impl PeerSlot {
         send.finish().await.map_err(failed)?;
         let reply = receive.recv_within::<HelloReply>(limits::HELLO_TIMEOUT).await.map_err(failed)?;
         let theirs = match reply {
-            Some(Reply::Welcome(theirs)) => theirs,
-            Some(Reply::Refused(reason)) => return Err(LinkError::Refused(reason)),
+            Some(HelloReply::Welcome(theirs)) => theirs,
+            Some(HelloReply::Refused(reason)) => return Err(LinkError::Refused(reason)),
             None => return Err(LinkError::Failed(format!("node {} did not respond to the handshake", self.node))),
         };
         let issuer = match connection.peer() {

@@ -128,7 +128,7 @@ impl World {
             software: "windlass-hub test".into(),
             tls: self.tls(identity.node),
             expectations: Arc::new(move |node, _| {
-                expected.lock().unwrap().get(&node).copied().unwrap_or_else(|| Expected::Known(store_of(node)))
+                expected.lock().unwrap().get(&node).copied().unwrap_or_else(|| PeerMembership::Known(store_of(node)))
             }),
             directory: Arc::new(move |node| addresses.lock().unwrap().get(&node).cloned()),
         }

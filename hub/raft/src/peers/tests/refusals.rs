@@ -22,7 +22,7 @@ async fn rejection(caller: &Peers, node: u64, called: &Peers) -> String {
     let LinkError::Refused(message) = refused else { panic!("expected a refusal, got {refused}") };
     let from = caller.shared().identity.node;
     eventually("the called hub logs the same reason", async || {
-        called.shared().problem_log.told(Way::In, from).is_some_and(|told| told == message)
+        called.shared().problem_log.told(Direction::In, from).is_some_and(|told| told == message)
     })
     .await;
     message
@@ -52,9 +52,9 @@ async fn a_wiped_disk_is_detected_in_both_directions() {
         assert!(message.contains("`windlass hub remove 2`"), "{message}");
     }
     // A node that is not in the state yet, such as one that is joining, may have any store ID.
-    world.expected.lock().unwrap().insert(2, Expected::Unknown);
+    world.expected.lock().unwrap().insert(2, PeerMembership::Unknown);
     eventually("the node is accepted", async || two.service(1, Bytes::from_static(b"x"), PATIENCE).await.is_ok()).await;
-    world.expected.lock().unwrap().insert(2, Expected::Removed);
+    world.expected.lock().unwrap().insert(2, PeerMembership::Removed);
     two.disconnect(1);
     one.disconnect(2);
     let message = rejection(&two, 1, &one).await;
@@ -70,7 +70,7 @@ async fn a_removed_member_is_disconnected() {
     world.addresses.lock().unwrap().insert(1, one.local_address().unwrap().to_string());
     let (two, _) = world.echo(2);
     soon(two.service(1, Bytes::from_static(b"x"), PATIENCE)).await.unwrap();
-    world.expected.lock().unwrap().insert(2, Expected::Removed);
+    world.expected.lock().unwrap().insert(2, PeerMembership::Removed);
     eventually("the connection ends", async || !two.status()[0].connected).await;
     let message = rejection(&two, 1, &one).await;
     assert!(message.contains("node 2 was removed"), "{message}");
@@ -90,7 +90,7 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
     let (mut send, mut receive) = soon(connection.open_bi()).await.unwrap();
     soon(send.send(&Hello::new(&identity(3), "x"))).await.unwrap();
     let reply: HelloReply = soon(receive.recv()).await.unwrap().unwrap();
-    let Reply::Refused(message) = reply else { panic!("the handshake was accepted") };
+    let HelloReply::Refused(message) = reply else { panic!("the handshake was accepted") };
     assert!(message.contains("as node 3") && message.contains("issued to node 2"), "{message}");
     let Closed::Peer { reason, .. } = soon(connection.closed()).await else { panic!("closed by the hub") };
     assert_eq!(reason, message);
@@ -105,7 +105,7 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
         let connection = listener.accept().await.unwrap();
         let (mut send, mut receive) = connection.accept_bi().await.unwrap();
         let _: Option<Hello> = receive.recv().await.unwrap();
-        send.send(&Reply::Welcome(Hello::new(&identity(3), "x"))).await.unwrap();
+        send.send(&HelloReply::Welcome(Hello::new(&identity(3), "x"))).await.unwrap();
         connection.closed().await
     };
     let call = one.service(2, Bytes::from_static(b"x"), PATIENCE);
@@ -118,7 +118,8 @@ async fn a_node_with_the_certificate_of_another_is_refused() {
 async fn a_certificate_from_the_wrong_issuer_is_rejected() {
     let world = World::new();
     let issuer = world.issuer();
-    let expected = move |node, by| if by == issuer { Expected::Known(store_of(node)) } else { Expected::Impostor };
+    let expected =
+        move |node, by| if by == issuer { PeerMembership::Known(store_of(node)) } else { PeerMembership::Impostor };
     let strict = |node| PeersConfig { expectations: Arc::new(expected), ..world.config(identity(node)) };
     let one = world.start(strict(1));
     one.serve(Arc::new(Echo::default()));

@@ -34,7 +34,7 @@ impl Merge<'_> {
         } else {
             (item_values(first, &ours, keys), keys.to_vec())
         };
-        let known = items.map_or(Known::Unknown, Known::Object);
+        let known = items.map_or(SchemaType::Unknown, SchemaType::Object);
         let merged = self.merge_items(ours, theirs, same, values, &keys, &known)?;
         Ok(Some(MergeResult::ours(Node::Sequence(merged))))
     }

@@ -35,8 +35,8 @@ pub(super) struct SignatureVerifier<'a> {
 
 impl SignatureVerifier<'_> {
     pub(super) fn tag(&self, tag: &[u8], commit: ObjectId) -> Result<u64, VerifyError> {
-        let refuse = |what: &dyn std::fmt::Display| Doubt::Refused(format!("the tag of commit {commit} {what}"));
-        let (signature, signed) = TagRefIter::signature(tag).ok_or_else(|| refuse(&Flaw::Unsigned))?;
+        let refuse = |what: &dyn std::fmt::Display| VerifyError::Refused(format!("the tag of commit {commit} {what}"));
+        let (signature, signed) = TagRefIter::signature(tag).ok_or_else(|| refuse(&SignatureError::Unsigned))?;
         let signed = signed.to_bstring();
         // The signed text must name the commit. Otherwise only the server's listing would link the tag to it.
         if !signed.starts_with(format!("object {commit}\ntype commit\n").as_bytes()) {
@@ -46,7 +46,7 @@ impl SignatureVerifier<'_> {
     }
 
     pub(super) fn commit(&self, id: ObjectId) -> Result<u64, VerifyError> {
-        self.verify(&self.read(id, 0)?).map_err(|flaw| Doubt::Refused(format!("commit {id} {flaw}")))
+        self.verify(&self.read(id, 0)?).map_err(|flaw| VerifyError::Refused(format!("commit {id} {flaw}")))
     }
 
     /// Verifies `head` and its ancestors, stopping at seal commits. `known` returns the expiry time for a commit whose
@@ -76,7 +76,7 @@ impl SignatureVerifier<'_> {
         while let Some((first, flaw)) = flawed.first_key_value() {
             let Some(id) = sealed.pop_front() else {
                 let place = if *first == head { String::new() } else { format!(", in the history of {head},") };
-                return Err(Doubt::Refused(format!("commit {first}{place} {flaw}")));
+                return Err(VerifyError::Refused(format!("commit {first}{place} {flaw}")));
             };
             flawed.remove(&id);
             let commit = self.read(id, seen.len())?;
@@ -86,15 +86,16 @@ impl SignatureVerifier<'_> {
     }
 
     fn verify(&self, commit: &[u8]) -> Result<u64, SignatureError> {
-        let (signature, signed) =
-            CommitRefIter::signature(commit, Sha1).map_err(|_| Flaw::Unreadable)?.ok_or(Flaw::Unsigned)?;
+        let (signature, signed) = CommitRefIter::signature(commit, Sha1)
+            .map_err(|_| SignatureError::Unreadable)?
+            .ok_or(SignatureError::Unsigned)?;
         self.signers.verify(&signature, &signed.to_bstring())
     }
 
     fn read(&self, id: ObjectId, count: usize) -> Result<Vec<u8>, VerifyError> {
-        self.guard.check().map_err(Doubt::Failed)?;
+        self.guard.check().map_err(VerifyError::Failed)?;
         if count > COMMITS_MAX {
-            return Err(Doubt::Refused(format!(
+            return Err(VerifyError::Refused(format!(
                 "more than {COMMITS_MAX} commits would have to be verified; add a signed commit with an \
                  Argocd-gpg-seal trailer"
             )));
@@ -104,7 +105,7 @@ impl SignatureVerifier<'_> {
         // A local repository can substitute one commit for another (`git replace`), so check the hash.
         let is_it =
             |data: &Vec<u8>| gix::objs::compute_hash(Sha1, gix::objs::Kind::Commit, data).is_ok_and(|hash| hash == id);
-        found.find(is_it).ok_or(Doubt::Missing(id))
+        found.find(is_it).ok_or(VerifyError::Missing(id))
     }
 }
 

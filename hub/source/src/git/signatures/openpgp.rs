@@ -143,36 +143,37 @@ pub(super) struct Signers<'a> {
 impl Signers<'_> {
     /// Verifies a detached signature of `content`. Returns the Unix time at which the signature or its key expires.
     pub(super) fn verify(&self, armored: &[u8], content: &[u8]) -> Result<u64, SignatureError> {
-        let signature = DetachedSignature::from_armor_single(armored).map_err(|_| Flaw::Unreadable)?.0.signature;
+        let signature =
+            DetachedSignature::from_armor_single(armored).map_err(|_| SignatureError::Unreadable)?.0.signature;
         if let Some(hash @ (HashAlgorithm::Md5 | HashAlgorithm::Sha1 | HashAlgorithm::Ripemd160)) = signature.hash_alg()
         {
-            return Err(Flaw::Weak(hash));
+            return Err(SignatureError::Weak(hash));
         }
         let ids = signature.issuer_key_id().into_iter().map(hex);
         let issuers: Vec<String> = ids.chain(signature.issuer_fingerprint().into_iter().map(hex)).collect();
-        let mut outcome = Err(Flaw::Unknown(issuers.first().ok_or(Flaw::Unreadable)?.clone()));
+        let mut outcome = Err(SignatureError::Unknown(issuers.first().ok_or(SignatureError::Unreadable)?.clone()));
         for key in &self.keyring {
             let subkey = key.0.public_subkeys.iter().find(|subkey| is_among(subkey, &issuers));
             if subkey.is_none() && !is_among(&key.0, &issuers) {
                 continue;
             }
             if !is_among(&key.0, self.listed) && !subkey.is_some_and(|subkey| is_among(subkey, self.listed)) {
-                outcome = outcome.map_err(|_| Flaw::Key(key.id(), "the project does not list"));
+                outcome = outcome.map_err(|_| SignatureError::Key(key.id(), "the project does not list"));
                 continue;
             }
             // Check every copy of the key, so that an old copy cannot override a revocation.
-            let until = key.valid_until(subkey).map_err(|why| Flaw::Key(key.id(), why))?;
+            let until = key.valid_until(subkey).map_err(|why| SignatureError::Key(key.id(), why))?;
             if until <= self.now {
-                return Err(Flaw::Key(key.id(), "has expired"));
+                return Err(SignatureError::Key(key.id(), "has expired"));
             }
             let verified = match subkey {
                 Some(subkey) => signature.verify(&subkey.key, content),
                 None => signature.verify(&key.0.primary_key, content),
             };
-            outcome = Ok(verified.map(|()| until).map_err(|_| Flaw::Forged)?);
+            outcome = Ok(verified.map(|()| until).map_err(|_| SignatureError::Forged)?);
         }
         let life = signature.signature_expiration_time().and_then(|life| life.as_secs());
-        Some(outcome?.min(end(made(&signature), life))).filter(|until| *until > self.now).ok_or(Flaw::Expired)
+        Some(outcome?.min(end(made(&signature), life))).filter(|until| *until > self.now).ok_or(SignatureError::Expired)
     }
 }
 

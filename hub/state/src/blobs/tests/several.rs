@@ -323,9 +323,12 @@ async fn bad_requests_are_refused() {
     let one = fleet.at(1);
     assert!(one.serve_peer(2, Bytes::from_static(b"\xff\xff")).await.unwrap_err().contains("upgrade"));
     let encode = |request: &PeerBlobRequest| Bytes::from(codec::to_bytes(request, 2 << 20).unwrap());
-    let many = Request::Hold { digests: vec![Digest([0; 32]); 5_000] };
+    let many = PeerBlobRequest::Hold { digests: vec![Digest([0; 32]); 5_000] };
     assert!(one.serve_peer(2, encode(&many)).await.unwrap_err().contains("the limit is 4096"));
-    let nothing = Request::Get { digests: vec![Digest([0; 32])], offset: u64::MAX };
+    let nothing = PeerBlobRequest::Get { digests: vec![Digest([0; 32])], offset: u64::MAX };
     let answer = one.serve_peer(2, encode(&nothing)).await.unwrap();
-    assert_eq!(codec::from_bytes::<PeerBlobResponse>(&answer, 100).unwrap(), Answer::Pieces(vec![Piece::Absent]));
+    assert_eq!(
+        codec::from_bytes::<PeerBlobResponse>(&answer, 100).unwrap(),
+        PeerBlobResponse::Pieces(vec![Piece::Absent])
+    );
 }

@@ -39,7 +39,7 @@ impl Http {
             .redirect(Policy::none())
             .dns_resolver(Arc::new(addresses.clone()));
         if let Some(pem) = root_ca {
-            let tls = servers::client(pem, Others::Nobody, None);
+            let tls = servers::client(pem, ExtraRoots::Nobody, None);
             builder = builder
                 .tls_backend_preconfigured(tls.map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?);
         }

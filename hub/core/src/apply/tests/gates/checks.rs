@@ -15,7 +15,7 @@ const ERRORS: &str = r#"{"steps": [
     {"name": "fleet"}]}"#;
 
 fn value(text: &str) -> CheckResult {
-    CheckAnswer::Values { lowest: text.to_owned(), highest: text.to_owned() }
+    CheckResult::Values { lowest: text.to_owned(), highest: text.to_owned() }
 }
 
 fn no_answer() -> CheckResult {

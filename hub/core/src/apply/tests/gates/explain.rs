@@ -34,17 +34,17 @@ fn each_member_reports_why_it_is_waiting() {
     hub.commit("v2");
     let name = hub.newest().0;
     let (state, why) = hub.why("a");
-    assert_eq!(state, Place::Progressing);
+    assert_eq!(state, MemberProgress::Progressing);
     assert!(why.contains("fails at 1970-01-01T00:26:40Z") && why.contains("windlass rollout rollback"), "{why}");
-    assert_eq!(hub.why("b"), (Place::Waiting, "waiting for step canary to complete".to_owned()));
+    assert_eq!(hub.why("b"), (MemberProgress::Waiting, "waiting for step canary to complete".to_owned()));
 
     hub.report_health("a", HealthStatus::Healthy);
     let approve = format!("step fleet waits for an approval: windlass rollout approve {name}");
-    assert_eq!(hub.why("b"), (Place::Waiting, approve.clone()));
+    assert_eq!(hub.why("b"), (MemberProgress::Waiting, approve.clone()));
     let all = hub.explained();
     assert_eq!((all.phase, all.rollout.to_string()), ("Paused", approve));
     let last = all.members.last().map(|member| (member.application.as_str(), member.state));
-    assert_eq!(last, Some(("argocd/a", Place::Proven)), "verified members come last");
+    assert_eq!(last, Some(("argocd/a", MemberProgress::Proven)), "verified members come last");
     let steps: Vec<_> = all.steps.iter().map(|step| (step.members, step.proven, step.gates.as_str())).collect();
     assert_eq!(steps, [(1, 1, ""), (3, 0, "approval, soak 1m30s")]);
     let said = hub.condition("b", "RolloutPending").unwrap();
@@ -60,7 +60,7 @@ fn an_absent_agent_is_named() {
     hub.commit("v2");
     hub.disconnect(1);
     assert!(hub.why("c").1.starts_with("the agent of cluster east is not connected: windlass rollout rollback"));
-    let silent = vec![Silence::Begins { cluster: CLUSTER.to_owned(), since: Millis(1) }];
+    let silent = vec![ReachabilityChange::Begins { cluster: CLUSTER.to_owned(), since: Millis(1) }];
     hub.apply(Command::Silence { changes: silent }).unwrap();
     let (_, why) = hub.why("c");
     assert!(why.starts_with("no word from the agent of cluster east since 1970-01-01T00:00:00"), "{why}");
@@ -83,7 +83,7 @@ fn a_failed_member_is_listed_first_even_after_its_rollback() {
         )
     );
     let first = hub.explained().members.remove(0);
-    assert_eq!((first.application.as_str(), first.state), ("argocd/a", Place::Failed));
+    assert_eq!((first.application.as_str(), first.state), ("argocd/a", MemberProgress::Failed));
     assert_eq!(
         first.wait.why,
         "Degraded: Deployment web: the image cannot be pulled; rolled back to the previous revision"

@@ -183,7 +183,7 @@ fn several_sources_and_decisions_wait_for_the_last_hub() {
         let record = hub.state.object(&ObjectKey::application(&app("a"))).unwrap();
         assert_eq!(record.value().pointer("/status/sync/revisions").is_some(), is_known);
         let prepared = planner::Applications::new(&hub.state).prepare(&app("a"), record);
-        assert_eq!(matches!(prepared, planner::Prepared::Render(_)), is_known, "{prepared:?}");
+        assert_eq!(matches!(prepared, planner::PreparedApplication::Render(_)), is_known, "{prepared:?}");
         let info = Kind::PlacementDecision.info();
         let decision = json!({"apiVersion": info.api_version(), "kind": info.name, "metadata": {"name": "d"}});
         assert_eq!(hub.create(info.kind, "argocd", "d", "d", decision).is_ok(), is_known);

@@ -40,7 +40,8 @@ fn the_estimated_reach_of_a_policy_matches_the_rollout() {
         r#"{"steps": [{"take": 2, "maxUpdate": 1}, {"maxUpdate": 1}]}"#,
     ] {
         let labels = BTreeMap::new();
-        let member = StepCandidate { cluster: &labels, application: &labels, is_healthy: true, role: Role::Changes };
+        let member =
+            StepCandidate { cluster: &labels, application: &labels, is_healthy: true, role: MemberRole::Changes };
         let said = Policy::read(&serde_json::from_str(policy).unwrap()).unwrap().reach_among(&[member; 4]);
         let count = |first: HealthStatus| u64::try_from(reached(policy, first)).ok();
         assert_eq!(count(HealthStatus::Degraded), said[0].never_healthy.number(), "{policy}");

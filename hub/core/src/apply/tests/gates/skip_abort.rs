@@ -183,13 +183,13 @@ fn with_canary_back() -> (Hub, Command) {
     let cluster = CLUSTER.to_owned();
     hub.commit("v2");
     hub.disconnect(1);
-    let silent = Silence::Begins { cluster: cluster.clone(), since: Millis(1) };
+    let silent = ReachabilityChange::Begins { cluster: cluster.clone(), since: Millis(1) };
     hub.apply(Command::Silence { changes: vec![silent] }).unwrap();
     hub.wait(700);
     assert_eq!(hub.newest().1, Stage::Halted);
     let back = SessionChange::Connected { cluster: cluster.clone(), incarnation: Incarnation(1), serial: [9; 16] };
     hub.apply(Command::Batch { hub: 1, sessions: vec![back], receipts: Vec::new() }).unwrap();
-    (hub, Command::Silence { changes: vec![Silence::Ends { cluster }] })
+    (hub, Command::Silence { changes: vec![ReachabilityChange::Ends { cluster }] })
 }
 
 #[test]

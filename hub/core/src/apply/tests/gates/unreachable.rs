@@ -36,7 +36,7 @@ fn a_canary_that_stays_disconnected_halts_the_rollout() {
     hub.commit("v2");
     hub.report_health("a", HealthStatus::Healthy);
     hub.disconnect(1);
-    let silent = vec![Silence::Begins { cluster: CLUSTER.to_owned(), since: hub.clock }];
+    let silent = vec![ReachabilityChange::Begins { cluster: CLUSTER.to_owned(), since: hub.clock }];
     hub.apply(Command::Silence { changes: silent }).unwrap();
     hub.clock = hub.clock.plus(Millis::from_secs(700));
     hub.wait(70);
@@ -56,12 +56,12 @@ fn a_canary_that_reconnects_in_time_lets_the_rollout_continue() {
     hub.disconnect(1);
     hub.wait(70);
     let since = hub.state.meta().wall;
-    let silent = vec![Silence::Begins { cluster: CLUSTER.to_owned(), since }];
+    let silent = vec![ReachabilityChange::Begins { cluster: CLUSTER.to_owned(), since }];
     hub.apply(Command::Silence { changes: silent }).unwrap();
     hub.wait(500);
     assert_eq!((hub.runs().as_str(), hub.newest().1), ("v2 v1 v1 v1", Stage::Releasing));
     hub.connect(1);
-    let ends = vec![Silence::Ends { cluster: CLUSTER.to_owned() }];
+    let ends = vec![ReachabilityChange::Ends { cluster: CLUSTER.to_owned() }];
     hub.apply(Command::Silence { changes: ends }).unwrap();
     hub.report_health("a", HealthStatus::Healthy);
     hub.wait(20);
