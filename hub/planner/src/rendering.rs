@@ -180,12 +180,14 @@ impl Renderer {
         loop {
             match self.attempt(application, parts.clone(), &revision).await {
                 Ok(rendering) => return Ok(rendering),
-                Err(Refusal::Problems(problems)) => return Err(problems.into()),
-                Err(Refusal::Hub(problem)) => return Err(NotRendered { problems: vec![problem], is_transient: true }),
-                Err(Refusal::Remotes(index, urls)) => {
+                Err(AttemptError::Problems(problems)) => return Err(problems.into()),
+                Err(AttemptError::Hub(problem)) => {
+                    return Err(NotRendered { problems: vec![problem], is_transient: true });
+                }
+                Err(AttemptError::Remotes(index, urls)) => {
                     self.fetch(application, &urls, repositories, tree(&mut parts, index)?).await?
                 }
-                Err(Refusal::Dependencies(index, wanted)) => {
+                Err(AttemptError::Dependencies(index, wanted)) => {
                     charts.begin(index);
                     self.fetch_charts(application, wanted, repositories, &mut charts, tree(&mut parts, index)?).await?;
                 }
@@ -206,14 +208,14 @@ impl Renderer {
         let place = tokio::time::timeout(WORKER_WAIT_TIMEOUT, Arc::clone(&self.workers).acquire_owned()).await;
         let permit = match place {
             Ok(Ok(permit)) => permit,
-            Ok(Err(_)) => return Err(Refusal::Hub("the hub is shutting down".to_owned())),
+            Ok(Err(_)) => return Err(AttemptError::Hub("the hub is shutting down".to_owned())),
             Err(_) => {
                 let seconds = WORKER_WAIT_TIMEOUT.as_secs();
                 let problem = format!(
                     "rendering could not start: all render workers of this hub (limits.renderers) were busy for \
                      {seconds} s"
                 );
-                return Err(Refusal::Hub(problem));
+                return Err(AttemptError::Hub(problem));
             }
         };
         let (project, name) = (&application.project, application.application().to_string());
@@ -228,14 +230,14 @@ impl Renderer {
                 self.timeouts.ended(project, &name, &rendering);
                 (result?, permit)
             }
-            Ok(Err(error)) => return Err(Refusal::Hub(format!("the render task ended abnormally: {error}"))),
+            Ok(Err(error)) => return Err(AttemptError::Hub(format!("the render task ended abnormally: {error}"))),
             Err(_) => {
                 return Err(match self.timeouts.overran(project, &name, rendering, patience) {
                     Some(put_off) => wait(&put_off),
                     None => {
                         let seconds = patience.as_secs();
                         let problem = format!("rendering took longer than limits.render_seconds = {seconds}");
-                        Refusal::Problems(vec![problem])
+                        AttemptError::Problems(vec![problem])
                     }
                 });
             }
@@ -245,7 +247,7 @@ impl Renderer {
             Attempt::New(rendered) => *rendered,
         };
         let stored = self.bundles.save_releasing(bundle, permit).await;
-        let lease = stored.map_err(|error| Refusal::Hub(error.to_string()))?;
+        let lease = stored.map_err(|error| AttemptError::Hub(error.to_string()))?;
         let (kept, files) = (observed.clone(), Arc::clone(&unreadable));
         self.remember(
             key,
@@ -289,7 +291,7 @@ impl Renderer {
 fn wait(Postponement { slow, wait }: &Postponement) -> AttemptError {
     let slow = if slow.is_empty() { "other Applications in the project".to_owned() } else { slow.join(", ") };
     let seconds = wait.as_secs().max(1);
-    Refusal::Hub(format!(
+    AttemptError::Hub(format!(
         "rendering is postponed and will be retried with a longer timeout in {seconds} s: this project's timeout \
          was reduced because {slow} took longer than limits.render_seconds"
     ))

@@ -61,7 +61,7 @@ pub enum BootstrapError {
 /// An error from confirming that this node's state is current enough for a linearizable read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    #[error("this hub is not the leader{}", at_leader(leader.as_ref(), address.as_deref()))]
+    #[error("this hub is not the leader{}", leader_hint(leader.as_ref(), address.as_deref()))]
     NotLeader {
         /// The current leader, if known.
         leader: Option<NodeId>,

@@ -18,7 +18,7 @@ use super::types::{Commands, NodeId, Peer, Raft};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node is not the leader. The command was not applied.
-    #[error("this hub is not the leader{}", at_leader(leader.as_ref(), address.as_deref()))]
+    #[error("this hub is not the leader{}", leader_hint(leader.as_ref(), address.as_deref()))]
     NotLeader {
         /// The current leader, if known.
         leader: Option<NodeId>,

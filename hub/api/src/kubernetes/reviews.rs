@@ -166,7 +166,8 @@ impl ReviewSubject<'_> {
     fn on_path(&self, verb: &str, path: &str) -> Option<Permission> {
         let known =
             VERBS.into_iter().chain([("post", Method::POST), ("put", Method::PUT)]).find(|(known, _)| *known == verb);
-        let input = PermissionInput { method: &known?.1, query: &Query::default(), body: &Value::Null, who: self.user };
+        let input =
+            PermissionInput { method: &known?.1, query: &Query::default(), body: &Value::Null, identity: self.user };
         Some(Route::of(path)?.permission(&input, self.objects))
     }
 

@@ -109,9 +109,9 @@ fn denials(
         let source: Vec<&str> =
             std::iter::once("spec").chain(written.iter().map(String::as_str)).chain(["repoURL"]).collect();
         let (rule, field): (&'static Rule, &[&str]) = match denial.rule {
-            projects::Rule::Project => (&UNKNOWN, &["spec", "project"]),
-            projects::Rule::SourceNamespace => (&DESTINATION, &["metadata", "namespace"]),
-            projects::Rule::Source | projects::Rule::SourceRepo => (&SOURCE, &source),
+            projects::ProjectRule::Project => (&UNKNOWN, &["spec", "project"]),
+            projects::ProjectRule::SourceNamespace => (&DESTINATION, &["metadata", "namespace"]),
+            projects::ProjectRule::Source | projects::ProjectRule::SourceRepo => (&SOURCE, &source),
             _ => (&DESTINATION, &["spec", "destination"]),
         };
         let message = format!("{}: {}", application.title(), denial.message);
@@ -119,11 +119,11 @@ fn denials(
         let whole = &application.spec.destination;
         let (key, cluster) = if whole.server.is_empty() { ("name", &whole.name) } else { ("server", &whole.server) };
         let entry = match denial.rule {
-            projects::Rule::Destination => {
+            projects::ProjectRule::Destination => {
                 format!("`destinations`: {{{key}: {cluster}, namespace: {}}}", whole.namespace)
             }
-            projects::Rule::SourceRepo => format!("`sourceRepos`: {url}"),
-            projects::Rule::SourceNamespace => format!("`sourceNamespaces`: {}", application.name.namespace),
+            projects::ProjectRule::SourceRepo => format!("`sourceRepos`: {url}"),
+            projects::ProjectRule::SourceNamespace => format!("`sourceNamespaces`: {}", application.name.namespace),
             _ => String::new(),
         };
         let finding = match project.filter(|_| !entry.is_empty()) {

@@ -71,7 +71,7 @@ impl Work {
         }
         warnings.extend(settings::manifest_warnings(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
-        let bundle = encoded.map_err(|error| Refusal::Problems(vec![error.to_string()]))?;
+        let bundle = encoded.map_err(|error| AttemptError::Problems(vec![error.to_string()]))?;
         let observed = RenderedSources {
             bundle: BundleRef { digest: bundle.digest, revision: self.revision.clone() },
             source_type: sources::join(types),

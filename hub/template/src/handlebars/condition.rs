@@ -36,9 +36,9 @@ impl Condition {
         match self {
             Self::Param(_) | Self::Literal(_) => is_true(&self.text(params)),
             Self::Call(helper, operands) => match helper {
-                Helper::And => operands.iter().all(|one| one.holds(params)),
-                Helper::Or => operands.iter().any(|one| one.holds(params)),
-                Helper::Not => !operands.iter().any(|one| one.holds(params)),
+                Helper::And => operands.iter().all(|one| one.evaluate(params)),
+                Helper::Or => operands.iter().any(|one| one.evaluate(params)),
+                Helper::Not => !operands.iter().any(|one| one.evaluate(params)),
                 Helper::Eq => equal(operands, params),
                 Helper::Ne => !equal(operands, params),
             },
