@@ -16,6 +16,7 @@ use windlass_protocol::{
     status::conditions,
 };
 
+#[cfg(feature = "demo")]
 pub(crate) use self::explain::lines as explained;
 use crate::{
     client::{ApiError, Client, Query, path},
