@@ -32,7 +32,7 @@ pub use crate::git::{Access, GitRepo, GitServer};
 pub use crate::kubectl::Kubectl;
 pub use crate::oidc::IdentityProvider;
 pub use crate::plane::ControlPlane;
-pub use crate::registry::{Certified, OciRegistry};
+pub use crate::registry::{OciRegistry, TlsIdentity};
 pub use crate::s3::S3Server;
 pub use crate::tools::{Tools, built, workspace_root};
 pub use windlass_chaos::host::{

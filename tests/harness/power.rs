@@ -17,7 +17,7 @@ use windlass_store::blobs::BlobDigest;
 
 pub use self::{
     group::{Group, Member},
-    image::{Disk, Rest},
+    image::{Disk, UnsyncedChanges},
     tally::Tally,
 };
 

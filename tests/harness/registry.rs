@@ -26,7 +26,7 @@ pub struct OciRegistry {
 
 /// A PEM certificate and key that can serve as both a TLS server and a TLS client identity.
 #[derive(Debug)]
-pub struct Certified {
+pub struct TlsIdentity {
     pub certificate: String,
     pub key: String,
     /// The PEM root certificate of the chain.
@@ -46,11 +46,11 @@ impl OciRegistry {
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn start_for(folder: &Path, certified: &Certified) -> Result<Self> {
+    pub async fn start_for(folder: &Path, certified: &TlsIdentity) -> Result<Self> {
         Self::start_with(folder, Some(certified)).await
     }
 
-    async fn start_with(folder: &Path, certified: Option<&Certified>) -> Result<Self> {
+    async fn start_with(folder: &Path, certified: Option<&TlsIdentity>) -> Result<Self> {
         windlass_transport::install_crypto_provider();
         fs::create_dir_all(folder).context("make the registry's directory")?;
         let address = format!("127.0.0.1:{}", free_port()?);
@@ -59,7 +59,7 @@ impl OciRegistry {
         let mut client = Client::builder();
         let http = match certified {
             None => json!({"addr": address}),
-            Some(Certified { certificate, key, root }) => {
+            Some(TlsIdentity { certificate, key, root }) => {
                 let place = |name: &str, content: &str| -> Result<_> {
                     let path = folder.join(name);
                     fs::write(&path, content)?;

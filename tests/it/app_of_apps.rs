@@ -24,13 +24,13 @@ const OWN: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd";
 const URL: &str = "https://git.example.com/platform";
 
 /// The test fixture: three hubs, their `in-cluster` cluster, and a repository.
-struct Setting {
+struct Fixture {
     group: Group,
     site: Site,
     repository: GitRepo,
 }
 
-impl Setting {
+impl Fixture {
     async fn start(seed: u64) -> Result<Self> {
         let programs = Programs::within(Binaries::locate()?.dir().to_path_buf());
         let options = GroupOptions { programs, size: 3, seed, network: Network::Direct, environment: Vec::new() };
@@ -142,7 +142,7 @@ fn parent(url: &str) -> Value {
 #[test]
 fn waves_wait_for_health_and_survive_a_leader_change() -> Result<()> {
     scenario(async {
-        let mut setting = Setting::start(21).await?;
+        let mut setting = Fixture::start(21).await?;
         setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
         // Keep the load balancer pending, so that `database` does not become healthy.
         setting.site.cluster().with(|cluster| cluster.delays.provision = Millis::from_secs(100_000));
@@ -178,7 +178,7 @@ fn waves_wait_for_health_and_survive_a_leader_change() -> Result<()> {
 #[test]
 fn a_removed_child_and_claim_are_kept_while_a_rollback_is_possible() -> Result<()> {
     scenario(async {
-        let setting = Setting::start(23).await?;
+        let setting = Fixture::start(23).await?;
         setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
         let claim = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data", "namespace": "default"},
@@ -217,7 +217,7 @@ fn a_removed_child_and_claim_are_kept_while_a_rollback_is_possible() -> Result<(
 }
 
 /// Checks that the parent's resource tree includes the resources of its child Applications.
-async fn tree(setting: &Setting) -> Result<()> {
+async fn tree(setting: &Fixture) -> Result<()> {
     wait_until(WAIT_DEADLINE, "the tree", async || {
         let tree = setting
             .group
@@ -233,7 +233,7 @@ async fn tree(setting: &Setting) -> Result<()> {
 }
 
 /// Checks that an edited child Application is self-healed, and that one removed from Git is deleted with its resources.
-async fn changes(setting: &Setting) -> Result<()> {
+async fn changes(setting: &Fixture) -> Result<()> {
     let elsewhere = |web: &mut Value| json::set(web, &["spec", "source", "path"], json!("elsewhere"));
     let heals = |value: bool| {
         move |parent: &mut Value| json::set(parent, &["spec", "syncPolicy", "automated", "selfHeal"], json!(value))
@@ -259,7 +259,7 @@ async fn changes(setting: &Setting) -> Result<()> {
 }
 
 /// Checks that the parent's diff covers both hub objects and cluster resources, and shows only the edited field.
-async fn differences(setting: &Setting) -> Result<()> {
+async fn differences(setting: &Fixture) -> Result<()> {
     let found = setting
         .group
         .request_until_accepted(Method::GET, &format!("{APPLICATIONS}/platform/managedresources"), None)
@@ -278,7 +278,7 @@ async fn differences(setting: &Setting) -> Result<()> {
 }
 
 /// Checks that deleting the parent deletes its child Applications and all resources.
-async fn end(setting: &Setting) -> Result<()> {
+async fn end(setting: &Fixture) -> Result<()> {
     setting.group.request_until_accepted(Method::DELETE, &format!("{APPLICATIONS}/platform"), None).await?;
     wait_until(WAIT_DEADLINE, "the deletion of the parent and its children", async || {
         for name in ["platform", "database"] {
@@ -296,7 +296,7 @@ async fn end(setting: &Setting) -> Result<()> {
 fn the_guides_platform_is_deployed() -> Result<()> {
     let Some(showcase) = skip::shared("showcase") else { return Ok(()) };
     scenario(async {
-        let setting = Setting::start(22).await?;
+        let setting = Fixture::start(22).await?;
         let url = "https://github.com/your-org/chatgpt-apps-gitops";
         setting.copy(&showcase, url)?;
         let object = |path: &str| -> Result<Value> {

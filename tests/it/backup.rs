@@ -23,14 +23,14 @@ pub(crate) async fn group(size: usize) -> Result<Group> {
 
 /// The exit code, stdout and stderr of a command.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     code: i32,
     out: String,
     pub(crate) err: String,
 }
 
 /// Runs `windlass` or `windlass-hub` to completion. Only `windlass` uses the kubeconfig.
-pub(crate) fn run(program: &str, kubeconfig: &Path, arguments: &[&str]) -> Result<Said> {
+pub(crate) fn run(program: &str, kubeconfig: &Path, arguments: &[&str]) -> Result<CommandOutput> {
     let mut command = Command::new(Binaries::locate()?.path(program)?);
     command.args(arguments).env("WINDLASS_KUBECONFIG", kubeconfig).stdin(Stdio::null());
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL"] {
@@ -39,18 +39,18 @@ pub(crate) fn run(program: &str, kubeconfig: &Path, arguments: &[&str]) -> Resul
     let output = command.output().with_context(|| format!("run {program}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let code = output.status.code().with_context(|| format!("{program} was killed"))?;
-    Ok(Said { code, out: text(&output.stdout), err: text(&output.stderr) })
+    Ok(CommandOutput { code, out: text(&output.stdout), err: text(&output.stderr) })
 }
 
-impl Said {
+impl CommandOutput {
     /// Returns stdout, or an error if the command failed.
-    pub(crate) fn well(self) -> Result<String> {
+    pub(crate) fn expect_success(self) -> Result<String> {
         anyhow::ensure!(self.code == 0, "exit code {}: {}{}", self.code, self.out, self.err);
         Ok(self.out)
     }
 
     /// Checks that the command failed with exactly one `error:` line, and that stderr contains all of `parts`.
-    pub(crate) fn badly(self, parts: &[&str]) -> Result<()> {
+    pub(crate) fn expect_failure(self, parts: &[&str]) -> Result<()> {
         anyhow::ensure!(self.code != 0, "the command succeeded unexpectedly: {}", self.out);
         let lines = self.err.lines().filter(|line| line.starts_with("error: ")).count();
         anyhow::ensure!(lines == 1, "expected exactly one error line: {}", self.err);

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use futures::{StreamExt as _, stream};
 use windlass_tests::{scenario, workspace_root};
 
-use self::{look::Look, play::Play, script::Script};
+use self::{look::QueryClient, play::CaseRun, script::Script};
 use crate::fleet::Fleet;
 
 /// The number of cases that run concurrently. Cases mostly wait, so two cores can handle this many.
@@ -24,11 +24,11 @@ fn declarative_cases_pass() -> Result<()> {
     let scripts = scripts()?;
     scenario(async {
         let fleet = Fleet::start(["cases"]).await?;
-        let look = Look::new(&fleet).await?;
+        let look = QueryClient::new(&fleet).await?;
         let started = Instant::now();
         let plays = scripts.iter().map(|script| async {
             let began = Instant::now();
-            let played = match Play::new(&fleet, &look, script) {
+            let played = match CaseRun::new(&fleet, &look, script) {
                 Ok(play) => play.run().await,
                 Err(error) => Err(error),
             };

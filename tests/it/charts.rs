@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use windlass_source::{Chart, Credentials, Repository, SourceConfig, SourceError, Sources, TlsOptions};
-use windlass_tests::{Certified, OciRegistry, WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{OciRegistry, TlsIdentity, WAIT_DEADLINE, Workdir, scenario, wait_until};
 use windlass_transport::identity::{HubNames, IssuingAuthority, KeyMaterial, TrustDomain, TrustDomainName, Validity};
 
 use crate::backup::{group, run};
@@ -79,7 +79,7 @@ fn charts_come_from_a_registry_with_a_password() -> Result<()> {
     })
 }
 
-pub(crate) fn certified() -> Result<Certified> {
+pub(crate) fn certified() -> Result<TlsIdentity> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let validity = Validity::new(now - 3600, now + 86_400)?;
     let root = TrustDomain::create(&TrustDomainName::new("test.windlass")?, KeyMaterial::generate()?, 1, validity)?;
@@ -87,7 +87,7 @@ pub(crate) fn certified() -> Result<Certified> {
     let issuer = IssuingAuthority::from_pem(&root.sign_issuer(&key.public(), "n1", 2, validity)?, key)?;
     let key = KeyMaterial::generate()?;
     let certificate = issuer.issue_hub(&key.public(), "n1", &HubNames::new(&["127.0.0.1"])?, 3, validity)?;
-    Ok(Certified { certificate, key: key.expose_pem(), root: root.certificate_pem().to_owned() })
+    Ok(TlsIdentity { certificate, key: key.expose_pem(), root: root.certificate_pem().to_owned() })
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn charts_come_from_a_registry_that_requires_a_client_certificate() -> Result<()
         let sources = Sources::start(SourceConfig::new(folder.path()));
         let (username, password) = registry.credentials();
         let credentials = Credentials::Basic { username: username.to_owned(), password: password.to_owned() };
-        let asked = async |certificate: Option<&Certified>| {
+        let asked = async |certificate: Option<&TlsIdentity>| {
             let certificate = certificate.map(|own| (own.certificate.clone(), own.key.clone()));
             let tls = TlsOptions { certificate, is_unverified: true };
             let chart = Chart { name: "web".to_owned(), is_oci: true, tls, ..Chart::default() };
@@ -129,28 +129,29 @@ fn charts_and_their_dependencies_render_through_the_cli() -> Result<()> {
         let group = group(1).await?;
         let kubeconfig = group.data(0).join("admin.kubeconfig");
         let windlass = |words: &str| run("windlass", &kubeconfig, &words.split(' ').collect::<Vec<_>>());
-        windlass("cluster add east")?.well()?;
+        windlass("cluster add east")?.expect_success()?;
         let (username, password) = registry.credentials();
         let add = format!("repo add {place} --type helm --name own --enable-oci --insecure-oci-force-http");
-        windlass(&format!("{add} --username {username} --password wrong"))?.badly(&["refuses the credentials"])?;
-        windlass(&format!("{add} --username {username} --password {password}"))?.well()?;
-        let listed = windlass("repo list")?.well()?;
+        windlass(&format!("{add} --username {username} --password wrong"))?
+            .expect_failure(&["refuses the credentials"])?;
+        windlass(&format!("{add} --username {username} --password {password}"))?.expect_success()?;
+        let listed = windlass("repo list")?.expect_success()?;
         ensure!(listed.contains("helm  own") && listed.contains("Successful"), "{listed}");
 
         let create = |name: &str| format!("app create {name} --dest-name east --dest-namespace web");
         let source = format!("--repo {place} --helm-chart web --revision");
-        windlass(&format!("{} {source} 2.x", create("web")))?.badly(&["has no version \"2.x\""])?;
-        windlass(&format!("{} {source} 1.x", create("web")))?.well()?;
+        windlass(&format!("{} {source} 2.x", create("web")))?.expect_failure(&["has no version \"2.x\""])?;
+        windlass(&format!("{} {source} 1.x", create("web")))?.expect_success()?;
         let has = async |application: &str, part: &str| {
             wait_until(WAIT_DEADLINE, "the manifests", async || {
-                let manifests = windlass(&format!("app manifests {application}"))?.well()?;
+                let manifests = windlass(&format!("app manifests {application}"))?.expect_success()?;
                 ensure!(manifests.contains(part), "{manifests}");
                 Ok(Some(()))
             })
             .await
         };
         has("web", "web-1.2.0").await?;
-        let shown = windlass("app get web -o json")?.well()?;
+        let shown = windlass("app get web -o json")?.expect_success()?;
         ensure!(shown.contains("\"revision\": \"1.2.0\""), "{shown}");
 
         // Use the same chart as a dependency of a chart in Git, referring to the repository by name.
@@ -163,7 +164,7 @@ fn charts_and_their_dependencies_render_through_the_cli() -> Result<()> {
         let author = ["-c", "user.name=tests", "-c", "user.email=tests@windlass.invalid"];
         output(&repository, "git", &[&author[..], &["commit", "-q", "-m", "shop"]].concat())?;
         let source = format!("--repo file://{} --path shop", repository.display());
-        windlass(&format!("{} {source}", create("shop")))?.well()?;
+        windlass(&format!("{} {source}", create("shop")))?.expect_success()?;
         has("shop", "web-1.2.0").await?;
 
         // Use it in a kustomization, which requires `--enable-helm`.
@@ -174,15 +175,15 @@ fn charts_and_their_dependencies_render_through_the_cli() -> Result<()> {
         output(&repository, "git", &["add", "-A"])?;
         output(&repository, "git", &[&author[..], &["commit", "-q", "-m", "kustomized"]].concat())?;
         let source = format!("--repo file://{} --path kustomized", repository.display());
-        windlass(&format!("{} {source}", create("kustomized")))?.badly(&["must specify --enable-helm"])?;
+        windlass(&format!("{} {source}", create("kustomized")))?.expect_failure(&["must specify --enable-helm"])?;
         let settings = folder.path().join("argocd-cm.yaml");
         fs::write(
             &settings,
             "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: argocd-cm, namespace: argocd}\n\
              data: {kustomize.buildOptions: --enable-helm}\n",
         )?;
-        windlass(&format!("apply -f {}", settings.display()))?.well()?;
-        windlass(&format!("{} {source}", create("kustomized")))?.well()?;
+        windlass(&format!("apply -f {}", settings.display()))?.expect_success()?;
+        windlass(&format!("{} {source}", create("kustomized")))?.expect_success()?;
         has("kustomized", "x-web-1.2.0").await
     })
 }

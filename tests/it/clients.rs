@@ -30,8 +30,8 @@ use windlass_chaos::cluster::{
 use windlass_tests::{Binaries, START_DEADLINE, WAIT_DEADLINE, scenario, wait_until};
 
 use self::{
-    load_balancer::Front,
-    watchers::{Finalizing, Follower, Log, Program},
+    load_balancer::LoadBalancer,
+    watchers::{ClientProcess, FinalizerController, Follower, Log},
 };
 
 /// The annotation that contains the sequence number of an object's last write.
@@ -52,21 +52,21 @@ struct Attempts {
 }
 
 /// Three hubs behind a TCP load balancer, with a client that connects through it.
-pub(crate) struct Place {
+pub(crate) struct BalancedHubs {
     pub(crate) group: Group,
     pub(crate) client: Client,
     pub(crate) kubeconfig: std::path::PathBuf,
-    _front: Front,
+    _front: LoadBalancer,
 }
 
-impl Place {
+impl BalancedHubs {
     pub(crate) async fn start() -> Result<Self> {
         let program = Binaries::locate()?.path("windlass-hub")?;
         let programs =
             Programs::within(program.parent().context("the hub binary has no parent directory")?.to_path_buf());
         let options = GroupOptions { programs, size: 3, seed: 1, network: Network::Direct, environment: Vec::new() };
         let group = Group::start(options).await?;
-        let front = Front::start(group.agents()).await?;
+        let front = LoadBalancer::start(group.agents()).await?;
         let text = std::fs::read_to_string(group.data(0).join("admin.kubeconfig")).context("the kubeconfig")?;
         let mut config = windlass_protocol::yaml::value(&text).context("the kubeconfig is not YAML")?;
         let server = config.pointer_mut("/clusters/0/cluster/server").context("no server")?;
@@ -83,11 +83,11 @@ impl Place {
 #[test]
 fn caches_of_real_clients_equal_the_store_after_leaders_were_killed() -> Result<()> {
     scenario(async {
-        let mut place = Place::start().await?;
-        let mut programs = vec![Program::informers(&place.kubeconfig, NAMESPACE)?];
-        programs.extend(Program::python(&place.kubeconfig, NAMESPACE)?);
+        let mut place = BalancedHubs::start().await?;
+        let mut programs = vec![ClientProcess::informers(&place.kubeconfig, NAMESPACE)?];
+        programs.extend(ClientProcess::python(&place.kubeconfig, NAMESPACE)?);
         let mut followers = vec![Follower::reflector(&place.client, NAMESPACE)];
-        let finalizing = Finalizing::start(&place.client, NAMESPACE);
+        let finalizing = FinalizerController::start(&place.client, NAMESPACE);
         for program in &mut programs {
             program.synced().await?;
         }
@@ -131,7 +131,7 @@ fn caches_of_real_clients_equal_the_store_after_leaders_were_killed() -> Result<
 fn fuzzing_by_schema_finds_no_server_error() -> Result<()> {
     scenario(async {
         let Some(schemathesis) = watchers::python("st")? else { return Ok(()) };
-        let mut place = Place::start().await?;
+        let mut place = BalancedHubs::start().await?;
         let read = windlass_protocol::yaml::value(&std::fs::read_to_string(&place.kubeconfig)?)?;
         let text = |pointer: &str| {
             read.pointer(pointer).and_then(Value::as_str).context("the kubeconfig lacks a required field")
@@ -280,4 +280,4 @@ fn check(log: &Log, attempts: &Attempts) -> Result<()> {
 }
 
 /// State that a watching client shares with its background task.
-pub(crate) type Shared<T> = Arc<Mutex<T>>;
+pub(crate) type SharedState<T> = Arc<Mutex<T>>;

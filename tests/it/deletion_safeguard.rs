@@ -19,13 +19,13 @@ const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applica
 const TENANTS: usize = 10;
 
 /// The test fixture: a hub, a cluster, and a repository with one directory per tenant.
-struct Setting {
+struct Fixture {
     group: Group,
     site: Site,
     delivery: Delivery,
 }
 
-impl Setting {
+impl Fixture {
     async fn start() -> Result<Self> {
         let programs = Programs::within(Binaries::locate()?.dir().to_path_buf());
         let options = GroupOptions { programs, size: 1, seed: 21, network: Network::Direct, environment: Vec::new() };
@@ -107,7 +107,7 @@ impl Setting {
     }
 
     /// Waits until the conditions of the object at `path` contain `words`, and returns the object.
-    async fn says(&self, path: &str, words: &str) -> Result<Value> {
+    async fn wait_for_condition(&self, path: &str, words: &str) -> Result<Value> {
         wait_until(WAIT_DEADLINE, format!("{path}: {words}"), async || {
             let object = self.group.request_until_accepted(Method::GET, path, None).await?;
             let conditions = object.pointer("/status/conditions").cloned().unwrap_or_default();
@@ -139,7 +139,7 @@ fn config_map(name: &str) -> String {
 #[test]
 fn a_bad_commit_deletes_nothing() -> Result<()> {
     scenario(async {
-        let setting = Setting::start().await?;
+        let setting = Fixture::start().await?;
         setting.commit_tenants(TENANTS)?;
         setting.create_set().await?;
         setting.runs(TENANTS).await?;
@@ -150,16 +150,16 @@ fn a_bad_commit_deletes_nothing() -> Result<()> {
 }
 
 /// Checks that deleting most Applications needs approval, and can still be undone during the undelete period.
-async fn losing_most(setting: &Setting) -> Result<()> {
+async fn losing_most(setting: &Fixture) -> Result<()> {
     setting.commit_tenants(3)?;
-    let set = setting.says(&format!("{SETS}/tenants"), "ApprovalRequired").await?;
+    let set = setting.wait_for_condition(&format!("{SETS}/tenants"), "ApprovalRequired").await?;
     let message = set.pointer("/status/conditions/0/message").and_then(Value::as_str).context("no message")?;
     ensure!(["delete 7", "t3, t4", "budget is 1"].iter().all(|fact| message.contains(fact)), "{message}");
     setting.keeps(TENANTS, 3).await?;
 
     let said = setting.windlass(&["appset", "approve", "tenants", "--yes"]).await?;
     ensure!(said.contains("delete 7") && said.contains("changes approved"), "{said}");
-    let held = setting.says(&format!("{APPLICATIONS}/t9"), "HeldForUndelete").await?;
+    let held = setting.wait_for_condition(&format!("{APPLICATIONS}/t9"), "HeldForUndelete").await?;
     ensure!(held.pointer("/metadata/deletionTimestamp").is_some(), "{held}");
     ensure!(setting.running() == TENANTS, "resources were deleted during the undelete period");
 
@@ -171,7 +171,7 @@ async fn losing_most(setting: &Setting) -> Result<()> {
 
 /// Checks that a deletion within the budget and without an undelete period removes the resources, and that `appset
 /// undelete` recreates them.
-async fn losing_one(setting: &Setting) -> Result<()> {
+async fn losing_one(setting: &Fixture) -> Result<()> {
     let path = format!("{SETS}/tenants");
     wait_until(WAIT_DEADLINE, "the undelete period to be disabled", async || {
         let mut set = setting.group.request_until_accepted(Method::GET, &path, None).await?;
@@ -201,7 +201,7 @@ async fn losing_one(setting: &Setting) -> Result<()> {
 }
 
 /// Checks that the agent does not prune more resources than its budget allows until the prune is approved.
-async fn pruning_most(setting: &Setting) -> Result<()> {
+async fn pruning_most(setting: &Fixture) -> Result<()> {
     let folder = setting.repository().join("bulk");
     std::fs::create_dir_all(&folder)?;
     let names: Vec<String> = (0..8).map(|number| format!("bulk-{number}")).collect();
@@ -233,7 +233,7 @@ async fn pruning_most(setting: &Setting) -> Result<()> {
         std::fs::remove_file(folder.join(format!("{name}.yaml")))?;
     }
     setting.delivery.commit("bulk without most")?;
-    setting.says(&format!("{APPLICATIONS}/bulk"), "Pruning 7 of 8").await?;
+    setting.wait_for_condition(&format!("{APPLICATIONS}/bulk"), "Pruning 7 of 8").await?;
     left(8).await?;
     setting.windlass(&["app", "sync", "bulk", "--approve-prune", "--timeout", "40"]).await?;
     left(1).await

@@ -14,7 +14,7 @@ use windlass_tests::{Access, ControlPlane, GitRepo, GitServer, Workdir};
 
 pub(crate) use self::{
     hub::{Hub, Join, automated},
-    look::{Look, revision, same},
+    look::{ObjectReader, revision, same},
     site::{AgentOptions, Site},
 };
 

@@ -41,10 +41,11 @@ fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
             let list = group.api().get(hub, "/api/v1/clusters").await?;
             ensure!(list.to_string().contains("stale: "), "{list}");
         }
-        run("windlass", &kubeconfig, &["hub", "status"])?.badly(&["majority", "windlass admin backup"])?;
-        let listed = run("windlass", &kubeconfig, &["cluster", "list"])?.well()?;
+        run("windlass", &kubeconfig, &["hub", "status"])?.expect_failure(&["majority", "windlass admin backup"])?;
+        let listed = run("windlass", &kubeconfig, &["cluster", "list"])?.expect_success()?;
         ensure!(listed.contains("Pending (stale)"), "{listed}");
-        run("windlass", &kubeconfig, &["admin", "backup", text(&group.folder().join("survivor.backup"))?])?.well()?;
+        run("windlass", &kubeconfig, &["admin", "backup", text(&group.folder().join("survivor.backup"))?])?
+            .expect_success()?;
 
         group.restart(lost[0])?;
         group.ready(0).await?;
@@ -65,7 +66,7 @@ fn a_hub_without_its_key_file_reports_it_and_takes_a_new_key() -> Result<()> {
         let windlass = |arguments: &[&str]| run("windlass", &kubeconfig, arguments);
         fs::remove_file(&file)?;
         for command in [&["hub", "status"][..], &["hub", "operator-key"], &["admin", "backup", text(&backup)?]] {
-            windlass(command)?.badly(&["operator key file", "is missing", "rotate-operator-key"])?;
+            windlass(command)?.expect_failure(&["operator key file", "is missing", "rotate-operator-key"])?;
         }
         ensure!(!backup.exists(), "a backup was written");
         // Other hubs learn of the problem from the replicated state.
@@ -79,9 +80,11 @@ fn a_hub_without_its_key_file_reports_it_and_takes_a_new_key() -> Result<()> {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o600))?;
         let rotated = windlass(&["hub", "rotate-operator-key"])?;
         ensure!(rotated.err.contains("Do not stop the hub until"), "{rotated:?}");
-        rotated.well()?;
-        windlass(&["admin", "backup", text(&backup)?])?.well()?;
-        windlass(&["admin", "backup", "verify", text(&backup)?, "--operator-key-file", text(&file)?])?.well().map(drop)
+        rotated.expect_success()?;
+        windlass(&["admin", "backup", text(&backup)?])?.expect_success()?;
+        windlass(&["admin", "backup", "verify", text(&backup)?, "--operator-key-file", text(&file)?])?
+            .expect_success()
+            .map(drop)
     })
 }
 

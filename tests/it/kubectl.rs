@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_tests::{Kubectl, scenario};
 
-use super::clients::Place;
+use super::clients::BalancedHubs;
 
 /// A sample object of one kind, and a merge patch that changes it.
 struct Subject {
@@ -82,10 +82,10 @@ fn subjects() -> Vec<Subject> {
 #[test]
 fn common_kubectl_workflows_work() -> Result<()> {
     scenario(async {
-        let place = Place::start().await?;
+        let place = BalancedHubs::start().await?;
         let kubectl = Kubectl::new("three hubs", &place.kubeconfig, &place.group.folder().join("cache"))?;
         for subject in subjects() {
-            day(&kubectl, &subject).await.with_context(|| subject.resource.to_owned())?;
+            check_lifecycle(&kubectl, &subject).await.with_context(|| subject.resource.to_owned())?;
         }
         ask(&kubectl).await?;
         conflicts(&kubectl).await?;
@@ -96,7 +96,7 @@ fn common_kubectl_workflows_work() -> Result<()> {
 }
 
 /// Applies, reads, patches and deletes one object with kubectl.
-async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
+async fn check_lifecycle(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
     let name = subject.object.pointer("/metadata/name").and_then(Value::as_str).context("a name")?;
     let (resource, path) = (subject.resource, format!("jsonpath={}", subject.changed.0));
     let mut run_in = vec!["-n", "argocd"];
@@ -106,7 +106,7 @@ async fn day(kubectl: &Kubectl, subject: &Subject) -> Result<()> {
         arguments.extend(run_in.iter().copied());
         arguments
     };
-    let says = |said: &str, word: &str| ensure_says(said, word);
+    let says = |said: &str, word: &str| ensure_contains(said, word);
     let text = subject.object.to_string();
 
     let dry = ["apply", "--dry-run=server", "-f", "-"];
@@ -174,7 +174,7 @@ fn merge(target: &mut Value, patch: &Value) {
     }
 }
 
-fn ensure_says(said: &str, word: &str) -> Result<()> {
+fn ensure_contains(said: &str, word: &str) -> Result<()> {
     ensure!(said.contains(word), "{word:?} is not in {said:?}");
     Ok(())
 }
@@ -195,11 +195,11 @@ async fn ask(kubectl: &Kubectl) -> Result<()> {
         (&["get", "--raw", "/readyz"], "ok"),
     ] {
         let said = kubectl.run(arguments).await?;
-        ensure_says(&said, answer).with_context(|| arguments.join(" "))?;
+        ensure_contains(&said, answer).with_context(|| arguments.join(" "))?;
     }
     let strict = r#"{"apiVersion":"argoproj.io/v1alpha1","kind":"AppProject","metadata":{"name":"bad","namespace":"argocd"},"spec":{"sourceRepo":["*"]}}"#;
     let refused = kubectl.apply(strict).await.err().context("an unknown field was accepted")?.to_string();
-    ensure_says(&refused, "unknown field \"spec.sourceRepo\"")
+    ensure_contains(&refused, "unknown field \"spec.sourceRepo\"")
 }
 
 /// Checks that server-side apply reports a conflict between two field managers, and that `--force-conflicts` resolves
@@ -216,7 +216,7 @@ async fn conflicts(kubectl: &Kubectl) -> Result<()> {
     };
     apply("one", "1", &[]).await?;
     let refused = apply("two", "2", &[]).await.err().context("no conflict")?.to_string();
-    ensure_says(&refused, "conflict with \"one\": .data.x")?;
+    ensure_contains(&refused, "conflict with \"one\": .data.x")?;
     apply("two", "2", &["--force-conflicts"]).await?;
     let now = kubectl.run(&["get", "configmap", "shared", "-o", "jsonpath={.data.x}"]).await?;
     ensure!(now == "2", "{now}");

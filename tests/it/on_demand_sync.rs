@@ -17,7 +17,7 @@ use crate::{
 const GIT_WAIT: Duration = Duration::from_secs(2);
 
 /// The value of `agent_silence_seconds`, after which an agent is considered disconnected.
-const SILENCE: Duration = Duration::from_secs(2);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Site {
     fleet: Fleet,
@@ -33,7 +33,7 @@ impl Site {
         let fleet = Fleet::start_with(|config| {
             config.git_poll = Duration::from_secs(3600);
             config.git_wait = GIT_WAIT;
-            config.agent_silence = SILENCE;
+            config.agent_silence = HEARTBEAT_TIMEOUT;
         })
         .await?;
         let agent = fleet.join(1, "east", "https://east.example.com").await?;

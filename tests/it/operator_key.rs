@@ -45,7 +45,7 @@ fn the_operator_key_is_replaced_under_writes() -> Result<()> {
         let site = Site::join(&group, "edge").await?;
         group.request_until_accepted(Method::POST, SETS, Some(&set(&group))).await?;
         delivery.settled(&group, &site, "green").await?;
-        let before = seen(&group).await?;
+        let before = random_value_and_rollout_count(&group).await?;
         let writer = Writer::start(&group)?;
 
         let keys = Keys::new(&mut group).await?;
@@ -53,11 +53,11 @@ fn the_operator_key_is_replaced_under_writes() -> Result<()> {
         group.kill(2)?;
         let began = Instant::now();
         let rotate = ["hub", "rotate-operator-key"];
-        run("windlass", &kubeconfig, &rotate)?.badly(&["node 3 (hub-3)"])?;
+        run("windlass", &kubeconfig, &rotate)?.expect_failure(&["node 3 (hub-3)"])?;
         let said = run("windlass", &kubeconfig, &[&rotate[..], &["--force"]].concat())?;
         ensure!(said.err.contains("keep the older keys"), "{said:?}");
-        said.well()?;
-        keys.asked_for_by_a_hub_that_was_away(&mut group).await?;
+        said.expect_success()?;
+        keys.check_restarted_hub_needs_new_key(&mut group).await?;
 
         wait_until(ROTATION_TIME_MAX, "all hubs to finish re-encrypting", async || {
             let keys = group.api().get(0, KEYS).await?;
@@ -77,14 +77,14 @@ fn the_operator_key_is_replaced_under_writes() -> Result<()> {
         // If the rotation had changed a bundle's digest, there would be an extra Rollout.
         delivery.commit("blue")?;
         delivery.settled(&group, &site, "blue").await?;
-        let after = seen(&group).await?;
+        let after = random_value_and_rollout_count(&group).await?;
         ensure!(after.0 == before.0, "random values changed from {} to {}", before.0, after.0);
         ensure!(after.1 == before.1 + 1, "{} Rollouts became {}", before.1, after.1);
-        keys.old_one_opens_nothing(&group, &kubeconfig)?;
+        keys.check_old_key_cannot_decrypt(&group, &kubeconfig)?;
 
-        run("windlass", &kubeconfig, &["hub", "rotate-operator-key", "--after-theft"])?.well()?;
+        run("windlass", &kubeconfig, &["hub", "rotate-operator-key", "--after-theft"])?.expect_success()?;
         wait_until(WAIT_DEADLINE, "names and random values from the new key", async || {
-            let now = seen(&group).await?;
+            let now = random_value_and_rollout_count(&group).await?;
             ensure!(now.0 != after.0 && now.1 > after.1, "{now:?}");
             Ok(Some(()))
         })
@@ -110,7 +110,7 @@ async fn every_hub_has(group: &Group, written: &[String]) -> Result<()> {
 }
 
 /// Returns the Application's `random` annotation and the number of Rollouts.
-async fn seen(group: &Group) -> Result<(String, usize)> {
+async fn random_value_and_rollout_count(group: &Group) -> Result<(String, usize)> {
     let application = group.request_until_accepted(Method::GET, APPLICATION, None).await?;
     let random = json::text(&application, &["metadata", "annotations", "random"]).to_owned();
     ensure!(random.len() == 20, "{application}");
@@ -180,12 +180,16 @@ impl Keys {
         .await?;
         // Even with --force, every running hub must have the new key.
         for rotate in [&["hub", "rotate-operator-key"][..], &["hub", "rotate-operator-key", "--force"]] {
-            run("windlass", kubeconfig, rotate)?.badly(&["these hubs do not", "operator key", "node 3 (hub-3)"])?;
+            run("windlass", kubeconfig, rotate)?.expect_failure(&[
+                "these hubs do not",
+                "operator key",
+                "node 3 (hub-3)",
+            ])?;
         }
         Ok(())
     }
 
-    async fn asked_for_by_a_hub_that_was_away(&self, group: &mut Group) -> Result<()> {
+    async fn check_restarted_hub_needs_new_key(&self, group: &mut Group) -> Result<()> {
         group.restart(2)?;
         wait_until(WAIT_DEADLINE, "the hub to log that it lacks the key", async || {
             let log = group.log(2)?;
@@ -206,13 +210,13 @@ impl Keys {
         Ok(())
     }
 
-    fn old_one_opens_nothing(&self, group: &Group, kubeconfig: &Path) -> Result<()> {
+    fn check_old_key_cannot_decrypt(&self, group: &Group, kubeconfig: &Path) -> Result<()> {
         let backup = group.folder().join("new.backup");
-        run("windlass", kubeconfig, &["admin", "backup", text(&backup)?])?.well()?;
+        run("windlass", kubeconfig, &["admin", "backup", text(&backup)?])?.expect_success()?;
         let verify = ["admin", "backup", "verify", text(&backup)?, "--operator-key-file"];
-        run("windlass", kubeconfig, &[&verify[..], &[text(&self.shared)?]].concat())?.well()?;
+        run("windlass", kubeconfig, &[&verify[..], &[text(&self.shared)?]].concat())?.expect_success()?;
         run("windlass", kubeconfig, &[&verify[..], &[text(&self.old)?]].concat())?
-            .badly(&["with operator key", "--operator-key-file"])
+            .expect_failure(&["with operator key", "--operator-key-file"])
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::{sync::Semaphore, task::JoinSet};
 use windlass_chaos::shim::{Disk as Shim, Event, read_trace};
 use windlass_tests::{
     Workdir,
-    power::{Disk, Random, Rest},
+    power::{Disk, Random, UnsyncedChanges},
     scenario,
 };
 
@@ -34,8 +34,8 @@ const AT_ONCE: usize = 4;
 
 #[test]
 fn a_power_cut_at_any_moment_loses_nothing_acknowledged() -> Result<()> {
-    let cuts = wish("WINDLASS_POWER_CUTS").unwrap_or_else(|| windlass_tests::skip::short_or_long(30, 150));
-    let seed = wish("WINDLASS_POWER_SEED").unwrap_or(1);
+    let cuts = number_from_env("WINDLASS_POWER_CUTS").unwrap_or_else(|| windlass_tests::skip::short_or_long(30, 150));
+    let seed = number_from_env("WINDLASS_POWER_SEED").unwrap_or(1);
     scenario(async {
         let dir = image_folder("power")?;
         let trace = record(&dir, seed, 60)?;
@@ -127,11 +127,11 @@ where
         }
         at = point;
         let rest = match random.below(10) {
-            0..2 => Rest::Gone,
-            2 => Rest::There,
-            3..5 => Rest::SomeWrites,
-            5..8 => Rest::SomeSectors,
-            _ => Rest::Torn,
+            0..2 => UnsyncedChanges::Gone,
+            2 => UnsyncedChanges::There,
+            3..5 => UnsyncedChanges::SomeWrites,
+            5..8 => UnsyncedChanges::SomeSectors,
+            _ => UnsyncedChanges::Torn,
         };
         let image = dir.join(format!("image-{number}"));
         let permit = Arc::clone(&free).acquire_owned().await?;
@@ -143,18 +143,18 @@ where
             (number, point, rest, image, result)
         });
         while let Some(ended) = running.try_join_next() {
-            failed.extend(verdict(ended?));
+            failed.extend(cut_failure(ended?));
         }
     }
     while let Some(ended) = running.join_next().await {
-        failed.extend(verdict(ended?));
+        failed.extend(cut_failure(ended?));
     }
     Ok(failed)
 }
 
-type Verdict = (usize, usize, Rest, PathBuf, Result<()>);
+type CutResult = (usize, usize, UnsyncedChanges, PathBuf, Result<()>);
 
-fn verdict((number, point, rest, image, result): Verdict) -> Option<String> {
+fn cut_failure((number, point, rest, image, result): CutResult) -> Option<String> {
     match result {
         Ok(()) => {
             drop(std::fs::remove_dir_all(&image));
@@ -179,7 +179,7 @@ fn point(events: &[Event], random: &mut Random) -> usize {
     .min(events.len())
 }
 
-fn wish(name: &str) -> Option<u64> {
+fn number_from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 

@@ -17,7 +17,7 @@ use windlass_agent::{
 use windlass_protocol::json::text;
 use windlass_tests::{Binaries, ControlPlane, GitRepo, Process, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
-use crate::fleet::{Fleet, Join, Look, automated, revision, same};
+use crate::fleet::{Fleet, Join, ObjectReader, automated, revision, same};
 
 /// A ServiceAccount that may manage `ConfigMaps`, but not Leases.
 const WITHOUT_LEASES: &str = r"
@@ -46,7 +46,7 @@ struct Agent {
 struct Target<'a> {
     name: &'static str,
     plane: &'a ControlPlane,
-    look: Look,
+    look: ObjectReader,
     repository: GitRepo,
     kubeconfig: PathBuf,
     join: Join,
@@ -92,7 +92,7 @@ impl<'a> Target<'a> {
         let target = Self {
             name,
             plane,
-            look: Look::new(plane.client()),
+            look: ObjectReader::new(plane.client()),
             repository: fleet.repository(name)?,
             kubeconfig,
             join,

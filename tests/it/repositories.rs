@@ -14,18 +14,18 @@ use windlass_tests::{
 };
 
 use crate::{
-    backup::{Said, run},
+    backup::{CommandOutput, run},
     charts::certified,
     fleet::{Fleet, automated, same},
 };
 
-struct Desk {
+struct Fixture {
     fleet: Fleet,
     folder: Workdir,
 }
 
-impl Desk {
-    fn windlass(&self, line: &str) -> Result<Said> {
+impl Fixture {
+    fn windlass(&self, line: &str) -> Result<CommandOutput> {
         let words = shlex::split(line).context("unbalanced quotes in the command")?;
         tokio::task::block_in_place(|| {
             run("windlass", &self.fleet.hub.kubeconfig, &words.iter().map(String::as_str).collect::<Vec<_>>())
@@ -38,7 +38,7 @@ impl Desk {
 
     async fn shows(&self, line: &str, words: &str) -> Result<()> {
         wait_until(WAIT_DEADLINE, words, async || {
-            let shown = self.windlass(line)?.well()?;
+            let shown = self.windlass(line)?.expect_success()?;
             ensure!(shown.contains(words), "{shown}");
             Ok(Some(()))
         })
@@ -64,14 +64,14 @@ fn paint(repository: &GitRepo, color: &str, key: Option<&str>) -> Result<String>
 #[test]
 fn keys_and_certificates_decide_what_is_deployed() -> Result<()> {
     scenario(async {
-        let desk = Desk { fleet: Fleet::start(["east"]).await?, folder: Workdir::new("repositories")? };
+        let desk = Fixture { fleet: Fleet::start(["east"]).await?, folder: Workdir::new("repositories")? };
         over_ssh_with_a_submodule(&desk).await?;
         with_certificates(&desk).await?;
         signed(&desk).await
     })
 }
 
-async fn over_ssh_with_a_submodule(desk: &Desk) -> Result<()> {
+async fn over_ssh_with_a_submodule(desk: &Fixture) -> Result<()> {
     let Some(program) = skip::peer("WINDLASS_SSHD") else { return Ok(()) };
     let sshd = Sshd::start(program, "AcceptEnv GIT_PROTOCOL").await?;
     let (outer, inner) = (desk.fleet.repository("outer")?, desk.fleet.repository("inner")?);
@@ -81,27 +81,28 @@ async fn over_ssh_with_a_submodule(desk: &Desk) -> Result<()> {
     outer.write("kustomization.yaml", "resources: [lib/app/settings.yaml]\n")?;
     let commit = outer.commit("first")?;
     let (url, key) = (sshd.url(outer.path()), desk.file("key", &sshd.admit("-t ed25519")?)?);
-    desk.windlass(&format!("repo add {url} --ssh-private-key-path {key}"))?.badly(&["cert add-ssh"])?;
-    desk.windlass(&format!("repocreds add {} --ssh-private-key-path {key}", sshd.url("/".as_ref())))?.well()?;
+    desk.windlass(&format!("repo add {url} --ssh-private-key-path {key}"))?.expect_failure(&["cert add-ssh"])?;
+    desk.windlass(&format!("repocreds add {} --ssh-private-key-path {key}", sshd.url("/".as_ref())))?
+        .expect_success()?;
     let mut application = desk.fleet.application("outer", &outer, ".", automated(true, true))?;
     application["spec"]["source"]["repoURL"] = json!(url);
     desk.fleet.hub.apply(&application).await?;
 
     let add =
         |text: &str, flag: &str| desk.windlass(&format!("cert add-ssh {flag} --from {}", desk.file("hosts", text)?));
-    add("# comment\nnonsense\n", "--batch")?.badly(&["hosts:2"])?;
-    add(&sshd.known("user")?, "--batch")?.well()?;
+    add("# comment\nnonsense\n", "--batch")?.expect_failure(&["hosts:2"])?;
+    add(&sshd.known("user")?, "--batch")?.expect_success()?;
     desk.shows("app get outer", "differs from").await?;
-    add(&sshd.known("ed25519")?, "--batch")?.badly(&["--upsert"])?;
-    add(&sshd.known("ed25519")?, "--upsert")?.well()?;
+    add(&sshd.known("ed25519")?, "--batch")?.expect_failure(&["--upsert"])?;
+    add(&sshd.known("ed25519")?, "--upsert")?.expect_success()?;
     desk.fleet.hub.settled("outer", &commit).await?;
     desk.runs("outer", "blue").await?;
     desk.shows("cert list --cert-type ssh", "ssh-ed25519  SHA256:").await?;
-    desk.windlass("cert rm [127.0.0.1]:*")?.well()?;
+    desk.windlass("cert rm [127.0.0.1]:*")?.expect_success()?;
     desk.shows("app get outer", "is not in argocd-ssh-known-hosts-cm").await
 }
 
-async fn with_certificates(desk: &Desk) -> Result<()> {
+async fn with_certificates(desk: &Fixture) -> Result<()> {
     let (own, repository) = (certified()?, desk.fleet.repository("mutual")?);
     paint(&repository, "green", None)?;
     let (root, identity) =
@@ -123,27 +124,28 @@ async fn with_certificates(desk: &Desk) -> Result<()> {
         percent::decode(plain.password().context("a password")?)
     );
     let add = format!("repo add {url} {login} --tls-client-cert-path {certificate} --tls-client-cert-key-path {key}");
-    desk.windlass(&add)?.badly(&["UnknownIssuer"])?;
-    desk.windlass(&format!("cert add-tls 127.0.0.1 --from {identity}"))?.badly(&["no private keys"])?;
-    desk.windlass(&format!("cert add-tls 127.0.0.1 --from {root}"))?.well()?;
-    desk.windlass(&format!("repo add {url}"))?.badly(&["cannot be reached"])?;
-    desk.windlass(&format!("{add} --project default"))?.well()?;
-    desk.windlass(&format!("app create mutual --repo {url} --path app --dest-name east --dest-namespace a"))?.well()?;
+    desk.windlass(&add)?.expect_failure(&["UnknownIssuer"])?;
+    desk.windlass(&format!("cert add-tls 127.0.0.1 --from {identity}"))?.expect_failure(&["no private keys"])?;
+    desk.windlass(&format!("cert add-tls 127.0.0.1 --from {root}"))?.expect_success()?;
+    desk.windlass(&format!("repo add {url}"))?.expect_failure(&["cannot be reached"])?;
+    desk.windlass(&format!("{add} --project default"))?.expect_success()?;
+    desk.windlass(&format!("app create mutual --repo {url} --path app --dest-name east --dest-namespace a"))?
+        .expect_success()?;
     desk.shows("app manifests mutual", "green").await?;
 
     // Another project can use neither this project's credentials nor the mirror that was fetched with them.
-    desk.windlass("proj create other --src * --dest *,*")?.well()?;
+    desk.windlass("proj create other --src * --dest *,*")?.expect_success()?;
     let create =
         format!("app create theirs --project other --repo {url} --path app --dest-name east --dest-namespace b");
-    desk.windlass(&create)?.badly(&["cannot be reached"])?;
-    desk.windlass(&format!("{create} --validate=false"))?.well()?;
+    desk.windlass(&create)?.expect_failure(&["cannot be reached"])?;
+    desk.windlass(&format!("{create} --validate=false"))?.expect_success()?;
     desk.shows("app get theirs", "cannot be reached").await?;
     paint(&repository, "olive", None)?;
     desk.shows("app manifests mutual", "olive").await?;
     desk.shows("repo list", "Successful").await
 }
 
-async fn signed(desk: &Desk) -> Result<()> {
+async fn signed(desk: &Fixture) -> Result<()> {
     let (gpg, repository, hub) = (Gpg::new()?, desk.fleet.repository("signed")?, &desk.fleet.hub);
     repository.git(&["config", "gpg.program", &gpg.program()?])?;
     let ann = gpg.key("ann", "ed25519")?;
@@ -151,44 +153,44 @@ async fn signed(desk: &Desk) -> Result<()> {
     let application =
         desk.fleet.application("signed", &repository, "app", json!({"syncOptions": ["CreateNamespace=true"]}))?;
     hub.apply(&application).await?;
-    desk.windlass("app sync signed")?.well()?;
+    desk.windlass("app sync signed")?.expect_success()?;
     paint(&repository, "pink", None)?;
     desk.shows("app manifests signed", "pink").await?;
 
     // Manifests that were rendered before the project required signatures must not be deployed.
-    desk.windlass(&format!("proj add-signature-key default {}", &ann[24..]))?.well()?;
-    desk.windlass("app sync signed")?.badly(&["is not signed"])?;
-    desk.windlass("app set signed --sync-policy automated --validate=false")?.well()?;
+    desk.windlass(&format!("proj add-signature-key default {}", &ann[24..]))?.expect_success()?;
+    desk.windlass("app sync signed")?.expect_failure(&["is not signed"])?;
+    desk.windlass("app set signed --sync-policy automated --validate=false")?.expect_success()?;
     hub.apply(&generator(&application)).await?;
     desk.shows("appset get made -o json", "is not signed").await?;
     let good = paint(&repository, "blue", Some(&ann))?;
     desk.shows("app get signed", "is not in argocd-gpg-keys-cm").await?;
     desk.runs("signed", "red").await?;
 
-    desk.windlass(&format!("gpg add --from {}", desk.file("ann", &gpg.run("--armor --export")?)?))?.well()?;
+    desk.windlass(&format!("gpg add --from {}", desk.file("ann", &gpg.run("--armor --export")?)?))?.expect_success()?;
     desk.shows("gpg list", &format!("{}  eddsa  ann", &ann[24..])).await?;
     desk.shows(&format!("gpg get {ann}"), "BEGIN PGP PUBLIC KEY").await?;
     let history = hub.settled("signed", &good).await?["status"]["history"].take();
     desk.shows("app list", "made-app").await?;
-    desk.windlass(&format!("app sync signed --revision {unsigned}"))?.badly(&["is not signed"])?;
-    desk.windlass(&format!("app rollback signed {}", history[0]["id"]))?.badly(&["is not signed"])?;
+    desk.windlass(&format!("app sync signed --revision {unsigned}"))?.expect_failure(&["is not signed"])?;
+    desk.windlass(&format!("app rollback signed {}", history[0]["id"]))?.expect_failure(&["is not signed"])?;
     paint(&repository, "grey", None)?;
     desk.shows("app get signed", "is not signed").await?;
-    desk.windlass(&format!("app sync signed --revision {good}"))?.well()?;
+    desk.windlass(&format!("app sync signed --revision {good}"))?.expect_success()?;
 
     // A commit that is waiting for a sync window must not be deployed after its signing key is removed.
     desk.windlass("proj windows add default --kind deny --schedule '* * * * *' --duration 1h --applications signed")?
-        .well()?;
+        .expect_success()?;
     paint(&repository, "black", Some(&ann))?;
     desk.shows("app get signed", "SyncPending").await?;
-    desk.windlass(&format!("gpg rm {ann}"))?.well()?;
+    desk.windlass(&format!("gpg rm {ann}"))?.expect_success()?;
     desk.shows("app get signed", "is not in argocd-gpg-keys-cm").await?;
-    desk.windlass("proj windows delete default 0 --yes")?.well()?;
+    desk.windlass("proj windows delete default 0 --yes")?.expect_success()?;
     desk.shows("app get signed", "nothing new is applied").await?;
-    desk.windlass(&format!("app sync signed --revision {good}"))?.badly(&["is not in argocd-gpg-keys-cm"])?;
+    desk.windlass(&format!("app sync signed --revision {good}"))?.expect_failure(&["is not in argocd-gpg-keys-cm"])?;
     desk.runs("signed", "blue").await?;
-    desk.windlass(&format!("proj remove-signature-key default {}", &ann[24..]))?.well()?;
-    desk.windlass("app sync signed")?.well()?;
+    desk.windlass(&format!("proj remove-signature-key default {}", &ann[24..]))?.expect_success()?;
+    desk.windlass("app sync signed")?.expect_success()?;
     desk.runs("signed", "black").await
 }
 

@@ -121,7 +121,7 @@ impl Fleet {
     }
 
     /// Waits until an Application reports `commit` as quarantined because it still contains a failed change.
-    async fn is_held(&self, application: &str, commit: &str) -> Result<()> {
+    async fn wait_for_quarantine(&self, application: &str, commit: &str) -> Result<()> {
         wait_until(DEADLINE, format!("{commit} to be quarantined"), async || {
             let path = format!("{APPLICATIONS}/{application}");
             let application = self.group.request_until_accepted(Method::GET, &path, None).await?;
@@ -223,18 +223,18 @@ fn a_bad_image_stays_in_its_ring_and_is_rolled_back_after_a_leader_change() -> R
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}});
         fleet.repository.write("web/notes.yaml", &map.to_string())?;
         let commit = fleet.repository.commit("notes")?;
-        fleet.is_held("lab", &commit).await?;
+        fleet.wait_for_quarantine("lab", &commit).await?;
         fleet.all_run("1").await?;
 
         fleet.commit("2")?;
         fleet.rollout_is("Succeeded").await?;
         fleet.all_run("2").await?;
-        what_was_sick_hides_nothing(&fleet).await
+        check_preexisting_failure(&fleet).await
     })
 }
 
 /// Checks that a workload that was already Degraded neither fails good commits nor hides bad ones.
-async fn what_was_sick_hides_nothing(fleet: &Fleet) -> Result<()> {
+async fn check_preexisting_failure(fleet: &Fleet) -> Result<()> {
     let follow = async |annotations: Value| {
         let mut set = fleet.group.request_until_accepted(Method::GET, &format!("{SETS}/web"), None).await?;
         json::set(&mut set, &["metadata", "annotations"], annotations);

@@ -12,12 +12,12 @@ use windlass_chaos::cluster::group::Group;
 use windlass_protocol::{json, yaml};
 use windlass_tests::{Binaries, IdentityProvider, Kubectl, scenario};
 
-use crate::backup::{Said, group, run};
+use crate::backup::{CommandOutput, group, run};
 
 #[test]
 fn users_sign_in_and_out_at_any_hub() -> Result<()> {
     scenario(async {
-        let mut world = World::start().await?;
+        let mut world = Fixture::start().await?;
         world.by_browser().await.context("by browser")?;
         world.by_id_token().await.context("by ID token")?;
         world.by_command_line().await.context("by login --sso")?;
@@ -35,7 +35,7 @@ fn users_sign_in_and_out_at_any_hub() -> Result<()> {
     })
 }
 
-struct World {
+struct Fixture {
     provider: IdentityProvider,
     group: Group,
     browser: Client,
@@ -43,7 +43,7 @@ struct World {
     kubeconfig: PathBuf,
 }
 
-impl World {
+impl Fixture {
     async fn start() -> Result<Self> {
         let group = group(2).await?;
         let url = format!("https://{}", group.agents()[0]);
@@ -163,26 +163,26 @@ impl World {
         ensure!(self.user_info(&token).await?["groups"][0] == "on-call", "kubectl did not refresh the token");
         self.provider.set_groups(&Value::Null).await?;
         self.expire()?;
-        self.person("account get-user-info")?.badly(&["session has ended", "windlass relogin"])?;
+        self.person("account get-user-info")?.expect_failure(&["session has ended", "windlass relogin"])?;
         self.refuses(&token).await?;
         self.provider.set_groups(&json!([])).await?;
         self.with_browser("relogin").await?;
-        ensure!(self.person("account get-user-info")?.well()?.contains(&self.provider.issuer));
+        ensure!(self.person("account get-user-info")?.expect_success()?.contains(&self.provider.issuer));
         Ok(())
     }
 
     async fn by_password(&self) -> Result<()> {
         let (login, before) = (format!("{} --username alice --password", self.login()), self.token()?);
-        self.person(&format!("{login} wrong"))?.badly(&["Invalid username or password"])?;
-        self.person(&format!("{login} first-password"))?.well()?;
+        self.person(&format!("{login} wrong"))?.expect_failure(&["Invalid username or password"])?;
+        self.person(&format!("{login} first-password"))?.expect_success()?;
         self.refuses(&before).await.context("the session that was replaced")?;
         self.person("account update-password --current-password first-password --new-password next-password")?
-            .well()?;
-        self.person("account get")?.badly(&["log in"])?;
-        self.person("relogin --password next-password")?.well()?;
+            .expect_success()?;
+        self.person("account get")?.expect_failure(&["log in"])?;
+        self.person("relogin --password next-password")?.expect_success()?;
         let token = self.token()?;
         ensure!(self.user_info(&token).await?["username"] == "alice");
-        self.person("logout")?.well()?;
+        self.person("logout")?.expect_success()?;
         ensure!(self.session_file().is_err(), "the session file was not deleted");
         self.refuses(&token).await
     }
@@ -204,7 +204,7 @@ impl World {
             ensure!(listed.contains("nightly") && listed.matches("never").count() == 1, "{listed}");
             self.admin(&format!("{delete} nightly"))?;
             self.refuses(&one).await?;
-            self.person(&format!("{} --username {name} --password {two}", self.login()))?.well()?;
+            self.person(&format!("{} --username {name} --password {two}", self.login()))?.expect_success()?;
         }
         let old = self.admin("account generate-token -a robot")?;
         let new = self.admin("account generate-token -a robot --yes")?;
@@ -219,22 +219,22 @@ impl World {
         let (folder, login) = (self.group.folder().join("idp"), self.login());
         let login =
             |name| format!("{login} --client-crt {0}/{name}.pem --client-crt-key {0}/{name}.pem", folder.display());
-        self.person(&login("carol"))?.badly(&["rejected the credentials"])?;
+        self.person(&login("carol"))?.expect_failure(&["rejected the credentials"])?;
         let (authority, config) = (folder.join("clients.pem"), self.group.config(1)?);
         fs::write(&authority, self.provider.root.clone() + &fs::read_to_string(folder.join("crl.pem"))?)?;
         fs::write(config, format!("client_ca_file = {authority:?}\n{}", fs::read_to_string(config)?))?;
         self.group.terminate(1).await?;
         self.group.restart(1)?;
         self.group.all_ready().await?;
-        self.person(&login("carol"))?.well()?;
+        self.person(&login("carol"))?.expect_success()?;
         let kubectl = Kubectl::new("the hub", &self.kubeconfig, &self.group.folder().join("cache"))?;
         let shown: Value = serde_json::from_str(&kubectl.run(&["get", "--raw", "/api/v1/session/userinfo"]).await?)?;
         ensure!(shown["username"] == "carol" && shown["groups"] == json!(["on-call"]), "{shown}");
         for name in ["expired", "revoked", "stranger"] {
-            self.person(&login(name))?.badly(&[]).context(name)?;
+            self.person(&login(name))?.expect_failure(&[]).context(name)?;
         }
-        self.person(&login("admin"))?.well()?;
-        self.person("account generate-token -a admin --id mine")?.badly(&["not allowed"])
+        self.person(&login("admin"))?.expect_success()?;
+        self.person("account generate-token -a admin --id mine")?.expect_failure(&["not allowed"])
     }
 
     /// Runs an SSO login command and performs the browser's part of it.
@@ -260,13 +260,13 @@ impl World {
         format!("login {} --insecure", self.group.agents()[1])
     }
 
-    fn person(&self, line: &str) -> Result<Said> {
+    fn person(&self, line: &str) -> Result<CommandOutput> {
         run("windlass", &self.kubeconfig, &line.split(' ').collect::<Vec<_>>())
     }
 
     fn admin(&self, line: &str) -> Result<String> {
         let said = run("windlass", &self.group.data(0).join("admin.kubeconfig"), &line.split(' ').collect::<Vec<_>>())?;
-        Ok(said.well().with_context(|| line.to_owned())?.trim().to_owned())
+        Ok(said.expect_success().with_context(|| line.to_owned())?.trim().to_owned())
     }
 
     fn session_file(&self) -> Result<PathBuf> {

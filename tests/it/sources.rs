@@ -19,7 +19,7 @@ use windlass_protocol::json;
 use windlass_tests::{Binaries, GitRepo, GitServer, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use crate::{
-    backup::{Said, run},
+    backup::{CommandOutput, run},
     charts::output,
     embedded::config_map,
 };
@@ -46,7 +46,7 @@ impl Site {
             Group::start(GroupOptions { programs, size: 1, seed: 1, network: Network::Direct, environment }).await?;
         let (git, running) = (GitServer::start(folder.path()).await?, CancellationToken::new());
         let site = Self { _agent: running.clone().drop_guard(), cluster: EmbeddedCluster::new(1), group, git, folder };
-        site.windlass("cluster add east")?.well()?;
+        site.windlass("cluster add east")?.expect_success()?;
         let join = site
             .group
             .request_until_accepted(Method::POST, "/apis/windlass.io/v1alpha1/clusters/east/token", Some(&json!({})))
@@ -62,18 +62,18 @@ impl Site {
         Ok(site)
     }
 
-    fn windlass(&self, words: &str) -> Result<Said> {
+    fn windlass(&self, words: &str) -> Result<CommandOutput> {
         run("windlass", &self.group.data(0).join("admin.kubeconfig"), &words.split(' ').collect::<Vec<_>>())
     }
 
     fn apply(&self, object: &Value) -> Result<()> {
         let file = self.folder.path().join("object.json");
         fs::write(&file, object.to_string())?;
-        self.windlass(&format!("apply -f {}", file.display()))?.well().map(drop)
+        self.windlass(&format!("apply -f {}", file.display()))?.expect_success().map(drop)
     }
 
     fn status(&self) -> Result<Value> {
-        Ok(serde_json::from_str::<Value>(&self.windlass("app get web -o json")?.well()?)?["status"].take())
+        Ok(serde_json::from_str::<Value>(&self.windlass("app get web -o json")?.expect_success()?)?["status"].take())
     }
 
     /// Waits until the ConfigMap `name` in the cluster has this content.
@@ -89,7 +89,7 @@ impl Site {
     /// Waits until the output of the `windlass` command `words` contains `part`.
     async fn prints(&self, words: &str, part: &str) -> Result<()> {
         wait_until(WAIT_DEADLINE, part.to_owned(), async || {
-            let said = self.windlass(words)?.well()?;
+            let said = self.windlass(words)?.expect_success()?;
             ensure!(said.contains(part), "{said}");
             Ok(Some(()))
         })
@@ -138,7 +138,7 @@ fn chart(folder: &Path, version: &str) -> Result<Vec<u8>> {
 fn open_cluster_management_decisions_generate_applications() -> Result<()> {
     scenario(async {
         let site = Site::start().await?;
-        site.windlass("cluster add west")?.well()?;
+        site.windlass("cluster add west")?.expect_success()?;
         let (version, labels) = (
             "cluster.open-cluster-management.io/v1beta1",
             json!({"cluster.open-cluster-management.io/placement": "web"}),
@@ -159,7 +159,7 @@ fn open_cluster_management_decisions_generate_applications() -> Result<()> {
                 "status": {"decisions": decisions},
             }))?;
             site.prints("app list -o name", &format!("web-{cluster}")).await?;
-            ensure!(site.windlass("app list -o name")?.well()?.lines().count() == decisions.len());
+            ensure!(site.windlass("app list -o name")?.expect_success()?.lines().count() == decisions.len());
         }
         Ok(())
     })

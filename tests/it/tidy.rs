@@ -24,7 +24,7 @@ use serde_json::Value;
 use windlass_tests::{skip, workspace_root};
 
 use self::{
-    manual::{Found, Page},
+    manual::{LinkTarget, Page},
     source::SourceFile,
 };
 
@@ -40,13 +40,13 @@ fn pure_crates_use_no_io_clock_or_randomness() -> Result<()> {
 
 #[test]
 fn heavy_dependencies_are_used_only_in_their_adapter_modules() -> Result<()> {
-    report(adapters::check_doors(&sources()?))
+    report(adapters::check_adapters(&sources()?))
 }
 
 #[test]
 fn top_level_modules_have_no_import_cycles() -> Result<()> {
     let sources = sources()?;
-    report(cycles::SHELLS.iter().flat_map(|shell| cycles::check(shell, &sources)).collect())
+    report(cycles::CHECKED_CRATES.iter().flat_map(|shell| cycles::check(shell, &sources)).collect())
 }
 
 #[test]
@@ -93,15 +93,15 @@ fn links_in_the_manual_resolve() -> Result<()> {
     let look = |path: &str| {
         let place = root.join(path);
         // Link targets can be binary files such as images, so decode lossily.
-        let file = |bytes: Vec<u8>| Found::File(String::from_utf8_lossy(&bytes).into_owned());
-        if place.is_dir() { Some(Found::Folder) } else { fs::read(place).ok().map(file) }
+        let file = |bytes: Vec<u8>| LinkTarget::File(String::from_utf8_lossy(&bytes).into_owned());
+        if place.is_dir() { Some(LinkTarget::Folder) } else { fs::read(place).ok().map(file) }
     };
     report(manual::check_links(&pages()?, &look))
 }
 
 #[test]
 fn commands_in_the_manual_are_valid() -> Result<()> {
-    report(manual::check_commands(&pages()?, &manual::programs::objection))
+    report(manual::check_commands(&pages()?, &manual::programs::command_error))
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn the_manual_names_every_key_of_the_configuration() -> Result<()> {
         page.context("the configuration reference page is missing")?,
         &manual::programs::known()?,
     ))?;
-    report(manual::check_examples(&pages, &manual::programs::configuration_objection))
+    report(manual::check_examples(&pages, &manual::programs::configuration_error))
 }
 
 /// Parses every Markdown file of the project.

@@ -121,7 +121,7 @@ async fn run_blocks(name: &str, blocks: &[CommandBlock]) -> Result<Vec<String>> 
     let mut bash = Command::new("bash");
     bash.arg(workdir.write("tutorial.sh", script)?).current_dir(&home).process_group(0);
     bash.env_clear().env("HOME", &home).env("PATH", path).env("GIT_CONFIG_NOSYSTEM", "1");
-    let mut session = Process::start_leashed(name, workdir.path(), bash)?;
+    let mut session = Process::start_with_open_stdin(name, workdir.path(), bash)?;
     let status = session.wait_for_exit(DEADLINE).await;
 
     let log = replacements.iter().fold(session.log()?, |log, (shown, actual)| log.replace(actual.as_str(), shown));

@@ -13,7 +13,7 @@ use super::Random;
 
 /// Which unsynced changes survive a simulated power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rest {
+pub enum UnsyncedChanges {
     /// All unsynced changes are lost.
     Gone,
     /// All unsynced changes survive, as when only the process dies.
@@ -142,7 +142,7 @@ impl Disk {
     ///
     /// # Errors
     /// Fails if the files cannot be written.
-    pub fn after_power_cut(&self, rest: Rest, random: &mut Random, to: &Path) -> Result<()> {
+    pub fn after_power_cut(&self, rest: UnsyncedChanges, random: &mut Random, to: &Path) -> Result<()> {
         let oldest = self.files.iter().filter_map(|file| Some(file.pending.first()?.0)).min().unwrap_or(self.clock);
         let span = usize::try_from(self.clock + 1 - oldest).unwrap_or(usize::MAX);
         let torn = oldest + random.below(span) as u64;
@@ -157,10 +157,10 @@ impl Disk {
         };
         let mut names = state.safe.clone();
         let kept = match cut.rest {
-            Rest::Gone => 0,
-            Rest::There => state.pending.len(),
-            Rest::SomeWrites | Rest::SomeSectors => random.below(state.pending.len() + 1),
-            Rest::Torn => state.pending.iter().filter(|(at, _)| *at < cut.torn).count(),
+            UnsyncedChanges::Gone => 0,
+            UnsyncedChanges::There => state.pending.len(),
+            UnsyncedChanges::SomeWrites | UnsyncedChanges::SomeSectors => random.below(state.pending.len() + 1),
+            UnsyncedChanges::Torn => state.pending.iter().filter(|(at, _)| *at < cut.torn).count(),
         };
         for (_, changes) in state.pending.iter().take(kept) {
             changes.iter().for_each(|change| apply_name(&mut names, change));
@@ -216,8 +216,8 @@ impl Disk {
 }
 
 struct Cut {
-    rest: Rest,
-    /// The event number at which the power failed, for [`Rest::Torn`].
+    rest: UnsyncedChanges,
+    /// The event number at which the power failed, for [`UnsyncedChanges::Torn`].
     torn: u64,
 }
 
@@ -227,17 +227,17 @@ impl FileState {
         let likely = [10, 50, 90].get(random.below(3)).copied().unwrap_or(50);
         for (at, change) in &self.pending {
             match (cut.rest, change) {
-                (Rest::Gone, _) => {}
-                (Rest::There, _) => apply(&mut content, change),
-                (Rest::Torn, _) if *at < cut.torn => apply(&mut content, change),
-                (Rest::Torn, Change::Write { at: start, data }) if *at == cut.torn => {
+                (UnsyncedChanges::Gone, _) => {}
+                (UnsyncedChanges::There, _) => apply(&mut content, change),
+                (UnsyncedChanges::Torn, _) if *at < cut.torn => apply(&mut content, change),
+                (UnsyncedChanges::Torn, Change::Write { at: start, data }) if *at == cut.torn => {
                     sectors(&mut content, *start, data, |_| random.chance(50));
                 }
-                (Rest::Torn, _) => {}
-                (Rest::SomeSectors, Change::Write { at: start, data }) => {
+                (UnsyncedChanges::Torn, _) => {}
+                (UnsyncedChanges::SomeSectors, Change::Write { at: start, data }) => {
                     sectors(&mut content, *start, data, |_| random.chance(likely));
                 }
-                (Rest::SomeWrites | Rest::SomeSectors, _) => {
+                (UnsyncedChanges::SomeWrites | UnsyncedChanges::SomeSectors, _) => {
                     if random.chance(likely) {
                         apply(&mut content, change);
                     }

@@ -78,7 +78,7 @@ impl Replicated for Tally {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        Box::new(Picture(self.state().clone()))
+        Box::new(TallySnapshot(self.state().clone()))
     }
 
     fn restore(&self, input: &mut dyn Read) -> Result<(), RestoreError> {
@@ -95,9 +95,9 @@ impl Replicated for Tally {
     }
 }
 
-struct Picture(State);
+struct TallySnapshot(State);
 
-impl SnapshotSource for Picture {
+impl SnapshotSource for TallySnapshot {
     fn write(self: Box<Self>, out: &mut dyn Write) -> std::io::Result<()> {
         let bytes = serde_json::to_vec(&(&self.0.counts, &self.0.violations)).map_err(std::io::Error::other)?;
         out.write_all(&bytes)?;

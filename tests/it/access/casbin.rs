@@ -26,7 +26,7 @@ const EXPRESSIONS: [&str; 3] = [
 ];
 const APPLICATIONS: &str = "a/web a/db b/web b/db c/web a/team/web ab/web";
 /// The resources, actions and objects from which access requests are drawn.
-const ASKED: [[&str; 3]; 7] = [
+const REQUESTS: [[&str; 3]; 7] = [
     ["applications", "get create update delete sync override", APPLICATIONS],
     [
         "applications",
@@ -40,9 +40,9 @@ const ASKED: [[&str; 3]; 7] = [
     ["accounts", "get update", "a ann"],
 ];
 
-struct Dice(blake3::OutputReader);
+struct CaseGenerator(blake3::OutputReader);
 
-impl Dice {
+impl CaseGenerator {
     fn below(&mut self, count: usize) -> usize {
         let mut byte = [0];
         self.0.fill(&mut byte);
@@ -106,7 +106,7 @@ impl Dice {
         let subject = self.word(USERS);
         let groups: Vec<&str> =
             GROUPS.split(' ').filter(|_| !subject.starts_with("proj:") && self.below(2) == 0).collect();
-        let [resource, action, object] = ASKED[self.below(ASKED.len())].map(|words| self.word(words));
+        let [resource, action, object] = REQUESTS[self.below(REQUESTS.len())].map(|words| self.word(words));
         json!({"subject": subject, "groups": groups, "resource": resource, "action": action, "object": object})
     }
 }
@@ -114,7 +114,7 @@ impl Dice {
 #[test]
 fn rbac_decisions_match_argo_cd() -> Result<()> {
     let seed = std::env::var("WINDLASS_SEED").unwrap_or_default();
-    let mut dice = Dice(blake3::Hasher::new().update(seed.as_bytes()).finalize_xof());
+    let mut dice = CaseGenerator(blake3::Hasher::new().update(seed.as_bytes()).finalize_xof());
     let (cases, policies): (Vec<_>, Vec<_>) = (0..POLICIES).map(|_| dice.case()).unzip();
     let dir = Workdir::new("casbin")?;
     let input = File::open(dir.write("cases.json", json!(cases).to_string())?)?;

@@ -19,7 +19,7 @@ use windlass_protocol::{
 use windlass_tests::{WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use super::{
-    hub::{FakeHub, TOKEN, World},
+    hub::{FakeHub, FakeHubState, TOKEN},
     lifecycle::{automated, config_map, deployment},
 };
 
@@ -103,7 +103,7 @@ fn an_agent_killed_between_checkpoint_and_apply_resumes_without_a_hub() -> Resul
     scenario(async {
         let folder = Workdir::new("agent-killed")?;
         let cluster = EmbeddedCluster::new(7);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let first = world.assign("shop", &[config_map("one", "a")], automated());
         let agent = Agent::start(&hub, folder.path(), &cluster);
@@ -120,7 +120,7 @@ fn an_agent_killed_between_checkpoint_and_apply_resumes_without_a_hub() -> Resul
         cluster.with(|cluster| cluster.faults.down = None);
         ensure!(value_of(&cluster, "one").as_deref() == Some("a"));
 
-        let nobody = FakeHub::start(&World::new()?)?;
+        let nobody = FakeHub::start(&FakeHubState::new()?)?;
         let mut silent = nobody;
         silent.address = address;
         let agent = Agent::start(&silent, folder.path(), &cluster);
@@ -136,14 +136,14 @@ fn an_unreachable_api_server_is_reported_and_retried() -> Result<()> {
         let folder = Workdir::new("agent-away")?;
         let cluster = EmbeddedCluster::new(8);
         cluster.with(|cluster| cluster.faults.down = Some("connection refused".to_owned()));
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let bundle = world.assign("shop", &[config_map("one", "a"), deployment("example.org/web:1")], automated());
         let agent = Agent::start(&hub, folder.path(), &cluster);
         world.receipt("shop", "the exact error", |receipt| receipt.message.contains("connection refused")).await?;
-        world.sees(API_SERVER_ERROR, Some("connection refused")).await?;
+        world.wait_for_error_fact(API_SERVER_ERROR, Some("connection refused")).await?;
         cluster.with(|cluster| cluster.faults.down = None);
-        world.sees(API_SERVER_ERROR, None).await?;
+        world.wait_for_error_fact(API_SERVER_ERROR, None).await?;
         world
             .receipt("shop", "a healthy shop", |receipt| {
                 receipt.applied == Some(bundle.digest) && receipt.health == HealthStatus::Healthy
@@ -165,7 +165,7 @@ fn a_disk_write_failure_is_reported() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-full")?;
         let cluster = EmbeddedCluster::new(8);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let first = world.assign("shop", &[config_map("one", "a")], automated());
         let agent = Agent::start(&hub, folder.path(), &cluster);
@@ -175,12 +175,12 @@ fn a_disk_write_failure_is_reported() -> Result<()> {
         std::fs::rename(&blobs, &aside)?;
         std::fs::write(&blobs, "")?;
         let second = world.assign("shop", &[config_map("one", "b")], automated());
-        world.sees(DISK_ERROR, Some("cannot write")).await?;
+        world.wait_for_error_fact(DISK_ERROR, Some("cannot write")).await?;
         ensure!(value_of(&cluster, "one").as_deref() == Some("a"));
         std::fs::remove_file(&blobs)?;
         std::fs::rename(&aside, &blobs)?;
         world.receipt("shop", "the second sync", |receipt| receipt.applied == Some(second.digest)).await?;
-        world.sees(DISK_ERROR, None).await?;
+        world.wait_for_error_fact(DISK_ERROR, None).await?;
         agent.stop().await
     })
 }
@@ -190,7 +190,7 @@ fn drift_of_every_form_is_healed() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-drift")?;
         let cluster = EmbeddedCluster::new(9);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let bundle = world.assign("shop", &[config_map("one", "a")], automated());
         let agent = Agent::start(&hub, folder.path(), &cluster);
@@ -227,7 +227,7 @@ fn tombstones_orphan_or_delete_resources_after_a_restart() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-tombstones")?;
         let cluster = EmbeddedCluster::new(10);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let kept = world.assign("kept", &[config_map("kept", "a")], automated());
         let lost = world.assign("lost", &[config_map("lost", "a")], automated());
@@ -258,7 +258,7 @@ fn resources_are_deleted_after_the_checkpoint_is_lost() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-forgetful")?;
         let cluster = EmbeddedCluster::new(13);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let lost = world.assign("lost", &[config_map("lost", "a")], automated());
         let agent = Agent::start(&hub, folder.path(), &cluster);
@@ -289,7 +289,7 @@ fn delete_options_and_hooks_apply_after_the_checkpoint_is_lost() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-guarded")?;
         let cluster = EmbeddedCluster::new(15);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let keeping = AssignmentPolicy { sync_options: vec!["Delete=false".to_owned()], ..automated() };
         let kept = world.assign("kept", &[config_map("kept", "a")], keeping);
@@ -322,7 +322,7 @@ fn an_assignment_over_the_limit_is_reported_and_waits_for_capacity() -> Result<(
     scenario(async {
         let folder = Workdir::new("agent-full")?;
         let cluster = EmbeddedCluster::new(14);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let first = world.assign("first", &[config_map("first", "a")], automated());
         let agent = Agent::start_with_limits(&hub, folder.path(), &cluster, |limits| limits.assignments = 1);
@@ -340,7 +340,7 @@ fn a_kind_that_another_tool_installs_is_discovered_without_a_sync() -> Result<()
     scenario(async {
         let folder = Workdir::new("agent-late-kind")?;
         let cluster = EmbeddedCluster::new(12);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let metadata = json!({"name": "w", "namespace": "default"});
         let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata});
@@ -371,7 +371,7 @@ fn a_rejected_object_is_reported_and_other_applications_sync() -> Result<()> {
         let folder = Workdir::new("agent-rejected")?;
         let cluster = EmbeddedCluster::new(11);
         cluster.with(|cluster| cluster.faults.reject("ConfigMap", "bad", "admission webhook \"x\" denied the request"));
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         world.assign("shop", &[config_map("bad", "a"), config_map("good", "a")], automated());
         world.assign("other", &[config_map("other", "a")], automated());
@@ -398,7 +398,7 @@ fn a_wrong_token_is_rejected_and_never_stored_as_an_identity() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-token")?;
         let cluster = EmbeddedCluster::new(12);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         world.assign("shop", &[config_map("one", "a")], automated());
         let agent = Agent::start_with(&hub, folder.path(), &cluster, "wrong");

@@ -32,7 +32,7 @@ use windlass_transport::{
 };
 
 /// The timeout for each wait on the agent.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The only join token that the fake hub accepts.
 pub(super) const TOKEN: &str = "join.me";
 
@@ -40,12 +40,12 @@ pub(super) const TOKEN: &str = "join.me";
 pub(super) struct FakeHub {
     pub(super) address: SocketAddr,
     pub(super) pin: String,
-    world: Arc<World>,
+    world: Arc<FakeHubState>,
     _serving: JoinSet<()>,
 }
 
 /// The certificate authority and the state of a fake hub, which survive its restarts.
-pub(super) struct World {
+pub(super) struct FakeHubState {
     root: TrustDomain,
     issuer: IssuingAuthority,
     state: Mutex<State>,
@@ -74,7 +74,7 @@ struct State {
     schedule: Option<(Millis, RulesDocument)>,
 }
 
-impl World {
+impl FakeHubState {
     pub(super) fn new() -> Result<Arc<Self>> {
         let name = TrustDomainName::new("test.windlass")?;
         let root = TrustDomain::create(&name, KeyMaterial::generate()?, 1, validity()?)?;
@@ -203,7 +203,7 @@ impl World {
     }
 
     /// Waits until the cluster fact `name` contains `error`, or until the fact is absent if `error` is `None`.
-    pub(super) async fn sees(&self, name: &str, error: Option<&str>) -> Result<()> {
+    pub(super) async fn wait_for_error_fact(&self, name: &str, error: Option<&str>) -> Result<()> {
         self.wait(name, |state| {
             let told = state.facts.as_ref()?.get(name).and_then(Value::as_str);
             let fits = error.map_or_else(|| told.is_none(), |error| told.is_some_and(|told| told.contains(error)));
@@ -214,7 +214,7 @@ impl World {
 
     /// Waits until the latest resource details of an Application contain `text`. Agents send details at most every ten
     /// seconds.
-    pub(super) async fn told(&self, name: &str, text: &str) -> Result<()> {
+    pub(super) async fn wait_for_detail(&self, name: &str, text: &str) -> Result<()> {
         self.wait(text, |state| {
             let newest = state.receipts.iter().rev().find_map(|receipt| match receipt {
                 Receipt::V1(receipt) if receipt.application.name == name => receipt.detail,
@@ -245,7 +245,7 @@ impl World {
                 }
             }
         };
-        match timeout(PATIENCE, waiting).await {
+        match timeout(WAIT_TIMEOUT, waiting).await {
             Ok(found) => Ok(found),
             Err(_) => {
                 let last: Vec<String> =
@@ -257,11 +257,11 @@ impl World {
 }
 
 impl FakeHub {
-    pub(super) fn start(world: &Arc<World>) -> Result<Self> {
+    pub(super) fn start(world: &Arc<FakeHubState>) -> Result<Self> {
         Self::start_at(world, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))
     }
 
-    pub(super) fn start_at(world: &Arc<World>, address: SocketAddr) -> Result<Self> {
+    pub(super) fn start_at(world: &Arc<FakeHubState>, address: SocketAddr) -> Result<Self> {
         let key = KeyMaterial::generate()?;
         let names = HubNames::new(&["localhost"])?;
         let chain = world.issuer.issue_hub(&key.public(), "n1", &names, 10, validity()?)?;
@@ -289,12 +289,12 @@ impl FakeHub {
         Ok(Self { address, pin: world.root.pin().to_string(), world: Arc::clone(world), _serving: serving })
     }
 
-    pub(super) fn world(&self) -> &World {
+    pub(super) fn world(&self) -> &FakeHubState {
         &self.world
     }
 }
 
-async fn enrol(world: &World, connection: &Connection, address: SocketAddr) -> Result<()> {
+async fn enrol(world: &FakeHubState, connection: &Connection, address: SocketAddr) -> Result<()> {
     let (mut send, mut receive) = connection.accept_bi().await?;
     anyhow::ensure!(receive.recv::<StreamOpen>().await? == Some(StreamOpen::Enrol), "not an enrolment");
     let request = receive.recv::<EnrolRequest>().await?.context("no request")?;
@@ -325,7 +325,7 @@ async fn accept(connection: &Connection, kind: StreamOpen) -> Result<(FrameSende
     Ok((send, receive))
 }
 
-async fn session(world: &World, connection: &Connection) -> Result<()> {
+async fn session(world: &FakeHubState, connection: &Connection) -> Result<()> {
     let (mut control, mut from_control) = accept(connection, StreamOpen::Control).await?;
     let (mut blobs, mut from_blobs) = accept(connection, StreamOpen::Blobs).await?;
     let (mut receipts, mut from_receipts) = accept(connection, StreamOpen::Receipts).await?;
@@ -393,7 +393,7 @@ async fn session(world: &World, connection: &Connection) -> Result<()> {
     }
 }
 
-fn admit(world: &World, machine: &mut HubSession) {
+fn admit(world: &FakeHubState, machine: &mut HubSession) {
     machine.handle_admitted();
     if let Some((now, rules)) = &world.state().schedule {
         machine.handle_time(*now);

@@ -18,7 +18,7 @@ use windlass_protocol::{
 };
 use windlass_tests::{ControlPlane, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
-use super::hub::{FakeHub, TOKEN, World};
+use super::hub::{FakeHub, FakeHubState, TOKEN};
 
 /// An agent that runs in the test process.
 struct Agent {
@@ -96,7 +96,7 @@ fn an_agent_joins_applies_heals_and_prunes() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("life").await?;
         let folder = Workdir::new("agent-life")?;
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         world.assign(
             "shop",
@@ -148,7 +148,7 @@ fn an_agent_heals_without_its_hub_and_after_a_restart() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("alone").await?;
         let folder = Workdir::new("agent-alone")?;
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let address = hub.address;
         let bundle = world.assign("shop", &[config_map("one", "a")], automated());
@@ -159,7 +159,7 @@ fn an_agent_heals_without_its_hub_and_after_a_restart() -> Result<()> {
 
         // Point the agent at the old hub address, on which nothing listens now.
         let gone = FakeHub::start(&world)?;
-        let mut silent = FakeHub::start(&World::new()?)?;
+        let mut silent = FakeHub::start(&FakeHubState::new()?)?;
         silent.address = address;
         drop(gone);
         plane.kubectl(&["delete", "configmap", "one"]).await?;
@@ -187,7 +187,7 @@ fn a_manual_assignment_waits_for_its_operation() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("manual").await?;
         let folder = Workdir::new("agent-manual")?;
-        let world: Arc<World> = World::new()?;
+        let world: Arc<FakeHubState> = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         world.assign("shop", &[config_map("one", "a")], manual());
         let agent = Agent::start(&hub, folder.path(), &plane);
@@ -229,7 +229,7 @@ fn a_rejected_object_is_reported_with_the_api_servers_message() -> Result<()> {
     scenario(async {
         let plane = ControlPlane::start("refused").await?;
         let folder = Workdir::new("agent-refused")?;
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let mut broken = config_map("broken", "a");
         windlass_protocol::json::set(&mut broken, &["data"], json!({"not a key!": "x"}));
@@ -242,7 +242,7 @@ fn a_rejected_object_is_reported_with_the_api_servers_message() -> Result<()> {
             })
             .await?;
         ensure!(receipt.sync != SyncStatus::Synced, "the Application is Synced although an object was rejected");
-        world.told("shop", "not a key!").await?;
+        world.wait_for_detail("shop", "not a key!").await?;
         agent.stop().await?;
         drop(hub);
         Ok(())

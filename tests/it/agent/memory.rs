@@ -16,7 +16,7 @@ use windlass_tests::{Workdir, scenario};
 
 use super::{
     embedded::{Agent, has_value, key_of, value_of},
-    hub::{FakeHub, World},
+    hub::{FakeHub, FakeHubState},
     lifecycle::{automated, config_map},
 };
 
@@ -38,11 +38,11 @@ fn start(hub: &FakeHub, data: &Path, cluster: &EmbeddedCluster, memory_bytes: u6
     Agent::start_with_limits(hub, data, cluster, |limits| limits.memory_bytes = memory_bytes)
 }
 
-async fn applied(world: &World, name: &str, bundle: &BundleRef) -> Result<()> {
+async fn applied(world: &FakeHubState, name: &str, bundle: &BundleRef) -> Result<()> {
     world.receipt(name, "the sync", |receipt| receipt.applied == Some(bundle.digest)).await.map(drop)
 }
 
-async fn refused(world: &World, name: &str) -> Result<()> {
+async fn refused(world: &FakeHubState, name: &str) -> Result<()> {
     let receipt = world.receipt(name, "the refusal", |receipt| receipt.message.contains("agent's memory")).await?;
     ensure!(receipt.sync == SyncStatus::Unknown, "{receipt:?}");
     Ok(())
@@ -51,7 +51,7 @@ async fn refused(world: &World, name: &str) -> Result<()> {
 #[test]
 fn an_application_that_does_not_fit_displaces_no_other() -> Result<()> {
     scenario(async {
-        let (folder, cluster, world) = (Workdir::new("agent-memory")?, EmbeddedCluster::new(31), World::new()?);
+        let (folder, cluster, world) = (Workdir::new("agent-memory")?, EmbeddedCluster::new(31), FakeHubState::new()?);
         let hub = FakeHub::start(&world)?;
         let running = world.assign("running", &large("running", 60), automated());
         let agent = start(&hub, folder.path(), &cluster, ROOM_FOR_ONE);
@@ -60,7 +60,7 @@ fn an_application_that_does_not_fit_displaces_no_other() -> Result<()> {
         // before.
         let late = world.assign("late", &large("late", 50), automated());
         refused(&world, "late").await?;
-        world.told("late", "ComparisonError").await?;
+        world.wait_for_detail("late", "ComparisonError").await?;
 
         agent.stop().await?;
         cluster.with(|cluster| cluster.delete(&key_of("running-0"), None, Propagation::Background))?;
@@ -82,7 +82,8 @@ fn an_application_that_does_not_fit_displaces_no_other() -> Result<()> {
 #[test]
 fn an_application_that_no_longer_fits_is_deleted_with_its_hooks() -> Result<()> {
     scenario(async {
-        let (folder, cluster, world) = (Workdir::new("agent-memory-end")?, EmbeddedCluster::new(32), World::new()?);
+        let (folder, cluster, world) =
+            (Workdir::new("agent-memory-end")?, EmbeddedCluster::new(32), FakeHubState::new()?);
         let hub = FakeHub::start(&world)?;
         let mut hook = config_map("farewell", "ran");
         let annotations =

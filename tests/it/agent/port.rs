@@ -16,7 +16,7 @@ use windlass_engine::{GroupKind, Propagation, Scope};
 use windlass_protocol::json;
 use windlass_tests::{ControlPlane, scenario};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn port(plane: &ControlPlane) -> Result<Arc<dyn ClusterPort>> {
     let limits = Limits { list_page: 10, ..Limits::default() };
@@ -41,7 +41,7 @@ fn config_map(name: &str, value: &str) -> Value {
 
 /// Returns the next event of a watch, or fails after a timeout.
 async fn next(changes: &mut mpsc::Receiver<Change>) -> Result<Change> {
-    timeout(PATIENCE, changes.recv())
+    timeout(WATCH_TIMEOUT, changes.recv())
         .await
         .context("timed out waiting for a watch event")?
         .context("the watch has ended")
@@ -197,7 +197,7 @@ fn watches_outlive_the_api_server() -> Result<()> {
                 }
             }
         };
-        timeout(PATIENCE * 2, seen).await.context("the watch did not resume")?
+        timeout(WATCH_TIMEOUT * 2, seen).await.context("the watch did not resume")?
     })
 }
 

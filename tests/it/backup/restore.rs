@@ -32,13 +32,13 @@ fn restoring_an_older_backup_deletes_nothing_and_agents_reconnect() -> Result<()
         std::fs::copy(group.data(0).join("admin.kubeconfig"), &kubeconfig)?;
         let file = group.folder().join("fleet.backup");
         let took = Instant::now();
-        let said = run("windlass", &kubeconfig, &["admin", "backup", text(&file)?])?.well()?;
+        let said = run("windlass", &kubeconfig, &["admin", "backup", text(&file)?])?.expect_success()?;
         println!("measured: a backup of three hubs and one cluster took {} ms", took.elapsed().as_millis());
         ensure!(said.contains("Path:") && said.contains("Size:") && said.contains("Revision:"), "{said}");
         ensure!(std::fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600, "the backup's file mode is not 600");
         let again = run("windlass", &kubeconfig, &["admin", "backup", text(&file)?])?;
-        again.badly(&["already exists", "--force"])?;
-        look_at(&group, &kubeconfig, &file)?;
+        again.expect_failure(&["already exists", "--force"])?;
+        verify_backup(&group, &kubeconfig, &file)?;
 
         deploy_later(&group, &site).await?;
         let lost = revision(&group, 0).await?;
@@ -52,7 +52,7 @@ fn restoring_an_older_backup_deletes_nothing_and_agents_reconnect() -> Result<()
         let config = group.config(0)?.to_owned();
         let took = Instant::now();
         let words = ["admin", "restore", text(&file)?, "--config", text(&config)?];
-        let said = run("windlass", &kubeconfig, &words)?.well()?;
+        let said = run("windlass", &kubeconfig, &words)?.expect_success()?;
         println!("measured: its restore took {} ms", took.elapsed().as_millis());
         ensure!(said.contains("epoch") && said.contains("(was 1)"), "{said}");
         group.restart(0)?;
@@ -70,17 +70,17 @@ fn restoring_an_older_backup_deletes_nothing_and_agents_reconnect() -> Result<()
 }
 
 /// Checks `windlass admin backup verify` with and without the operator key, and on a truncated file.
-fn look_at(group: &Group, kubeconfig: &std::path::Path, file: &std::path::Path) -> Result<()> {
-    let said = run("windlass", kubeconfig, &["admin", "backup", "verify", text(file)?])?.well()?;
+fn verify_backup(group: &Group, kubeconfig: &std::path::Path, file: &std::path::Path) -> Result<()> {
+    let said = run("windlass", kubeconfig, &["admin", "backup", "verify", text(file)?])?.expect_success()?;
     ensure!(said.contains("Operator Key:"), "{said}");
     let key = group.folder().join("operator.key");
     let with_key = ["admin", "backup", "verify", text(file)?, "--operator-key-file", text(&key)?];
-    let said = run("windlass", kubeconfig, &with_key)?.well()?;
+    let said = run("windlass", kubeconfig, &with_key)?.expect_success()?;
     ensure!(said.contains("missing blobs  0") && said.contains("backup is valid"), "{said}");
     let bytes = std::fs::read(file)?;
     let cut = group.folder().join("cut.backup");
     std::fs::write(&cut, bytes.get(..bytes.len() / 2).context("a file")?)?;
-    run("windlass", kubeconfig, &["admin", "backup", "verify", text(&cut)?])?.badly(&["cut off after"])
+    run("windlass", kubeconfig, &["admin", "backup", "verify", text(&cut)?])?.expect_failure(&["cut off after"])
 }
 
 /// Deploys an Application that is not in the backup.

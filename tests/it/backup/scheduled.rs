@@ -36,22 +36,24 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
         let kubeconfig = group.data(0).join("admin.kubeconfig");
 
         // The directory does not exist yet. The backup still reaches S3, and the status reports the failed step.
-        let failed = told(&group, "lastError", |error| error.contains("does not exist")).await?;
+        let failed = wait_for_backup_status(&group, "lastError", |error| error.contains("does not exist")).await?;
         ensure!(failed.contains("write and verify"), "the error does not name the failed step: {failed}");
-        run("windlass", &kubeconfig, &["admin", "backup", "list"])?.badly(&["the last scheduled backup failed"])?;
-        told(&group, "partialAddresses", |addresses| addresses.starts_with("s3://backups/fleet/")).await?;
-        ensure!(ours(&s3.bucket("backups").join("fleet")).len() <= 2, "partial backups accumulate in S3");
+        run("windlass", &kubeconfig, &["admin", "backup", "list"])?
+            .expect_failure(&["the last scheduled backup failed"])?;
+        wait_for_backup_status(&group, "partialAddresses", |addresses| addresses.starts_with("s3://backups/fleet/"))
+            .await?;
+        ensure!(backup_names(&s3.bucket("backups").join("fleet")).len() <= 2, "partial backups accumulate in S3");
 
         std::fs::create_dir_all(s3.bucket("backups").join("fleet"))?;
         for foreign in [directory.join("notes.txt"), s3.bucket("backups").join("fleet/20260101-000000.tar.gz")] {
             std::fs::create_dir_all(foreign.parent().context("a folder")?)?;
             std::fs::write(foreign, "mine")?;
         }
-        let kept = told(&group, "backups", |names| names.lines().count() == 2).await?;
+        let kept = wait_for_backup_status(&group, "backups", |names| names.lines().count() == 2).await?;
         let oldest = kept.lines().last().context("a name")?.to_owned();
         // With `keep = 2`, the next backup removes the older of the two.
-        told(&group, "backups", |names| !names.contains(&oldest)).await?;
-        run("windlass", &kubeconfig, &["admin", "backup", "list"])?.well()?;
+        wait_for_backup_status(&group, "backups", |names| !names.contains(&oldest)).await?;
+        run("windlass", &kubeconfig, &["admin", "backup", "list"])?.expect_success()?;
         ensure!(directory.join("notes.txt").exists(), "an unrelated file was removed");
         ensure!(
             s3.bucket("backups").join("fleet/20260101-000000.tar.gz").exists(),
@@ -60,12 +62,12 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
 
         // While S3 is down, the error is reported and existing backups are kept.
         s3.kill()?;
-        told(&group, "lastError", |error| error.contains("cannot be reached")).await?;
-        let partial = told(&group, "partialBackup", |name| !name.is_empty()).await?;
+        wait_for_backup_status(&group, "lastError", |error| error.contains("cannot be reached")).await?;
+        let partial = wait_for_backup_status(&group, "partialBackup", |name| !name.is_empty()).await?;
         ensure!(directory.join(partial).exists(), "the local copy is missing while S3 is down");
-        ensure!(!ours(&s3.bucket("backups").join("fleet")).is_empty());
+        ensure!(!backup_names(&s3.bucket("backups").join("fleet")).is_empty());
         s3.restart().await?;
-        told(&group, "lastError", str::is_empty).await?;
+        wait_for_backup_status(&group, "lastError", str::is_empty).await?;
         group.terminate(0).await?;
         restore(&group, &s3, &folder, &id, &secret, &kubeconfig)
     })
@@ -73,7 +75,7 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
 
 /// Checks restoring from S3, and the error message for each way in which that can fail.
 fn restore(group: &Group, s3: &S3Server, folder: &Workdir, id: &Path, secret: &Path, kubeconfig: &Path) -> Result<()> {
-    let names = ours(&s3.bucket("backups").join("fleet"));
+    let names = backup_names(&s3.bucket("backups").join("fleet"));
     ensure!(!names.is_empty() && names.len() <= 3, "{names:?}");
     let newest = names.last().context("a backup")?;
     let (key, wrong) = (group.folder().join("operator.key"), folder.write("wrong.key", "wrong")?);
@@ -97,9 +99,9 @@ fn restore(group: &Group, s3: &S3Server, folder: &Workdir, id: &Path, secret: &P
         ];
         let said = run("windlass-hub", kubeconfig, &words)?;
         if expect.is_empty() {
-            return said.well().map(drop);
+            return said.expect_success().map(drop);
         }
-        said.badly(expect)?;
+        said.expect_failure(expect)?;
         ensure!(!data.exists(), "a failed restore left a data directory behind");
         Ok(())
     };
@@ -115,7 +117,7 @@ fn restore(group: &Group, s3: &S3Server, folder: &Workdir, id: &Path, secret: &P
 }
 
 /// Returns the names of the backup files in a directory, oldest first.
-fn ours(folder: &Path) -> Vec<String> {
+fn backup_names(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut names: Vec<String> = names.filter(|name| is_file_name(name)).collect();
@@ -125,7 +127,7 @@ fn ours(folder: &Path) -> Vec<String> {
 
 /// Waits until the key `fact` of the backup status ConfigMap satisfies `wanted`, and returns its value. A missing key
 /// is treated as empty.
-async fn told(group: &Group, fact: &str, wanted: impl Fn(&str) -> bool) -> Result<String> {
+async fn wait_for_backup_status(group: &Group, fact: &str, wanted: impl Fn(&str) -> bool) -> Result<String> {
     wait_until(WAIT_DEADLINE, format!("{fact} of the backups"), async || {
         let object = group.api().get(0, STATUS).await?;
         let text = object.pointer(&format!("/data/{fact}")).and_then(Value::as_str).unwrap_or_default();

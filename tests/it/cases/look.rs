@@ -12,7 +12,7 @@ use kube::{
 use serde_json::{Value, json};
 
 use super::script::Query;
-use crate::fleet::{Fleet, Look as Raw};
+use crate::fleet::{Fleet, ObjectReader as Raw};
 
 /// The resources that are read from the hub. All others are read from the cluster.
 const OF_THE_HUB: [&str; 5] = ["applications", "applicationsets", "appprojects", "clusters", "rollouts"];
@@ -20,14 +20,14 @@ const OF_THE_HUB: [&str; 5] = ["applications", "applicationsets", "appprojects",
 const CONTROL_NAMESPACE: &str = "argocd";
 
 /// A client that reads objects from the hub or the cluster by resource name.
-pub(super) struct Look {
+pub(super) struct QueryClient {
     cluster: Client,
     hub: Raw,
     /// The cluster's API resources. They are rediscovered when a lookup fails, because cases install their own CRDs.
     served: Mutex<Vec<(ApiResource, Scope)>>,
 }
 
-impl Look {
+impl QueryClient {
     pub(super) async fn new(fleet: &Fleet) -> Result<Self> {
         let cluster = fleet.first()?.plane.client();
         let served = Mutex::new(discover(&cluster).await?);

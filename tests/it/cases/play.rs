@@ -12,8 +12,8 @@ use tokio::time::sleep;
 use windlass_tests::{GitRepo, WAIT_DEADLINE};
 
 use super::{
-    look::Look,
-    script::{Expectation, Lasting, Query, Script, Step},
+    look::QueryClient,
+    script::{CaseStep, Expectation, Lasting, Query, Script},
 };
 use crate::fleet::Fleet;
 
@@ -24,9 +24,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 const FOR_THE_HUB: &str = "apps";
 
 /// A running test case.
-pub(super) struct Play<'a> {
+pub(super) struct CaseRun<'a> {
     fleet: &'a Fleet,
-    look: &'a Look,
+    look: &'a QueryClient,
     script: &'a Script,
     repository: GitRepo,
     /// The case's variables. The built-in ones are `$commit` (the latest commit), `$folder`, `$repository` and
@@ -34,8 +34,8 @@ pub(super) struct Play<'a> {
     remembered: RefCell<BTreeMap<String, String>>,
 }
 
-impl<'a> Play<'a> {
-    pub(super) fn new(fleet: &'a Fleet, look: &'a Look, script: &'a Script) -> Result<Self> {
+impl<'a> CaseRun<'a> {
+    pub(super) fn new(fleet: &'a Fleet, look: &'a QueryClient, script: &'a Script) -> Result<Self> {
         let repository = fleet.repository(&script.name)?;
         let remembered = BTreeMap::from([
             ("folder".to_owned(), script.folder.display().to_string()),
@@ -52,11 +52,11 @@ impl<'a> Play<'a> {
         Ok(())
     }
 
-    async fn step(&self, step: &Step) -> Result<()> {
+    async fn step(&self, step: &CaseStep) -> Result<()> {
         let name = &*self.script.name;
         match step {
-            Step::Commit(folder) => self.commit(folder).await,
-            Step::Kubectl(arguments) => {
+            CaseStep::Commit(folder) => self.commit(folder).await,
+            CaseStep::Kubectl(arguments) => {
                 let arguments = self.fill_all(arguments)?;
                 // Applied files specify their own namespaces.
                 let is_file = arguments.first().is_some_and(|verb| verb == "apply");
@@ -64,23 +64,23 @@ impl<'a> Play<'a> {
                 all.extend(arguments.iter().map(String::as_str));
                 self.fleet.first()?.plane.kubectl(&all).await.map(drop)
             }
-            Step::Hub(arguments) => {
+            CaseStep::Hub(arguments) => {
                 let arguments = self.fill_all(arguments)?;
                 let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
                 self.fleet.hub.kubectl.run(&arguments).await.map(drop)
             }
-            Step::Windlass(arguments) => {
+            CaseStep::Windlass(arguments) => {
                 let (code, printed) = self.windlass(arguments).await?;
                 ensure!(code == 0, "windlass exited with {code}: {printed}");
                 Ok(())
             }
-            Step::Refused(arguments) => {
+            CaseStep::Refused(arguments) => {
                 let (code, printed) = self.windlass(arguments).await?;
                 ensure!(code != 0, "windlass succeeded unexpectedly: {printed}");
                 Ok(())
             }
-            Step::Operation(phase) => self.operation(phase).await,
-            Step::Remember(queries) => {
+            CaseStep::Operation(phase) => self.operation(phase).await,
+            CaseStep::Remember(queries) => {
                 for (name, Query { get, namespace, path }) in queries {
                     let (get, namespace, path) = (get.clone(), namespace.clone(), path.clone());
                     let there =
@@ -90,8 +90,8 @@ impl<'a> Play<'a> {
                 }
                 Ok(())
             }
-            Step::Expect(expectations) => self.until(expectations).await.map(drop),
-            Step::Lasting(Lasting { seconds, expect }) => {
+            CaseStep::Expect(expectations) => self.until(expectations).await.map(drop),
+            CaseStep::Lasting(Lasting { seconds, expect }) => {
                 let end = Instant::now() + Duration::from_secs(*seconds);
                 self.until(expect).await?;
                 while Instant::now() < end {
@@ -198,7 +198,7 @@ impl<'a> Play<'a> {
         for expectation in expectations {
             let expectation = self.fill_in(expectation)?;
             let text = self.look.text(&expectation.query(), &self.script.name).await?;
-            if let Some(objection) = expectation.objection(&text) {
+            if let Some(objection) = expectation.mismatch(&text) {
                 bail!(objection);
             }
             texts.push(text);
@@ -235,16 +235,16 @@ impl<'a> Play<'a> {
 }
 
 /// Returns the key that introduces a step in `case.yaml`.
-const fn word(step: &Step) -> &'static str {
+const fn word(step: &CaseStep) -> &'static str {
     match step {
-        Step::Commit(_) => "commit",
-        Step::Kubectl(_) => "kubectl",
-        Step::Hub(_) => "hub",
-        Step::Windlass(_) => "windlass",
-        Step::Refused(_) => "refused",
-        Step::Operation(_) => "operation",
-        Step::Remember(_) => "remember",
-        Step::Expect(_) => "expect",
-        Step::Lasting(_) => "lasting",
+        CaseStep::Commit(_) => "commit",
+        CaseStep::Kubectl(_) => "kubectl",
+        CaseStep::Hub(_) => "hub",
+        CaseStep::Windlass(_) => "windlass",
+        CaseStep::Refused(_) => "refused",
+        CaseStep::Operation(_) => "operation",
+        CaseStep::Remember(_) => "remember",
+        CaseStep::Expect(_) => "expect",
+        CaseStep::Lasting(_) => "lasting",
     }
 }

@@ -23,25 +23,25 @@ pub(super) struct Script {
     /// Additional branches to which every commit is pushed.
     pub(super) branches: Vec<String>,
     /// The steps, in execution order.
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<CaseStep>,
     pub(super) folder: PathBuf,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct CaseFile {
     title: String,
     #[serde(default)]
     applications: BTreeMap<String, Value>,
     #[serde(default)]
     branches: Vec<String>,
-    steps: Vec<Step>,
+    steps: Vec<CaseStep>,
 }
 
 /// One step of a test case. `$name` in its arguments expands to a variable.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(super) enum Step {
+pub(super) enum CaseStep {
     /// Replaces the repository's content with this directory of the case. The first commit also creates the
     /// Applications.
     Commit(String),
@@ -111,7 +111,7 @@ impl Script {
     pub(super) fn read(folder: &Path) -> Result<Self> {
         let name = folder.file_name().and_then(|name| name.to_str()).context("a name")?.to_owned();
         let text = fs::read_to_string(folder.join("case.yaml")).context("read case.yaml")?;
-        let Written { title, mut applications, branches, steps } = serde_json::from_value(yaml::value(&text)?)?;
+        let CaseFile { title, mut applications, branches, steps } = serde_json::from_value(yaml::value(&text)?)?;
         if applications.is_empty() {
             applications.insert(name.clone(), Value::Object(Map::new()));
         }
@@ -119,7 +119,7 @@ impl Script {
             // All cases share one hub, so the prefix keeps Application names unique.
             ensure!(application.starts_with(&name), "Application {application} does not begin with {name}");
         }
-        ensure!(steps.iter().any(|step| matches!(step, Step::Commit(_))), "the case has no commit step");
+        ensure!(steps.iter().any(|step| matches!(step, CaseStep::Commit(_))), "the case has no commit step");
         Ok(Self { name, title, applications, branches, steps, folder: folder.to_owned() })
     }
 }
@@ -130,7 +130,7 @@ impl Expectation {
     }
 
     /// Returns a failure message if a query result does not meet the expectation.
-    pub(super) fn objection(&self, text: &str) -> Option<String> {
+    pub(super) fn mismatch(&self, text: &str) -> Option<String> {
         let wanted = if let Some(wanted) = self.is.as_ref().filter(|wanted| text != **wanted) {
             format!("{wanted:?}")
         } else if let Some(wanted) = self.is_not.as_ref().filter(|wanted| text == **wanted) {

@@ -10,12 +10,12 @@ use tokio::{
 };
 
 /// A running load balancer. Dropping it stops accepting connections.
-pub(crate) struct Front {
+pub(crate) struct LoadBalancer {
     address: SocketAddr,
     task: JoinHandle<()>,
 }
 
-impl Front {
+impl LoadBalancer {
     /// Starts a load balancer that distributes connections round-robin over `hubs`.
     pub(crate) async fn start(hubs: Vec<String>) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
@@ -43,7 +43,7 @@ impl Front {
     }
 }
 
-impl Drop for Front {
+impl Drop for LoadBalancer {
     fn drop(&mut self) {
         self.task.abort();
     }

@@ -33,7 +33,7 @@ use tokio::{
 };
 use windlass_tests::{START_DEADLINE, WAIT_DEADLINE, skip, wait_until, workspace_root};
 
-use super::{COUNTER, Shared, Store, lock};
+use super::{COUNTER, SharedState, Store, lock};
 
 const FINALIZER: &str = "tests.windlass.io/cleanup";
 const FINALIZED: usize = 5;
@@ -46,7 +46,7 @@ pub(crate) struct Log {
 }
 
 /// A client subprocess that prints its watch events. Dropping it kills the process.
-pub(crate) struct Program {
+pub(crate) struct ClientProcess {
     log: Log,
     resources: &'static [&'static str],
     lines: mpsc::Receiver<Value>,
@@ -54,7 +54,7 @@ pub(crate) struct Program {
     _child: Child,
 }
 
-impl Program {
+impl ClientProcess {
     /// Starts a subprocess that runs client-go informers.
     pub(crate) fn informers(kubeconfig: &Path, namespace: &str) -> Result<Self> {
         let mut command = Command::new(clients()?.join("bin/informers"));
@@ -143,7 +143,7 @@ impl Program {
 /// A kube-rs reflector in the test process. Dropping it stops its task.
 pub(crate) struct Follower {
     cache: Cache<ConfigMap>,
-    seen: Shared<Log>,
+    seen: SharedState<Log>,
     task: JoinHandle<()>,
 }
 
@@ -151,7 +151,7 @@ impl Follower {
     pub(crate) fn reflector(client: &Client, namespace: &str) -> Self {
         let (cache, writer) = reflector::store();
         let log = Log { name: "kube-rs".to_owned(), seen: Vec::new() };
-        let seen: Shared<Log> = Arc::new(Mutex::new(log));
+        let seen: SharedState<Log> = Arc::new(Mutex::new(log));
         let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
         let stream = watcher(maps, watcher::Config::default().streaming_lists());
         let events = reflector::reflector(writer, stream).default_backoff().touched_objects();
@@ -190,18 +190,18 @@ impl Drop for Follower {
 }
 
 /// A kube-rs controller that adds a finalizer to ConfigMaps and records their cleanup. Dropping it stops its task.
-pub(crate) struct Finalizing {
-    cleaned: Shared<BTreeSet<String>>,
+pub(crate) struct FinalizerController {
+    cleaned: SharedState<BTreeSet<String>>,
     task: JoinHandle<()>,
 }
 
-impl Finalizing {
+impl FinalizerController {
     pub(crate) fn start(client: &Client, namespace: &str) -> Self {
-        let cleaned: Shared<BTreeSet<String>> = Shared::default();
+        let cleaned: SharedState<BTreeSet<String>> = SharedState::default();
         let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
         let config = watcher::Config::default().labels("tests.windlass.io/finalized=true");
         let context = Arc::new((maps.clone(), Arc::clone(&cleaned)));
-        let reconcile = async |map: Arc<ConfigMap>, context: Arc<(Api<ConfigMap>, Shared<BTreeSet<String>>)>| {
+        let reconcile = async |map: Arc<ConfigMap>, context: Arc<(Api<ConfigMap>, SharedState<BTreeSet<String>>)>| {
             finalizer(&context.0, FINALIZER, map, async |event| {
                 if let Event::Cleanup(map) = event {
                     lock(&context.1).insert(map.name_any());
@@ -244,7 +244,7 @@ impl Finalizing {
     }
 }
 
-impl Drop for Finalizing {
+impl Drop for FinalizerController {
     fn drop(&mut self) {
         self.task.abort();
     }

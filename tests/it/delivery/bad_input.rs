@@ -36,7 +36,7 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
 
     let mut wrong = Vec::new();
     for case in &cases {
-        let reported = fleet.hub.until(case.name, |application| says(application, case));
+        let reported = fleet.hub.until(case.name, |application| check_condition(application, case));
         if let Err(error) = reported.await {
             wrong.push(format!("{error:#}"));
         }
@@ -161,7 +161,7 @@ fn project() -> Value {
     })
 }
 
-fn says(application: &Value, case: &Case) -> Result<()> {
+fn check_condition(application: &Value, case: &Case) -> Result<()> {
     let conditions = application.pointer("/status/conditions").and_then(Value::as_array).context("no condition")?;
     let condition = conditions.iter().find(|condition| condition["type"] == case.condition);
     let condition = condition.with_context(|| format!("no {}", case.condition))?;

@@ -50,7 +50,7 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     ] {
         let result = result(&application, kind)?;
         let message = result["message"].as_str().unwrap_or_default();
-        let said = server_says(site, kind, "broken").await?;
+        let said = api_server_error(site, kind, "broken").await?;
         ensure!(message.contains(words), "{kind}: {message:?} lacks {words:?}");
         ensure!(said.contains(words), "kubectl got a different error: {said:?}");
     }
@@ -71,7 +71,7 @@ fn result(application: &Value, kind: &str) -> Result<Value> {
 }
 
 /// Returns the error that kubectl gets for the invalid manifest of this kind.
-async fn server_says(site: &crate::fleet::Site, kind: &str, namespace: &str) -> Result<String> {
+async fn api_server_error(site: &crate::fleet::Site, kind: &str, namespace: &str) -> Result<String> {
     let document = BROKEN.split("---").find(|text| text.contains(kind)).context("the manifest")?;
     let arguments = ["-n", namespace, "apply", "--server-side", "--dry-run=server", "-f", "-"];
     match site.plane.kubectl_with_input(&arguments, document).await {

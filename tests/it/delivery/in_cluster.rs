@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use windlass_tests::ControlPlane;
 
-use crate::fleet::{AgentOptions, Fleet, Hub, Join, Look, Site, automated, same};
+use crate::fleet::{AgentOptions, Fleet, Hub, Join, ObjectReader, Site, automated, same};
 
 const MANIFESTS: &str = r"
 apiVersion: apps/v1
@@ -76,7 +76,7 @@ pub(super) async fn check() -> Result<()> {
     let kubeconfig = plane.service_account_kubeconfig("windlass-system", "windlass-agent").await?;
 
     // The agent's Pod must pass the restricted Pod Security Standard of its namespace.
-    let look = Look::new(plane.client());
+    let look = ObjectReader::new(plane.client());
     look.until("deployments", "windlass-system", "windlass-agent", |deployment| {
         same(deployment, "/status/replicas", 1)
     })
@@ -92,7 +92,7 @@ pub(super) async fn check() -> Result<()> {
 }
 
 /// Reads the join token, root pin and hub addresses from the agent's Deployment and Secret.
-async fn join(look: &Look) -> Result<Join> {
+async fn join(look: &ObjectReader) -> Result<Join> {
     let deployment = look.get("deployments", "windlass-system", "windlass-agent").await?;
     let variables = deployment.pointer("/spec/template/spec/containers/0/env").and_then(Value::as_array);
     let variable = |name: &str| {

@@ -15,16 +15,16 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use windlass_tests::{Binaries, Kubectl, Process, START_DEADLINE, WAIT_DEADLINE, Workdir, free_port, wait_until};
 
-use super::{Look, same};
+use super::{ObjectReader, same};
 
 /// The maximum number of characters to print from the stderr of a failed command.
-const SAID_MAX: usize = 300;
+const STDERR_CHARS_MAX: usize = 300;
 const WEBHOOK_SECRET: &str = "webhook secret of the tests";
 
 /// A single-node hub process that polls Git every second.
 pub(crate) struct Hub {
     pub(crate) process: Process,
-    pub(crate) look: Look,
+    pub(crate) look: ObjectReader,
     pub(crate) kubectl: Kubectl,
     client: Client,
     pub(crate) kubeconfig: PathBuf,
@@ -89,7 +89,7 @@ impl Hub {
         let options = KubeConfigOptions::default();
         let client = Client::try_from(Config::from_custom_kubeconfig(read, &options).await?)?;
         let kubectl = Kubectl::new("the hub", &kubeconfig, &dir.join("kubectl-cache"))?;
-        let mut hub = Self { process, look: Look::new(client.clone()), kubectl, client, kubeconfig, _dir: dir };
+        let mut hub = Self { process, look: ObjectReader::new(client.clone()), kubectl, client, kubeconfig, _dir: dir };
         hub.wait_until_ready().await?;
         Ok(hub)
     }
@@ -134,7 +134,7 @@ impl Hub {
         let printed = String::from_utf8(output.stdout).context("not UTF-8")?;
         if code != 0 {
             // Truncate, because many cases share one log and CI may show only part of it.
-            let words: String = said.trim().chars().take(SAID_MAX).collect();
+            let words: String = said.trim().chars().take(STDERR_CHARS_MAX).collect();
             eprintln!("{what} exited with {code}: {words}");
         }
         Ok((code, printed))

@@ -7,11 +7,11 @@ use windlass_tests::{WAIT_DEADLINE, wait_until};
 
 /// A client that reads objects as JSON by resource, namespace and name.
 #[derive(Clone)]
-pub(crate) struct Look {
+pub(crate) struct ObjectReader {
     client: Client,
 }
 
-impl Look {
+impl ObjectReader {
     pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }

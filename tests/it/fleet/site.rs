@@ -5,12 +5,12 @@ use std::{path::PathBuf, process::Command};
 use anyhow::Result;
 use windlass_tests::{Binaries, ControlPlane, Process, Workdir};
 
-use super::{Hub, Join, Look};
+use super::{Hub, Join, ObjectReader};
 
 /// A real Kubernetes control plane and the agent process that manages it.
 pub(crate) struct Site {
     pub(crate) agent: Process,
-    pub(crate) look: Look,
+    pub(crate) look: ObjectReader,
     pub(crate) plane: ControlPlane,
     _data: Workdir,
 }
@@ -48,7 +48,7 @@ impl Site {
         }
         command.env("WINDLASS_AGENT_TOKEN", &join.token).env("RUST_LOG", "warn,windlass=debug");
         let agent = Process::start(&format!("agent-{}", plane.name()), data.path(), command)?;
-        Ok(Self { agent, look: Look::new(plane.client()), plane, _data: data })
+        Ok(Self { agent, look: ObjectReader::new(plane.client()), plane, _data: data })
     }
 
     /// Returns the name of the cluster.

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use windlass_tests::{Binaries, Kubectl, Workdir, skip, workspace_root};
 
-use super::ensure_says;
+use super::ensure_contains;
 
 /// An unreachable URL that replaces the repository URL in the files, so that the hubs make no network requests.
 const NOWHERE: &str = "https://127.0.0.1:1/none.git";
@@ -89,9 +89,9 @@ async fn apply_repeated_key(kubectl: &Kubectl, kubeconfig: &Path, path: &str, se
     let output = command.output().await.context("run windlass apply")?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "windlass apply: {said}");
-    ensure_says(&said, "\"syncPolicy\"")?;
-    ensure_says(&said, "merged")?;
+    ensure_contains(&said, "\"syncPolicy\"")?;
+    ensure_contains(&said, "merged")?;
     let kept = kubectl.run(&policy).await?;
-    ensure_says(&kept, "automated")?;
-    ensure_says(&kept, "ApplyOutOfSyncOnly=true")
+    ensure_contains(&kept, "automated")?;
+    ensure_contains(&kept, "ApplyOutOfSyncOnly=true")
 }

@@ -40,7 +40,7 @@ stringData: {password: the-secret-of-the-shop}
 type Stream = Pin<Box<dyn AsyncBufRead + Send>>;
 
 /// The test fixture: three hubs, a client for each, and one agent.
-struct Setting {
+struct Fixture {
     group: Group,
     clients: Vec<Client>,
     configs: Vec<Config>,
@@ -48,7 +48,7 @@ struct Setting {
     delivery: Delivery,
 }
 
-impl Setting {
+impl Fixture {
     async fn start(seed: u64) -> Result<Self> {
         let programs = Programs::within(Binaries::locate()?.dir().to_path_buf());
         let options = GroupOptions { programs, size: 3, seed, network: Network::Direct, environment: Vec::new() };
@@ -131,7 +131,7 @@ async fn next_line(stream: &mut Stream) -> Result<Option<Value>> {
 #[test]
 fn every_hub_serves_live_queries_for_an_agent_connected_to_one() -> Result<()> {
     scenario(async {
-        let setting = Setting::start(11).await?;
+        let setting = Fixture::start(11).await?;
         // The agent is connected to one hub, so the other two must forward the queries.
         for hub in 0..3 {
             logs(&setting, hub).await.with_context(|| format!("logs at hub {}", hub + 1))?;
@@ -145,7 +145,7 @@ fn every_hub_serves_live_queries_for_an_agent_connected_to_one() -> Result<()> {
     })
 }
 
-async fn logs(setting: &Setting, hub: usize) -> Result<()> {
+async fn logs(setting: &Fixture, hub: usize) -> Result<()> {
     let lines = setting.lines(hub, DEPLOYMENT).await?;
     let (last, lines) = lines.split_last().context("no lines")?;
     ensure!(last.get("last") == Some(&Value::Bool(true)), "{last}");
@@ -170,7 +170,7 @@ async fn logs(setting: &Setting, hub: usize) -> Result<()> {
     Ok(())
 }
 
-async fn live(setting: &Setting, hub: usize) -> Result<()> {
+async fn live(setting: &Fixture, hub: usize) -> Result<()> {
     let all = setting.get(hub, "managedresources").await?;
     let kinds: Vec<&str> = items(&all, "/items")?.iter().map(|item| text(item, "/kind")).collect();
     ensure!(kinds == ["ConfigMap", "Secret", "Deployment"], "{kinds:?}");
@@ -197,7 +197,7 @@ async fn live(setting: &Setting, hub: usize) -> Result<()> {
     .await
 }
 
-async fn events(setting: &Setting, hub: usize) -> Result<()> {
+async fn events(setting: &Fixture, hub: usize) -> Result<()> {
     let about = "events?group=apps&kind=Deployment&resourceNamespace=default&resourceName=web";
     let list = setting.get(hub, about).await?;
     let reasons: Vec<&str> = items(&list, "/items")?.iter().map(|event| text(event, "/reason")).collect();
@@ -210,7 +210,7 @@ async fn events(setting: &Setting, hub: usize) -> Result<()> {
     Ok(())
 }
 
-async fn actions(setting: &Setting, hub: usize) -> Result<()> {
+async fn actions(setting: &Fixture, hub: usize) -> Result<()> {
     let offered = setting.get(hub, &format!("actions?{DEPLOYMENT}")).await?;
     let names: Vec<&str> = items(&offered, "/actions")?.iter().map(|action| text(action, "/name")).collect();
     ensure!(names == ["pause", "restart", "resume", "scale"], "{offered}");
@@ -233,7 +233,7 @@ async fn actions(setting: &Setting, hub: usize) -> Result<()> {
     setting.delivery.settled(&setting.group, &setting.site, "blue").await
 }
 
-async fn refusals(setting: &Setting, hub: usize) -> Result<()> {
+async fn refusals(setting: &Fixture, hub: usize) -> Result<()> {
     let get = |part: &str| http::Request::get(format!("{PATH}/{part}")).body(Vec::new());
     // These objects do not belong to the Application.
     let node = "logs?kind=Namespace&resourceName=kube-system";
@@ -252,10 +252,10 @@ async fn refusals(setting: &Setting, hub: usize) -> Result<()> {
 }
 
 /// Stops the agent while another hub is forwarding its logs, and checks the resulting errors.
-async fn agent_gone(setting: Setting, hub: usize) -> Result<()> {
+async fn agent_gone(setting: Fixture, hub: usize) -> Result<()> {
     let mut stream = setting.follow(hub).await?;
     next_line(&mut stream).await?.context("the log has no first line")?;
-    let Setting { group, site, .. } = setting;
+    let Fixture { group, site, .. } = setting;
     site.stop().await?;
     let error = loop {
         let line = next_line(&mut stream).await?.context("the log ended without an error")?;
@@ -266,7 +266,7 @@ async fn agent_gone(setting: Setting, hub: usize) -> Result<()> {
     ensure!(text(&error, "/error/reason") == "AgentUnreachable", "{error}");
     ensure!(next_line(&mut stream).await?.is_none(), "the log continued after an error");
     wait_until(WAIT_DEADLINE, "the refusal", async || {
-        let said = busy(&group, hub, "logs").await?;
+        let said = retryable_error(&group, hub, "logs").await?;
         ensure!(said.contains("503") && said.contains("AgentUnreachable"), "{said}");
         ensure!(said.contains("cluster shop") && said.contains("since"), "{said}");
         Ok(Some(()))
@@ -275,7 +275,7 @@ async fn agent_gone(setting: Setting, hub: usize) -> Result<()> {
 }
 
 /// Returns the retryable error of a hub for a request, using a client that does not retry.
-async fn busy(group: &Group, hub: usize, part: &str) -> Result<String> {
+async fn retryable_error(group: &Group, hub: usize, part: &str) -> Result<String> {
     match group.api().send(hub, Method::GET, &format!("{PATH}/{part}"), None).await {
         ApiResponse::NotDone(said) | ApiResponse::Unknown(said) => Ok(said),
         other => bail!("{other:?}"),
@@ -285,7 +285,7 @@ async fn busy(group: &Group, hub: usize, part: &str) -> Result<String> {
 #[test]
 fn stalled_log_readers_do_not_block_status_reports() -> Result<()> {
     scenario(async {
-        let setting = Setting::start(12).await?;
+        let setting = Fixture::start(12).await?;
         setting.site.cluster().with(|cluster| cluster.delays.log_line = Millis(0));
         let holder = setting.site.connected(&setting.group, None).await?;
         let mut stalled = Vec::new();
@@ -295,7 +295,9 @@ fn stalled_log_readers_do_not_block_status_reports() -> Result<()> {
             next_line(&mut stream).await?.context("the log has no first line")?;
             stalled.push(stream);
         }
-        let said = busy(&setting.group, holder, "logs?follow=true").await.context("a followed log over the limit")?;
+        let said = retryable_error(&setting.group, holder, "logs?follow=true")
+            .await
+            .context("a followed log over the limit")?;
         ensure!(said.contains("429") && said.contains("followed logs"), "{said}");
         for color in ["red", "green"] {
             setting.delivery.commit(color)?;

@@ -46,7 +46,7 @@ fn live_objects_events_and_actions_of_a_real_cluster() -> Result<()> {
         drift(&fleet).await?;
         events(&fleet).await?;
         restart(&fleet).await?;
-        by_hand(&fleet).await?;
+        patch_and_delete(&fleet).await?;
         logs(&fleet).await
     })
 }
@@ -120,7 +120,7 @@ async fn restart(fleet: &Fleet) -> Result<()> {
 
 /// Checks `windlass app patch-resource` with each patch type and with an invalid patch, and `windlass app
 /// delete-resource`.
-async fn by_hand(fleet: &Fleet) -> Result<()> {
+async fn patch_and_delete(fleet: &Fleet) -> Result<()> {
     let look = &fleet.first()?.look;
     let patches = [
         ("application/merge-patch+json", r#"{"data":{"color":"1"}}"#, "1"),

@@ -23,7 +23,7 @@ pub(super) async fn run_once_whenever_the_agent_dies(fleet: &mut Fleet) -> Resul
             fleet.hub.apply(&application).await?;
         }
         fleet.hub.push_event("once", &commit).await?;
-        let mut seen = Seen::default();
+        let mut seen = ObservedSync::default();
         let look = fleet.first()?.look.clone();
         wait_until(WAIT_DEADLINE, format!("change {point} of the sync"), async || {
             seen.look(&look, point).await?;
@@ -56,15 +56,15 @@ pub(super) async fn run_once_whenever_the_agent_dies(fleet: &mut Fleet) -> Resul
 
 /// The observed Jobs and object changes of one sync.
 #[derive(Default)]
-struct Seen {
+struct ObservedSync {
     uids: BTreeMap<String, BTreeSet<String>>,
     finished: BTreeSet<String>,
     /// The resource versions observed for the sync's objects.
     changes: BTreeSet<String>,
 }
 
-impl Seen {
-    async fn look(&mut self, look: &crate::fleet::Look, point: usize) -> Result<()> {
+impl ObservedSync {
+    async fn look(&mut self, look: &crate::fleet::ObjectReader, point: usize) -> Result<()> {
         let version = point.to_string();
         for object in look.list("jobs", NAMESPACE).await?.iter().chain(&look.list("configmaps", NAMESPACE).await?) {
             let text = |path: &[&str]| json::text(object, path).to_owned();

@@ -96,7 +96,7 @@ async fn check_member(id: u64, member: &Member, promises: &Promises) -> Result<(
         let mut status = member.node.status();
         // An isolated member gets no new entries, so this only waits for it to read its own log.
         let read = status.wait_for(|status| status.last_log.max(status.snapshot) >= Some(*held));
-        let read = tokio::time::timeout(LOOK, read).await.is_ok();
+        let read = tokio::time::timeout(STATUS_TIMEOUT, read).await.is_ok();
         let status = member.node.status().borrow().clone();
         ensure!(read, "member {id} acknowledged entry {held} but lacks it: {status:?}");
     }
@@ -136,4 +136,4 @@ fn check_blobs(image: &Path, promises: &Promises) -> Result<()> {
 }
 
 /// The timeout for a restarted member to report its last log index.
-const LOOK: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);

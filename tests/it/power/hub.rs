@@ -13,8 +13,8 @@ use windlass_hub::{config::Flags, node::Node};
 use windlass_protocol::resource::Kind;
 use windlass_tests::{Process, START_DEADLINE, Workdir, free_port, power::Random, scenario, wait_until};
 
-use super::{point, wish};
-use windlass_tests::power::{Disk, Rest};
+use super::{number_from_env, point};
+use windlass_tests::power::{Disk, UnsyncedChanges};
 
 /// The default number of power cuts. It is small because each cut starts a hub.
 const CUTS: u64 = 20;
@@ -58,11 +58,11 @@ async fn full_disk(hub: &mut Hub, disk: &Shim) -> Result<()> {
 }
 
 async fn cut(dir: &Workdir, root: &Path, events: &[Event]) -> Result<()> {
-    let mut random = Random::new(wish("WINDLASS_POWER_SEED").unwrap_or(1));
+    let mut random = Random::new(number_from_env("WINDLASS_POWER_SEED").unwrap_or(1));
     let created = events.iter().position(|event| *event == Event::Mark { text: "created".into() });
     let created = created.context("a mark")?;
     let tail = events.get(created..).unwrap_or_default();
-    let cuts = wish("WINDLASS_POWER_HUB_CUTS").unwrap_or(CUTS);
+    let cuts = number_from_env("WINDLASS_POWER_HUB_CUTS").unwrap_or(CUTS);
     let mut points: Vec<usize> = (0..cuts).map(|_| created + point(tail, &mut random)).collect();
     points.sort_unstable();
     let mut disk = Disk::new(root);
@@ -74,8 +74,14 @@ async fn cut(dir: &Workdir, root: &Path, events: &[Event]) -> Result<()> {
             acknowledged += usize::from(matches!(event, Event::Mark { text } if text.starts_with("api ")));
         }
         at = point;
-        let rests = [Rest::Gone, Rest::There, Rest::SomeWrites, Rest::SomeSectors, Rest::Torn];
-        let rest = rests.get(random.below(rests.len())).copied().unwrap_or(Rest::Gone);
+        let rests = [
+            UnsyncedChanges::Gone,
+            UnsyncedChanges::There,
+            UnsyncedChanges::SomeWrites,
+            UnsyncedChanges::SomeSectors,
+            UnsyncedChanges::Torn,
+        ];
+        let rest = rests.get(random.below(rests.len())).copied().unwrap_or(UnsyncedChanges::Gone);
         let image = dir.join("image");
         disk.after_power_cut(rest, &mut random, &image)?;
         check(dir, &image, acknowledged).await.with_context(|| format!("cut after event {point}, rest {rest:?}"))?;

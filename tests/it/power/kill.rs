@@ -6,15 +6,15 @@ use anyhow::{Result, ensure};
 use windlass_chaos::shim::read_trace;
 use windlass_tests::{Workdir, power::Random, scenario};
 
-use super::{child, expect, wish};
+use super::{child, expect, number_from_env};
 
 /// The default number of rounds. `WINDLASS_KILL_ROUNDS` overrides it.
 const ROUNDS: u64 = 8;
 
 #[test]
 fn a_killed_process_loses_nothing_acknowledged() -> Result<()> {
-    let rounds = wish("WINDLASS_KILL_ROUNDS").unwrap_or(ROUNDS);
-    let mut random = Random::new(wish("WINDLASS_POWER_SEED").unwrap_or(1));
+    let rounds = number_from_env("WINDLASS_KILL_ROUNDS").unwrap_or(ROUNDS);
+    let mut random = Random::new(number_from_env("WINDLASS_POWER_SEED").unwrap_or(1));
     scenario(async {
         let dir = Workdir::new("kill")?;
         let (data, trace) = (dir.join("data"), dir.join("trace"));

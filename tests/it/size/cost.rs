@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::sleep;
 
-use super::site::{PATIENCE, Site};
+use super::site::{Site, WAIT_TIMEOUT};
 
 /// The sampling window. A hub that uses at most `QUIET` of CPU time in one window is considered idle.
 const WINDOW: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ impl Meter {
         let pid = site.group.pid(0)?;
         // Writing 5 resets the process's peak resident memory to its current value.
         fs::write(format!("/proc/{pid}/clear_refs"), "5").context("reset the peak of memory")?;
-        Ok(Self { began: Instant::now(), worked: worked(pid)? })
+        Ok(Self { began: Instant::now(), worked: cpu_time(pid)? })
     }
 
     /// Waits until the hub is idle, and returns the cost since the measurement began.
@@ -53,7 +53,12 @@ impl Meter {
     fn cost(self, site: &mut Site, end: Instant) -> Result<Cost> {
         let pid = site.group.pid(0)?;
         let (peak, left) = (memory(pid, "VmHWM:")?, memory(pid, "VmRSS:")?);
-        Ok(Cost { took: end.duration_since(self.began), worked: worked(pid)?.saturating_sub(self.worked), peak, left })
+        Ok(Cost {
+            took: end.duration_since(self.began),
+            worked: cpu_time(pid)?.saturating_sub(self.worked),
+            peak,
+            left,
+        })
     }
 }
 
@@ -61,12 +66,12 @@ impl Meter {
 pub(super) async fn settle(site: &mut Site) -> Result<Instant> {
     let (pid, began) = (site.group.pid(0)?, Instant::now());
     loop {
-        let (since, before) = (Instant::now(), worked(pid)?);
+        let (since, before) = (Instant::now(), cpu_time(pid)?);
         sleep(WINDOW).await;
-        if worked(pid)?.saturating_sub(before) <= QUIET {
+        if cpu_time(pid)?.saturating_sub(before) <= QUIET {
             return Ok(since);
         }
-        ensure!(began.elapsed() < PATIENCE, "the hub did not become idle");
+        ensure!(began.elapsed() < WAIT_TIMEOUT, "the hub did not become idle");
     }
 }
 
@@ -84,7 +89,7 @@ pub(super) fn print(what: &str, costs: &[Cost]) {
 }
 
 /// Returns the total CPU time of a process.
-fn worked(pid: u32) -> Result<Duration> {
+fn cpu_time(pid: u32) -> Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("read the hub's CPU time")?;
     let (_, fields) = stat.rsplit_once(')').context("a process without a name")?;
     // User and system time, in ticks of 10 ms.

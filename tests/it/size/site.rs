@@ -17,7 +17,7 @@ use windlass_tests::{Binaries, GitServer, Workdir, wait_until};
 use super::cost::{memory, settle};
 
 /// The timeout for every wait, long enough for the largest sizes.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3_600);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(super) const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 pub(super) const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets";
 const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
@@ -100,7 +100,7 @@ impl Site {
     /// Waits until an Application's sync revision is `commit`.
     pub(super) async fn shows(&self, application: &str, commit: &str) -> Result<()> {
         let path = format!("{APPLICATIONS}/{application}");
-        wait_until(PATIENCE, format!("{application} at {commit}"), async || {
+        wait_until(WAIT_TIMEOUT, format!("{application} at {commit}"), async || {
             let found = self.group.api().get(0, &path).await?;
             ensure!(revision(&found) == Some(commit), "{}", found["status"]);
             Ok(Some(()))
@@ -111,7 +111,7 @@ impl Site {
     /// Waits until each commit is the sync revision of `each` Applications. Polls rarely, because listing adds load to
     /// the hub.
     pub(super) async fn until(&mut self, commits: &[String], each: usize) -> Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         loop {
             settle(self).await?;
             let found = self.revisions().await?;
@@ -129,7 +129,7 @@ impl Site {
         loop {
             let from = if next.is_empty() { String::new() } else { format!("&continue={next}") };
             let path = format!("{APPLICATIONS}?limit={PAGE}{from}");
-            let bytes = self.group.api().download(0, &path, PATIENCE).await?;
+            let bytes = self.group.api().download(0, &path, WAIT_TIMEOUT).await?;
             let page: Page = serde_json::from_slice(&bytes).context("a list")?;
             for commit in page.items.iter().filter_map(revision) {
                 *found.entry(commit.to_owned()).or_default() += 1;

@@ -19,21 +19,21 @@ fn a_tag_is_followed_and_its_digest_remembered() -> Result<()> {
         let first = registry.push_files("team/web", "stable", &[&packed("one")?]).await?;
         let (url, (username, password)) = (format!("oci://{}/team/web", registry.address()), registry.credentials());
         let add = format!("repo add {url} --type oci --insecure-oci-force-http --username {username} --password");
-        site.windlass(&format!("{add} wrong"))?.badly(&["refuses the credentials"])?;
-        site.windlass(&format!("{add} {password}"))?.well()?;
+        site.windlass(&format!("{add} wrong"))?.expect_failure(&["refuses the credentials"])?;
+        site.windlass(&format!("{add} {password}"))?.expect_success()?;
         site.apply(&application("source", &json!({"repoURL": url, "targetRevision": "stable", "path": "deploy"})))?;
-        site.windlass("app sync web --timeout 120")?.well()?;
+        site.windlass("app sync web --timeout 120")?.expect_success()?;
         site.runs("web", "one").await?;
         ensure!(site.status()?["sync"]["revision"] == first);
         registry.push_files("team/web", "stable", &[&packed("two")?]).await?;
-        site.windlass("app sync web --timeout 120")?.well()?;
+        site.windlass("app sync web --timeout 120")?.expect_success()?;
         site.runs("web", "two").await?;
 
         // Restart the hub, so that the rollback cannot rely on its memory of the tag's earlier digest.
         site.group.terminate(0).await?;
         site.group.restart(0)?;
         site.group.all_ready().await?;
-        site.windlass("app rollback web --timeout 120")?.well()?;
+        site.windlass("app rollback web --timeout 120")?.expect_success()?;
         site.runs("web", "one").await?;
 
         for version in ["1.2.0", "1.10.0", "2.0.0"] {
@@ -45,10 +45,10 @@ fn a_tag_is_followed_and_its_digest_remembered() -> Result<()> {
         for (revision, reason) in
             [("image", "2 layers"), ("text", "cannot be unpacked"), ("3.x", "\"3.x\""), ("../x", "must be a tag")]
         {
-            site.windlass(&format!("app manifests web --revision {revision}"))?.badly(&[reason])?;
+            site.windlass(&format!("app manifests web --revision {revision}"))?.expect_failure(&[reason])?;
         }
         registry.push_chart("team/web", "latest", &chart(&folder, "3.0.0")?).await?;
-        site.windlass("app set web --path . --revision HEAD -p word=chart")?.well()?;
+        site.windlass("app set web --path . --revision HEAD -p word=chart")?.expect_success()?;
         site.prints("app manifests web", "3.0.0 chart").await
     })
 }

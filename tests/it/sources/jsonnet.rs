@@ -8,10 +8,10 @@ use windlass_protocol::yaml;
 use windlass_tests::{Workdir, scenario, skip, workspace_root};
 
 use super::{Site, application, output, write};
-use crate::backup::{Said, run, text};
+use crate::backup::{CommandOutput, run, text};
 
 /// Runs `windlass render --app` on the directory `app`, with these `directory` options.
-fn render(repository: &Path, directory: &Value) -> Result<Said> {
+fn render(repository: &Path, directory: &Value) -> Result<CommandOutput> {
     let folder = Workdir::new("jsonnet")?;
     let source = json!({"repoURL": "https://git.invalid/web", "path": "app", "directory": directory});
     write(folder.path(), "web.json", &application("source", &source).to_string())?;
@@ -28,7 +28,7 @@ fn values_are_those_of_go_jsonnet() -> Result<()> {
         "tlas": [{"name": "tier", "value": "1+1"}, {"name": "replicas", "value": "1+1", "code": true}],
         "libs": ["vendor", "/lib"],
     });
-    let ours = render(&repository, &json!({"jsonnet": options}))?.well()?;
+    let ours = render(&repository, &json!({"jsonnet": options}))?.expect_success()?;
     let ours: Vec<Value> =
         yaml::values(ours.as_bytes(), &yaml::Options::default())?.into_iter().map(|it| it.value).collect();
     let words = "-J app -J vendor -J lib -V app=web --ext-code ports=[80,443] -A tier=1+1 --tla-code replicas=1+1 app/main.jsonnet";
@@ -58,7 +58,7 @@ fn errors_name_the_file_and_line() -> Result<()> {
         ("{ web: { kind: 'Service' } }", "'Kind' is missing"),
     ] {
         write(&repository, "app/main.jsonnet", code)?;
-        render(&repository, &json!({}))?.badly(&[said])?;
+        render(&repository, &json!({}))?.expect_failure(&[said])?;
     }
     Ok(())
 }
@@ -77,12 +77,12 @@ fn a_hub_renders_again_when_an_imported_file_changes() -> Result<()> {
             repository.write("lib/word", word)?;
             repository.commit_and_push(word)?;
             site.apply(&web)?;
-            site.windlass("app sync web --timeout 120")?.well()?;
+            site.windlass("app sync web --timeout 120")?.expect_success()?;
             site.runs("web", &format!("of {word}")).await?;
         }
         repository.write("lib/word", "three")?;
         let checkout = repository.path().display();
         site.prints(&format!("app manifests web --local {checkout}/app"), "of three").await?;
-        site.windlass(&format!("lint {checkout}"))?.well().map(drop)
+        site.windlass(&format!("lint {checkout}"))?.expect_success().map(drop)
     })
 }

@@ -20,7 +20,7 @@ impl Shop {
         registry.push_chart("charts/web", "1.0.0", &chart(site.folder.path(), "1.0.0")?).await?;
         let (place, (username, password)) = (format!("{}/charts", registry.address()), registry.credentials());
         let add = format!("repo add {place} --type helm --name own --enable-oci --insecure-oci-force-http");
-        site.windlass(&format!("{add} --username {username} --password {password}"))?.well()?;
+        site.windlass(&format!("{add} --username {username} --password {password}"))?.expect_success()?;
         let values = site.git.create("values")?;
         values.write("more/more.yaml", &map("more", "beside"))?;
         let sources = json!([
@@ -31,7 +31,7 @@ impl Shop {
         let shop = Self { site, registry, values };
         shop.commit("one")?;
         shop.site.apply(&application("sources", &sources))?;
-        shop.site.windlass("app sync web --timeout 120")?.well()?;
+        shop.site.windlass("app sync web --timeout 120")?.expect_success()?;
         shop.site.runs("web", "1.0.0 one").await?;
         Ok(shop)
     }
@@ -59,28 +59,33 @@ fn all_revisions_are_deployed_and_rolled_back_together() -> Result<()> {
         );
         let folder = site.folder.path().display();
         let render = format!("render --app {folder}/object.json --repo {folder}/web");
-        site.windlass(&render)?.badly(&["one --repo for each"])?;
+        site.windlass(&render)?.expect_failure(&["one --repo for each"])?;
         site.prints(&format!("{render} --repo {}", shop.values.path().display()), "1.0.0 one").await?;
 
         shop.commit("two")?;
         shop.registry.push_chart("charts/web", "1.1.0", &chart(site.folder.path(), "1.1.0")?).await?;
-        site.windlass("app sync web --timeout 120")?.well()?;
+        site.windlass("app sync web --timeout 120")?.expect_success()?;
         site.runs("web", "1.1.0 two").await?;
         site.prints("app manifests web --revisions 1.0.0 --source-positions 1", "1.0.0 two").await?;
-        site.windlass(&format!("app sync web --timeout 120 --revisions {first} --source-names values"))?.well()?;
+        site.windlass(&format!("app sync web --timeout 120 --revisions {first} --source-names values"))?
+            .expect_success()?;
         site.runs("web", "1.1.0 one").await?;
-        site.windlass("app sync web --timeout 120 --revision main")?.badly(&["(3)", "got 1", "--source-positions"])?;
+        site.windlass("app sync web --timeout 120 --revision main")?.expect_failure(&[
+            "(3)",
+            "got 1",
+            "--source-positions",
+        ])?;
         let question = json!({"revisions": ["1.0.0"], "sourcePositions": ["1"]});
         site.group.request_until_accepted(Method::POST, "/api/v1/applications/web/sync", Some(&question)).await?;
         site.runs("web", "1.0.0 two").await?;
-        site.windlass("app wait web --operation --timeout 120")?.well()?;
+        site.windlass("app wait web --operation --timeout 120")?.expect_success()?;
 
         // A rollback restores the earlier sources, and automated sync does not undo it.
-        site.windlass("app set web --source-name chart -p word=set --sync-policy automated")?.well()?;
+        site.windlass("app set web --source-name chart -p word=set --sync-policy automated")?.expect_success()?;
         site.runs("web", "1.1.0 set").await?;
-        site.windlass("app wait web --sync --operation --timeout 120")?.well()?;
-        site.windlass("app rollback web 0 --timeout 120")?.well()?;
-        site.windlass("app get web --refresh")?.well()?;
+        site.windlass("app wait web --sync --operation --timeout 120")?.expect_success()?;
+        site.windlass("app rollback web 0 --timeout 120")?.expect_success()?;
+        site.windlass("app get web --refresh")?.expect_success()?;
         site.runs("web", "1.0.0 one").await?;
         let history = site.status()?["history"].take();
         ensure!(history[5]["revisions"] == revisions && history[5]["sources"] == history[0]["sources"], "{history}");
@@ -93,8 +98,8 @@ fn each_source_is_followed_permitted_and_needed() -> Result<()> {
     scenario(async {
         let shop = Shop::start().await?;
         let site = &shop.site;
-        site.windlass("app set web --sync-policy automated --auto-prune")?.well()?;
-        site.windlass("app get web --refresh")?.well()?;
+        site.windlass("app set web --sync-policy automated --auto-prune")?.expect_success()?;
+        site.windlass("app get web --refresh")?.expect_success()?;
         shop.commit("two")?;
         // The hub must accept unrelated events, because GitLab disables a hook that returns errors.
         site.deliver("user_create", &shop.values).await?;
@@ -112,14 +117,14 @@ fn each_source_is_followed_permitted_and_needed() -> Result<()> {
         site.runs("more", "beside").await?;
 
         // After this, the only Git source is the one with `ref`. Its commits must still be signed.
-        site.windlass("app remove-source web --source-position 3 --yes")?.well()?;
+        site.windlass("app remove-source web --source-position 3 --yes")?.expect_success()?;
         site.runs("web", "1.0.0 four").await?;
-        site.windlass("proj set default --signature-keys 0123456789ABCDEF")?.well()?;
+        site.windlass("proj set default --signature-keys 0123456789ABCDEF")?.expect_success()?;
         shop.commit("unsigned")?;
-        site.windlass("app sync web --timeout 120")?.badly(&["cannot be verified"])?;
+        site.windlass("app sync web --timeout 120")?.expect_failure(&["cannot be verified"])?;
         site.runs("web", "1.0.0 four").await?;
 
-        site.windlass(&format!("proj add-source default !{}", shop.values.url()))?.well()?;
+        site.windlass(&format!("proj add-source default !{}", shop.values.url()))?.expect_success()?;
         site.prints("app get web", &format!("{} is not permitted", shop.values.url())).await
     })
 }

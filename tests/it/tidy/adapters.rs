@@ -4,35 +4,35 @@
 //! files, sockets, clocks, randomness or unordered maps; they receive such inputs as values.
 
 use super::{
-    layers::WORLDLY,
+    layers::IMPURE_CRATES,
     source::{Name, SourceFile, within, without_tests},
 };
 
 /// A group of external crates, and the only modules that may use them. The module `a/b` means `a/b.rs` and everything
 /// below `a/b/`.
-struct Door {
+struct Adapter {
     crates: &'static [&'static str],
     places: &'static [&'static str],
 }
 
-const DOORS: [Door; 11] = [
-    Door { crates: &["quinn", "rustls", "rcgen", "tokio_rustls", "x509_parser"], places: &["protocol/transport"] },
-    Door { crates: &["bincode"], places: &["protocol/src/codec"] },
-    Door {
+const ADAPTERS: [Adapter; 11] = [
+    Adapter { crates: &["quinn", "rustls", "rcgen", "tokio_rustls", "x509_parser"], places: &["protocol/transport"] },
+    Adapter { crates: &["bincode"], places: &["protocol/src/codec"] },
+    Adapter {
         crates: &["serde_saphyr", "saphyr", "granit_parser", "serde_yaml", "serde_yml", "yaml_rust2"],
         places: &["protocol/src/yaml"],
     },
-    Door { crates: &["mlua", "jaq_core", "jaq_std", "jaq_json", "rsjsonnet_lang"], places: &["agent/interpreter"] },
-    Door { crates: &["sled"], places: &["agent/src/checkpoint"] },
-    Door { crates: &["gix", "pgp", "russh"], places: &["hub/source"] },
-    Door { crates: &["object_store"], places: &["hub/src/backup"] },
-    Door { crates: &["openidconnect"], places: &["hub/api/src/authentication/accounts/oidc"] },
-    Door {
+    Adapter { crates: &["mlua", "jaq_core", "jaq_std", "jaq_json", "rsjsonnet_lang"], places: &["agent/interpreter"] },
+    Adapter { crates: &["sled"], places: &["agent/src/checkpoint"] },
+    Adapter { crates: &["gix", "pgp", "russh"], places: &["hub/source"] },
+    Adapter { crates: &["object_store"], places: &["hub/src/backup"] },
+    Adapter { crates: &["openidconnect"], places: &["hub/api/src/authentication/accounts/oidc"] },
+    Adapter {
         crates: &["bcrypt"],
         places: &["hub/api/src/authentication/accounts/password", "hub/api/src/tests", "hub/cli/src/command/account"],
     },
-    Door { crates: &["openraft"], places: &["hub/raft"] },
-    Door { crates: &["kube", "kube_runtime", "k8s_openapi"], places: &["agent/src/cluster", "hub/cli", "tests"] },
+    Adapter { crates: &["openraft"], places: &["hub/raft"] },
+    Adapter { crates: &["kube", "kube_runtime", "k8s_openapi"], places: &["agent/src/cluster", "hub/cli", "tests"] },
 ];
 
 /// The source directories of the pure crates, which must do no I/O. Nested crates are not included.
@@ -47,8 +47,8 @@ const PURE_PLACES: [&str; 8] = [
     "agent/engine",
 ];
 
-/// The standard library paths that pure crates must not use, in addition to the crates in `WORLDLY`.
-const WORLD: [&[&str]; 11] = [
+/// The standard library paths that pure crates must not use, in addition to the crates in `IMPURE_CRATES`.
+const IMPURE_STD_PATHS: [&[&str]; 11] = [
     &["std", "fs"],
     &["std", "net"],
     &["std", "env"],
@@ -63,11 +63,11 @@ const WORLD: [&[&str]; 11] = [
 ];
 
 /// Returns one violation for each use of a heavy dependency outside its adapter module.
-pub(super) fn check_doors(files: &[SourceFile]) -> Vec<String> {
+pub(super) fn check_adapters(files: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     for file in files {
         for name in &file.names {
-            let door = DOORS.iter().find(|door| door.crates.contains(&name.root()));
+            let door = ADAPTERS.iter().find(|door| door.crates.contains(&name.root()));
             if let Some(door) = door
                 && !door.places.iter().any(|place| within(&file.path, place))
             {
@@ -85,7 +85,7 @@ pub(super) fn check_purity(files: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     let is_pure = |file: &&SourceFile| PURE_PLACES.iter().any(|place| within(&file.path, place));
     for file in without_tests(files).filter(is_pure) {
-        for name in file.names.iter().filter(|name| !name.in_test && is_worldly(name)) {
+        for name in file.names.iter().filter(|name| !name.in_test && is_impure(name)) {
             violations.push(format!(
                 "{}:{}: {name} must not be used in a pure crate, which has to be deterministic and free of I/O",
                 file.path, name.line
@@ -95,9 +95,9 @@ pub(super) fn check_purity(files: &[SourceFile]) -> Vec<String> {
     violations
 }
 
-fn is_worldly(name: &Name) -> bool {
+fn is_impure(name: &Name) -> bool {
     let dashed = name.root().replace('_', "-");
-    WORLDLY.contains(&dashed.as_str()) || WORLD.iter().any(|banned| name.reaches(banned))
+    IMPURE_CRATES.contains(&dashed.as_str()) || IMPURE_STD_PATHS.iter().any(|banned| name.reaches(banned))
 }
 
 #[cfg(test)]
@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn doors(path: &str, text: &str) -> Vec<String> {
-        check_doors(&[SourceFile::new(path, text.to_owned())])
+        check_adapters(&[SourceFile::new(path, text.to_owned())])
     }
 
     #[test]

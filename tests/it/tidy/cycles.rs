@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::source::{Name, SourceFile, without_tests};
 
 /// The source directories of the crates that are checked for import cycles.
-pub(super) const SHELLS: [&str; 2] = ["hub/src", "hub/state/src"];
+pub(super) const CHECKED_CRATES: [&str; 2] = ["hub/src", "hub/state/src"];
 
 /// For each top-level module, the modules that it imports and the location of the first such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;

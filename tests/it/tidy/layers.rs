@@ -128,7 +128,7 @@ pub(super) const PURE: [&str; 8] = [
 ];
 
 /// External crates that provide an async runtime, I/O, clocks or randomness. Pure crates must not depend on them.
-pub(super) const WORLDLY: [&str; 26] = [
+pub(super) const IMPURE_CRATES: [&str; 26] = [
     "async-std",
     "axum",
     "chrono",
@@ -195,7 +195,7 @@ pub(super) fn check(members: &[Member]) -> Vec<String> {
                     || allowed.contains(&name)
                     || (*presence == Presence::BehindFeature && optional.contains(&name))
             } else {
-                !(PURE.contains(&member.name.as_str()) && WORLDLY.contains(&name))
+                !(PURE.contains(&member.name.as_str()) && IMPURE_CRATES.contains(&name))
             };
             if !fine {
                 violations.push(format!("{} must not depend on {name}", member.name));

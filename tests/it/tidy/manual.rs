@@ -17,17 +17,17 @@ pub(super) use self::{
 };
 
 /// A function that looks up a repository path, and returns `None` if it does not exist.
-pub(super) type Look<'a> = &'a dyn Fn(&str) -> Option<Found>;
+pub(super) type PathLookup<'a> = &'a dyn Fn(&str) -> Option<LinkTarget>;
 
 /// The target of a link: a directory, or a file with its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum LinkTarget {
     Folder,
     File(String),
 }
 
 /// Returns one violation for each relative link to a missing file, heading or Rust item.
-pub(super) fn check_links(pages: &[Page], look: Look<'_>) -> Vec<String> {
+pub(super) fn check_links(pages: &[Page], look: PathLookup<'_>) -> Vec<String> {
     let anchors: BTreeMap<&str, &BTreeSet<String>> =
         pages.iter().map(|page| (page.path.as_str(), &page.anchors)).collect();
     let mut violations = Vec::new();
@@ -41,7 +41,7 @@ pub(super) fn check_links(pages: &[Page], look: Look<'_>) -> Vec<String> {
                     Some(format!("has no heading #{anchor}"))
                 }
                 // If the link text is an identifier, the linked Rust file must define it.
-                Some(Found::File(text)) if path.ends_with(".rs") => {
+                Some(LinkTarget::File(text)) if path.ends_with(".rs") => {
                     (!defines(&text, &link.text)).then(|| format!("does not define {}", link.text))
                 }
                 Some(_) => None,
@@ -87,9 +87,9 @@ mod tests {
             Page::read("README.md", "# One `word`\n## Two, three!\n## Two, three!\n"),
         ];
         let look = |path: &str| match path {
-            "hub/docs/a.md" | "README.md" => Some(Found::File(String::new())),
-            "hub/src/a.rs" => Some(Found::File("pub(super) fn serve_all() {}\nstruct Outbox;".to_owned())),
-            "hub/src" => Some(Found::Folder),
+            "hub/docs/a.md" | "README.md" => Some(LinkTarget::File(String::new())),
+            "hub/src/a.rs" => Some(LinkTarget::File("pub(super) fn serve_all() {}\nstruct Outbox;".to_owned())),
+            "hub/src" => Some(LinkTarget::Folder),
             _ => None,
         };
         check_links(&pages, &look)

@@ -258,11 +258,7 @@ impl Backend for Stub {
         3
     }
 
-    fn ask_agent<'a>(
-        &'a self,
-        _: &'a str,
-        _: ScopedRequest,
-    ) -> BoxFuture<'a, Result<crate::AgentResponseStream, AskError>> {
+    fn ask_agent<'a>(&'a self, _: &'a str, _: ScopedRequest) -> BoxFuture<'a, Result<AgentResponseStream, AskError>> {
         Box::pin(async { Err(AskError::new(AskFailure::Unreachable, "the agent is not connected")) })
     }
 

@@ -62,7 +62,7 @@ pub(crate) struct ListRecords {
     #[arg(long)]
     verdict: Option<String>,
     /// Show only records newer than a duration, such as 24h, or a time, such as 2026-01-31T08:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<Millis>,
     /// Show only the last COUNT records
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000))]
@@ -85,7 +85,7 @@ pub(crate) struct Export {
 #[derive(Args, Debug)]
 pub(crate) struct Verify {
     /// Checkpoint that an earlier run printed; that record must be unchanged, unless it has expired
-    #[arg(long, value_name = "NUMBER:HASH", value_parser = noted)]
+    #[arg(long, value_name = "NUMBER:HASH", value_parser = parse_checkpoint)]
     noted: Option<(u64, Digest)>,
     /// Verify a file that `windlass audit export` wrote, without contacting a hub
     #[arg(short, long)]

@@ -11,7 +11,7 @@ use windlass_protocol::{
 };
 use windlass_tests::{Workdir, scenario};
 
-use super::{Agent, FakeHub, World, automated, config_map, value_of};
+use super::{Agent, FakeHub, FakeHubState, automated, config_map, value_of};
 
 const HOUR: Millis = Millis::from_secs(3_600);
 
@@ -20,7 +20,7 @@ fn windows_and_reports_use_the_hubs_time_also_after_a_restart() -> Result<()> {
     scenario(async {
         let folder = Workdir::new("agent-skew")?;
         let cluster = EmbeddedCluster::new(31);
-        let world = World::new()?;
+        let world = FakeHubState::new()?;
         let hub = FakeHub::start(&world)?;
         let hub_now = Millis::from_secs(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() + 3 * 3_600);
         let closed =

@@ -13,7 +13,7 @@ use windlass_protocol::{
 };
 use windlass_tests::{Workdir, scenario};
 
-use super::{Agent, FakeHub, World, automated, config_map, has_value, key_of, lose_checkpoint, value_of};
+use super::{Agent, FakeHub, FakeHubState, automated, config_map, has_value, key_of, lose_checkpoint, value_of};
 use crate::agent::lifecycle::manual;
 
 /// An agent with the Application `shop`, whose ConfigMap `one` was deployed by Argo CD and is in sync.
@@ -26,7 +26,7 @@ struct Takeover {
 
 impl Takeover {
     async fn start(name: &str, policy: AssignmentPolicy) -> Result<Self> {
-        let (folder, cluster, world) = (Workdir::new(name)?, EmbeddedCluster::new(30), World::new()?);
+        let (folder, cluster, world) = (Workdir::new(name)?, EmbeddedCluster::new(30), FakeHubState::new()?);
         let hub = FakeHub::start(&world)?;
         deploy_as_argo(&cluster, "a")?;
         world.assign("shop", &[config_map("one", "a")], policy);

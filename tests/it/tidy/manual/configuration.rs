@@ -7,7 +7,7 @@ use super::page::Page;
 
 /// The settings that one binary supports.
 #[derive(Debug)]
-pub(in super::super) struct Known {
+pub(in super::super) struct SupportedSettings {
     /// The binary's name, which is also the heading of its section in the reference.
     pub(in super::super) program: &'static str,
     /// The configuration file keys, including their sections, such as `git.local`.
@@ -17,9 +17,9 @@ pub(in super::super) struct Known {
 }
 
 /// Returns one violation for each setting that is undocumented, or documented but unsupported.
-pub(in super::super) fn check_configuration(page: &Page, programs: &[Known]) -> Vec<String> {
+pub(in super::super) fn check_configuration(page: &Page, programs: &[SupportedSettings]) -> Vec<String> {
     let mut violations = Vec::new();
-    for Known { program, keys, flags } in programs {
+    for SupportedSettings { program, keys, flags } in programs {
         let spans = || page.spans.iter().filter(|span| span.chapter == *program);
         let is_flag = |text: &str| text.starts_with("--") || text.starts_with("WINDLASS_");
         let written = spans().filter(|span| span.column == Some(0)).map(|span| span.text.clone());
@@ -79,7 +79,8 @@ mod tests {
     fn finds_undocumented_and_unsupported_settings() {
         let text = "## `hub`\nOnly `serve` has `--join`.\n\n| key | flag |\n|---|---|\n| `data`, `git.poll` | `--data`, `WINDLASS_DATA` |\n";
         let page = Page::read("a.md", text);
-        let known = |keys: &[&str], flags: &[&str]| [Known { program: "hub", keys: set(keys), flags: set(flags) }];
+        let known =
+            |keys: &[&str], flags: &[&str]| [SupportedSettings { program: "hub", keys: set(keys), flags: set(flags) }];
         let flags = ["--data", "--join", "WINDLASS_DATA"];
         assert_eq!(check_configuration(&page, &known(&["data", "git.poll"], &flags)), [""; 0]);
         assert_eq!(

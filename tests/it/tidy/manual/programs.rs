@@ -12,11 +12,11 @@ use clap::{Command, CommandFactory as _, error::ErrorKind};
 use windlass_agent::limits::Limits;
 use windlass_tests::Binaries;
 
-use super::configuration::{Known, keys};
+use super::configuration::{SupportedSettings, keys};
 
 /// Returns the parse error for a command, or `None` if it is valid. The command is not run, because `--help` is
 /// appended.
-pub(in super::super) fn objection(program: &str, arguments: &[String]) -> Option<String> {
+pub(in super::super) fn command_error(program: &str, arguments: &[String]) -> Option<String> {
     let command = match program {
         "windlass-hub" => windlass_hub::command::Cli::command(),
         "windlass-agent" => windlass_agent::Flags::command(),
@@ -47,7 +47,7 @@ fn first_line(text: &str) -> String {
 }
 
 /// Returns the settings that the hub and the agent support.
-pub(in super::super) fn known() -> Result<[Known; 2]> {
+pub(in super::super) fn known() -> Result<[SupportedSettings; 2]> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("file.toml");
     let limits = Limits::NAMES.iter().map(|name| format!("limits.{name}"));
@@ -55,13 +55,17 @@ pub(in super::super) fn known() -> Result<[Known; 2]> {
     let serve = windlass_hub::command::Cli::command();
     let serve = serve.find_subcommand("serve").context("windlass-hub has no serve command")?.clone();
     Ok([
-        Known { program: "windlass-hub", keys: keys(&|text| refusal(&file, text, load_hub)), flags: flags(&serve) },
-        Known { program: "windlass-agent", keys: agent, flags: flags(&windlass_agent::Flags::command()) },
+        SupportedSettings {
+            program: "windlass-hub",
+            keys: keys(&|text| refusal(&file, text, load_hub)),
+            flags: flags(&serve),
+        },
+        SupportedSettings { program: "windlass-agent", keys: agent, flags: flags(&windlass_agent::Flags::command()) },
     ])
 }
 
 /// Returns the hub's error for a configuration that both hub and agent reject, or `None` if either accepts it.
-pub(in super::super) fn configuration_objection(text: &str) -> Option<String> {
+pub(in super::super) fn configuration_error(text: &str) -> Option<String> {
     let folder = match tempfile::tempdir() {
         Ok(folder) => folder,
         Err(error) => return Some(error.to_string()),

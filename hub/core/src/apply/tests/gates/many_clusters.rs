@@ -139,7 +139,10 @@ impl Sites {
         };
         // Every change affects the crashing pods.
         let charged = if how == Site::Crashing { health } else { HealthStatus::Healthy };
-        Some(Receipt::of(receipt, (how != Site::Good).then(|| sickness::release(charged, HealthStatus::Healthy))))
+        Some(Receipt::of(
+            receipt,
+            (how != Site::Good).then(|| baseline_health::release(charged, HealthStatus::Healthy)),
+        ))
     }
 
     /// Simulates ten seconds: agents report, and the leader checks heartbeats and plans.
