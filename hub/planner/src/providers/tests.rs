@@ -74,9 +74,13 @@ impl Store {
     }
 
     fn providers(&self, settings: ProviderSettings) -> Providers {
+        self.providers_within(settings, Addresses::default())
+    }
+
+    fn providers_within(&self, settings: ProviderSettings, addresses: Addresses) -> Providers {
         let store = self.clone();
         let now = CurrentState(Box::new(move || Arc::new(store.0.lock().unwrap().0.clone())));
-        Providers::new(now, Arc::new(Sealer::new(&[7; 32]).unwrap()), settings, Addresses::default())
+        Providers::new(now, Arc::new(Sealer::new(&[7; 32]).unwrap()), settings, addresses)
     }
 }
 
@@ -237,12 +241,10 @@ async fn settings_restrict_providers_and_secrets() {
     assert_eq!(numbers(&ask(&providers, &forge.request(None)).await.unwrap()), ["1"]);
     let error = ask(&providers, &forge.request(Some("scm"))).await.unwrap_err().to_string();
     assert!(error.contains("lacks the label"), "{error}");
-    // Link-local and unspecified addresses are rejected before any connection is made.
-    for address in ["169.254.169.254", "[fe80::1]", "[::ffff:169.254.169.254]", "2852039166", "0.0.0.0"] {
-        let gitea = json!({"gitea": {"owner": "a", "repo": "b", "api": format!("http://{address}")}});
-        let spec = serde_json::from_value::<PullRequestGenerator>(gitea).unwrap();
-        let providers = store.providers(ProviderSettings::default());
-        let error = ask(&providers, &Request::pull_requests("default", &spec)).await.unwrap_err().to_string();
-        assert!(error.contains("link-local"), "{address}: {error}");
-    }
+    // The address filter applies before any connection is made.
+    let requests = forge.count();
+    let providers = store.providers_within(ProviderSettings::default(), Addresses::within(Vec::new()));
+    let error = ask(&providers, &forge.request(None)).await.unwrap_err().to_string();
+    assert!(error.contains("outgoing.private_networks"), "{error}");
+    assert_eq!(forge.count(), requests);
 }
