@@ -149,7 +149,7 @@ fn a_secret_whose_values_are_no_map_keeps_those_that_it_has() {
     for values in [json!("password:b"), json!([{"password": "b"}])] {
         driver.release(&[secret(values)]);
         driver.run(Millis(600_000));
-        assert!(driver.phase().1.contains("stringData of the Secret 'db' is no map"), "{:?}", driver.phase());
+        assert!(driver.phase().1.contains("stringData of the Secret 'db' is not a map"), "{:?}", driver.phase());
         assert_eq!(driver.live("Secret", "db").unwrap()["data"]["password"], "YQ==");
     }
 }

@@ -100,7 +100,14 @@ pub(super) fn is_same(known: &StoredRepository, wanted: &Value) -> bool {
             (known.shown.get(field).unwrap_or(&Value::Null), wanted.get(field).unwrap_or(&Value::Null));
         ours == theirs || (empty(ours) && empty(theirs))
     });
-    same.all(|same| same) && SECRET.iter().all(|field| json::text(wanted, &[field]).is_empty())
+    // A number may be sent as a JSON number or as a string. Zero means that it is not set.
+    let numbers = |repository: &Value| {
+        let data = content(repository);
+        NUMBERS.iter().map(|(_, key)| data.get(*key).filter(|number| *number != "0").cloned()).collect::<Vec<_>>()
+    };
+    same.all(|same| same)
+        && numbers(&known.shown) == numbers(wanted)
+        && SECRET.iter().all(|field| json::text(wanted, &[field]).is_empty())
 }
 
 /// Returns the name of a new Secret, such as `repo-1234567890`. The format is Argo CD's, but the hash of the URL and
@@ -167,4 +174,19 @@ fn stored(kind: &str, secret: &Value) -> StoredRepository {
         json::set(&mut shown, &["connectionState"], unknown);
     }
     StoredRepository { name: request::name(secret).to_owned(), url, shown }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_different_github_app_id_is_a_different_repository_entry() {
+        let secret = json!({"data": {"githubAppID": STANDARD.encode("7")}});
+        let known = stored("repository", &secret);
+        assert!(is_same(&known, &json!({"githubAppID": 7})));
+        assert!(is_same(&known, &json!({"githubAppID": "7", "githubAppInstallationID": 0})));
+        assert!(!is_same(&known, &json!({"githubAppID": 8})));
+        assert!(!is_same(&known, &json!({"githubAppID": 7, "githubAppInstallationID": 1})));
+    }
 }

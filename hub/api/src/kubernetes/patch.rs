@@ -36,7 +36,10 @@ impl Patch {
                     .map_err(|error| ApiError::bad_request(format!("error decoding patch: {error}")))?;
                 if operations.len() > OPERATIONS_MAX {
                     let count = operations.len();
-                    return Err(ApiError::too_large(OPERATIONS_MAX)
+                    let message = format!(
+                        "Request entity too large: The allowed maximum operations in a JSON patch is {OPERATIONS_MAX}, got {count}"
+                    );
+                    return Err(ApiError::new(http::StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", message)
                         .cause("TooManyOperations", &format!("the patch has {count} operations")));
                 }
                 Ok((Self::Json(operations), document.duplicates))
