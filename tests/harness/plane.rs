@@ -272,6 +272,9 @@ fn api_server_command(tools: &Tools, dir: &Workdir, etcd: &Etcd, name: &str, por
         "--service-cluster-ip-range=10.0.0.0/16",
         "--endpoint-reconciler-type=none", // A loopback address is not a valid endpoint.
         "--disable-admission-plugins=TaintNodesByCondition", // the node would stay tainted
+        // A MutatingAdmissionPolicy assigns Pods to the node, because no scheduler runs. It is a beta API in Kubernetes 1.34.
+        "--feature-gates=MutatingAdmissionPolicy=true",
+        "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
         "--allow-privileged=true",
         "--shutdown-watch-termination-grace-period=0s",
     ]);

@@ -7,7 +7,7 @@ metadata:
     kubernetes.io/hostname: node-0
     kubernetes.io/os: linux
 ---
-apiVersion: admissionregistration.k8s.io/v1
+apiVersion: admissionregistration.k8s.io/v1beta1
 kind: MutatingAdmissionPolicy
 metadata:
   name: every-pod-on-the-one-node
@@ -28,7 +28,7 @@ spec:
       jsonPatch:
         expression: '[JSONPatch{op: "add", path: "/spec/nodeName", value: "node-0"}]'
 ---
-apiVersion: admissionregistration.k8s.io/v1
+apiVersion: admissionregistration.k8s.io/v1beta1
 kind: MutatingAdmissionPolicyBinding
 metadata:
   name: every-pod-on-the-one-node
