@@ -11,7 +11,7 @@
 //! | `api`, `register`, `workload` | API clients that retry as real clients do |
 //! | `history`, `linearizable` | the recorded client operations and their linearizability check |
 //! | `fleet` | in-process agents and a Git repository to deploy to them |
-//! | `stage` | the setup and final checks that all scenarios share |
+//! | `fixture` | the setup and final checks that all scenarios share |
 //! | `kill`, `scenarios`, `bench` | the tests and benchmarks, which `cli` selects |
 
 pub mod api;

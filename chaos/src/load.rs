@@ -6,11 +6,11 @@
 //! | module | purpose |
 //! |---|---|
 //! | `agent` | one agent that enrols, connects with backoff and keeps a session |
-//! | `crowd` | a set of agents and their statistics |
+//! | `agent_pool` | a set of agents and their statistics |
 //! | `measure` | memory per session, and reconnect time after all hubs restart |
 //! | `deliver` | latency from a commit to the last agent, and from a cluster change to the API |
 //! | `rollout` | duration of a rollout and a rollback on simulated clusters |
-//! | `stage` | the Git repository, the ApplicationSet and complete agents |
+//! | `fixture` | the Git repository, the ApplicationSet and complete agents |
 //! | `cli` | command-line arguments |
 
 pub mod agent;

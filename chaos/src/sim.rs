@@ -6,7 +6,7 @@
 //! | `hub`, `planner`, `gateway`, `outbox` | replicas, the leader's planner, the hub side of sessions, report batching |
 //! | `agent`, `kubernetes` | the agent's process, disk and sessions; its API server |
 //! | `client`, `git`, `fault` | users, commits, injected faults |
-//! | `mischief`, `clocks`, `rings`, `checks` | a misbehaving agent; a wrong clock; gated rollouts and their checks |
+//! | `bad_agent`, `clocks`, `gated_rollouts`, `checks` | a misbehaving agent; a wrong clock; gated rollouts and their checks |
 //! | `history`, `liveness` | the reference data for invariants; the final convergence phase |
 
 mod agent;

@@ -13,22 +13,22 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `world` | the cache of live objects, and the inventory |
+//! | `live_cache` | the cache of live objects, and the inventory |
 //! | `facts` | facts about a live object that are read without parsing it |
 //! | `oversized` | bundles that exceed the memory limit |
 //! | `compare` | the sync status of each resource |
 //! | `observe` | loading the required bundles and live objects |
 //! | `decide`, `succession` | starting, stopping and superseding operations |
-//! | `build`, `plan`, `trial` | the tasks of an attempt, and the dry run before the first change |
+//! | `build`, `plan`, `dry_run` | the tasks of an attempt, and the dry run before the first change |
 //! | `run`, `outcome`, `hooks` | running tasks, handling their results, and cleaning up hooks |
-//! | `back` | rollbacks |
-//! | `sickness` | resources that were already unhealthy before a rollout |
-//! | `recall` | recovery after the agent has lost its disk |
+//! | `rollback` | rollbacks |
+//! | `baseline_health` | resources that were already unhealthy before a rollout |
+//! | `recovery` | recovery after the agent has lost its disk |
 //! | `time_of_day` | sync windows, and the times in reports |
-//! | `end` | deleting the Application |
+//! | `deletion` | deleting the Application |
 //! | `report` | the Application's status |
 //! | `pods`, `endpoints` | the Pods of unhealthy workloads and of Services |
-//! | `managed`, `shown` | desired and live objects for diffs |
+//! | `managed`, `diff_view` | desired and live objects for diffs |
 
 mod baseline_health;
 mod build;

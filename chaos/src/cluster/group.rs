@@ -23,7 +23,7 @@ use super::{
 use crate::host::{Process, START_DEADLINE, Signal, WAIT_DEADLINE, Workdir, free_port, wait_until};
 
 /// The hubs' `RUST_LOG` filter: detailed enough to diagnose a failure, yet small enough for a thousand rounds.
-const LOG_FILTER: &str = "warn,windlass_hub=info";
+const LOG_FILTER: &str = "warn,windlass=info";
 
 #[derive(Clone, Debug)]
 pub struct GroupOptions {

@@ -8,7 +8,7 @@
 //! - `fleet`: the repository's Applications and their rendered manifests
 //! - `policies`: how many Applications a bad commit can reach under each RolloutPolicy
 //! - `rules`: one module per topic; [`rules`] lists every [`Rule`]
-//! - `edit`, `mend`: position-based edits that preserve comments and formatting
+//! - `edit`, `fix`: position-based edits that preserve comments and formatting
 //!
 //! The crate does no I/O. It reads files through [`Tree`], receives the time as a [`Moment`], and stays within
 //! [`Limits`].

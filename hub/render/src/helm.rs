@@ -95,7 +95,7 @@ pub enum Randomness {
     None,
     /// Random values are generated in call order from the seed, so they change between renderings as in Helm.
     Fresh(TimeAndSeed),
-    /// Random values are derived from the seed and the field that they end up in, so they stay stable. See [`chance`].
+    /// Random values are derived from the seed and the field that they end up in, so they stay stable. See [`stable_random`].
     Kept(TimeAndSeed),
 }
 

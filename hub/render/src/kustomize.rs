@@ -5,7 +5,7 @@
 //!
 //! - `file`, `decode`: parsing the kustomization file; `config`: the fields that transformers act on
 //! - `build`: recursion and step order; `plugin`: built-in plugins configured by resources
-//! - `resource`, `id`, `resource_map`, `shared`: resources, their identities and their rename history
+//! - `resource`, `id`, `resource_map`, `shared_scalar`: resources, their identities and their rename history
 //! - `charts`: `helmCharts`, rendered by `crate::helm`
 //! - `transform`, `generator`, `replacement`, `variables`, `name_reference`, `hash`, `sort`: the build steps
 //! - `merge`, `json_patch`, `schema`: patches; `fields`, `fieldspec`, `path_match`: node traversal

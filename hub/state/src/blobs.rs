@@ -6,10 +6,10 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`group`] | Access to the other hubs, and the majority rule |
-//! | `spread` | Replicates blobs to a majority before their digest is proposed ([`Bundles::replicate`]) |
+//! | `replicate` | Replicates blobs to a majority before their digest is proposed ([`Bundles::replicate`]) |
 //! | `fetch`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
 //! | `read` | Reads for agents and the API, fetching missing blobs on demand |
-//! | `kept` | Protects replicated blobs from garbage collection until they are referenced |
+//! | `leases` | Protects replicated blobs from garbage collection until they are referenced |
 //! | `repair` | Fetches referenced blobs that are missing ([`Bundles::repair`], [`Bundles::completeness`]) |
 //! | `gate` | Delays snapshot installation until the snapshot's manifests are present |
 //! | `reseal` | Re-encrypts blobs with a new operator key |

@@ -17,7 +17,7 @@ use windlass_hub_core::{
 };
 use windlass_protocol::{
     ids::RequestId,
-    resource::{Kind, PluginGenerator, PullRequestGenerator},
+    resource::{Kind, PluginGenerator},
     time::Millis,
 };
 
