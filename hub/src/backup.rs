@@ -207,7 +207,9 @@ impl Backup {
         })?;
         // Both hashes come from the same state. If they differ, the data is corrupt and must not be saved as a backup.
         if hash.finish() != self.header.state_hash {
-            return Err(BackupError::damaged("the hash of the state does not match the hash in the header"));
+            return Err(BackupError::damaged(
+                "the hash of the state does not match the hash in the header of the backup",
+            ));
         }
         for digest in self.contents.needed.union(&self.contents.details) {
             match self.bundles.blobs().get(&BlobDigest(digest.0)) {
@@ -261,10 +263,14 @@ pub fn verify(input: impl Read, sealer: &Sealer) -> Result<Summary, BackupError>
             }
             Record::End(end) => {
                 if trust != 1 || (End { missing: end.missing, ..seen }) != end {
-                    return Err(BackupError::damaged("its contents do not match the counts in its end record"));
+                    return Err(BackupError::damaged(
+                        "the backup's contents do not match the counts in its end record",
+                    ));
                 }
                 if hash.finish() != reader.header().state_hash {
-                    return Err(BackupError::damaged("the hash of the state does not match the hash in the header"));
+                    return Err(BackupError::damaged(
+                        "the hash of the state does not match the hash in the header of the backup",
+                    ));
                 }
                 return Ok(Summary::new(reader.header().clone(), reader.bytes(), end));
             }

@@ -166,7 +166,7 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
     let is_planned = planner::parameters(state, &spec, by_hub) == Some(assignment.policy.parameters)
         && spec.destination.namespace == assignment.namespace;
     if !is_planned || assignment.target.is_none() {
-        return waits("waiting for its source to be rendered".to_owned());
+        return waits("waiting for the Application's source to be rendered".to_owned());
     }
     // The parent does not wait for a child with manual sync to be synced.
     if assignment.policy.automated.is_none() {
@@ -187,7 +187,7 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
                 _ => format!("is {}", status::sync_status(assignment).as_str()),
             })
         }
-        None => waits("waiting for a status report from its cluster".to_owned()),
+        None => waits("waiting for a status report from the Application's cluster".to_owned()),
     }
 }
 

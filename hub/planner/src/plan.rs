@@ -335,7 +335,7 @@ async fn propose(replica: &Replica, task: &str, command: Command) -> bool {
     match replica.propose("hub", task, Vec::new(), command).await {
         Ok(_) => true,
         Err(error) => {
-            tracing::warn!(task, %error, "failed to propose a Raft command; the next planning pass will retry");
+            tracing::warn!(task, %error, "failed to propose a Raft command; the next reconciliation will retry");
             false
         }
     }

@@ -29,7 +29,7 @@ pub async fn tick(replica: Replica, shutdown: CancellationToken) {
         last = Some(now);
         let elapsed = millis(elapsed);
         if let Err(error) = replica.propose("hub", "tick", Vec::new(), Command::Tick { elapsed }).await {
-            tracing::debug!(%error, "failed to propose a clock tick");
+            tracing::debug!(%error, "failed to propose a clock tick (the periodic time update) to the Raft log");
             last = None;
         }
     }

@@ -61,7 +61,10 @@ pub(crate) async fn compare(
             Work::Pods { .. } => Outcome::Observed(Vec::new()),
             Work::RefreshKinds | Work::Persist(_) => Outcome::Done,
             Work::Apply(_) | Work::Delete { .. } | Work::Untrack { .. } | Work::LetGo { .. } => {
-                Outcome::Failed(Failure::new(FailureReason::Rejected, "a comparison cannot modify objects"))
+                Outcome::Failed(Failure::new(
+                    FailureReason::Rejected,
+                    "internal error: a comparison of desired and live state cannot modify objects",
+                ))
             }
         };
         machine.handle_outcome(action.id, outcome, Millis(0));

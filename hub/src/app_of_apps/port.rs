@@ -103,7 +103,7 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
         Kind::ApplicationSet => {
             is_unready = !app_of_apps::is_planned(state, key);
             if is_unready {
-                let why = "waiting for its Applications to be planned";
+                let why = "waiting for the ApplicationSet's Applications to be generated";
                 let condition =
                     json!({"type": "ResourcesUpToDate", "status": "False", "reason": "Planning", "message": why});
                 fields::set(&mut object, &["status", "conditions"], json!([condition]));

@@ -116,7 +116,7 @@ impl<R: Read> RecordReader<R> {
         let [kind, length @ ..] = head;
         let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
         if length > RECORD_BYTES_MAX {
-            return Err(BackupError::damaged("a record exceeds the maximum record size"));
+            return Err(BackupError::damaged("a backup record exceeds the maximum record size"));
         }
         let mut content = Vec::with_capacity(length.min(FIRST_RESERVE));
         let read = (&mut self.input).take(length as u64).read_to_end(&mut content).map_err(BackupError::from_io)?;
@@ -128,7 +128,7 @@ impl<R: Read> RecordReader<R> {
             STATE => Ok(Record::State(content)),
             BLOB => {
                 let name = content.get(..32).and_then(|name| <[u8; 32]>::try_from(name).ok());
-                let name = name.ok_or_else(|| BackupError::damaged("a blob record has no digest"))?;
+                let name = name.ok_or_else(|| BackupError::damaged("a blob record in the backup has no digest"))?;
                 content.drain(..32);
                 Ok(Record::Blob(Digest(name), content))
             }
@@ -137,20 +137,20 @@ impl<R: Read> RecordReader<R> {
                 self.end()?;
                 Ok(Record::End(end))
             }
-            _ => Err(BackupError::damaged("a record has an unknown type")),
+            _ => Err(BackupError::damaged("a backup record has an unknown type")),
         }
     }
 
     fn end(&mut self) -> Result<(), BackupError> {
         if self.input.read(&mut [0]).map_err(BackupError::from_io)? > 0 {
-            return Err(BackupError::damaged("data follows the end record"));
+            return Err(BackupError::damaged("data follows the end record of the backup"));
         }
         self.input.get_mut().finish()
     }
 
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), BackupError> {
         self.input.read_exact(buffer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => BackupError::damaged("the end record is missing"),
+            io::ErrorKind::UnexpectedEof => BackupError::damaged("the backup's end record is missing"),
             _ => BackupError::from_io(error),
         })
     }
@@ -162,5 +162,5 @@ fn json(value: &impl Serialize) -> Result<Vec<u8>, BackupError> {
 
 fn parse<T: serde::de::DeserializeOwned>(content: &[u8]) -> Result<T, BackupError> {
     serde_json::from_slice(content)
-        .map_err(|error| BackupError::damaged(&format!("a record cannot be parsed: {error}")))
+        .map_err(|error| BackupError::damaged(&format!("a backup record cannot be parsed: {error}")))
 }

@@ -247,11 +247,11 @@ fn read<R: Read>(blobs: &Path, mut reader: RecordReader<R>) -> Result<Content, B
     let header = reader.header().clone();
     let whole = (End { missing: end.missing, ..seen }) == end && hash.finish() == header.state_hash;
     if !whole {
-        return Err(BackupError::damaged("its contents do not match the counts in its end record"));
+        return Err(BackupError::damaged("the backup's contents do not match the counts in its end record"));
     }
     let state = state.finish()?;
     if root.as_ref() != Some(&state.trust().roots) {
-        return Err(BackupError::damaged("its root certificate differs from the one in its state"));
+        return Err(BackupError::damaged("the backup's root certificate differs from the one in its state"));
     }
     Ok(Content { header, state, end })
 }

@@ -105,7 +105,7 @@ impl<R: Read> DecryptingReader<R> {
     /// Checks that no data follows the content and that the file ends correctly.
     pub(super) fn finish(&mut self) -> Result<(), BackupError> {
         if self.read(&mut [0]).map_err(BackupError::from_io)? > 0 || !self.frames.ended() {
-            return Err(BackupError::damaged("data follows the end record"));
+            return Err(BackupError::damaged("data follows the end record of the backup"));
         }
         Ok(())
     }

@@ -149,7 +149,7 @@ impl AgentClient {
         match first {
             Some(AskReply::Accepted) => {}
             Some(AskReply::Failed { reason, message }) => return Err(AskError { reason, message }),
-            _ => return Err(broken(cluster, "the stream closed before the first reply")),
+            _ => return Err(broken(cluster, "the stream closed before the first reply from the agent")),
         }
         let until = Instant::now() + FOLLOW_DEADLINE;
         let reading = ResponseReader { control, replies, follows, until, owed: 0, _permits: (one, two) };
@@ -171,7 +171,9 @@ async fn read(
         }
         Ok(Some(AskReply::End)) => None,
         Ok(Some(AskReply::Failed { reason, message })) => Some((Err(AskError { reason, message }), None)),
-        Ok(Some(AskReply::Accepted)) => Some((Err(broken(&cluster, "the agent accepted the request twice")), None)),
+        Ok(Some(AskReply::Accepted)) => {
+            Some((Err(broken(&cluster, "protocol error: the agent accepted the request twice")), None))
+        }
         Ok(None) => Some((Err(broken(&cluster, "the stream closed before the response was complete")), None)),
         Err(message) => Some((Err(broken(&cluster, &message)), None)),
     }
@@ -187,7 +189,7 @@ impl ResponseReader {
         let until = if self.follows { self.until } else { Instant::now() + PART_DEADLINE };
         match timeout_at(until, self.replies.recv::<AskReply>()).await {
             Ok(reply) => reply.map_err(|error| error.to_string()),
-            Err(_) => Err("timed out waiting for more data".to_owned()),
+            Err(_) => Err("timed out waiting for more data from the agent".to_owned()),
         }
     }
 }
@@ -280,7 +282,9 @@ async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<Ag
                 Ok(AskReply::Part { content }) => Some((Ok(Bytes::from(content)), Some(stream))),
                 Ok(AskReply::End) => None,
                 Ok(AskReply::Failed { reason, message }) => Some((Err(AskError { reason, message }), None)),
-                Ok(AskReply::Accepted) => Some((Err(broken(&name, "the agent accepted the request twice")), None)),
+                Ok(AskReply::Accepted) => {
+                    Some((Err(broken(&name, "protocol error: the agent accepted the request twice")), None))
+                }
                 Err(error) => Some((Err(error), None)),
             }
         }

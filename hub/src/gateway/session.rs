@@ -193,7 +193,7 @@ async fn open(connection: &Connection) -> anyhow::Result<(Streams, FrameSender)>
     let (Some((control, from_control)), Some((receipts, from_receipts)), Some((blobs, from_blobs))) =
         (control, receipts, blobs)
     else {
-        bail!("the agent did not open all three streams");
+        bail!("the agent did not open all three streams (control, blobs and status reports)");
     };
     Ok((Streams { control, receipts, from_control, from_blobs, from_receipts }, blobs))
 }
@@ -374,7 +374,7 @@ impl Session {
                     tracing::warn!(
                         cluster = self.cluster,
                         limit = FACTS_BYTES_MAX,
-                        "ignored the cluster facts that the agent reported, because they exceed the size limit"
+                        "ignored the cluster information that the agent reported, because it exceeds the size limit"
                     );
                 }
                 HubAction::Facts(facts) => self.gateway.outbox.facts(&self.cluster, facts),
@@ -413,7 +413,9 @@ impl Session {
     /// Waits until one status detail blob has been stored. Returns `false` if no write was in progress.
     async fn stored(&mut self) -> anyhow::Result<bool> {
         let Some(stored) = self.storing.join_next().await else { return Ok(false) };
-        let lease = stored.context("the detail could not be stored")?.context("the detail could not be stored")?;
+        let lease = stored
+            .context("the agent's per-resource status could not be stored")?
+            .context("the agent's per-resource status could not be stored")?;
         // By now the oldest blob is either referenced by a committed report or never will be.
         if self.details.len() >= DETAILS_LEASED_MAX {
             self.details.pop_front();

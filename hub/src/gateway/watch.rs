@@ -127,7 +127,7 @@ impl PeriodicChecks {
                 "marking agents as disconnected because their sessions on this hub no longer exist"
             );
             if let Err(error) = self.gateway.outbox.ended(self.gateway.node, changes).await {
-                tracing::debug!(%error, "failed to record the end of stale sessions; retrying later");
+                tracing::debug!(%error, "failed to mark agents as disconnected after their sessions ended; retrying later");
             }
         }
     }
@@ -157,7 +157,7 @@ impl PeriodicChecks {
                 "marking agents as disconnected because their hub is unreachable"
             );
             if let Err(error) = self.gateway.outbox.ended(node, changes).await {
-                tracing::debug!(%error, "failed to record the end of stale sessions; retrying later");
+                tracing::debug!(%error, "failed to mark the agents of an unreachable hub as disconnected; retrying later");
             }
         }
     }

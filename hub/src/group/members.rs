@@ -60,10 +60,10 @@ pub async fn follow(replica: Replica, bundles: Bundles, shutdown: CancellationTo
             let (state, status) = (replica.state(), replica.raft().status().borrow().clone());
             let Some(step) = next_step(&state, &status) else { break };
             if let Err(reason) = take(&replica, &bundles, step.clone(), &status).await {
-                tracing::debug!(%step, reason, "postponed a change to the hub cluster");
+                tracing::debug!(%step, reason, "postponed a membership or version change to the hub cluster");
                 break;
             }
-            tracing::info!(%step, "changed the hub cluster");
+            tracing::info!(%step, "changed the hub cluster's membership or state version");
         }
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -124,13 +124,13 @@ async fn take(replica: &Replica, bundles: &Bundles, step: MembershipChange, stat
         MembershipChange::Learn(node, peer) => raft.add_learner(node, peer).await,
         MembershipChange::Relocate(node, peer) => raft.update_member(node, peer).await,
         MembershipChange::Promote(node) => {
-            let learner = status_of(replica, node).await.ok_or("the learner did not respond")?;
+            let learner = status_of(replica, node).await.ok_or("the joining hub (a Raft learner) did not respond")?;
             if learner.applied < status.applied.map(|index| index.saturating_sub(LAG_MAX)) {
-                return Err("the learner has not applied enough of the log yet".to_owned());
+                return Err("the joining hub (a Raft learner) has not applied enough of the log yet".to_owned());
             }
             let blobs = bundles.completeness_of(node).await.map_err(|error| error.to_string())?;
             if blobs.missing > 0 {
-                return Err(format!("the learner is still missing {} manifests", blobs.missing));
+                return Err(format!("the joining hub (a Raft learner) is still missing {} manifests", blobs.missing));
             }
             raft.promote(node).await
         }

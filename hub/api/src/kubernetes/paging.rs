@@ -139,7 +139,7 @@ impl ContinueToken {
     fn parse(text: &str) -> Result<Self, ApiError> {
         let bad = |why: &str| ApiError::bad_request(format!("invalid continue token: {why}"));
         if text.len() > TOKEN_BYTES_MAX {
-            return Err(bad("it is too long"));
+            return Err(bad("the token is too long"));
         }
         let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|_| bad("continue key is not valid"))?;
         let value: Value = serde_json::from_slice(&bytes).map_err(|_| bad("continue key is not valid"))?;

@@ -80,7 +80,7 @@ pub(crate) fn from_yaml(bytes: &[u8]) -> Result<RequestDocument, ApiError> {
         yaml::values(bytes, &yaml::Options::default()).map_err(|error| bad(error.to_string()))?.into_iter();
     match (documents.next(), documents.next()) {
         (Some(only), None) => Ok(RequestDocument { value: only.value, duplicates: Vec::new() }),
-        _ => Err(bad("exactly one document is expected".to_owned())),
+        _ => Err(bad("exactly one document is expected in the request body".to_owned())),
     }
 }
 

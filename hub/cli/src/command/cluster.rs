@@ -133,7 +133,10 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         client.delete(&path(Kind::Cluster, None, Some(name)), &body).await?;
         output.line(format!("cluster '{name}' removed"))?;
-        output.print_message("Its agent stops writing when it next reaches a hub. Resources in the cluster are kept.");
+        output.print_message(
+            "The cluster's agent stops applying changes when it next reaches a hub. Resources in the cluster are \
+             kept.",
+        );
     }
     Ok(())
 }

@@ -158,7 +158,7 @@ impl Fleet {
 
     /// Returns the current status of each Application as a table row.
     pub(super) async fn application_rows(&self) -> anyhow::Result<Vec<Row>> {
-        ensure!(!self.agents.is_closed(), "the fleet is stopped");
+        ensure!(!self.agents.is_closed(), "the demo's agents have stopped");
         let resource = resource("argoproj.io", "Application", "applications");
         let mut list = None;
         // The hub that is being killed does not respond, so try each hub in turn.

@@ -50,7 +50,7 @@ impl PolicyLines {
         let words = || bare.split([',', ';', ' ', '\t', '"', '\'']).filter(|word| !word.is_empty());
         let says = |effect: &str| words().any(|word| word.eq_ignore_ascii_case(effect));
         if says("allow") && !says("deny") {
-            return Some(format!("{problem}: the line grants nothing"));
+            return Some(format!("{problem}: this RBAC policy line grants nothing"));
         }
         let quoted = bare.split('"').skip(1).take(1);
         // Several lines may have been joined by mistake.
@@ -97,7 +97,9 @@ impl PolicyLines {
             return Err(format!("the field {field:?} is empty or has a space before its comma"));
         }
         match (fields.iter().map(String::as_str).collect::<Vec<_>>().as_slice(), role) {
-            (["g", _, role], None) if role.contains(" #") => Err("a comment must be on its own line".to_owned()),
+            (["g", _, role], None) if role.contains(" #") => {
+                Err("a comment must be on its own line in an RBAC policy".to_owned())
+            }
             (["g", member, role], None) => {
                 self.join(member, role);
                 Ok(None)
@@ -154,7 +156,7 @@ impl PolicyRule {
         } else {
             return None;
         };
-        Some(format!("{why}: the line has no effect"))
+        Some(format!("{why}: this RBAC policy line has no effect"))
     }
 }
 

@@ -72,7 +72,7 @@ impl Explainer<'_> {
                 let why = if keeps_it {
                     self.reported_message(member, record)
                 } else {
-                    "it will be updated by the next rollout".to_owned()
+                    "the Application will be updated by the next rollout".to_owned()
                 };
                 (MemberProgress::Skipped, Wait::new(format!("skipped by a user; {why}")))
             }
@@ -88,7 +88,8 @@ impl Explainer<'_> {
 
     /// Returns the message for a member that was skipped because its cluster is unreachable.
     fn unreached(&self, member: &RolloutMember, record: &AssignmentRecord, keeps_it: bool) -> Wait {
-        let silence = self.disconnection_message(member).unwrap_or_else(|| "its agent could not be reached".to_owned());
+        let silence =
+            self.disconnection_message(member).unwrap_or_else(|| "the cluster's agent could not be reached".to_owned());
         let has_it = record.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(member.digest));
         let what = match (keeps_it, self.goes_back()) {
             (_, true) if self.state.may_have_change(self.rollout, member) => {
@@ -184,14 +185,16 @@ impl Explainer<'_> {
             {
                 self.reported_message(member, record)
             }
-            _ => "its agent has not started the sync".to_owned(),
+            _ => "the cluster's agent has not started the sync".to_owned(),
         };
         Wait::new(format!("{why}{patience}")).and(&self.exits)
     }
 
     /// Returns the sync or health message from a member's last status report.
     fn reported_message(&self, member: &RolloutMember, record: &AssignmentRecord) -> String {
-        let Some(receipt) = &record.receipt else { return "its agent has not reported its status yet".to_owned() };
+        let Some(receipt) = &record.receipt else {
+            return "the cluster's agent has not reported the Application's status yet".to_owned();
+        };
         let charged = self.gates.map(|gates| gates.without_preexisting_failures(&member.application, receipt));
         failure_message(charged.as_deref().unwrap_or(receipt), record.released.as_ref().map(|bundle| bundle.digest))
     }

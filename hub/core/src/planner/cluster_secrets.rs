@@ -55,17 +55,18 @@ impl<'a> Link<'a> {
                 Some(_) => {}
                 None => {
                     return Self::Inactive(
-                        "its Cluster was deleted. Remove the annotation windlass.io/cluster to create the Cluster again",
+                        "the Secret's Cluster was deleted. Remove the annotation windlass.io/cluster to create \
+                         the Cluster again",
                     );
                 }
             }
         }
         if name.is_empty() {
-            return Self::Inactive("the field name contains no letter or digit");
+            return Self::Inactive("the Secret's `name` field contains no letter or digit");
         }
         let Some(record) = state.object(&cluster_key(&name)) else { return Self::New };
         match with_uid(&record.uid) {
-            None => Self::Inactive("the Cluster of that name is being deleted"),
+            None => Self::Inactive("the Cluster named in the Secret is being deleted"),
             Some(_) if !is_from_secret(record) => Self::Inactive(
                 "a Cluster of that name exists and was not created from a Secret. Edit that Cluster instead",
             ),

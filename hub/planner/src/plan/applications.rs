@@ -135,7 +135,7 @@ impl Planner {
                 url,
                 older = older.len(),
                 elapsed_ms = since.elapsed().as_millis(),
-                "polling the other references of a repository, because one reference has moved"
+                "polling the other branches and tags of a repository, because one of them has a new commit"
             );
             // Their pollers normally reuse the same listing. Trigger a poll only if they have missed it.
             if since.elapsed() > SHARED_WITHIN {

@@ -171,7 +171,7 @@ impl Planner {
                 return false;
             }
         }
-        tracing::error!(set = %key, "ApplicationSet not generated: its generators need new revisions in every run");
+        tracing::error!(set = %key, "ApplicationSet not generated: its generators requested yet another Git revision on every attempt");
         false
     }
 

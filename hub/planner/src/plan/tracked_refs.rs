@@ -232,7 +232,7 @@ impl Planner {
         match self.sources.changes(&repository, old, new).await {
             Ok(changes) => Some(changes?.iter().map(|path| hash(path)).collect()),
             Err(error) => {
-                tracing::debug!(%error, "failed to compare two commits; planning all Applications on the reference");
+                tracing::debug!(%error, "failed to compare two commits; planning all Applications that track this branch or tag");
                 None
             }
         }

@@ -112,11 +112,13 @@ fn files_layer(layers: &[Layer]) -> Result<Archive, String> {
         |layer: &&Layer| layer.media_type == CHART_TYPE || FILE_TYPES.contains(&layer.media_type.as_str());
     match layers.iter().filter(holds_files).collect::<Vec<_>>().as_slice() {
         [layer] => {
-            let digest = parse_digest(&layer.digest).ok_or("the digest of its layer is not a SHA-256 digest")?;
+            let digest =
+                parse_digest(&layer.digest).ok_or("the digest of the artifact's layer is not a SHA-256 digest")?;
             Ok(if layer.media_type == CHART_TYPE { Archive::Chart(digest) } else { Archive::Files(digest) })
         }
         found => Err(format!(
-            "it has {} layers of files, but exactly one is required; push a directory with the media type {}",
+            "the artifact has {} layers of files, but exactly one is required; push a directory with the media \
+             type {}",
             found.len(),
             FILE_TYPES[0]
         )),

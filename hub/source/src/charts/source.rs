@@ -129,7 +129,7 @@ impl ChartClient<'_> {
         place.set_path(&format!("{}/", place.path().trim_end_matches('/')));
         let url = place.join(&release.location);
         let url = url.map_err(|error| {
-            self.archive_error(&release.version, &format!("its URL in index.yaml is invalid: {error}"))
+            self.archive_error(&release.version, &format!("the chart's URL in index.yaml is invalid: {error}"))
         })?;
         if url.scheme() == "oci" {
             return self.fetch_from_registry(release).await;
@@ -151,7 +151,7 @@ impl ChartClient<'_> {
             location.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((location, &release.version));
         let place = Url::parse(&format!("https://{place}"));
         let place = place.map_err(|error| {
-            self.archive_error(&release.version, &format!("its URL in index.yaml is invalid: {error}"))
+            self.archive_error(&release.version, &format!("the chart's URL in index.yaml is invalid: {error}"))
         })?;
         let credentials = self.remote.credentials.as_ref().filter(|_| self.chart.passes_credentials);
         let mut registry = Registry::new(&self.transfer, credentials, place);

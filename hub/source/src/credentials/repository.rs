@@ -253,7 +253,7 @@ impl Remote {
             // `git@host:path` is the scp-like form of an SSH URL.
             return match url.split_once(':') {
                 Some((host, _)) if !host.contains('/') => Self::ssh(url, refuse),
-                _ => Err(refuse("it is neither a URL nor an absolute path")),
+                _ => Err(refuse("the repository address is neither a URL nor an absolute path")),
             };
         };
         match scheme.to_ascii_lowercase().as_str() {

@@ -132,13 +132,13 @@ impl Backend {
         let removing = tokio::task::spawn_blocking(move || {
             for place in places {
                 match remove(&place) {
-                    Ok(()) => tracing::info!(mirror = %place.display(), "removed an idle mirror"),
-                    Err(error) => tracing::warn!(mirror = %place.display(), %error, "cannot remove an idle mirror"),
+                    Ok(()) => tracing::info!(mirror = %place.display(), "removed an idle Git mirror"),
+                    Err(error) => tracing::warn!(mirror = %place.display(), %error, "cannot remove an idle Git mirror"),
                 }
             }
         });
         if let Err(error) = removing.await {
-            tracing::warn!(%error, "cannot remove idle mirrors");
+            tracing::warn!(%error, "cannot remove idle Git mirrors");
         }
     }
 
@@ -228,7 +228,7 @@ impl Backend {
         };
         joined.map_err(|error| SourceError::Disk {
             repository: remote.label.clone(),
-            reason: format!("the operation ended abnormally: {error}"),
+            reason: format!("the Git operation ended abnormally: {error}"),
         })?
     }
 

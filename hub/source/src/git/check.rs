@@ -87,7 +87,7 @@ async fn run(backend: Arc<Backend>, remote: Remote) -> Result<(), SourceError> {
     });
     work.await.map_err(|error| SourceError::Disk {
         repository: label,
-        reason: format!("the check ended abnormally: {error}"),
+        reason: format!("the repository connection check ended abnormally: {error}"),
     })?
 }
 

@@ -151,7 +151,7 @@ impl Copy<'_> {
         self.source.guard.received(bytes.len())?;
         self.mirror.objects.write_buf(kind, bytes).map(|_| ()).map_err(|error| SourceError::Disk {
             repository: self.source.guard.label().to_owned(),
-            reason: format!("cannot write an object: {}", describe(&error)),
+            reason: format!("cannot write an object to the Git mirror: {}", describe(&error)),
         })
     }
 

@@ -156,7 +156,7 @@ impl Mirror {
             Ok(()) => Some(place),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                tracing::warn!(repository = self.label, %error, "cannot remove an idle mirror");
+                tracing::warn!(repository = self.label, %error, "cannot remove an idle Git mirror");
                 None
             }
         }
@@ -182,9 +182,9 @@ impl Mirror {
         }
         // Mirrors can contain private repositories, so only the hub's user may read them.
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
-        made.map_err(|error| self.disk("cannot create its directory", &error))?;
+        made.map_err(|error| self.disk("cannot create the Git mirror's directory", &error))?;
         fs::write(self.directory.join("used"), self.label.as_bytes())
-            .map_err(|error| self.disk("cannot write in its directory", &error))?;
+            .map_err(|error| self.disk("cannot write to the Git mirror's directory", &error))?;
         let opened = self.open_newest()?;
         let edition = match opened {
             Some(edition) => edition,
@@ -256,7 +256,7 @@ impl Mirror {
             gix::create::Options::default(),
             self.options(DRAFT_PACKS_MAX),
         )
-        .map_err(|error| self.unusable("cannot create the mirror", &error))?;
+        .map_err(|error| self.unusable("cannot create the Git mirror", &error))?;
         Ok(PendingClone { mirror: self, number, path, repository })
     }
 
@@ -275,9 +275,10 @@ impl Mirror {
 
     fn open_newest(&self) -> Result<Option<Arc<Generation>>, SourceError> {
         let mut numbers = Vec::new();
-        let entries = fs::read_dir(&self.directory).map_err(|error| self.disk("cannot read its directory", &error))?;
+        let entries = fs::read_dir(&self.directory)
+            .map_err(|error| self.disk("cannot read the Git mirror's directory", &error))?;
         for entry in entries {
-            let entry = entry.map_err(|error| self.disk("cannot read its directory", &error))?;
+            let entry = entry.map_err(|error| self.disk("cannot read the Git mirror's directory", &error))?;
             let name = entry.file_name();
             let name = name.to_string_lossy();
             if let Some(number) = name.strip_prefix("gen-").and_then(|number| number.parse::<u64>().ok()) {
@@ -298,17 +299,17 @@ impl Mirror {
                         newest = Some(edition);
                         continue;
                     }
-                    Err(error) => tracing::warn!(repository = %self.label, %error, "removing an unreadable mirror"),
+                    Err(error) => tracing::warn!(repository = %self.label, %error, "removing an unreadable Git mirror"),
                 }
             }
-            remove(&path).map_err(|error| self.disk("cannot remove an old mirror", &error))?;
+            remove(&path).map_err(|error| self.disk("cannot remove an old Git mirror", &error))?;
         }
         Ok(newest)
     }
 
     fn open(&self, path: &Path, number: u64) -> Result<Arc<Generation>, SourceError> {
         let repository = gix::ThreadSafeRepository::open_opts(path, self.options(PACKS_MAX).open_path_as_is(true))
-            .map_err(|error| self.unusable("cannot open the mirror", &error))?;
+            .map_err(|error| self.unusable("cannot open the Git mirror", &error))?;
         Ok(Arc::new(Generation {
             path: path.to_owned(),
             number,
@@ -359,7 +360,8 @@ impl PendingClone<'_> {
 
     fn finish(self) -> Result<Arc<Generation>, SourceError> {
         let target = self.mirror.directory.join(format!("gen-{}", self.number));
-        let disk = |error: io::Error| self.mirror.disk("cannot put the new clone in place", &error);
+        let disk =
+            |error: io::Error| self.mirror.disk("cannot move the new clone into the Git mirror's directory", &error);
         remove(&target).map_err(disk)?;
         fs::rename(&self.path, &target).map_err(disk)?;
         self.mirror.open(&target, self.number)
@@ -423,7 +425,7 @@ impl Drop for Generation {
         if self.obsolete.load(Ordering::Relaxed)
             && let Err(error) = remove(&self.path)
         {
-            tracing::warn!(mirror = %self.path.display(), %error, "cannot remove an old mirror");
+            tracing::warn!(mirror = %self.path.display(), %error, "cannot remove an old Git mirror");
         }
     }
 }
@@ -442,7 +444,7 @@ pub(crate) fn remove_unused(config: &SourceConfig) {
         let used = fs::metadata(entry.path().join("used")).and_then(|metadata| metadata.modified());
         let old = used.is_ok_and(|used| used.elapsed().is_ok_and(|age| age > config.unused_mirror_age));
         if old && let Err(error) = remove(&entry.path()) {
-            tracing::warn!(mirror = %entry.path().display(), %error, "cannot remove an unused mirror");
+            tracing::warn!(mirror = %entry.path().display(), %error, "cannot remove an unused Git mirror");
         }
     }
 }

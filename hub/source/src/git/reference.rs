@@ -106,7 +106,7 @@ impl TargetRevision {
             return Ok(Self::Head);
         }
         if text.len() > Self::MAX_LENGTH {
-            return Err(refuse("it is longer than 1024 bytes"));
+            return Err(refuse("the revision is longer than 1024 bytes"));
         }
         if let Some(commit) = CommitId::parse(text) {
             return Ok(Self::Commit(commit));
@@ -121,7 +121,7 @@ impl TargetRevision {
             return Ok(Self::Range { text: text.to_owned(), allowed });
         }
         if !is_ref_name(text) {
-            return Err(refuse("it is not a valid Git reference name"));
+            return Err(refuse("the revision is not a valid Git reference name"));
         }
         Ok(Self::Name(text.to_owned()))
     }

@@ -147,8 +147,8 @@ impl Backend {
             let signers = Signers { keyring, listed: &question.demand.keys, now };
             verdicts.find(&question, &SignatureVerifier { repositories, signers, guard: &guard })
         });
-        judging
-            .await
-            .unwrap_or_else(|error| Err(VerifyError::Refused(format!("the verification ended abnormally: {error}"))))
+        judging.await.unwrap_or_else(|error| {
+            Err(VerifyError::Refused(format!("the commit signature verification ended abnormally: {error}")))
+        })
     }
 }

@@ -259,7 +259,7 @@ impl CommitTree {
         let bytes = self.object(path, id, gix::objs::Kind::Tree, limit)?;
         let mut directory = Directory::new();
         for entry in gix::objs::TreeRefIter::from_bytes(&bytes, gix::hash::Kind::Sha1) {
-            let entry = entry.map_err(|_| self.damaged(path, "a directory cannot be decoded"))?;
+            let entry = entry.map_err(|_| self.damaged(path, "a directory (Git tree object) cannot be decoded"))?;
             let Ok(name) = std::str::from_utf8(entry.filename) else { continue };
             if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
                 return Err(io(path, "a directory has an entry with a forbidden name"));
@@ -316,8 +316,8 @@ impl CommitTree {
         let handle = self.handle();
         let header = match handle.try_header(&id) {
             Ok(Some(header)) => header,
-            Ok(None) => return Err(self.damaged(path, "an object is missing in the mirror")),
-            Err(_) => return Err(self.damaged(path, "an object of the mirror cannot be read")),
+            Ok(None) => return Err(self.damaged(path, "an object is missing in the mirror of the Git repository")),
+            Err(_) => return Err(self.damaged(path, "an object of the Git mirror cannot be read")),
         };
         if header.size() > limit {
             return Err(TreeError::TooLarge { path: path.to_owned(), size: header.size(), limit });
@@ -325,7 +325,7 @@ impl CommitTree {
         let mut buffer = Vec::new();
         let found = match handle.try_find(&id, &mut buffer) {
             Ok(Some(object)) => object.kind,
-            Ok(None) | Err(_) => return Err(self.damaged(path, "an object of the mirror cannot be read")),
+            Ok(None) | Err(_) => return Err(self.damaged(path, "an object of the Git mirror cannot be read")),
         };
         self.give_back(handle);
         if found != kind {

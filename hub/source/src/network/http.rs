@@ -263,7 +263,11 @@ impl Exchange {
                 redirects += 1;
                 url = self.redirect(&url, &response)?;
             } else if status == StatusCode::UNAUTHORIZED && self.next_authorization() {
-                tracing::debug!(repository = self.guard.label(), "trying the next form of the credentials");
+                tracing::debug!(
+                    repository = self.guard.label(),
+                    "the Git server returned HTTP 401; retrying with the next Authorization header for these \
+                     credentials"
+                );
             } else {
                 return Err(self.guard.fail(status_error(
                     self.guard.label(),

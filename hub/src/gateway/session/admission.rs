@@ -92,9 +92,9 @@ impl Session {
         let state = self.gateway.replica.state();
         if let Some(dismissal) = state.dismissal(&self.cluster, &self.key, self.incarnation) {
             let reason = match dismissal {
-                Dismissal::Revoked => "another key has enrolled for the cluster",
+                Dismissal::Revoked => "an agent with another key has enrolled for the cluster",
                 Dismissal::Removed => "the Cluster was deleted",
-                Dismissal::OutdatedCertificate => "a newer certificate has replaced its certificate",
+                Dismissal::OutdatedCertificate => "a newer certificate has replaced the agent's certificate",
                 _ => "another agent process has taken over",
             };
             bail!("the agent is no longer admitted: {reason}");

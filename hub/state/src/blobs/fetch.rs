@@ -230,8 +230,8 @@ impl FetchBuffer {
             let total = usize::try_from(total).unwrap_or(usize::MAX);
             if total > windlass_protocol::session::BLOB_BYTES_MAX || self.partial.len() + content.len() > total {
                 return Err(format!(
-                    "the hub announced a blob of {total} bytes, which exceeds the size limit or is less than it \
-                     sent"
+                    "the hub announced a blob of {total} bytes, which exceeds the size limit or is less than the \
+                     data that it sent"
                 ));
             }
             progress |= !content.is_empty() || total == 0;

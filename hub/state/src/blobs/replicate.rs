@@ -72,7 +72,9 @@ impl Bundles {
             answers.push(self.queue(&group, some.to_vec())?);
         }
         for answer in answers {
-            answer.await.map_err(|_| BundleError::Worker("replication stopped without a result".to_owned()))??;
+            answer
+                .await
+                .map_err(|_| BundleError::Worker("manifest replication stopped without a result".to_owned()))??;
         }
         Ok(())
     }

@@ -64,8 +64,9 @@ impl Bundles {
         if begin {
             tokio::spawn(self.clone().write_waiting());
         }
-        let lease =
-            stored.await.map_err(|_| BundleError::Worker("the writer stopped without a result".to_owned()))??;
+        let lease = stored.await.map_err(|_| {
+            BundleError::Worker("the task that writes manifests to disk stopped without a result".to_owned())
+        })??;
         // Record the bundle as complete so that repairs need not read it.
         self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner).insert(bundle.digest);
         Ok(lease)

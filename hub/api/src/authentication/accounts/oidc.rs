@@ -178,7 +178,7 @@ impl Provider {
         }
         let (url, state, nonce) = request.url();
         if !http::is_protected(&url) {
-            return Err(OidcError::Unavailable("its authorization_endpoint does not use HTTPS".to_owned()));
+            return Err(OidcError::Unavailable("the provider's authorization_endpoint does not use HTTPS".to_owned()));
         }
         let (state, nonce, verifier) = (state.into_secret(), nonce.secret().clone(), verifier.into_secret());
         Ok((url.into(), Flow { frontend, state, redirect, nonce, verifier }))
@@ -203,7 +203,7 @@ impl Provider {
     }
 
     pub(super) async fn refresh(&self, old: &Grant, now: u64) -> Result<Grant, OidcError> {
-        let token = old.refresh_token.as_ref().ok_or_else(|| refused("there is no refresh token"))?;
+        let token = old.refresh_token.as_ref().ok_or_else(|| refused("there is no refresh token for this session"))?;
         let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
         let client = self.client(&discovered, old.frontend);
         let request = client.exchange_refresh_token(token).map_err(|error| unavailable(&error))?;
@@ -343,13 +343,13 @@ fn of_token_request(error: RequestTokenError<HttpError, StandardErrorResponse<Co
             code @ ("invalid_grant" | "access_denied") => {
                 OidcError::Refused(format!("the identity provider returned {code}"))
             }
-            code => {
-                OidcError::Unavailable(format!("it returned {code}; check clientID and clientSecret in oidc.config"))
-            }
+            code => OidcError::Unavailable(format!(
+                "the provider's token endpoint returned {code}; check clientID and clientSecret in oidc.config"
+            )),
         },
         RequestTokenError::Request(error) => unavailable(&error),
         RequestTokenError::Parse(..) | RequestTokenError::Other(_) => {
-            OidcError::Unavailable("failed to parse the response of its token_endpoint".to_owned())
+            OidcError::Unavailable("failed to parse the response of the provider's token_endpoint".to_owned())
         }
     }
 }

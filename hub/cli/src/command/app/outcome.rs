@@ -169,7 +169,9 @@ fn check_results<'a>(
             problems.extend(pending_prune_message(app, again).map(|left| format!("{name}: {left}")));
         } else if again.is_none() && skipped_prunes(app).any(|(_, message)| message.contains("--approve-prune")) {
             // The selected resources were to be pruned, but the deletion safeguard requires approval.
-            problems.extend(pending_prune_message(app, "sync them again with").map(|left| format!("{name}: {left}")));
+            problems.extend(
+                pending_prune_message(app, "sync these resources again with").map(|left| format!("{name}: {left}")),
+            );
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join("\n")).into()) }

@@ -153,7 +153,7 @@ pub(super) async fn run(client: &Client, options: Wait, output: &mut Output) -> 
         None if begun.elapsed() < CREATION_GRACE => Ok(false),
         None => Err(Failure::new("the Application does not exist or was deleted during the wait")),
         Some(app) if states.needs_reconciliation() && is_skipped(app) => {
-            let why = "so its sync and health status are not updated; remove the annotation to resume";
+            let why = "so the Application's sync and health status are not updated; remove the annotation to resume";
             Err(Failure::new(format!("reconciliation is skipped ({SKIP_RECONCILE_ANNOTATION}), {why}")))
         }
         Some(app)
@@ -423,7 +423,7 @@ fn timed_out(
                 let operation = ApplicationStatus::of(app).operation_state();
                 let (phase, said) = match operation.phase_text() {
                     _ if is_deleting(app) => ("cancelled by the deletion", ""),
-                    _ if !has_begun => ("requested", "it starts when the hub has fetched the source"),
+                    _ if !has_begun => ("requested", "the operation starts when the hub has fetched the source"),
                     "" => ("none", ""),
                     phase => (phase, operation.message()),
                 };

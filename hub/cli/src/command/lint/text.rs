@@ -46,11 +46,10 @@ pub(super) fn print(runs: &[Run], output: &mut Output) -> Result<()> {
     let fixable = |safe| findings.iter().filter_map(|one| one.fix.as_ref()).filter(|fix| fix.safe == safe).count();
     match (fixable(true), fixable(false)) {
         (0, 0) => {}
-        (0, more) => output.print_message(format!("{more} can be fixed with --fix --unsafe-fixes")),
-        (safe, 0) => output.print_message(format!("{safe} can be fixed with --fix")),
-        (safe, more) => {
-            output.print_message(format!("{safe} can be fixed with --fix, {more} more with --fix --unsafe-fixes"))
-        }
+        (0, more) => output.print_message(format!("{more} finding(s) can be fixed with --fix --unsafe-fixes")),
+        (safe, 0) => output.print_message(format!("{safe} finding(s) can be fixed with --fix")),
+        (safe, more) => output
+            .print_message(format!("{safe} finding(s) can be fixed with --fix, {more} more with --fix --unsafe-fixes")),
     }
     Ok(())
 }

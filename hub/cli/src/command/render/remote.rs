@@ -111,7 +111,8 @@ async fn read_file(url: &str) -> Result<Vec<u8>> {
             address.authority().map_or("", |host| host.as_str())
         )
         .parse()?;
-        let client = kube::Client::try_from(config).context("cannot set up the connection")?;
+        let client = kube::Client::try_from(config)
+            .context("cannot set up the connection to download a remote Kustomize resource")?;
         let response = client.send(Request::get(path).body(Body::empty())?).await?;
         let status = response.status();
         if status.is_redirection() {
