@@ -198,7 +198,8 @@ impl Uplink {
         // A failed write must not delay the session. A later process can learn the incarnation number from a hub.
         if !matches!(timeout(STORE_DEADLINE, self.identity_storage.write(record)).await, Ok(Ok(()))) {
             tracing::warn!(
-                "failed to store the agent's new incarnation number in its identity; connecting to the hub anyway"
+                "failed to store the new incarnation number, which tells this agent process apart from earlier \
+                 ones; connecting to the hub anyway"
             );
         }
     }

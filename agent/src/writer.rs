@@ -73,12 +73,12 @@ impl SharedWriter {
 /// Returns the message for a write that has no permit.
 fn describe(block: WriteBlock) -> String {
     let reason = match block {
-        WriteBlock::NotActive => "it is not the active agent".to_owned(),
-        WriteBlock::Refused => "a hub has refused its identity".to_owned(),
-        WriteBlock::LeaseUnconfirmed | WriteBlock::NotRecorded => "it cannot renew its Lease".to_owned(),
+        WriteBlock::NotActive => "this process is not the active agent".to_owned(),
+        WriteBlock::Refused => "a hub has refused the agent's identity".to_owned(),
+        WriteBlock::LeaseUnconfirmed | WriteBlock::NotRecorded => "this agent cannot renew its Lease".to_owned(),
         WriteBlock::Behind { checkpoint, lease } => format!(
-            "its stored desired state (epoch {}, generation {}) is older than the state recorded in its Lease \
-             (epoch {}, generation {}); it is waiting for a hub to send newer state",
+            "the agent's stored desired state (epoch {}, generation {}) is older than the state recorded in its \
+             Lease (epoch {}, generation {}); it is waiting for a hub to send newer state",
             checkpoint.0, checkpoint.1, lease.0, lease.1
         ),
     };

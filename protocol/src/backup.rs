@@ -252,12 +252,12 @@ impl<R: Read> FrameReader<R> {
         input.fill(&mut length)?;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if length > HEADER_BYTES_MAX {
-            return Err(damaged("its header is too large"));
+            return Err(damaged("the backup header is too large"));
         }
         let mut header = vec![0; length];
         input.fill(&mut header)?;
         let header = serde_json::from_slice(&header)
-            .map_err(|error| damaged(&format!("its header cannot be parsed: {error}")))?;
+            .map_err(|error| damaged(&format!("the backup header cannot be parsed: {error}")))?;
         let associated = Digest(*input.hasher.finalize().as_bytes());
         Ok(Self { input, header, associated, ended: false })
     }
@@ -302,14 +302,14 @@ impl<R: Read> FrameReader<R> {
         let [kind, length @ ..] = head;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if !(TAG_BYTES..=CHUNK_BYTES + TAG_BYTES).contains(&length) {
-            return Err(damaged("a chunk has an invalid length"));
+            return Err(damaged("a chunk of the backup file has an invalid length"));
         }
         sealed.resize(length, 0);
         self.input.fill(sealed)?;
         match kind {
             MORE => Ok(true),
             LAST => self.end().map(|()| true),
-            _ => Err(damaged("a chunk has an unknown type")),
+            _ => Err(damaged("a chunk of the backup file has an unknown type")),
         }
     }
 
@@ -318,10 +318,10 @@ impl<R: Read> FrameReader<R> {
         let mut sum = [0; SUM_BYTES];
         self.input.fill(&mut sum)?;
         if expected != blake3::Hash::from_bytes(sum) {
-            return Err(damaged("its checksum does not match"));
+            return Err(damaged("the backup file's checksum does not match"));
         }
         if self.input.input.read(&mut [0])? > 0 {
-            return Err(damaged("it has trailing data after the checksum"));
+            return Err(damaged("the backup file has trailing data after the checksum"));
         }
         self.ended = true;
         Ok(())
@@ -375,7 +375,11 @@ impl<R: Read> HashingReader<R> {
             held.drain(..ready);
         }
         let sum = self.hasher.finalize();
-        if held == sum.as_bytes() { BackupError::Newer { found } } else { damaged("its checksum does not match") }
+        if held == sum.as_bytes() {
+            BackupError::Newer { found }
+        } else {
+            damaged("the backup file's checksum does not match")
+        }
     }
 }
 

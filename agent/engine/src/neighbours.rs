@@ -63,10 +63,12 @@ pub enum UnknownManifestsReason {
 impl UnknownManifestsReason {
     const fn as_str(self) -> &'static str {
         match self {
-            Self::NeverRead => "whose manifests have never been rendered successfully",
-            Self::Unreadable => "whose latest commit fails to render",
-            Self::LeftAlone => "whose manifests are unknown while it has the skip-reconcile annotation",
-            Self::Resumed => "whose latest manifests have not reached the agent yet",
+            Self::NeverRead => "and that Application's manifests have never been rendered successfully",
+            Self::Unreadable => "and that Application's latest commit fails to render",
+            Self::LeftAlone => {
+                "and that Application's manifests are unknown while it has the skip-reconcile annotation"
+            }
+            Self::Resumed => "and that Application's latest manifests have not reached the agent yet",
         }
     }
 }

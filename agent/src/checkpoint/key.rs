@@ -68,7 +68,9 @@ impl CheckpointKey {
     /// Returns the key for this key material.
     pub(super) fn derive(material: &[u8]) -> io::Result<Self> {
         if material.len() < MATERIAL_BYTES {
-            return Err(io::Error::other(format!("the key has fewer than {MATERIAL_BYTES} bytes")));
+            return Err(io::Error::other(format!(
+                "the checkpoint encryption key has fewer than {MATERIAL_BYTES} bytes"
+            )));
         }
         let bytes = blake3::derive_key("windlass agent checkpoint contents v1", material);
         let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes)

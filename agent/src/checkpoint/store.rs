@@ -186,13 +186,14 @@ fn to_checksummed_chunks(record: &[u8]) -> Vec<Vec<u8>> {
 
 fn verify_record(key: &str, whole: &[u8]) -> Result<Vec<u8>, CheckpointError> {
     let damaged = |reason: &str| CheckpointError::Damaged { record: key.to_owned(), reason: reason.to_owned() };
-    let (header, record) = whole.split_at_checked(HEADER).ok_or_else(|| damaged("it is too short"))?;
+    let (header, record) =
+        whole.split_at_checked(HEADER).ok_or_else(|| damaged("the checkpoint record is too short"))?;
     let (sum, length) = header.split_at(16);
     if length != u64::try_from(record.len()).unwrap_or(u64::MAX).to_le_bytes() {
-        return Err(damaged("its length is wrong"));
+        return Err(damaged("the checkpoint record does not have the length that its header specifies"));
     }
     if !blake3::hash(record).as_bytes().starts_with(sum) {
-        return Err(damaged("its checksum is wrong"));
+        return Err(damaged("the checkpoint record does not match its checksum"));
     }
     Ok(record.to_vec())
 }

@@ -42,11 +42,14 @@ enum UnusableResponse {
     Partial(String),
     #[error("the query returns a {0}; it must return an instant vector or a scalar")]
     ResultType(String),
-    #[error("a series is a native histogram; reduce it to a number, for example with histogram_quantile")]
+    #[error(
+        "in the query result, a series is a native histogram; reduce it to a number, for example with \
+         histogram_quantile"
+    )]
     Histogram,
-    #[error("a series has no numeric value")]
+    #[error("in the query result, a series has no numeric value")]
     NotNumeric,
-    #[error("a series is NaN, for example 0/0; to drop such series, filter the query with `>= 0`")]
+    #[error("in the query result, a series is NaN, for example 0/0; to drop such series, filter the query with `>= 0`")]
     NotANumber,
 }
 
@@ -80,7 +83,7 @@ fn parse_samples(status: u16, body: &[u8]) -> Result<Vec<(f64, String)>, Unusabl
         return Err(UnusableResponse::Partial(warnings.join("; ")));
     }
     if response.is_partial {
-        return Err(UnusableResponse::Partial("the server marked it as partial".to_owned()));
+        return Err(UnusableResponse::Partial("the Prometheus server marked the response as partial".to_owned()));
     }
     match (data.result_type.as_str(), &data.result) {
         ("vector", Value::Array(series)) => series.iter().map(parse_series).collect(),

@@ -101,7 +101,7 @@ impl Uplink {
         changed.revocation = self.revocation;
         match self.identity_storage.write(&changed).await {
             Ok(()) => *record = changed,
-            Err(error) => tracing::warn!(%error, "failed to store whether the identity is revoked"),
+            Err(error) => tracing::warn!(%error, "failed to store whether the agent's identity is revoked"),
         }
     }
 
@@ -159,7 +159,7 @@ impl Uplink {
     /// Ends a revocation, because a hub has accepted the key.
     async fn reinstate(&mut self, record: &mut IdentityRecord) {
         if self.revocation.take().is_some() {
-            tracing::info!("a hub accepts this identity again");
+            tracing::info!("a hub accepts this agent's identity again");
             self.store_revocation(record).await;
             record.revocation = None;
             self.adopt_identity(record);

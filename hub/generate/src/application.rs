@@ -181,7 +181,7 @@ impl Reader<'_> {
         let entries = match json::at(rendered, &["metadata", field]) {
             None | Some(Value::Null) => return Ok(BTreeMap::new()),
             Some(Value::Object(entries)) => entries,
-            Some(_) => return Err(self.error(format!("metadata.{field}"), "must be a map of strings")),
+            Some(_) => return Err(self.error(format!("metadata.{field}"), "the field must be a map of strings")),
         };
         let text = |(key, value): (&String, &Value)| match value {
             Value::String(text) => Ok((key.clone(), text.clone())),
@@ -195,11 +195,11 @@ impl Reader<'_> {
         let items = match json::at(rendered, &["metadata", field]) {
             None | Some(Value::Null) => return Ok(Vec::new()),
             Some(Value::Array(items)) => items,
-            Some(_) => return Err(self.error(format!("metadata.{field}"), "must be a list of strings")),
+            Some(_) => return Err(self.error(format!("metadata.{field}"), "the field must be a list of strings")),
         };
         let text = |item: &Value| match item {
             Value::String(text) => Ok(text.clone()),
-            _ => Err(self.error(format!("metadata.{field}"), "must be a list of strings")),
+            _ => Err(self.error(format!("metadata.{field}"), "the field must be a list of strings")),
         };
         items.iter().map(text).collect()
     }

@@ -49,7 +49,7 @@ fn yaml_sets(text: &str, inputs: &Inputs<'_>, result: &mut ParameterSets<'_>) ->
     let elements = match read.map_err(|wrong| bad(PATH.to_owned(), &wrong.to_string()))?.value {
         Value::Array(elements) => elements,
         Value::Null => return Ok(()),
-        _ => return Err(bad(PATH.to_owned(), "must be a list of maps")),
+        _ => return Err(bad(PATH.to_owned(), "the field must be a list of maps")),
     };
     for (index, element) in elements.iter().enumerate() {
         match element {

@@ -190,7 +190,7 @@ impl RaftNode {
         let answer = self.inner.proposer.queue(command)?;
         match tokio::time::timeout(self.inner.config.request_timeout, answer).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(ProposeError::Stopped { reason: "it is shutting down".into() }),
+            Ok(Err(_)) => Err(ProposeError::Stopped { reason: "the hub is shutting down".into() }),
             Err(_) => Err(ProposeError::Timeout),
         }
     }

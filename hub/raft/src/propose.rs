@@ -57,7 +57,7 @@ pub(super) fn leader_of(forward: ForwardToLeader<NodeId, Peer>) -> (Option<NodeI
 
 pub(super) fn stop_reason(fatal: &Fatal<NodeId>) -> String {
     match fatal {
-        Fatal::Stopped => "it is shutting down".into(),
+        Fatal::Stopped => "the hub is shutting down".into(),
         other => other.to_string(),
     }
 }
@@ -129,7 +129,7 @@ impl Proposer {
         // The queue's capacity equals the in-flight limit, so it can be closed but should never be full.
         self.queue.try_send(proposal).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded { limit: "raft.in_flight" },
-            mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped { reason: "it is shutting down".into() },
+            mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped { reason: "the hub is shutting down".into() },
         })?;
         Ok(answer)
     }
@@ -194,7 +194,7 @@ async fn write_groups(
                     Ok(Err(ClientWriteError::ChangeMembershipError(error))) => {
                         Err(ProposeError::Stopped { reason: error.to_string() })
                     }
-                    Err(_) => Err(ProposeError::Stopped { reason: "it is shutting down".into() }),
+                    Err(_) => Err(ProposeError::Stopped { reason: "the hub is shutting down".into() }),
                 },
             };
             drop(slot);

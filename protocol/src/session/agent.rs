@@ -370,7 +370,10 @@ impl AgentSession {
         };
         let asked = self.pending.as_ref().is_some_and(|fetch| fetch.asked.contains(&digest));
         if !asked {
-            return Err(SessionError::Unexpected { message: "blob", phase: "no request for it is pending" });
+            return Err(SessionError::Unexpected {
+                message: "blob",
+                phase: "the agent has no pending request for that blob",
+            });
         }
         let Some((digest, content)) = self.assembly.add(digest, offset, total, content)? else { return Ok(()) };
         let Some(fetch) = &mut self.pending else { return Ok(()) };
@@ -390,7 +393,10 @@ impl AgentSession {
     fn unavailable(&mut self, digest: Digest) -> Result<(), SessionError> {
         let Some(fetch) = &self.pending else { return Ok(()) };
         if !fetch.asked.contains(&digest) {
-            return Err(SessionError::Unexpected { message: "blob response", phase: "no request for it is pending" });
+            return Err(SessionError::Unexpected {
+                message: "blob response",
+                phase: "the agent has no pending request for that blob",
+            });
         }
         // The hub's desired state changed while this delta was in transit, so start again from the state on disk.
         self.abandoned = fetch.asked.len().saturating_sub(1);

@@ -136,9 +136,10 @@ impl HubSession {
                 self.actions.push_back(HubAction::Admit { incarnation, agreed });
                 Ok(())
             }
-            (Phase::AwaitHello | Phase::Admitting, _) => {
-                Err(SessionError::Unexpected { message: "control message", phase: "waiting for the hello" })
-            }
+            (Phase::AwaitHello | Phase::Admitting, _) => Err(SessionError::Unexpected {
+                message: "control message",
+                phase: "waiting for the agent's handshake to complete",
+            }),
             (Phase::Ready, AgentControl::Hello { .. }) => {
                 Err(SessionError::Unexpected { message: "hello", phase: "the session is already established" })
             }

@@ -285,7 +285,7 @@ pub enum Closed {
     #[error("the connection was closed by this process")]
     Local,
     /// The peer closed the connection with an application error code.
-    #[error("closed by the peer with code {}: {reason}", .code.0)]
+    #[error("the connection was closed by the peer with code {}: {reason}", .code.0)]
     Peer {
         code: CloseCode,
         /// The reason that the peer sent.
@@ -302,10 +302,10 @@ pub enum Closed {
     #[error("timed out")]
     TimedOut,
     /// The peer does not know this connection, because it was restarted.
-    #[error("reset by the peer")]
+    #[error("the connection was reset by the peer")]
     Reset,
     /// The listener is at capacity or has stopped accepting connections.
-    #[error("refused by the peer")]
+    #[error("the connection was refused by the peer")]
     Refused,
     /// The two sides have no ALPN protocol in common: an agent dialled the hub-to-hub port, or a hub dialled the agent
     /// port.

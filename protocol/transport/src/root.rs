@@ -68,7 +68,7 @@ async fn fetch(address: &str, pin: RootPin) -> Result<Vec<u8>, RootError> {
     let root = chain.iter().find(|der| RootPin::of_der(der).as_ref() == Ok(&pin));
     // The verifier has already found the root in this chain, so this cannot fail.
     root.map(|der| der.to_vec())
-        .ok_or_else(|| refused("its certificate chain contains no root that matches the pin".to_owned()))
+        .ok_or_else(|| refused("the hub's certificate chain contains no root that matches the pin".to_owned()))
 }
 
 /// Returns the message of a handshake error. Errors from this crate's verifier are unwrapped from the two layers that

@@ -88,7 +88,7 @@ impl ServerTls {
             return Err(IdentityError::mismatch(
                 "trust bundle",
                 format!(
-                    "it belongs to trust domain {}, but this hub's certificate belongs to {}",
+                    "the trust bundle belongs to trust domain {}, but this hub's certificate belongs to {}",
                     bundle.trust_domain(),
                     own.trust_domain
                 ),
@@ -344,8 +344,8 @@ impl HubVerifier {
                         refused(IdentityError::mismatch(
                             "hub certificate",
                             format!(
-                                "its chain contains no root with the pin {pin}; check the root pin and the hub \
-                                 address"
+                                "the hub's certificate chain contains no root with the pin {pin}; check the root \
+                                 pin and the hub address"
                             ),
                         ))
                     })?;

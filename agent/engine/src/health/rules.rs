@@ -115,22 +115,27 @@ impl Table {
     fn take(&mut self, line: &'static str, is_name: bool) -> Result<(), &'static str> {
         let index = self.rules.len().saturating_sub(1);
         if is_name {
-            let (group, kinds) = line.split_once(' ').ok_or("expected a group followed by at least one kind")?;
+            let (group, kinds) = line
+                .split_once(' ')
+                .ok_or("the heading of a built-in health rule must be an API group followed by at least one kind")?;
             let group = if group == CORE { "" } else { group };
             for kind in kinds.split(' ') {
                 if group.contains('*') || kind.contains('*') {
                     let read = |pattern| Glob::new(pattern, Dialect::Text).map_err(|error| error.problem);
                     self.patterns.push((read(group)?, read(kind)?, index));
                 } else if self.exact.insert((group, kind), index).is_some() {
-                    return Err("the kind already has a rule");
+                    return Err("the resource kind already has a built-in health rule");
                 }
             }
             return Ok(());
         }
-        let rule = self.rules.last_mut().ok_or("a rule must begin with a line that names its group and kinds")?;
+        let rule = self
+            .rules
+            .last_mut()
+            .ok_or("a built-in health rule must begin with a line that names its group and kinds")?;
         if line.starts_with(NESTED) {
             let Some(RuleStep::Each(_, lines)) = rule.steps.last_mut() else {
-                return Err("an indented line must follow `each`");
+                return Err("in a built-in health rule, an indented line must follow `each`");
             };
             lines.push(Line::parse(line)?);
         } else {

@@ -42,12 +42,13 @@ impl Settings {
         let base_url = required("baseUrl")?;
         check_url(base_url, &format!("ConfigMap {name}, baseUrl"))?;
         let token = required("token")?.strip_prefix('$');
-        let token = token.ok_or_else(|| error("token", "must be $KEY of argocd-secret, or $SECRET:KEY"))?;
+        let token =
+            token.ok_or_else(|| error("token", "the token reference must be $KEY of argocd-secret, or $SECRET:KEY"))?;
         let (secret_name, key) = token.split_once(':').unwrap_or((DEFAULT_SECRET, token));
         let timeout_seconds = match entries.get("requestTimeout").map(|text| text.trim().parse::<u64>()) {
             None | Some(Ok(0)) => TIMEOUT_SECONDS,
             Some(Ok(seconds)) => seconds.min(TIMEOUT_SECONDS_MAX),
-            Some(Err(_)) => return Err(error("requestTimeout", "must be a whole number of seconds")),
+            Some(Err(_)) => return Err(error("requestTimeout", "the timeout must be a whole number of seconds")),
         };
         let token = SecretRef { secret_name: secret_name.to_owned(), key: key.to_owned() };
         Ok(Self { base_url: base_url.to_owned(), token, timeout_seconds })

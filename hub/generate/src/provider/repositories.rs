@@ -123,7 +123,12 @@ impl Repositories {
         let over_https = match spec.clone_protocol.as_str() {
             "" | "ssh" => false,
             "https" => true,
-            other => return Err(ProviderError::field("cloneProtocol", format!("{other:?} is neither ssh nor https"))),
+            other => {
+                return Err(ProviderError::field(
+                    "cloneProtocol",
+                    format!("the clone protocol {other:?} is neither ssh nor https"),
+                ));
+            }
         };
         let token = access.token.clone();
         let flag = |value: bool| if value { "true" } else { "false" };

@@ -130,10 +130,10 @@ impl Service {
 pub(super) fn check_url<'a>(url: &'a str, field: &str) -> Result<&'a str, ProviderError> {
     let error = |message: &str| ProviderError::field(field, format!("{url:?} cannot be used: {message}"));
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
-    let rest = rest.ok_or_else(|| error("it must begin with https:// or http://"))?;
+    let rest = rest.ok_or_else(|| error("the URL must begin with https:// or http://"))?;
     let host = rest.split('/').next().unwrap_or_default();
     if host.is_empty() {
-        return Err(error("it has no host"));
+        return Err(error("the URL has no host"));
     }
     if host.contains('@') {
         return Err(ProviderError::field(
@@ -142,7 +142,7 @@ pub(super) fn check_url<'a>(url: &'a str, field: &str) -> Result<&'a str, Provid
         ));
     }
     if rest.contains(['?', '#', '\\']) || rest.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err(error("it must not contain a query, a fragment, a backslash or whitespace"));
+        return Err(error("the URL must not contain a query, a fragment, a backslash or whitespace"));
     }
     Ok(host)
 }

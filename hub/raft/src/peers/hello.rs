@@ -93,8 +93,8 @@ impl Hello {
                 StoreId::from_bytes(*store)
             )),
             PeerMembership::Impostor => Err(format!(
-                "the certificate of node {node} was not signed with that node's issuing key: another hub, \
-                 possibly a removed one, is impersonating it"
+                "the certificate of node {node} was not signed with the CA key that is registered for that node: \
+                 another hub, possibly a removed one, is impersonating the node"
             )),
             PeerMembership::Removed => Err(removed(*node)),
             PeerMembership::Known(_) | PeerMembership::Unknown => Ok(AcceptedPeer { software }),

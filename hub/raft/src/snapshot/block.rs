@@ -109,13 +109,13 @@ impl<R: Read> BlockReader<R> {
             state_bytes: 0,
             ended: false,
         };
-        if known { Ok(reader) } else { Err(reader.damaged("it does not start with the snapshot file signature")) }
+        if known { Ok(reader) } else { Err(reader.damaged("the file does not start with the snapshot file signature")) }
     }
 
     pub(super) fn header(&mut self) -> Result<Vec<u8>, SnapshotError> {
         match self.next_block()? {
             (KIND_HEADER, payload) => Ok(payload),
-            _ => Err(self.damaged("its header is missing")),
+            _ => Err(self.damaged("the snapshot header is missing")),
         }
     }
 
@@ -125,7 +125,7 @@ impl<R: Read> BlockReader<R> {
         let [kind, version, length @ ..] = head;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if length > BLOCK_BYTES {
-            return Err(self.damaged("a block exceeds the maximum block size"));
+            return Err(self.damaged("a block of the snapshot file exceeds the maximum block size"));
         }
         let mut payload = vec![0; length];
         self.fill(&mut payload)?;
@@ -133,7 +133,7 @@ impl<R: Read> BlockReader<R> {
         self.fill(&mut sum)?;
         self.chain = checksum(&self.chain, &head, &payload);
         if sum != self.chain {
-            return Err(self.damaged("a checksum does not match"));
+            return Err(self.damaged("in the snapshot file, a checksum does not match"));
         }
         // The block layout is the same in all versions. Checking the checksum first distinguishes a corrupt version
         // byte from a newer format.
@@ -163,14 +163,14 @@ impl<R: Read> BlockReader<R> {
             (KIND_END, payload) if payload == self.state_bytes.to_be_bytes() => {
                 let mut more = [0];
                 if self.input.read(&mut more).is_ok_and(|count| count > 0) {
-                    return Err(self.damaged("it has extra data after the end marker"));
+                    return Err(self.damaged("the snapshot file has extra data after the end marker"));
                 }
                 self.block.clear();
                 self.taken = 0;
                 self.ended = true;
                 Ok(())
             }
-            _ => Err(self.damaged("its blocks are out of order")),
+            _ => Err(self.damaged("the snapshot file's blocks are out of order")),
         }
     }
 

@@ -180,7 +180,7 @@ impl IssuingAuthority {
         if root_domain(root)? != trust_domain {
             return Err(IdentityError::mismatch(
                 "issuer certificate",
-                "its root certificate belongs to another trust domain",
+                "the chain's root certificate belongs to another trust domain",
             ));
         }
         Ok(Self { trust_domain, chain_pem: chain_pem.to_owned(), issuer_pem: first_pem(chain_pem)?, key })
@@ -302,13 +302,13 @@ pub(super) fn load_issuer<'a>(
 ) -> Result<Issuer<'static, &'a KeyPair>, IdentityError> {
     let malformed = |reason: &str| IdentityError::malformed("authority certificate", reason);
     let certificates = certificates_from_pem(certificate_pem)?;
-    let der = certificates.first().ok_or_else(|| malformed("it contains no certificate"))?;
+    let der = certificates.first().ok_or_else(|| malformed("the PEM data contains no certificate"))?;
     let (_, certificate) =
         X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("authority certificate", error))?;
     let attributes: Vec<&str> =
         certificate.subject().iter_attributes().map(|attribute| attribute.as_str().unwrap_or_default()).collect();
     let [subject] = attributes.as_slice() else {
-        return Err(malformed("its subject must consist of exactly one common name"));
+        return Err(malformed("the certificate's subject must consist of exactly one common name"));
     };
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(subject);
@@ -322,7 +322,7 @@ fn check_key(der: &[u8], key: &KeyMaterial) -> Result<(), IdentityError> {
     if SubjectKey::from_spki(certificate.public_key())? == key.public() {
         return Ok(());
     }
-    Err(IdentityError::mismatch("authority certificate", "it was issued for another key"))
+    Err(IdentityError::mismatch("authority certificate", "the certificate was issued for another key"))
 }
 
 /// Returns the first certificate of a PEM chain, including its final newline.
@@ -331,7 +331,7 @@ fn first_pem(chain: &str) -> Result<String, IdentityError> {
     chain
         .split_once(END)
         .map(|(first, _)| format!("{}{END}\n", first.trim_start()))
-        .ok_or_else(|| IdentityError::malformed("certificate chain", "it contains no certificate"))
+        .ok_or_else(|| IdentityError::malformed("certificate chain", "the PEM data contains no certificate"))
 }
 
 fn common_name(name: &str) -> DistinguishedName {

@@ -106,21 +106,21 @@ impl SubjectKey {
     pub fn from_signing_request(der: &[u8]) -> Result<Self, IdentityError> {
         let refused = |reason: &str| IdentityError::Request { reason: reason.to_owned() };
         if der.len() > MAX_REQUEST {
-            return Err(refused("it is longer than 4096 bytes"));
+            return Err(refused("the signing request is longer than 4096 bytes"));
         }
         let (rest, request) = X509CertificationRequest::from_der(der)
             .map_err(|error| IdentityError::malformed("signing request", error))?;
         if !rest.is_empty() {
-            return Err(refused("it has trailing bytes"));
+            return Err(refused("the signing request has trailing bytes"));
         }
         let info = &request.certification_request_info;
         let key = Self::from_spki(&info.subject_pki)?;
         if request.signature_algorithm.algorithm != OID_SIG_ECDSA_WITH_SHA256 {
-            return Err(refused("it is not signed with ECDSA and SHA-256"));
+            return Err(refused("the signing request is not signed with ECDSA and SHA-256"));
         }
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key.point)
             .verify(info.raw, &request.signature_value.data)
-            .map_err(|_| refused("its signature does not match its public key"))?;
+            .map_err(|_| refused("the signing request's signature does not match its public key"))?;
         Ok(key)
     }
 
@@ -139,7 +139,9 @@ impl SubjectKey {
             && point.len() == POINT_LEN
             && point.first() == Some(&4);
         if !expected {
-            return Err(IdentityError::Request { reason: "its key is not an uncompressed ECDSA P-256 key".to_owned() });
+            return Err(IdentityError::Request {
+                reason: "the public key is not an uncompressed ECDSA P-256 key".to_owned(),
+            });
         }
         Ok(Self { point: point.to_vec() })
     }

@@ -36,12 +36,14 @@ impl PeerIdentity {
         let (rest, certificate) =
             X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("peer certificate", error))?;
         if !rest.is_empty() {
-            return Err(malformed("it has trailing bytes"));
+            return Err(malformed("the certificate has trailing bytes"));
         }
         let id = spiffe_of(&certificate)?;
         let key = SubjectKey::from_spki(certificate.public_key())?;
         let validity = certificate.validity();
-        let seconds = |time: i64| u64::try_from(time).map_err(|_| malformed("its validity period starts before 1970"));
+        let seconds = |time: i64| {
+            u64::try_from(time).map_err(|_| malformed("the certificate's validity period starts before 1970"))
+        };
         Ok(Self {
             trust_domain: id.trust_domain().clone(),
             subject: id.subject().clone(),
@@ -82,13 +84,14 @@ impl Identity {
     pub fn new(chain_pem: &str, key: KeyMaterial) -> Result<Self, IdentityError> {
         let chain = certificates_from_pem(chain_pem)?;
         if chain.len() > MAX_CHAIN {
-            return Err(IdentityError::malformed("certificate chain", "it contains more than 4 certificates"));
+            return Err(IdentityError::malformed("certificate chain", "the chain contains more than 4 certificates"));
         }
-        let first =
-            chain.first().ok_or_else(|| IdentityError::malformed("certificate chain", "it contains no certificate"))?;
+        let first = chain
+            .first()
+            .ok_or_else(|| IdentityError::malformed("certificate chain", "the PEM data contains no certificate"))?;
         let leaf = PeerIdentity::from_der(first)?;
         if leaf.key_digest != key.public().digest() {
-            return Err(IdentityError::mismatch("certificate", "it was issued for another key"));
+            return Err(IdentityError::mismatch("certificate", "the certificate was issued for another key"));
         }
         Ok(Self { chain, chain_pem: chain_pem.to_owned(), key, leaf })
     }
@@ -151,13 +154,17 @@ fn signer(leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Option<[u
 /// because two would be ambiguous.
 fn spiffe_of(certificate: &X509Certificate<'_>) -> Result<SpiffeId, IdentityError> {
     if certificate.is_ca() {
-        return Err(IdentityError::malformed("peer certificate", "it is a CA certificate, not a leaf certificate"));
+        return Err(IdentityError::malformed(
+            "peer certificate",
+            "the peer's certificate is a CA certificate, not a leaf certificate",
+        ));
     }
     match certificate_uris(certificate)?.as_slice() {
         [uri] => uri.parse(),
-        uris => {
-            Err(IdentityError::malformed("peer certificate", format!("it has {} URI names instead of one", uris.len())))
-        }
+        uris => Err(IdentityError::malformed(
+            "peer certificate",
+            format!("the certificate has {} URI subject alternative names instead of one", uris.len()),
+        )),
     }
 }
 
@@ -170,5 +177,7 @@ fn serial_of(certificate: &X509Certificate<'_>) -> Result<u128, IdentityError> {
             (count < 16).then(|| ((serial << 8) | u128::from(*byte), count.saturating_add(1)))
         })
         .map(|(serial, _)| serial)
-        .ok_or_else(|| IdentityError::malformed("peer certificate", "its serial number is longer than 128 bits"))
+        .ok_or_else(|| {
+            IdentityError::malformed("peer certificate", "the certificate's serial number is longer than 128 bits")
+        })
 }

@@ -18,7 +18,7 @@ impl TrustDomain {
     pub fn cross_sign(&self, successor: &Self, serial: u128, validity: Validity) -> Result<String, IdentityError> {
         if self.name() != successor.name() {
             let reason = format!(
-                "it belongs to trust domain {}, but the current root belongs to {}",
+                "the new root certificate belongs to trust domain {}, but the current root belongs to {}",
                 successor.name(),
                 self.name()
             );

@@ -86,20 +86,20 @@ impl TrustBundle {
     pub fn from_pem(pem: &str) -> Result<Self, IdentityError> {
         let malformed = |reason: &str| IdentityError::malformed("trust bundle", reason);
         if pem.len() > MAX_BUNDLE {
-            return Err(malformed("it is larger than 64 KiB"));
+            return Err(malformed("the certificate bundle is larger than 64 KiB"));
         }
         let roots = certificates_from_pem(pem)?;
         if roots.len() > MAX_ROOTS {
-            return Err(malformed("it contains more than 8 root certificates"));
+            return Err(malformed("the bundle contains more than 8 root certificates"));
         }
         let mut trust_domain = None;
         for root in &roots {
             let domain = root_domain(root)?;
             if trust_domain.get_or_insert_with(|| domain.clone()) != &domain {
-                return Err(malformed("its root certificates belong to different trust domains"));
+                return Err(malformed("the bundle's root certificates belong to different trust domains"));
             }
         }
-        let trust_domain = trust_domain.ok_or_else(|| malformed("it contains no certificate"))?;
+        let trust_domain = trust_domain.ok_or_else(|| malformed("the PEM data contains no certificate"))?;
         Ok(Self { trust_domain, pem: pem.to_owned(), roots })
     }
 
@@ -140,13 +140,14 @@ pub(crate) fn root_domain(der: &[u8]) -> Result<TrustDomainName, IdentityError> 
     let (_, certificate) =
         X509Certificate::from_der(der).map_err(|error| IdentityError::malformed("authority certificate", error))?;
     if !certificate.is_ca() {
-        return Err(malformed("it is not a CA certificate"));
+        return Err(malformed("the certificate is not a CA certificate"));
     }
     let uris = certificate_uris(&certificate)?;
     let [uri] = uris.as_slice() else {
-        return Err(malformed("expected exactly one URI name"));
+        return Err(malformed("expected exactly one URI name in the certificate's subject alternative names"));
     };
-    let name = uri.strip_prefix("spiffe://").ok_or_else(|| malformed("its URI name is not a SPIFFE id"))?;
+    let name =
+        uri.strip_prefix("spiffe://").ok_or_else(|| malformed("the certificate's URI name is not a SPIFFE id"))?;
     TrustDomainName::new(name)
 }
 

@@ -87,7 +87,7 @@ pub(super) struct RuleContext<'a> {
 impl Line {
     /// Parses a line of the form `TEST TEST -> State message`.
     pub(super) fn parse(line: &'static str) -> Result<Self, &'static str> {
-        let (tests, outcome) = line.split_once("->").ok_or("the line has no `->`")?;
+        let (tests, outcome) = line.split_once("->").ok_or("a line of a built-in health rule has no `->`")?;
         let outcome = outcome.trim();
         let (status, message) = outcome.split_once(' ').unwrap_or((outcome, ""));
         let message = message.trim();
@@ -228,9 +228,12 @@ impl Subject {
 impl Condition {
     fn parse(holder: Option<FieldPath>, types: &'static str, claim: &'static str) -> Result<Self, &'static str> {
         let (types, reasons) = match types.split_once('(') {
-            Some((types, reasons)) => {
-                (types, reasons.strip_suffix(')').ok_or("the list of reasons has no closing parenthesis")?)
-            }
+            Some((types, reasons)) => (
+                types,
+                reasons
+                    .strip_suffix(')')
+                    .ok_or("in a built-in health rule, the list of reasons has no closing parenthesis")?,
+            ),
             None => (types, "*"),
         };
         let (is_missing, types) = types.strip_prefix('!').map_or((false, types), |types| (true, types));
@@ -238,7 +241,9 @@ impl Condition {
             None => "*",
             Some(("=", statuses)) => statuses,
             Some(("!", _)) => claim,
-            Some(_) => return Err("a condition test supports only the operators = and !="),
+            Some(_) => {
+                return Err("a built-in health rule can compare the status of a resource's condition only with = or !=");
+            }
         };
         let [types, reasons, statuses] = [types, reasons, statuses].map(Alternatives::parse);
         Ok(Self { holder, is_missing, types, reasons, statuses })
@@ -285,7 +290,7 @@ impl FieldPredicate {
                     "!=" => &[Ordering::Less, Ordering::Greater],
                     "<" => &[Ordering::Less],
                     ">" => &[Ordering::Greater],
-                    _ => return Err("the operator must be =, ==, !=, < or >"),
+                    _ => return Err("in a built-in health rule, the operator must be =, ==, !=, < or >"),
                 };
                 Self::Compares(accepted, Template::parse(operand).ok_or(BRACES)?)
             }
@@ -372,7 +377,7 @@ fn is_empty(value: &Value) -> bool {
 }
 
 const OPERATORS: [char; 4] = ['=', '!', '<', '>'];
-const BRACES: &str = "a brace is not closed, or does not contain a valid field path";
+const BRACES: &str = "in a built-in health rule, a brace is not closed, or does not contain a valid field path";
 const INVALID_PATH: &str = "invalid field path; expected .name.name, with [] after a list";
 /// The fields in which controllers explain their status, in order of preference.
 const MESSAGE_FIELDS: [&str; 4] = ["message", "errorMessage", "error", "reason"];

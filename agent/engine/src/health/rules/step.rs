@@ -35,7 +35,9 @@ impl RuleStep {
             Some("condition") => Elements::Conditions,
             Some(place) => {
                 let place = FieldPath::parse(place).filter(|place| !place.is_relative());
-                Elements::At(place.ok_or("`each` must be followed by `condition` or a field path")?)
+                Elements::At(
+                    place.ok_or("in a built-in health rule, `each` must be followed by `condition` or a field path")?,
+                )
             }
         };
         Ok(Self::Each(elements, Vec::new()))

@@ -85,14 +85,14 @@ async fn read_output(plugin: &ExecConfig) -> Result<String, PluginFailure> {
         let read = stdout.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut output).await;
         let bytes = read.map_err(|error| PluginFailure::Exit(error.to_string()))?;
         if !u64::try_from(bytes).is_ok_and(|bytes| bytes <= OUTPUT_BYTES_MAX) {
-            return Err(PluginFailure::Output("the output is larger than 1 MiB"));
+            return Err(PluginFailure::Output("the credential plugin's output is larger than 1 MiB"));
         }
     }
     let status = child.wait().await.map_err(|error| PluginFailure::Exit(error.to_string()))?;
     if !status.success() {
         return Err(PluginFailure::Exit(status.to_string()));
     }
-    String::from_utf8(output).map_err(|_| PluginFailure::Output("the output is not UTF-8"))
+    String::from_utf8(output).map_err(|_| PluginFailure::Output("the credential plugin's output is not UTF-8"))
 }
 
 fn command(plugin: &ExecConfig) -> Command {
@@ -113,7 +113,7 @@ fn command(plugin: &ExecConfig) -> Command {
 /// Reads an `ExecCredential`. Like client-go, it accepts YAML as well as JSON.
 fn parse(output: &str) -> Result<Credential, PluginFailure> {
     let document: Option<Value> = serde_json::from_str(output).ok().or_else(|| yaml::value(output).ok());
-    let document = document.ok_or(PluginFailure::Output("the output is neither JSON nor YAML"))?;
+    let document = document.ok_or(PluginFailure::Output("the credential plugin's output is neither JSON nor YAML"))?;
     let field = |name: &str| Some(json::text(&document, &["status", name])).filter(|value| !value.is_empty());
     let certificate = match (field("clientCertificateData"), field("clientKeyData")) {
         (Some(certificate), Some(key)) => Some((certificate.to_owned(), key.to_owned())),
@@ -122,7 +122,7 @@ fn parse(output: &str) -> Result<Credential, PluginFailure> {
     };
     let token = field("token").map(str::to_owned);
     if token.is_none() && certificate.is_none() {
-        return Err(PluginFailure::Output("the status has neither a token nor a client certificate"));
+        return Err(PluginFailure::Output("the ExecCredential status has neither a token nor a client certificate"));
     }
     if token.as_ref().is_some_and(|token| !token.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ')) {
         return Err(PluginFailure::Output("the token contains a line break or another character that HTTP forbids"));
