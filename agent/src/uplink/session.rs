@@ -109,8 +109,8 @@ pub(super) async fn run(
         hello.capabilities.push(trust_capability(&enrolled.roots, &enrolled.hubs));
     }
     let rules = uplink.checkpoint.run(Checkpoint::rules).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read the cluster's settings and Application rules from the checkpoint; requesting them from \
-             the hub");
+        tracing::warn!(%error, "cannot read the cluster's settings and Application rules from the checkpoint; \
+             requesting them from the hub");
         RulesDocument::default()
     });
     hello.capabilities.push(rules_capability(&rules));
@@ -340,8 +340,8 @@ impl Session<'_> {
         match self.uplink.checkpoint.run(move |disk| disk.save_rules(&document)).await {
             Ok(rules) => self.command(Command::Rules(Box::new(rules))).await,
             Err(error @ CheckpointError::Damaged { .. }) => {
-                tracing::error!(%error, "cannot parse the cluster's settings and Application rules from the hub, so the previous \
-                     rules remain in effect; upgrade the agent");
+                tracing::error!(%error, "cannot parse the cluster's settings and Application rules from the hub, \
+                     so the previous rules remain in effect; upgrade the agent");
                 Ok(())
             }
             Err(error) => Err(error.into()),
