@@ -44,6 +44,7 @@ struct Hub {
 
 impl Hub {
     async fn start() -> Self {
+        windlass_transport::install_crypto_provider();
         let folder = tempfile::tempdir().unwrap();
         let secret = folder.path().join("webhook");
         std::fs::write(&secret, SECRET).unwrap();

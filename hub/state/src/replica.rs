@@ -209,7 +209,7 @@ impl Replica {
             let known = status.wait_for(|status| status.leader.is_some());
             let leader = match timeout_at(deadline, known).await {
                 Ok(Ok(status)) => status.leader,
-                Ok(Err(_)) => return Err(ProposeError::Stopped { reason: "it is shutting down".into() }),
+                Ok(Err(_)) => return Err(ProposeError::Stopped { reason: "the hub is shutting down".into() }),
                 Err(_) => None,
             };
             let Some(leader) = leader else {

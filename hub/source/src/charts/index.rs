@@ -201,7 +201,7 @@ mod tests {
             ("<!DOCTYPE html>\n<html></html>\n", "index.yaml"),
             ("apiVersion: v1\n", "no entries"),
             ("entries:\n  redis:\n  - version: \"1.0.0\n", "cannot be read"),
-            ("chart \"redis\" is not a list", "is no list"),
+            ("entries:\n  redis: 7\n", "is not a list"),
             ("{\"entries\": ", "cannot be read"),
         ] {
             let error = releases(index.as_bytes(), "redis").unwrap_err();

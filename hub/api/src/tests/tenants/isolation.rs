@@ -113,11 +113,11 @@ async fn generators_read_only_what_their_author_could() {
         ("shop", nested(token("{{name}}")), "a generator refers to"),
         ("shop", forge("appSecretName", json!("bank")), "Secret argocd/bank"),
         ("shop", roots, "administrator access"),
-        ("shop", json!({"plugin": {"configMapRef": {"name": "p"}}}), "generator plugin"),
+        ("shop", json!({"plugin": {"configMapRef": {"name": "p"}}}), "plugin generator"),
         (
             "shop",
             json!({"clusterDecisionResource": {"configMapRef": "p", "name": "n"}}),
-            "generator clusterDecisionResource",
+            "clusterDecisionResource generator",
         ),
     ] {
         hub.refuses("POST", SETS, &set(project, &generator), words).await;
