@@ -54,7 +54,8 @@ pub(crate) enum Rollout {
     Promote(Promote),
     /// Continue a rollout without the stuck Applications of its current step
     ///
-    /// The other Applications in the step must still become healthy.
+    /// Any other Applications in the step must still become healthy. If all of them are stuck, the step passes with no
+    /// Application verified as healthy, and the unverified change continues to the next step.
     Skip(RolloutName),
     /// Pause a rollout
     ///
@@ -122,7 +123,13 @@ async fn decide(client: &Client, of: &RolloutName, decision: Decision, output: &
     }
     let (phase, message) = (json::text(&decided, &["status", "phase"]), json::text(&decided, &["status", "message"]));
     let message = if message.is_empty() { String::new() } else { format!(": {}", clean(message)) };
-    output.line(format!("rollout {} is {phase}{message}", view::qualified(&decided)))
+    output.line(format!("rollout {} is {phase}{message}", view::qualified(&decided)))?;
+    if matches!(decision, Decision::Skip | Decision::Approve) {
+        // The decision has been accepted, so a failure to fetch the explanation must not fail the command.
+        let explanation = explain::fetch(client, &rollout).await.unwrap_or_default();
+        explain::warn_unverified_steps(&explanation, output);
+    }
+    Ok(())
 }
 
 /// Returns the Rollout with this name or, if there is none, the latest Rollout of the ApplicationSet, Application or

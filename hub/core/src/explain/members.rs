@@ -117,7 +117,7 @@ impl Explainer<'_> {
         match gates.stage {
             Stage::Succeeded | Stage::Superseded => None,
             Stage::Aborted => {
-                Some(Wait::new("not updated; it gets the change with the next commit unless that commit reverts it"))
+                Some(Wait::new("not updated; it gets the change only when a later commit changes its manifests without reverting it"))
             }
             Stage::RolledBack | Stage::Returning | Stage::Stranded => {
                 Some(Wait::new("not updated, because the rollout was rolled back"))

@@ -29,7 +29,12 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     (
         "rollout {rollout}: |{decision}|: |nobody has paused it",
-        "rollout {rollout}: {decision} is not possible: the rollout is not paused",
+        "rollout {rollout}: {decision} is not possible: no user has paused the rollout. If a step is waiting for approval, run `windlass rollout approve {rollout}`",
+    ),
+    // The long placeholder name makes this pattern longer than the next one, so that it is tried first.
+    (
+        "rollout {finished_rollout}: |rollback|: |it is over",
+        "rollout {finished_rollout}: rollback is not possible: the rollout has already finished. If its change is still deployed, use `git revert` to roll back all Applications, or `windlass app rollback NAME` to roll back one",
     ),
     (
         "rollout {rollout}: |{decision}|: |it is over",
@@ -55,7 +60,12 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "rollout {rollout}: |{decision}|: |every member of its current step moves",
         "rollout {rollout}: {decision} is not possible: no Application in the current step is stuck",
     ),
-    ("~has paused it: resume it first", "has paused the rollout; run `windlass rollout resume` first"),
+    (
+        "rollout {rollout}: |{decision}|: |{by} has paused it: resume it first",
+        "rollout {rollout}: {decision} is not possible: {by} has paused the rollout; run `windlass rollout resume {rollout}` first",
+    ),
+    // For user names that contain spaces, which `{by}` does not match.
+    ("~has paused it: resume it first", "has paused the rollout; run `windlass rollout resume NAME` first"),
     ("~has paused it already", "has already paused the rollout"),
     // Writes to objects (`apply/objects.rs`, `apply/applications`, `apply/rollout`).
     (

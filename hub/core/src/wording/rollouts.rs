@@ -70,7 +70,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ("~went back from it|)~", "rolled it back manually)"),
     (
         "~ended it: who has the change keeps it, the others get it with the next commit unless that reverts it",
-        "aborted the rollout: updated Applications keep the change, and the remaining ones get it with the next commit unless that commit reverts it",
+        "aborted the rollout: updated Applications keep the change, and the remaining ones get it only when a later commit changes their manifests without reverting it",
     ),
     // Checks (`state/checks.rs`).
     ("check {check} has no answer yet", "check {check} has no result yet"),
@@ -112,7 +112,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ("AppProject| {project}| is not there", "AppProject {project} does not exist or is being deleted"),
     (
         "RolloutPolicy {policy} is not there, and the rollout begins once it is",
-        "RolloutPolicy {policy} does not exist; the rollout starts when the policy is created",
+        "RolloutPolicy {policy} does not exist, so the rollout cannot start (correct the name in the annotation windlass.io/rollout-policy, or create the policy)",
     ),
     (
         "RolloutPolicy {policy} in spec.steps: only one of them may",
@@ -127,7 +127,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "waiting for the agent of cluster {cluster}|: |no word from the agent of cluster {same} since {time}",
         "waiting for the agent of cluster {cluster}, which has been disconnected since {time}",
     ),
-    ("the deletion goes on when it returns", "the deletion continues when the agent reconnects"),
+    ("the deletion goes on when it returns", "the deletion continues when the agent reconnects. To delete the Application now and leave its resources in the cluster, run `windlass app delete NAME --force-orphan`"),
     (
         "its ApplicationSet no longer makes it; what it runs stays for {seconds} s, then it is deleted. `windlass appset undelete` brings it back",
         "the ApplicationSet no longer generates this Application. Its resources keep running for {seconds} s and are then deleted. To restore it, run `windlass appset undelete`",

@@ -76,6 +76,19 @@ fn a_composed_message_is_translated_clause_by_clause() {
 }
 
 #[test]
+fn refusals_name_the_next_command() {
+    for (stored, command) in [
+        ("rollout argocd/r1: resume: nobody has paused it", "`windlass rollout approve argocd/r1`"),
+        ("rollout argocd/r1: rollback: it is over", "`windlass app rollback NAME`"),
+        ("rollout argocd/r1: skip: ann has paused it: resume it first", "`windlass rollout resume argocd/r1`"),
+        ("rollout argocd/r1: skip: Ann Lee has paused it: resume it first", "`windlass rollout resume NAME`"),
+    ] {
+        assert!(translate(stored).contains(command), "{stored}");
+    }
+    assert!(!translate("rollout argocd/r1: abort: it is over").contains("git revert"));
+}
+
+#[test]
 fn foreign_text_and_phrases_that_code_matches_on_are_kept() {
     for message in [
         "",

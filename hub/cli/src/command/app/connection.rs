@@ -43,6 +43,13 @@ pub(super) fn is_missing(app: &Value) -> bool {
 /// The status alone is not enough: it does not show a recent disconnection, and older hubs do not report `AgentPending`.
 pub(super) async fn missing_agent_hints(client: &Client, mut apps: Vec<&Value>) -> Vec<String> {
     apps.retain(|app| is_missing(app));
+    agent_hints(client, apps).await
+}
+
+/// Returns a hint for each Application whose cluster's agent is not connected, whatever its status.
+///
+/// An Application keeps its last reported status until the heartbeat timeout, so only the Cluster shows the cause.
+pub(super) async fn agent_hints(client: &Client, apps: Vec<&Value>) -> Vec<String> {
     if apps.is_empty() {
         return Vec::new();
     }
@@ -72,6 +79,12 @@ fn disconnected_hint(app: &Value, clusters: &[Value]) -> Option<String> {
     }
     let since = json::text(cluster, &["status", "lastTransitionTime"]);
     let since = if since.is_empty() { String::new() } else { format!(" since {since}") };
+    if phase == ClusterPhase::Disconnected.as_str() {
+        return Some(format!(
+            "{app}: cluster {name} is {phase}{since}. Check that windlass-agent is running and can reach the hub; run \
+             `windlass cluster get {name}` for details"
+        ));
+    }
     Some(format!("{app}: cluster {name} is {phase}{since}; run `windlass cluster get {name}` for details"))
 }
 
@@ -92,6 +105,7 @@ mod tests {
         for destination in [json!({"name": "eu-1"}), json!({"server": "https://eu"})] {
             let line = disconnected_hint(&app(destination), &clusters).unwrap();
             assert!(line.starts_with("argocd/a: cluster eu-1 is Disconnected since 2026-01-01T00:00:00Z"), "{line}");
+            assert!(line.contains("windlass-agent") && line.contains("windlass cluster get eu-1"), "{line}");
         }
         assert_eq!(disconnected_hint(&app(json!({"name": "us-1"})), &clusters), None);
     }

@@ -21,7 +21,7 @@ use windlass_protocol::{
 
 use super::{
     TargetApps, app_path, auto_rollback,
-    connection::{is_missing, missing_agent_hints},
+    connection::{agent_hints, is_missing, missing_agent_hints},
     diff::blocking_conditions,
     is_deleting, is_operating,
     outcome::sync_failed,
@@ -31,7 +31,7 @@ use crate::{
     client::Client,
     failure::Failure,
     follow::{Follow, Key, RETRY_DELAY, RETRY_TIME_MIN, RetryBudget},
-    output::{Document, Output},
+    output::{Document, Output, clean},
     resource_filter::{ResourceFilter, picks},
     view::{self, ResourceRow},
 };
@@ -279,8 +279,18 @@ pub(super) fn is_refreshing(app: &Value) -> bool {
     json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_some()
 }
 
-/// Prints the final state of the Applications, as summaries or in the given format. `rows` builds the resource table of
-/// a summary.
+/// Returns a warning for each `SourceWarning` condition. An Application whose manifests were ignored is still Synced and
+/// Healthy, so the command would otherwise succeed silently.
+fn source_warnings(app: &Value) -> Vec<String> {
+    ApplicationStatus::of(app)
+        .conditions()
+        .filter(|condition| condition.kind() == conditions::SOURCE_WARNING)
+        .map(|condition| format!("Warning: {}: {}", view::qualified(app), clean(condition.message())))
+        .collect()
+}
+
+/// Prints the final state of the Applications, as summaries or in the given format, and their source warnings on
+/// stderr. `rows` builds the resource table of a summary.
 pub(super) fn print(
     last: &BTreeMap<Key, Option<Value>>,
     format: Option<Document>,
@@ -288,6 +298,9 @@ pub(super) fn print(
     output: &mut Output,
 ) -> Result<()> {
     let apps: Vec<&Value> = last.values().flatten().collect();
+    for warning in apps.iter().copied().flat_map(source_warnings) {
+        output.print_message(warning);
+    }
     if let Some(format) = format {
         let value = match apps.as_slice() {
             [only] => (*only).clone(),
@@ -359,7 +372,7 @@ async fn follow(
             last.clear();
         }
         let Ok(news) = news else {
-            let hints = missing_agent_hints(client, awaited(&waiting, last)).await;
+            let hints = agent_hints(client, awaited(&waiting, last)).await;
             return Err(timed_out(&waiting, last, limit, &hints).into());
         };
         let news = news?;
@@ -507,6 +520,13 @@ mod tests {
         assert_eq!(render_errors(&blind(unread, now)), None);
         let gone = "path shop does not exist in commit 0123456";
         assert_eq!(render_errors(&blind(gone, now)).as_deref(), Some(gone));
+    }
+
+    #[test]
+    fn only_source_warnings_are_printed_as_warnings() {
+        let app = json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"conditions": [
+            {"type": "SourceWarning", "message": "base/a.yaml is ignored"}, {"type": "SyncPending", "message": "later"}]}});
+        assert_eq!(source_warnings(&app), ["Warning: argocd/a: base/a.yaml is ignored"]);
     }
 
     #[test]

@@ -51,6 +51,7 @@ pub(super) async fn run(client: &Client, options: Explain, output: &mut Output) 
         return without_rollout(client, &options, output).await;
     };
     let explanation = fetch(client, &rollout).await?;
+    warn_unverified_steps(&explanation, output);
     if let Some(format) = options.output {
         return output.document(format, &explanation);
     }
@@ -63,6 +64,29 @@ pub(super) async fn fetch(client: &Client, rollout: &Value) -> Result<Value, Api
     let (namespace, name) =
         (json::text(rollout, &["metadata", "namespace"]), json::text(rollout, &["metadata", "name"]));
     client.get(&format!("{}/explanation", path(Kind::Rollout, Some(namespace), Some(name)))).await
+}
+
+/// Prints a warning for each step of a running rollout that was skipped with no verified Application.
+pub(super) fn warn_unverified_steps(explanation: &Value, output: &mut Output) {
+    for name in unverified_steps(explanation) {
+        let name = clean(name);
+        output.print_message(format!("Warning: step {name} was skipped with no Application verified as healthy"));
+    }
+}
+
+/// Returns the names of the finished steps that left out Applications and verified none.
+///
+/// Returns nothing for a rollout that has finished or is rolling back. Such a rollout has no current step.
+fn unverified_steps(explanation: &Value) -> Vec<&str> {
+    let all = || view::items(explanation, &["status", "steps"]);
+    if !all().any(|step| json::text(step, &["state"]) == "Current") {
+        return Vec::new();
+    }
+    let count = |step: &Value, field: &str| step.get(field).and_then(Value::as_u64).unwrap_or_default();
+    all()
+        .filter(|step| json::text(step, &["state"]) == "Done" && count(step, "proven") == 0 && count(step, "leftOut") > 0)
+        .map(|step| json::text(step, &["name"]))
+        .collect()
 }
 
 /// Formats a rollout explanation as lines of text, listing at most `most` Applications for each waiting reason.
@@ -235,4 +259,22 @@ async fn without_rollout(client: &Client, options: &Explain, output: &mut Output
     }
     let left = waiting.len().saturating_sub(most);
     if left > 0 { output.line(format!("and {left} more; pass --all to list them")) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_skipped_without_verification_is_reported_while_the_rollout_runs() {
+        let explanation = |proven: u64, next: &str| {
+            json!({"status": {"steps": [
+                {"name": "canary", "state": "Done", "proven": proven, "leftOut": 1},
+                {"name": "production", "state": next, "proven": 0, "leftOut": 1},
+            ]}})
+        };
+        assert_eq!(unverified_steps(&explanation(0, "Current")), ["canary"]);
+        assert!(unverified_steps(&explanation(1, "Current")).is_empty());
+        assert!(unverified_steps(&explanation(0, "Stopped")).is_empty());
+    }
 }

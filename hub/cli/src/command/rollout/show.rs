@@ -206,6 +206,7 @@ async fn page(client: &Client, rollout: &Value, output: &mut Output) -> Result<(
     let names: Vec<&str> = view::items(rollout, &["status", "stepNames"]).filter_map(Value::as_str).collect();
     // An older hub has no explanation endpoint, so the STATE column stays empty.
     let explanation = explain::fetch(client, rollout).await.unwrap_or_default();
+    explain::warn_unverified_steps(&explanation, output);
     let states: BTreeMap<&str, &str> = view::items(&explanation, &["status", "members"])
         .map(|member| (json::text(member, &["application"]), json::text(member, &["state"])))
         .collect();
