@@ -116,9 +116,9 @@ impl Explainer<'_> {
         let current = self.rollout.step;
         match gates.stage {
             Stage::Succeeded | Stage::Superseded => None,
-            Stage::Aborted => {
-                Some(Wait::new("not updated; it gets the change only when a later commit changes its manifests without reverting it"))
-            }
+            Stage::Aborted => Some(Wait::new(
+                "not updated; it gets the change only when a later commit changes its manifests without reverting it",
+            )),
             Stage::RolledBack | Stage::Returning | Stage::Stranded => {
                 Some(Wait::new("not updated, because the rollout was rolled back"))
             }

@@ -6,6 +6,7 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value};
 use windlass_protocol::{
     resource::{FieldError, LabelSelector, OnFailure, PolicyStep, StepWindow, Unreachable, parse},
+    suggest,
     time::Millis,
 };
 
@@ -33,6 +34,8 @@ impl Policy {
 
     /// Returns an error for each unknown or invalid field in `spec`. Any error blocks the changes that follow the
     /// policy.
+    ///
+    /// Never call this from `State::apply`: the suggestions for misspelt fields may change in any version.
     #[must_use]
     pub fn problems(spec: &Value) -> Vec<FieldError> {
         let mut problems = Vec::new();
@@ -42,6 +45,9 @@ impl Policy {
             problems.iter().filter(|it| it.message == UNKNOWN).map(|it| parent(&it.path).to_owned()).collect();
         problems.retain(|it| !it.message.starts_with("Required value") || !misspelt.contains(parent(&it.path)));
         problems.truncate(PROBLEMS_MAX);
+        for problem in problems.iter_mut().filter(|it| it.message == UNKNOWN) {
+            problem.message.push_str(&suggest::hint(closest_field(&problem.path)));
+        }
         problems
     }
 
@@ -257,6 +263,24 @@ fn strict(path: &str, value: &Value, problems: &mut Vec<FieldError>) -> PolicySt
             PolicyStep::default()
         }
     }
+}
+
+/// Returns the valid field that the last part of `path` most likely misspells.
+fn closest_field(path: &str) -> Option<&'static str> {
+    let (parent, field) = path.rsplit_once('.')?;
+    // The last part of the parent's path, without its list index.
+    let fields = match parent.rsplit('.').next()?.split('[').next()? {
+        "spec" => "steps maxUpdate approval window soak maxFailures deadline unreachable onFailure checks",
+        "steps" => {
+            "name clusters applications groupBy order take maxUpdate approval window soak maxFailures deadline \
+             unreachable onFailure checks"
+        }
+        "window" => "schedule duration timeZone",
+        "checks" => "name query min max endpoint path noData",
+        "clusters" | "applications" => "matchLabels matchExpressions",
+        _ => return None,
+    };
+    suggest::closest(field, fields.split(' '))
 }
 
 /// Returns a field path without its last part.

@@ -93,6 +93,19 @@ fn invalid_settings_are_rejected_with_their_field() {
 }
 
 #[test]
+fn a_misspelt_field_gets_a_suggestion_that_is_never_stored() {
+    for (spec, field) in [
+        (json!({"steps": [{"soack": "1h"}]}), "soak"),
+        (json!({"stepz": []}), "steps"),
+        (json!({"window": {"schedule": "0 9 * * *", "duration": "8h", "timezone": "UTC"}}), "timeZone"),
+    ] {
+        let problems = Policy::problems(&spec);
+        assert!(problems[0].message.ends_with(&format!("(did you mean \"{field}\"?)")), "{problems:?}");
+        assert!(!Policy::read(&spec).unwrap_err().message.contains("did you mean"));
+    }
+}
+
+#[test]
 fn a_step_that_matches_no_cluster_blocks_later_steps() {
     let spec =
         json!({"steps": [{"name": "canary", "clusters": {"matchLabels": {"ring": "canarry"}}}, {"name": "fleet"}]});

@@ -127,7 +127,10 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "waiting for the agent of cluster {cluster}|: |no word from the agent of cluster {same} since {time}",
         "waiting for the agent of cluster {cluster}, which has been disconnected since {time}",
     ),
-    ("the deletion goes on when it returns", "the deletion continues when the agent reconnects. To delete the Application now and leave its resources in the cluster, run `windlass app delete NAME --force-orphan`"),
+    (
+        "the deletion goes on when it returns",
+        "the deletion continues when the agent reconnects. To delete the Application now and leave its resources in the cluster, run `windlass app delete NAME --force-orphan`",
+    ),
     (
         "its ApplicationSet no longer makes it; what it runs stays for {seconds} s, then it is deleted. `windlass appset undelete` brings it back",
         "the ApplicationSet no longer generates this Application. Its resources keep running for {seconds} s and are then deleted. To restore it, run `windlass appset undelete`",

@@ -84,7 +84,9 @@ fn unverified_steps(explanation: &Value) -> Vec<&str> {
     }
     let count = |step: &Value, field: &str| step.get(field).and_then(Value::as_u64).unwrap_or_default();
     all()
-        .filter(|step| json::text(step, &["state"]) == "Done" && count(step, "proven") == 0 && count(step, "leftOut") > 0)
+        .filter(|step| {
+            json::text(step, &["state"]) == "Done" && count(step, "proven") == 0 && count(step, "leftOut") > 0
+        })
         .map(|step| json::text(step, &["name"]))
         .collect()
 }
