@@ -143,14 +143,14 @@ pub enum ConfigError {
 /// The examples at the end of `--help`. Each command is on one line, so that a test can parse it.
 const EXAMPLES: &str = "\
 Examples:
-  # Enrol the cluster of the current kubeconfig context, using the values from `windlass cluster add`
+  # Enrol the cluster of the current kubeconfig context, with values from `windlass cluster add`
   windlass-agent --hub hub.example.com:7443 --token TOKEN --root-pin sha256:HEX --data ./agent
 
   # Restart an agent that has already enrolled
   windlass-agent --hub hub.example.com:7443 --data ./agent
 
   # Run in a Pod and manage the Pod's own cluster
-  windlass-agent --in-cluster --hub hub.example.com:7443 --token-file /join/token --root-pin sha256:HEX
+  windlass-agent --in-cluster --hub hub:7443 --token-file /join/token --root-pin sha256:HEX
 
   # Allow rollout checks to query Prometheus
   windlass-agent --config agent.toml --endpoint prometheus=http://prometheus.monitoring:9090

@@ -12,8 +12,9 @@
 //! backup -> restore -> blobs, CA, a Raft snapshot with one voter, then the store's identity
 //! ```
 //!
-//! A restore never deletes resources from a cluster. It raises the epoch, and agents report Applications that the
-//! backup does not contain as Orphaned.
+//! A restore raises the epoch. Agents keep the resources of Applications that the backup does not contain, and report
+//! them as Orphaned. An Application that waits for its rollout step has the manifests from the backup, so self-heal
+//! with `prune` deletes the resources that were added to it after the backup.
 
 mod channel;
 mod destination;

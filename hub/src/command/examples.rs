@@ -31,7 +31,7 @@ Examples:
 pub(super) const RESTORE: &str = "\
 Examples:
   # Restore a backup file
-  windlass-hub restore --data /var/lib/windlass --operator-key-file /etc/windlass/operator.key \\
+  windlass-hub restore --data /var/lib/windlass --operator-key-file operator.key \\
     --backup /backups/20260101-030000.windlass-backup
 
   # Restore from S3 and replace the admin token

@@ -105,8 +105,11 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     }
     writeln!(
         talk,
-        "\nThe restore deletes no resources from your clusters. Start the hub at an address that the agents \
-         already use:"
+        "\nWarning: an Application with a rollout policy or RollingSync can return to the manifests in the backup. \
+         With `prune`, it then deletes resources that were added after the backup, including PersistentVolumeClaims. \
+         Keep the agents stopped or unable to reach the hub until you have turned off `prune` for these \
+         Applications. Turn it on again after their rollouts have finished.\n\n\
+         Start the hub at an address that the agents already use:"
     )?;
     writeln!(talk, "  {serve}")?;
     writeln!(talk, "Do not start any hub of the old hub cluster again.")?;

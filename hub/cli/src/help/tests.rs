@@ -12,8 +12,9 @@ use crate::{
 
 /// The maximum length of a command's summary.
 const SUMMARY_CHARS_MAX: usize = 100;
-/// The maximum length of a line in an example. With its indentation, such a line fits the widest help output.
-const EXAMPLE_CHARS_MAX: usize = 108;
+/// The maximum length of a line in an example. With its indentation, such a line has 96 columns. `--help` wraps at
+/// 100 columns, and a wrapped command does not work when it is copied.
+const EXAMPLE_CHARS_MAX: usize = 94;
 
 /// Returns every visible command with its path, each followed by its subcommands.
 pub(super) fn visible_commands<'a>(command: &'a Command, path: &str) -> Vec<(String, &'a Command)> {
