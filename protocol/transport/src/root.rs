@@ -71,12 +71,12 @@ async fn fetch(address: &str, pin: RootPin) -> Result<Vec<u8>, RootError> {
         .ok_or_else(|| refused("the hub's certificate chain contains no root that matches the pin".to_owned()))
 }
 
-/// Returns the message of a handshake error. Errors from this crate's verifier are unwrapped from the two layers that
+/// Returns the message of a handshake error. Errors from this crate's verifier are unwrapped from the layers that
 /// rustls adds.
 fn reason(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
-        Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(own)))) => own.to_string(),
+        Some(rustls::Error::Other(OtherError(own)) | rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(own)))) => own.to_string(),
         _ => error.to_string(),
     }
 }

@@ -4,10 +4,10 @@
 //! `openssl req -x509` marks a self-signed certificate as a CA, and rustls rejects a CA certificate as a server
 //! certificate. Git and Go accept it if that exact certificate is configured as trusted, and so does this module.
 
-use std::sync::Arc;
+use std::{error::Error as StdError, io, iter::successors, sync::Arc};
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -62,6 +62,32 @@ pub fn client(listed: &str, others: ExtraRoots, own: Option<(&str, &str)>) -> Re
     };
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
+}
+
+/// Returns whether `error` was caused by a server certificate that no trusted CA has signed.
+#[must_use]
+pub fn is_unknown_issuer(error: &(dyn StdError + 'static)) -> bool {
+    successors(Some(error), |&outer| wrapped_error(outer)).any(|cause| {
+        matches!(cause.downcast_ref::<Error>(), Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)))
+    })
+}
+
+/// Returns the error directly inside `error`. The `source` method of an I/O error skips that one.
+fn wrapped_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a (dyn StdError + 'static)> {
+    match error.downcast_ref::<io::Error>() {
+        Some(outer) => {
+            let inner: &(dyn StdError + 'static) = outer.get_ref()?;
+            Some(inner)
+        }
+        None => error.source(),
+    }
+}
+
+/// Returns whether `error` is the wrapper that hyper's client puts around a cause. Its message, such as "client error
+/// (Connect)", adds nothing to that of the cause.
+#[must_use]
+pub fn is_client_wrapper(error: &(dyn StdError + 'static)) -> bool {
+    error.is::<hyper_util::client::legacy::Error>() && error.source().is_some()
 }
 
 fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
@@ -159,5 +185,12 @@ mod tests {
         assert!(!holds(&other, "git.example", 1 << 30));
         assert!(!holds(&listed, "other.example", 1 << 30));
         assert!(!holds(&listed, "git.example", 1 << 37));
+    }
+
+    #[test]
+    fn an_unknown_issuer_is_found_inside_nested_io_errors() {
+        let nested = |error| io::Error::other(io::Error::other(Error::InvalidCertificate(error)));
+        assert!(is_unknown_issuer(&nested(CertificateError::UnknownIssuer)));
+        assert!(!is_unknown_issuer(&nested(CertificateError::Expired)));
     }
 }

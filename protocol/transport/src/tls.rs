@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig,
+    ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig,
     SignatureScheme,
     client::{
         Resumption,
@@ -410,8 +410,10 @@ impl ServerCertVerifier for HubVerifier {
     }
 }
 
+/// Wraps a verification error for rustls. `CertificateError::Other` is avoided, because rustls formats it with `Debug`
+/// and quinn passes on only the formatted text.
 fn refused(error: IdentityError) -> rustls::Error {
-    CertificateError::Other(OtherError(Arc::new(error))).into()
+    rustls::Error::Other(OtherError(Arc::new(error)))
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {

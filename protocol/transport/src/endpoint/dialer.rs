@@ -58,7 +58,7 @@ pub enum DialError {
         address: String,
     },
     /// The handshake failed. [`Closed::Untrusted`] means that the server is not a trusted hub.
-    #[error("cannot connect to {address} ({remote})")]
+    #[error("cannot connect to {}", describe_address(address, *remote))]
     Handshake {
         address: String,
         /// The last IP address that was tried.
@@ -167,7 +167,7 @@ impl Dialer {
         };
         let failed = |source: Closed| {
             if source == Closed::TimedOut {
-                DialError::NoResponse { address: format!("{address} ({remote})") }
+                DialError::NoResponse { address: describe_address(address, remote) }
             } else {
                 DialError::Handshake { address: address.to_owned(), remote, source }
             }
@@ -182,6 +182,11 @@ impl Dialer {
             .map_err(|error| failed(error.into()))?;
         Connection::dialed(inner, &self.tuning).map_err(DialError::Tls)
     }
+}
+
+/// Returns the dialled address, followed by the address that it resolved to if the two differ.
+fn describe_address(address: &str, remote: SocketAddr) -> String {
+    if address.parse::<SocketAddr>() == Ok(remote) { address.to_owned() } else { format!("{address} ({remote})") }
 }
 
 /// Splits an address into host and port. Accepts `host`, `host:port`, `1.2.3.4`, `::1`, `[::1]` and `[::1]:port`.
@@ -231,5 +236,12 @@ mod tests {
         for address in ["", ":1", "a:b", "a:0", "a:70000", "[::1", "[::1]x", "a:1:2"] {
             assert!(split_address(address, 7443).is_err(), "{address} was accepted");
         }
+    }
+
+    #[test]
+    fn the_resolved_address_is_shown_only_if_it_differs() {
+        let remote = SocketAddr::from((Ipv4Addr::LOCALHOST, 7443));
+        assert_eq!(describe_address("127.0.0.1:7443", remote), "127.0.0.1:7443");
+        assert_eq!(describe_address("hub.example:7443", remote), "hub.example:7443 (127.0.0.1:7443)");
     }
 }

@@ -55,7 +55,8 @@ async fn a_wrong_pin_is_refused() {
     let tls = ClientTls { trust: Trust::Pin(other.root.pin()), ..ClientTls::pinned(world.root.pin()) };
     match soon(dial(&dialer, &listener, &tls)).await {
         Err(DialError::Handshake { source: Closed::Untrusted { reason }, .. }) => {
-            assert!(reason.contains("pin"), "{reason}")
+            assert!(reason.contains("pin"), "{reason}");
+            assert!(!reason.contains(['{', '(']), "the reason contains debug output: {reason}");
         }
         other => panic!("expected a refusal, got {other:?}"),
     }
