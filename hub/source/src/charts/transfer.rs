@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use reqwest::{Response, Url};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{SourceConfig, SourceError, network::http::describe};
+use crate::{SourceConfig, SourceError, network::http::{describe, describe_send_error}};
 
 /// The maximum number of redirects to follow. Git requests have the same limit.
 const REDIRECTS_MAX: usize = 5;
@@ -85,7 +85,7 @@ impl Transfer<'_> {
         let until = Instant::now() + self.config.stall_window;
         let sent = timeout_at(until, request.send()).await.map_err(|_| self.stalled())?;
         sent.map_err(|error| {
-            let reason = describe(&error);
+            let reason = describe_send_error(&error);
             let speaks_http = url.scheme() == "https" && reason.contains("InvalidContentType");
             let tip = "; if the registry uses plain HTTP, set insecureOCIForceHttp on the repository (`windlass repo \
                  add --insecure-oci-force-http`)";

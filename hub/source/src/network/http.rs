@@ -349,7 +349,7 @@ impl Exchange {
     }
 
     fn unreachable(&self, error: &reqwest::Error) -> SourceError {
-        self.guard.fail(SourceError::Unreachable { repository: self.guard.label().to_owned(), reason: describe(error) })
+        self.guard.fail(SourceError::Unreachable { repository: self.guard.label().to_owned(), reason: describe_send_error(error) })
     }
 
     fn parse_url(&self, url: &str) -> Result<Url, SourceError> {
@@ -543,7 +543,7 @@ pub(crate) fn describe(error: &reqwest::Error) -> String {
     while let Some(cause) = source.filter(|_| causes.len() < 8) {
         let text = cause.to_string();
         // A wrapper's message often already includes its cause.
-        if !causes.iter().any(|known: &String| known.contains(&text)) {
+        if !servers::is_client_wrapper(cause) && !causes.iter().any(|known: &String| known.contains(&text)) {
             causes.push(text);
         }
         source = cause.source();
@@ -552,4 +552,18 @@ pub(crate) fn describe(error: &reqwest::Error) -> String {
         return if error.is_timeout() { "timed out" } else { "the connection failed" }.to_owned();
     }
     causes.join(": ")
+}
+
+/// Formats the error of a request to a repository server, and explains how to trust an unknown CA. Not for SCM
+/// providers, to which `windlass cert` does not apply.
+pub(crate) fn describe_send_error(error: &reqwest::Error) -> String {
+    let reason = describe(error);
+    if !servers::is_unknown_issuer(error) {
+        return reason;
+    }
+    let host = error.url().and_then(Url::host_str).unwrap_or("HOST");
+    format!(
+        "the server's certificate is signed by an unknown CA ({reason}); if you trust that CA, add it with \
+         `windlass cert add-tls {host} --from ca.pem`"
+    )
 }

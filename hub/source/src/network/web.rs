@@ -3,7 +3,7 @@
 use http::{StatusCode, header};
 use reqwest::Url;
 
-use super::http::describe;
+use super::http::{describe, describe_send_error};
 use crate::{
     Credentials, Repository, SourceError,
     credentials::repository::{Remote, RepositoryLocation},
@@ -41,7 +41,7 @@ impl Backend {
     ) -> Result<Option<Vec<u8>>, SourceError> {
         let label = remote.label.as_str();
         let unreachable =
-            |error: &reqwest::Error| SourceError::Unreachable { repository: label.to_owned(), reason: describe(error) };
+            |error: &reqwest::Error| SourceError::Unreachable { repository: label.to_owned(), reason: describe_send_error(error) };
         let (mut url, mut redirects, mut attempt) = (origin.clone(), 0, 0);
         loop {
             let refused = |reason| SourceError::Unreachable { repository: label.to_owned(), reason };
