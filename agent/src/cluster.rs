@@ -347,6 +347,9 @@ pub enum ClusterError {
     Hub,
 }
 
+/// The reason of the 401 error that the agent creates itself if the kubeconfig's credential plugin fails.
+const CREDENTIAL_PLUGIN_FAILED: &str = "CredentialPluginFailed";
+
 impl ClusterError {
     /// Returns the HTTP status code, or 0 if there was no usable response.
     #[must_use]
@@ -368,6 +371,21 @@ impl ClusterError {
     #[must_use]
     pub const fn is_unauthorized(&self) -> bool {
         self.code() == 401
+    }
+
+    /// Returns the message for the Cluster's status, where this error explains why the agent cannot observe the
+    /// cluster.
+    pub(crate) fn status_message(&self) -> String {
+        match self {
+            Self::Refused { reason, .. } if reason == CREDENTIAL_PLUGIN_FAILED => {
+                format!("the agent cannot obtain credentials for the API server: {self}")
+            }
+            _ if self.is_unauthorized() => format!(
+                "the API server rejected the agent's credentials: {self}; check the kubeconfig or ServiceAccount"
+            ),
+            Self::Refused { .. } | Self::Busy { .. } => format!("the API server returned an error: {self}"),
+            _ => self.to_string(),
+        }
     }
 
     /// Returns whether the API server is unreachable or overloaded, so that the same request may succeed later.

@@ -314,7 +314,8 @@ impl Executor {
     fn track_outage(&mut self) {
         let now = self.clock.now();
         let lost = self.watches.outage().and_then(|outage| outage.error(now)).map(str::to_owned);
-        let unknown = self.cluster_error.as_ref().filter(|_| self.discovery.is_none()).map(ToString::to_string);
+        let unknown =
+            self.cluster_error.as_ref().filter(|_| self.discovery.is_none()).map(ClusterError::status_message);
         self.shared.cluster_outage.send_if_modified(|known| {
             let unseen = self.watches.authentication_error().or(lost.as_deref()).map(str::to_owned).or(unknown);
             std::mem::replace(known, unseen) != *known

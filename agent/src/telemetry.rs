@@ -6,8 +6,11 @@ use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::LogFormat;
 
-/// The log filter that applies if `RUST_LOG` is not set: info for the agent, and warnings for libraries.
-const FILTER_DEFAULT: &str = "warn,windlass_agent=info";
+/// The log filter that applies if `RUST_LOG` is not set: info for the agent, and warnings for libraries. The
+/// Kubernetes client and the certificate verifier are off, because they log every failed request, and the agent reports
+/// these failures itself. The client's TLS warnings, such as a CA bundle that cannot be reloaded, stay on.
+const FILTER_DEFAULT: &str =
+    "warn,windlass_agent=info,kube_client::client=off,kube_client::client::tls=warn,rustls_platform_verifier=off";
 
 /// Installs the global log subscriber. An existing subscriber is kept, because one process may run several agents.
 pub fn install(format: LogFormat) {
@@ -20,5 +23,21 @@ pub fn install(format: LogFormat) {
     };
     if installed.is_err() {
         tracing::debug!("a log subscriber is already installed; keeping it");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled, subscriber::with_default};
+
+    use super::*;
+
+    #[test]
+    fn the_default_filter_hides_failed_requests_of_libraries() {
+        with_default(fmt().with_env_filter(EnvFilter::new(FILTER_DEFAULT)).finish(), || {
+            assert!(!enabled!(target: "kube_client::client::builder", Level::ERROR));
+            assert!(!enabled!(target: "rustls_platform_verifier::verification::others", Level::ERROR));
+            assert!(enabled!(target: "kube_client::client::tls::rustls_tls", Level::WARN));
+        });
     }
 }

@@ -469,21 +469,22 @@ fn translate(error: kube::Error) -> ClusterError {
 /// The maximum number of characters kept from a plain-text error response.
 const TEXT_MAX: usize = 1_000;
 
-/// Returns an error's message followed by those of its causes. kube's own message is often only "client error
-/// (Connect)".
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    for _ in 0..8 {
-        let Some(next) = cause else { break };
-        let part = next.to_string();
-        if !text.contains(&part) {
-            text.push_str(": ");
-            text.push_str(&part);
+/// Returns an error's message followed by those of its causes. Wrappers that only name a library layer, such as
+/// "ServiceError" and "client error (Connect)", are omitted.
+fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    for cause in std::iter::successors(Some(error), |&outer| outer.source()).take(9) {
+        let is_wrapper = windlass_transport::servers::is_client_wrapper(cause)
+            || matches!(
+                cause.downcast_ref::<kube::Error>(),
+                Some(kube::Error::Service(_) | kube::Error::HyperError(_))
+            );
+        let part = cause.to_string();
+        if !is_wrapper && !parts.iter().any(|known| known.contains(&part)) {
+            parts.push(part);
         }
-        cause = next.source();
     }
-    text
+    parts.join(": ")
 }
 
 #[cfg(test)]
@@ -546,5 +547,11 @@ mod tests {
         check(404, None, "404 page not found\n", refused(404, "", "404 page not found"));
         check(422, None, r#"{"message": "wrong", "reason": "Invalid"}"#, refused(422, "Invalid", "wrong"));
         check(502, None, "", refused(502, "", "502 Bad Gateway"));
+    }
+
+    #[test]
+    fn a_connection_error_is_reported_without_its_wrapper() {
+        let error = kube::Error::Service(Box::new(std::io::Error::other("connection refused")));
+        assert_eq!(translate(error), ClusterError::Unreachable("connection refused".to_owned()));
     }
 }

@@ -156,8 +156,7 @@ impl Watches {
     /// Records that a request sent at `asked_at` failed with 401.
     pub(super) fn rejected(&mut self, error: &ClusterError, asked_at: Millis) {
         self.record_response();
-        let reason = format!("authentication failed: {error}. Check the credentials of the agent");
-        self.unauthorized.begin(&reason, asked_at);
+        self.unauthorized.begin(&error.status_message(), asked_at);
     }
 
     /// Records that the API server has accepted a new request.
@@ -255,6 +254,7 @@ mod tests {
         let event = Change::Gone { resource: ResourceType::default(), key, uid: String::new() };
         watches.handle(event, &mut JoinSet::new(), Millis(1));
         assert!(watches.authentication_error().unwrap().contains("Unauthorized"));
+        assert!(watches.authentication_error().unwrap().contains("credentials"));
         assert!(watches.outage().unwrap().error(STATUS_GRACE).is_some(), "the Applications become Unknown");
         watches.accepted();
         assert_eq!((watches.authentication_error(), watches.outage().and_then(Outage::due)), (None, None));

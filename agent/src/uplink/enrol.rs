@@ -13,7 +13,7 @@ use windlass_transport::{
     identity::RootPin,
 };
 
-use super::{SOFTWARE, Uplink};
+use super::{SOFTWARE, Uplink, renew::is_untrusted};
 use crate::{
     cluster::{ClusterError, Freshness},
     identity::IdentityRecord,
@@ -105,13 +105,21 @@ impl Uplink {
                     Ok(EnrolReply::Refused { reason, retry: Retry::Later }) => {
                         tracing::warn!(hub, reason, "the hub cannot enrol this agent now; retrying");
                     }
-                    Err(error) => {
-                        tracing::warn!(hub, error = format!("{error:#}"), "the enrolment request failed; retrying")
-                    }
+                    Err(error) => log_failure(hub, &error),
                 }
             }
             sleep(backoff.next_delay(self.number())).await;
         }
+    }
+}
+
+/// Logs a failed enrolment request. If the hub's certificate was rejected, names the flags to check.
+fn log_failure(hub: &str, failure: &anyhow::Error) {
+    let error = format!("{failure:#}");
+    if is_untrusted(failure) {
+        tracing::warn!(hub, error, "cannot verify the hub (check --root-pin and --hub); retrying");
+    } else {
+        tracing::warn!(hub, error, "the enrolment request failed; retrying");
     }
 }
 

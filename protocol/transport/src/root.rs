@@ -76,7 +76,10 @@ async fn fetch(address: &str, pin: RootPin) -> Result<Vec<u8>, RootError> {
 fn reason(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
-        Some(rustls::Error::Other(OtherError(own)) | rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(own)))) => own.to_string(),
+        Some(
+            rustls::Error::Other(OtherError(own))
+            | rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(own))),
+        ) => own.to_string(),
         _ => error.to_string(),
     }
 }

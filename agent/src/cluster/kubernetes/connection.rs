@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use kube::{
     Client, Config as KubeConfig,
-    config::{KubeConfigOptions, Kubeconfig},
+    config::{KubeConfigOptions, Kubeconfig, KubeconfigError, LoadDataError},
 };
 use windlass_transport::proxy;
 
@@ -19,12 +19,11 @@ use crate::{config::ClusterConfig, limits::Limits};
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The kubeconfig cannot be used.
-    #[error("cannot use kubeconfig {path}")]
+    #[error("cannot use kubeconfig {path}: {reason}; check --kubeconfig and --context")]
     Kubeconfig {
         /// The path of the kubeconfig, or a description of the default locations.
         path: String,
-        #[source]
-        source: Box<kube::config::KubeconfigError>,
+        reason: String,
     },
     /// The process does not run in a Pod with a ServiceAccount.
     #[error("cannot use the ServiceAccount of this Pod")]
@@ -72,7 +71,7 @@ pub async fn connect(cluster: &ClusterConfig, limits: &Limits) -> Result<Kuberne
 
 async fn from_file(path: Option<&PathBuf>, context: Option<String>) -> Result<KubeConfig, ConnectError> {
     let shown = path.map_or_else(|| "from $KUBECONFIG or ~/.kube/config".to_owned(), |path| path.display().to_string());
-    let failed = |source| ConnectError::Kubeconfig { path: shown.clone(), source: Box::new(source) };
+    let failed = |error: KubeconfigError| ConnectError::Kubeconfig { path: shown.clone(), reason: describe(&error) };
     let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
     let kubeconfig = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from).map_err(failed)?;
     let configured = proxy_url(&kubeconfig, options.context.as_ref()).unwrap_or_default();
@@ -82,6 +81,19 @@ async fn from_file(path: Option<&PathBuf>, context: Option<String>) -> Result<Ku
     Ok(config)
 }
 
+/// Returns why a kubeconfig cannot be used. kube's messages include their causes, but format paths with `Debug`.
+fn describe(error: &KubeconfigError) -> String {
+    match error {
+        KubeconfigError::ReadConfig(cause, _) => cause.to_string(),
+        KubeconfigError::LoadCertificateAuthority(LoadDataError::ReadFile(cause, path))
+        | KubeconfigError::LoadClientCertificate(LoadDataError::ReadFile(cause, path))
+        | KubeconfigError::LoadClientKey(LoadDataError::ReadFile(cause, path)) => {
+            format!("cannot read {}: {cause}", path.display())
+        }
+        other => other.to_string(),
+    }
+}
+
 fn proxy_url(kubeconfig: &Kubeconfig, context: Option<&String>) -> Option<String> {
     let name = context.or(kubeconfig.current_context.as_ref())?;
     let context = kubeconfig.contexts.iter().find(|one| one.name == *name)?.context.as_ref()?;
@@ -89,3 +101,17 @@ fn proxy_url(kubeconfig: &Kubeconfig, context: Option<&String>) -> Option<String
 }
 
 const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_missing_kubeconfig_is_reported_once_with_the_flag() {
+        let error = from_file(Some(&PathBuf::from("no-such-file")), None).await.unwrap_err();
+        let message = format!("{:#}", anyhow::Error::from(error));
+        for part in ["no-such-file", "os error", "--kubeconfig"] {
+            assert_eq!(message.matches(part).count(), 1, "{message}");
+        }
+    }
+}

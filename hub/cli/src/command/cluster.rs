@@ -162,7 +162,7 @@ fn agent_problem(cluster: &Value) -> String {
             format!("the agent cannot save the desired state to its disk: {full}")
         }
         "Disconnected" if !since.is_empty() => format!("since {since}"),
-        "Connected" if !unseen.is_empty() => format!("the agent cannot reach the API server: {unseen}"),
+        "Connected" if !unseen.is_empty() => unseen.to_owned(),
         "Connected" if !blocked.is_empty() => blocked.to_owned(),
         "Connected" => {
             let warnings = [Some(unfenced.to_owned()).filter(|warning| !warning.is_empty()), describe_skew(cluster)];

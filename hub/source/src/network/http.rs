@@ -349,7 +349,10 @@ impl Exchange {
     }
 
     fn unreachable(&self, error: &reqwest::Error) -> SourceError {
-        self.guard.fail(SourceError::Unreachable { repository: self.guard.label().to_owned(), reason: describe_send_error(error) })
+        self.guard.fail(SourceError::Unreachable {
+            repository: self.guard.label().to_owned(),
+            reason: describe_send_error(error),
+        })
     }
 
     fn parse_url(&self, url: &str) -> Result<Url, SourceError> {

@@ -40,8 +40,10 @@ impl Backend {
         credentials: &[String],
     ) -> Result<Option<Vec<u8>>, SourceError> {
         let label = remote.label.as_str();
-        let unreachable =
-            |error: &reqwest::Error| SourceError::Unreachable { repository: label.to_owned(), reason: describe_send_error(error) };
+        let unreachable = |error: &reqwest::Error| SourceError::Unreachable {
+            repository: label.to_owned(),
+            reason: describe_send_error(error),
+        };
         let (mut url, mut redirects, mut attempt) = (origin.clone(), 0, 0);
         loop {
             let refused = |reason| SourceError::Unreachable { repository: label.to_owned(), reason };

@@ -101,7 +101,11 @@ async fn current_client(state: &Arc<Mutex<Credentials>>) -> Result<(Client, u64)
     }
     credentials.client().map_err(|message| {
         // To its callers, a request without a credential is the same as one that the server rejects.
-        kube::Error::Api(Status::failure(&message, "Unauthorized").with_code(StatusCode::UNAUTHORIZED.as_u16()).boxed())
+        kube::Error::Api(
+            Status::failure(&message, crate::cluster::CREDENTIAL_PLUGIN_FAILED)
+                .with_code(StatusCode::UNAUTHORIZED.as_u16())
+                .boxed(),
+        )
     })
 }
 
