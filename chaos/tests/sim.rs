@@ -115,9 +115,9 @@ fn is_found(plant: Plant, seeds: RangeInclusive<u64>) {
 
 fn is_found_with(trouble: Option<Trouble>, plant: Plant, seeds: RangeInclusive<u64>) {
     let options = |seed| Options { plant: Some(plant), trouble, ..Options::new(seed) };
-    let found = seeds.clone().find_map(|seed| simulate(&options(seed)).failure);
-    let failure = found.unwrap_or_else(|| panic!("{} is not found with seeds {seeds:?}", plant.name()));
-    println!("{}: {}: {}", plant.name(), failure.invariant, failure.message);
+    let found = seeds.clone().find_map(|seed| Some((seed, simulate(&options(seed)).failure?)));
+    let (seed, failure) = found.unwrap_or_else(|| panic!("{} is not found with seeds {seeds:?}", plant.name()));
+    println!("{}, seed {seed}: {}: {}", plant.name(), failure.invariant, failure.message);
 }
 
 #[test]

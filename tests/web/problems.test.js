@@ -29,10 +29,10 @@ test("a cluster shows the problems that its agent reports", async () => {
   await admin.waitForText("simulated");
   const facts = { apiServerError: "connection refused", clockSkewSeconds: -7200 };
   await fleet.api("PATCH", `${WINDLASS_API}/clusters/edge/status`, { status: { facts } });
-  await admin.waitForText("the agent cannot reach the API server: connection refused");
+  await admin.waitForText("the agent cannot use its cluster: connection refused");
   await admin.waitForText("7,200 s behind");
   await admin.follow("Fleet");
-  await admin.waitForText("the agent cannot reach the API server", "a.cell");
+  await admin.waitForText("the agent cannot use its cluster", "a.cell");
 });
 
 test("a missing operator key file is reported until it is restored", async () => {

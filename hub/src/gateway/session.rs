@@ -214,7 +214,7 @@ impl Session {
                 }
                 () = sleep_until(timer) => self.time_passed()?,
                 command = self.registration.next() => {
-                    self.command(command.context("the session's command queue overflowed")?)?;
+                    self.command(command.context("closing the agent's session: too many messages for the agent are waiting to be sent")?)?;
                 }
                 answer = answer(&mut self.waiting), if self.waiting.is_some() => {
                     self.waiting = None;

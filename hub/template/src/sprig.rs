@@ -7,6 +7,7 @@
 
 mod case;
 mod certificates;
+mod datetime;
 mod decimal;
 mod digest;
 mod encoding;
@@ -21,7 +22,6 @@ mod pattern;
 mod random;
 mod regexp;
 mod text;
-mod time;
 mod url;
 mod version;
 
@@ -50,7 +50,7 @@ pub fn functions() -> Functions {
         path::TABLE,
         pattern::TABLE,
         text::TABLE,
-        time::TABLE,
+        datetime::TABLE,
         url::TABLE,
         version::TABLE,
     ] {

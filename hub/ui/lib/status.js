@@ -142,7 +142,7 @@ export function agentProblems({ object: { status } }) {
     found.push({ tone: "bad", message: `the agent cannot save the desired state to disk: ${diskError}` });
   if (status?.message) found.push({ tone: "unknown", message: status.message });
   if (!isConnected) return found;
-  if (apiServerError) found.push({ tone: "unknown", message: `the agent cannot reach the API server: ${apiServerError}` });
+  if (apiServerError) found.push({ tone: "unknown", message: `the agent cannot use its cluster: ${apiServerError}` });
   if (writesBlocked) found.push({ tone: "warn", message: writesBlocked });
   if (leaseWarning) found.push({ tone: "warn", message: leaseWarning });
   if (skew) {

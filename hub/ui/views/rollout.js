@@ -56,7 +56,7 @@ const DECISIONS = {
   skip: [
     "Skip",
     "override",
-    "This step will continue without the Applications that have failed, are stuck or have no check results. The other Applications must still become healthy.",
+    "This step will continue without the Applications that have failed, are stuck or have no check results. Any other Applications in the step must still become healthy. If there are none, the step passes unverified.",
   ],
   pause: [
     "Pause",

@@ -58,7 +58,7 @@ impl ApiServer {
         let (paths, with_problems) = (addresses.len(), request.query.flag("hubProblems"));
         if paths > PATHS_MAX || paths == 0 && !with_problems {
             return Err(ApiError::bad_request(format!(
-                "specify the query parameter path 1 to {PATHS_MAX} times, once for each collection to watch"
+                "specify one `path` query parameter for each collection to watch, at most {PATHS_MAX}"
             )));
         }
         let place = self.acquire_watch_slot(request)?;

@@ -33,7 +33,7 @@ spec:
 name: a
 objects:
 - {kind: ConfigMap, metadata: {name: placement}, data: {apiVersion: mallard.io/v1, kind: ducks, matchKey: c}}
-expect: the hub has no kind "ducks" of "mallard.io/v1"; it has v1 namespaces
+expect: the hub has no kind "ducks" of "mallard.io/v1"
 ---
 spec:
   generators: [{clusterDecisionResource: {configMapRef: placement, name: a}}]

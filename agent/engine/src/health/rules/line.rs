@@ -242,7 +242,9 @@ impl Condition {
             Some(("=", statuses)) => statuses,
             Some(("!", _)) => claim,
             Some(_) => {
-                return Err("a built-in health rule can compare the status of a resource's condition only with = or !=");
+                return Err(
+                    "a built-in health rule can compare the status of a resource's condition only with = or !=",
+                );
             }
         };
         let [types, reasons, statuses] = [types, reasons, statuses].map(Alternatives::parse);

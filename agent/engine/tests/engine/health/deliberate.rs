@@ -94,7 +94,7 @@ fn is_stricter(object: &Value, ours: HealthStatus) -> bool {
 fn assumes_api_defaults(object: &Value) -> bool {
     let lacks_phase = text(object, &["status", "phase"]).is_empty();
     match manifest::kind(object) {
-        "Pod" => lacks_phase || text(object, &["spec", "restartPolicy"]).is_empty(),
+        "Pod" => lacks_phase || !["Always", "OnFailure", "Never"].contains(&text(object, &["spec", "restartPolicy"])),
         "PersistentVolumeClaim" => lacks_phase,
         _ => false,
     }
