@@ -12,8 +12,9 @@
 //! backup -> restore -> blobs, CA, a Raft snapshot with one voter, then the store's identity
 //! ```
 //!
-//! A restore never deletes resources from a cluster. It raises the epoch, and agents report Applications that the
-//! backup does not contain as Orphaned.
+//! A restore raises the epoch. Agents keep the resources of Applications that the backup does not contain, and report
+//! them as Orphaned. An Application that waits for its rollout step has the manifests from the backup, so self-heal
+//! with `prune` deletes the resources that were added to it after the backup.
 
 mod channel;
 mod destination;
@@ -207,7 +208,9 @@ impl Backup {
         })?;
         // Both hashes come from the same state. If they differ, the data is corrupt and must not be saved as a backup.
         if hash.finish() != self.header.state_hash {
-            return Err(BackupError::damaged("the hash of the state does not match the hash in the header"));
+            return Err(BackupError::damaged(
+                "the hash of the state does not match the hash in the header of the backup",
+            ));
         }
         for digest in self.contents.needed.union(&self.contents.details) {
             match self.bundles.blobs().get(&BlobDigest(digest.0)) {
@@ -261,10 +264,14 @@ pub fn verify(input: impl Read, sealer: &Sealer) -> Result<Summary, BackupError>
             }
             Record::End(end) => {
                 if trust != 1 || (End { missing: end.missing, ..seen }) != end {
-                    return Err(BackupError::damaged("its contents do not match the counts in its end record"));
+                    return Err(BackupError::damaged(
+                        "the backup's contents do not match the counts in its end record",
+                    ));
                 }
                 if hash.finish() != reader.header().state_hash {
-                    return Err(BackupError::damaged("the hash of the state does not match the hash in the header"));
+                    return Err(BackupError::damaged(
+                        "the hash of the state does not match the hash in the header of the backup",
+                    ));
                 }
                 return Ok(Summary::new(reader.header().clone(), reader.bytes(), end));
             }

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig,
-    SignatureScheme,
+    ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig, SignatureScheme,
     client::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -88,7 +87,7 @@ impl ServerTls {
             return Err(IdentityError::mismatch(
                 "trust bundle",
                 format!(
-                    "it belongs to trust domain {}, but this hub's certificate belongs to {}",
+                    "the trust bundle belongs to trust domain {}, but this hub's certificate belongs to {}",
                     bundle.trust_domain(),
                     own.trust_domain
                 ),
@@ -344,8 +343,8 @@ impl HubVerifier {
                         refused(IdentityError::mismatch(
                             "hub certificate",
                             format!(
-                                "its chain contains no root with the pin {pin}; check the root pin and the hub \
-                                 address"
+                                "the hub's certificate chain contains no root with the pin {pin}; check the root \
+                                 pin and the hub address"
                             ),
                         ))
                     })?;
@@ -410,8 +409,10 @@ impl ServerCertVerifier for HubVerifier {
     }
 }
 
+/// Wraps a verification error for rustls. `CertificateError::Other` is avoided, because rustls formats it with `Debug`
+/// and quinn passes on only the formatted text.
 fn refused(error: IdentityError) -> rustls::Error {
-    CertificateError::Other(OtherError(Arc::new(error))).into()
+    rustls::Error::Other(OtherError(Arc::new(error)))
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {

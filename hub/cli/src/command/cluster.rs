@@ -133,7 +133,10 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
         client.delete(&path(Kind::Cluster, None, Some(name)), &body).await?;
         output.line(format!("cluster '{name}' removed"))?;
-        output.print_message("Its agent stops writing when it next reaches a hub. Resources in the cluster are kept.");
+        output.print_message(
+            "The cluster's agent stops applying changes when it next reaches a hub. Resources in the cluster are \
+             kept.",
+        );
     }
     Ok(())
 }
@@ -159,7 +162,7 @@ fn agent_problem(cluster: &Value) -> String {
             format!("the agent cannot save the desired state to its disk: {full}")
         }
         "Disconnected" if !since.is_empty() => format!("since {since}"),
-        "Connected" if !unseen.is_empty() => format!("the agent cannot reach the API server: {unseen}"),
+        "Connected" if !unseen.is_empty() => unseen.to_owned(),
         "Connected" if !blocked.is_empty() => blocked.to_owned(),
         "Connected" => {
             let warnings = [Some(unfenced.to_owned()).filter(|warning| !warning.is_empty()), describe_skew(cluster)];
