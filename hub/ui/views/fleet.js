@@ -23,7 +23,7 @@ const DEFAULT_GROUP_LABELS = ["region", "ring", "environment", "env", "tenant"];
 const UNGROUPED = "(nothing)";
 const TITLES = {
   bad: "Failing",
-  unknown: "Unreachable or unknown",
+  unknown: "Status unknown",
   warn: "Out of sync",
   busy: "Progressing",
   good: "Healthy",

@@ -40,7 +40,8 @@ function progress({ object }) {
 function message({ object }) {
   const { message: text = "", manual = 0 } = object.status ?? {};
   return (
-    formatMessage(text.replace(/[:;,] `?windlass .*/, "")) || (manual > 0 && "Automated sync is off. See the status of each Application.")
+    formatMessage(text.replace(/[:;,] (run )?`?windlass .*/, "")) ||
+    (manual > 0 && "Automated sync is off. See the status of each Application.")
   );
 }
 

@@ -73,8 +73,7 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
             view::brief(json::text(rollout, &["spec", "revision"])),
             json::text(rollout, &["status", "phase"]).to_owned(),
             deciders(rollout),
-            // Omit the suggested commands at the end of the message, which no longer apply.
-            json::text(rollout, &["status", "message"]).split(": windlass ").next().unwrap_or_default().to_owned(),
+            without_commands(json::text(rollout, &["status", "message"])).to_owned(),
         ]);
     }
     if !finished.is_empty() {
@@ -105,4 +104,28 @@ fn deciders(rollout: &Value) -> String {
     let decisions = view::items(rollout, &["status", "decisions"]);
     let decisions = decisions.map(|one| format!("{} ({})", json::text(one, &["by"]), json::text(one, &["decision"])));
     decisions.collect::<Vec<_>>().join(", ")
+}
+
+/// Returns a rollout's message without the suggested commands at its end, which no longer apply. Older hubs do not put
+/// the commands in backticks.
+fn without_commands(message: &str) -> &str {
+    let starts =
+        [": windlass ", ": `windlass ", ": run `windlass "].into_iter().filter_map(|start| message.find(start));
+    starts.min().and_then(|end| message.get(..end)).unwrap_or(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_hub_core::wording::translate;
+
+    use super::*;
+
+    #[test]
+    fn suggested_commands_are_omitted_from_stored_and_translated_messages() {
+        for command in ["retry argocd/shop-1 tries it again", "approve argocd/shop-1"] {
+            let stored = format!("step canary: windlass rollout {command}");
+            assert_eq!(without_commands(&stored), "step canary");
+            assert_eq!(without_commands(&translate(&stored)), "step canary");
+        }
+    }
 }
