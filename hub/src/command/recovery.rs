@@ -105,11 +105,12 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     }
     writeln!(
         talk,
-        "\nWarning: an Application with a rollout policy or RollingSync can return to the manifests in the backup. \
-         With `prune`, it then deletes resources that were added after the backup, including PersistentVolumeClaims. \
-         Keep the agents stopped or unable to reach the hub until you have turned off `prune` for these \
-         Applications. Turn it on again after their rollouts have finished.\n\n\
-         Start the hub at an address that the agents already use:"
+        "\nWarning: any Application can return to the manifests in the backup, for example while it waits for a rollout \
+         step or while Git is unreachable. With `prune`, it then deletes resources that were added after the backup, \
+         including PersistentVolumeClaims. First start the hub with a temporary --listen-agents address, and turn off \
+         `prune` for all Applications. Turn it on again when each Application is Synced to its newest commit. The \
+         manual's page \"Back up and restore\" has the commands.\n\n\
+         Then start the hub at an address that the agents already use:"
     )?;
     writeln!(talk, "  {serve}")?;
     writeln!(talk, "Do not start any hub of the old hub cluster again.")?;
