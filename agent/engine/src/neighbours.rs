@@ -61,14 +61,13 @@ pub enum UnknownManifestsReason {
 }
 
 impl UnknownManifestsReason {
+    // Keep these short: a status report truncates a long message in the middle, where the Application's name is.
     const fn as_str(self) -> &'static str {
         match self {
-            Self::NeverRead => "and that Application's manifests have never been rendered successfully",
-            Self::Unreadable => "and that Application's latest commit fails to render",
-            Self::LeftAlone => {
-                "and that Application's manifests are unknown while it has the skip-reconcile annotation"
-            }
-            Self::Resumed => "and that Application's latest manifests have not reached the agent yet",
+            Self::NeverRead => "which has never rendered successfully",
+            Self::Unreadable => "whose latest commit fails to render",
+            Self::LeftAlone => "which has the skip-reconcile annotation",
+            Self::Resumed => "whose manifests have not arrived yet",
         }
     }
 }
@@ -150,11 +149,7 @@ pub fn check_moved<'a>(
                 };
                 let holds = |why: &UnknownManifestsReason| (is_here || moves(why)) && is_held(why, is_here);
                 if let Some(why) = other.unknown_reason.filter(|why| wanted == MoveCheck::No && holds(why)) {
-                    let mut message = format!(
-                        "not deleted: the resource may have moved to Application {}, {}",
-                        other.name,
-                        why.as_str()
-                    );
+                    let mut message = format!("may have moved to Application {}, {}", other.name, why.as_str());
                     if leaver.is_requested && leaver.deleting_for.is_none() && !holds_data {
                         message.push_str(". To prune it anyway, sync with --approve-prune");
                     }
@@ -186,8 +181,7 @@ fn wait_for_new_application<'a>(
     let is_held = leaver.deleting_for.is_some() || may_hold_data(object);
     let (name, _) = newcomers.find(|(_, namespace)| is_held && is_near(namespace))?;
     Some(format!(
-        "not deleted: the resource may have moved to the new Application {name}, which has not been rendered yet. \
-         Fix the errors in that Application's conditions, or delete that Application"
+        "may have moved to the new Application {name}, which is not rendered yet; fix or delete that Application"
     ))
 }
 
