@@ -6,13 +6,14 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
-const ALLOWED: [(&str, &[&str]); 21] = [
+const ALLOWED: [(&str, &[&str]); 22] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
     ("windlass-template", &["windlass-protocol"]),
     ("windlass-fields", &["windlass-protocol"]),
     ("windlass-generate", &["windlass-protocol", "windlass-template"]),
-    ("windlass-hub-core", &["windlass-protocol", "windlass-generate"]),
+    ("windlass-rollout", &["windlass-protocol"]),
+    ("windlass-hub-core", &["windlass-protocol", "windlass-generate", "windlass-rollout"]),
     ("windlass-render", &["windlass-protocol", "windlass-template"]),
     ("windlass-lint", &["windlass-protocol", "windlass-generate", "windlass-hub-core", "windlass-render"]),
     ("windlass-engine", &["windlass-protocol"]),
@@ -46,6 +47,7 @@ const ALLOWED: [(&str, &[&str]); 21] = [
     (
         "windlass-hub-planner",
         &[
+            "windlass-rollout",
             "windlass-protocol",
             "windlass-store",
             "windlass-source",

@@ -1,0 +1,159 @@
+//! A version of an Application: its manifests, where they are deployed, and the inputs that they were rendered from.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{ids::Digest, message::BundleRef};
+
+/// The maximum number of inputs that are kept apart for one Application. Further inputs are combined into
+/// [`COMBINED_INPUTS`] groups.
+pub const INPUTS_MAX: usize = 512;
+const COMBINED_INPUTS: u64 = 64;
+
+/// The fingerprint of one input together with its value, such as a file with its content or a generator element.
+/// Applications that read the same input have the same fingerprint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Input(pub u64);
+
+impl Input {
+    /// Returns the fingerprint of an input. `parts` are its kind, name and value. Fingerprints are stored, so the
+    /// result is the same in every process.
+    #[must_use]
+    pub fn of(parts: &[&str]) -> Self {
+        let mut bytes = Vec::new();
+        for part in parts {
+            bytes.extend_from_slice(part.as_bytes());
+            bytes.push(0);
+        }
+        Self(Digest::of(&bytes).0.first_chunk::<8>().map_or(0, |first| u64::from_le_bytes(*first)))
+    }
+}
+
+/// A sorted set of inputs that is cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inputs(Arc<[Input]>);
+
+impl Inputs {
+    /// Returns the inputs of one Application. `files` are combined into groups if there are more than [`INPUTS_MAX`].
+    /// A group then counts as shared only among Applications that read the same files of that group.
+    #[must_use]
+    pub fn bounded(files: Vec<Input>, others: impl IntoIterator<Item = Input>) -> Self {
+        if files.len() <= INPUTS_MAX {
+            return files.into_iter().chain(others).collect();
+        }
+        let mut groups = std::collections::BTreeMap::<u64, u64>::new();
+        for Input(file) in files {
+            let group = groups.entry(file % COMBINED_INPUTS).or_default();
+            *group = group.wrapping_add(file);
+        }
+        groups.into_values().map(Input).chain(others).collect()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Input> + '_ {
+        self.0.iter().copied()
+    }
+
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    #[must_use]
+    pub fn contains(&self, input: Input) -> bool {
+        self.0.binary_search(&input).is_ok()
+    }
+
+    /// Returns whether the two sets have an input in common.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let (small, large) = if self.len() <= other.len() { (self, other) } else { (other, self) };
+        small.iter().any(|input| large.contains(input))
+    }
+
+    /// Returns the inputs that only one of the two sets has: the old and the new value of each changed input.
+    #[must_use]
+    pub fn difference(&self, other: &Self) -> Self {
+        let own = self.iter().filter(|input| !other.contains(*input));
+        own.chain(other.iter().filter(|input| !self.contains(*input))).collect()
+    }
+}
+
+impl FromIterator<Input> for Inputs {
+    fn from_iter<I: IntoIterator<Item = Input>>(inputs: I) -> Self {
+        let mut inputs: Vec<Input> = inputs.into_iter().collect();
+        inputs.sort_unstable();
+        inputs.dedup();
+        Self(inputs.into())
+    }
+}
+
+/// The destination of an Application's manifests. Changing it changes a cluster, so it is rolled out like them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// The UID of the Cluster.
+    pub cluster: String,
+    pub namespace: String,
+    /// The labels of `managedNamespaceMetadata`.
+    pub labels: Vec<(String, String)>,
+    /// The annotations of `managedNamespaceMetadata`.
+    pub annotations: Vec<(String, String)>,
+}
+
+/// Everything that one release gives to an Application.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    pub bundle: BundleRef,
+    pub placement: Placement,
+    /// The inputs of the render. They are empty if the version was deployed before the hub recorded them.
+    pub inputs: Inputs,
+}
+
+impl Version {
+    /// Returns whether both versions have the same effect on a cluster, whatever inputs they were rendered from.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.bundle.digest == other.bundle.digest && self.placement == other.placement
+    }
+}
+
+/// The data from which an Application of a newly added cluster is rendered as of an earlier rollout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recipe {
+    /// The `spec` of the ApplicationSet, as JSON.
+    pub spec: String,
+    /// The resolved revision of every reference that the generators and the Applications read, sorted.
+    pub revisions: Vec<PinnedRevision>,
+}
+
+/// A branch, tag or version constraint, with the commit or version that it resolved to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PinnedRevision {
+    /// The repository URL, followed by a space and the chart name if the source is a chart.
+    pub repository: String,
+    pub reference: String,
+    pub resolved: String,
+}
+
+/// The planner's newest result for an Application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Render {
+    /// The Application's current spec has not been rendered yet.
+    Pending,
+    /// The Application has no manifests, because its spec or source is invalid or unreadable.
+    Failed,
+    Done(Arc<Version>),
+}
+
+/// The result of rendering a new Application from a [`Recipe`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JoinRender {
+    /// The recipe does not generate the Application, or does not pin all of its sources. The Application is a change.
+    Absent,
+    Failed,
+    Done(Arc<Version>),
+}
