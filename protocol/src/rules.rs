@@ -96,6 +96,14 @@ pub struct ApplicationRules {
     /// rules arrive before their assignment and must also be correct for the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub way_back: Option<Digest>,
+    /// Whether the Application's version is not that of a succeeded rollout. The agent then prunes nothing that may
+    /// hold data automatically, because a rollback could not restore the data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_data: bool,
+    /// The time for which a container that the current release started must run without a restart. It is set from the
+    /// release until the Application's step has passed, and is never zero.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_ready: Option<Millis>,
 }
 
 /// The last status that an agent reported for an Application, which the hub sends back after the agent loses its disk.
@@ -313,6 +321,8 @@ mod tests {
                 last: None,
                 asked: Some(AssignedChecks { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
                 way_back: Some(Digest::of(b"")),
+                keeps_data: true,
+                min_ready: Some(Millis(u64::MAX)),
             };
             rules.applications.insert(name, said);
         }
