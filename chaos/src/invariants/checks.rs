@@ -3,11 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::{
-    Command, Envelope, State,
-    command::ReceiptBatch,
-    state::{MemberState, Stage},
-};
+use windlass_hub_core::{Command, Envelope, State, command::ReceiptBatch, legacy::Stage, state::MemberState};
 use windlass_protocol::{
     ids::{NamespacedName, Ordinal},
     message::{AssignmentReceipt, Receipt},

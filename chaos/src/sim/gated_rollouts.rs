@@ -1,7 +1,7 @@
 //! Simulated users who roll out commits to a fleet in gated steps. Some of the commits crash on every cluster.
 
 use serde_json::{Value, json};
-use windlass_hub_core::{ObjectKey, State, state::Stage};
+use windlass_hub_core::{ObjectKey, State, legacy::Stage};
 use windlass_protocol::{
     ids::NamespacedName,
     json,

@@ -82,13 +82,13 @@ impl State {
 
 /// The working copy of the state while one envelope is being applied.
 #[derive(Debug)]
-struct Transaction {
-    state: State,
+pub(crate) struct Transaction {
+    pub(crate) state: State,
     effects: Vec<Effect>,
     /// The wall-clock time for timestamps: the proposer's time, adjusted so that it does not run backwards.
-    wall: Millis,
+    pub(crate) wall: Millis,
     /// Applications whose status must be recomputed.
-    dirty_applications: BTreeSet<NamespacedName>,
+    pub(crate) dirty_applications: BTreeSet<NamespacedName>,
     /// New operation reports from agents, which are written to the Application's status at the end of the envelope.
     reported: BTreeMap<NamespacedName, Vec<OperationUpdate>>,
     /// Planner results, which are written to the Application's status at the end of the envelope.
@@ -99,14 +99,14 @@ struct Transaction {
     dirty_clusters: BTreeSet<String>,
     /// Rollouts whose API object must be rewritten.
     dirty_rollouts: BTreeSet<NamespacedName>,
-    /// Gated Rollouts that must be evaluated again, because they may be able to proceed.
-    dirty_gates: BTreeSet<NamespacedName>,
+    /// Gated Rollouts of [`crate::legacy`] that must be evaluated again, because they may be able to proceed.
+    pub(crate) dirty_gates: BTreeSet<NamespacedName>,
     /// UIDs of the clusters whose agents need updated rules, such as the checks to run.
-    clusters_with_new_rules: BTreeSet<String>,
+    pub(crate) clusters_with_new_rules: BTreeSet<String>,
     /// A cache of which Applications follow a rollout policy. It is filled on first use.
     governed: Option<Arc<PolicyIndex>>,
     /// The user or component that sent the command.
-    subject: String,
+    pub(crate) subject: String,
     /// Objects whose computed status has changed although their stored JSON has not. The next [`Self::put`] gives them
     /// a new resource version anyway.
     touched: BTreeSet<ObjectKey>,
@@ -117,7 +117,7 @@ struct Transaction {
 }
 
 impl Transaction {
-    fn new(state: &State, proposed_at: Millis) -> Self {
+    pub(crate) fn new(state: &State, proposed_at: Millis) -> Self {
         let mut state = state.clone();
         state.meta.wall = state.wall_of(proposed_at);
         let wall = state.meta.wall;
@@ -139,6 +139,11 @@ impl Transaction {
             unfinished: BTreeSet::new(),
             is_hub_write: false,
         }
+    }
+
+    /// Returns the index of the rollout policies in effect.
+    pub(crate) fn governed(&mut self) -> Arc<PolicyIndex> {
+        self.governed.get_or_insert_with(|| Arc::new(PolicyIndex::of(&self.state))).clone()
     }
 
     fn run(&mut self, envelope: &Envelope) -> Result<Reply, Rejection> {
@@ -183,7 +188,7 @@ impl Transaction {
                 self.end_holds();
                 self.forget_plans();
                 self.forget_records();
-                self.tick_rollouts(elapsed);
+                self.legacy_tick(elapsed);
                 Ok(Reply::default())
             }
             Command::RaiseVersion { version } => self.raise_version(*version).map(done),
@@ -225,20 +230,13 @@ impl Transaction {
             Command::Proceed { plan, part } => self.proceed(plan, *part).map(done),
             Command::Tried { tried } => self.tried(tried).map(done),
             Command::Rerendered { results } => self.record_rerendered(results).map(done),
-            Command::Compared { compared } => self.note_compared(compared).map(done),
-            Command::Join { joined } => self.join(joined).map(done),
             Command::Silence { changes } => self.silence(changes).map(done),
-            Command::Begin { owner, rollout, rollout_uid, taken } => {
-                self.begin(owner, (rollout, rollout_uid), taken).map(done)
-            }
-            Command::Advance { rollout, step, next } => {
-                let place = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
-                self.advance(rollout, place(*step), place(*next)).map(done)
-            }
-            Command::Opening { rollout, step, opening } => {
-                self.note_opening(rollout, usize::try_from(*step).unwrap_or(usize::MAX), opening).map(done)
-            }
-            Command::Closed { rollout, members } => self.note_closures(rollout, members).map(done),
+            Command::Begin { .. }
+            | Command::Advance { .. }
+            | Command::Opening { .. }
+            | Command::Closed { .. }
+            | Command::Compared { .. }
+            | Command::Join { .. } => self.legacy_command(command).map(done),
             hubs => self.hub_command(hubs),
         }
     }
@@ -336,9 +334,7 @@ impl Transaction {
 
     /// Evaluates the Rollouts and recomputes the statuses that this envelope has marked as changed.
     fn settle(&mut self) {
-        while let Some(rollout) = self.dirty_gates.pop_first() {
-            self.evaluate_rollout(&rollout);
-        }
+        self.legacy_settle();
         for application in std::mem::take(&mut self.dirty_applications) {
             self.settle_application(&application);
         }
@@ -369,7 +365,7 @@ impl Transaction {
 }
 
 /// Rejects a command that changes more Applications than one log entry may.
-fn within_limit(count: usize) -> Result<(), Rejection> {
+pub(crate) fn within_limit(count: usize) -> Result<(), Rejection> {
     if count <= ENVELOPE_OBJECTS_MAX {
         return Ok(());
     }
@@ -395,4 +391,4 @@ fn conflict(key: &ObjectKey, message: String) -> Rejection {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

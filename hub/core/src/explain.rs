@@ -5,8 +5,6 @@
 
 mod members;
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 use windlass_protocol::{
     ids::NamespacedName,
@@ -14,18 +12,17 @@ use windlass_protocol::{
     time::Millis,
 };
 
+pub(crate) use self::members::reported_message;
 use crate::{
-    gating::{CheckOutcome, StepRules},
-    state::{BlockedCommit, GatesRecord, MemberState, Owner, RolloutRecord, Stage, State, TriedOutcome, Wait},
+    gating::StepRules,
+    legacy,
+    state::{MemberState, RolloutRecord, State, TriedOutcome, Wait},
     windows::{self, Moment},
     wording,
 };
 
 /// The maximum number of members in an explanation. Those that need attention come first.
-const MEMBERS_MAX: usize = 1_000;
-/// The maximum number of listed Applications that are waiting for a later Rollout. Explaining each one reads all
-/// policies.
-const OUTSIDERS_MAX: usize = 50;
+pub(crate) const MEMBERS_MAX: usize = 1_000;
 
 /// The progress of a Rollout, with the reasons why it and its Applications are waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -152,79 +149,45 @@ pub enum MemberProgress {
 pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Option<Explanation> {
     let rollout = state.rollout(name)?;
     let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
-    let gates = state.gates(name);
-    let moves = gates.is_some_and(|gates| gates.stage == Stage::Releasing && gates.paused_by.is_empty());
-    let exits = [
-        (Decision::Rollback, "takes everyone back now"),
-        (Decision::Skip, "continues without this Application, regardless of its health"),
-    ];
-    let offer = |wait: Wait, (decision, effect)| wait.offer(state, name, decision, effect);
-    let explainer = Explainer {
-        state,
-        name,
-        rollout,
-        gates,
-        own: state.wait(name),
-        exits: exits.into_iter().filter(|_| moves).fold(Wait::default(), offer),
-        stuck: gates
-            .filter(|_| state.is_effective(name, Decision::Skip))
-            .into_iter()
-            .flat_map(|gates| state.stuck(name, gates, rollout))
-            .collect(),
-        held: state.blocked_commits().remove(name),
-        moment,
-        has_windows,
-    };
-    let mut members: Vec<MemberReport> = Vec::new();
-    for (number, step) in rollout.spec.steps.iter().enumerate() {
-        members.extend(step.members.iter().map(|member| explainer.member(number, member)));
-    }
-    members.extend(explainer.outsiders());
-    members.sort_by_key(|member| member.state);
-    let more = members.len().saturating_sub(MEMBERS_MAX);
-    members.truncate(MEMBERS_MAX);
-    let steps = rollout.spec.steps.iter().enumerate().map(|(number, step)| explainer.step(number, step));
-    let (whole, unreadable) = explainer.with_unreadable(explainer.whole());
-    Some(Explanation {
-        phase: rollout.phase.as_str(),
-        rollout: whole,
-        steps: steps.collect(),
-        members,
-        more,
-        checks: explainer.checks(),
-        decisions: Decision::ALL.into_iter().filter(|decision| state.is_effective(name, *decision)).collect(),
-        held: explainer.held.map(|held| held.revision).or(unreadable),
-    })
+    let explainer = Explainer { state, rollout, moment, has_windows };
+    Some(legacy::explain(explainer, name).unwrap_or_else(|| explainer.explain_ungated()))
 }
 
-struct Explainer<'a> {
-    state: &'a State,
-    name: &'a NamespacedName,
-    rollout: &'a RolloutRecord,
-    gates: Option<&'a GatesRecord>,
-    /// The Rollout's own status message. This field and `exits` are computed once and reused for thousands of members.
-    own: Wait,
-    /// The commands that end the wait for an Application that is in progress. Empty unless a step is updating
-    /// Applications.
-    exits: Wait,
-    stuck: BTreeSet<&'a NamespacedName>,
-    held: Option<BlockedCommit>,
+/// A view of one Rollout, with the explanations that do not depend on gates.
+#[derive(Clone, Copy)]
+pub(crate) struct Explainer<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) rollout: &'a RolloutRecord,
     moment: Moment<'a>,
     /// Whether any project has sync windows. If none has, the lookup is skipped for each member.
     has_windows: bool,
 }
 
 impl Explainer<'_> {
-    fn whole(&self) -> Wait {
-        let wait = self.gates.map_or_else(|| self.ungated(), |_| self.own.clone());
-        match (&self.held, self.gates) {
-            (Some(held), _) => wait.and(&held.wait),
-            (None, Some(gates)) => self.with_newer(wait, gates),
-            (None, None) => wait,
+    /// Returns the explanation of a Rollout without gates.
+    fn explain_ungated(&self) -> Explanation {
+        let steps = || self.rollout.spec.steps.iter().enumerate();
+        let members =
+            steps().flat_map(|(number, step)| step.members.iter().map(move |member| self.member(number, member)));
+        let mut members: Vec<MemberReport> = members.collect();
+        members.sort_by_key(|member| member.state);
+        let more = members.len().saturating_sub(MEMBERS_MAX);
+        members.truncate(MEMBERS_MAX);
+        let (rollout, held) = self.with_unreadable(self.ungated());
+        Explanation {
+            phase: self.rollout.phase.as_str(),
+            rollout,
+            held,
+            steps: steps().map(|(number, step)| self.step(number, step)).collect(),
+            members,
+            more,
+            checks: Vec::new(),
+            decisions: Vec::new(),
         }
     }
 
-    fn ungated(&self) -> Wait {
+    /// Returns the overall message of a Rollout without gates.
+    pub(crate) fn ungated(&self) -> Wait {
         let left = self.rollout.members().count().saturating_sub(self.rollout.done.len());
         match self.rollout.phase {
             RolloutPhase::Progressing => Wait::new(format!(
@@ -244,22 +207,9 @@ impl Explainer<'_> {
         }
     }
 
-    /// Extends the message if a newer commit, which may be a fix, is waiting for this Rollout to finish.
-    fn with_newer(&self, wait: Wait, gates: &GatesRecord) -> Wait {
-        if gates.stage != Stage::Releasing {
-            return wait;
-        }
-        let revision =
-            |application: &NamespacedName| Some(self.state.assignment(application)?.target.as_ref()?.revision.as_str());
-        let mut newer = self.waiting().filter_map(revision).filter(|revision| *revision != self.rollout.spec.revision);
-        let Some(newer) = newer.find(|newer| !gates.gives_way_to(self.rollout, Some(newer))) else { return wait };
-        let why = format!("{}; commit {newer} waits for this rollout to finish", wait.why);
-        Wait { why, ..wait }.offer(self.state, self.name, Decision::Abort, "lets the newer commit start")
-    }
-
     /// Extends the message if a newer commit cannot be rendered for some members, and also returns that commit. Such a
     /// commit starts no Rollout for them, so a user would otherwise wait forever.
-    fn with_unreadable(&self, wait: Wait) -> (Wait, Option<String>) {
+    pub(crate) fn with_unreadable(&self, wait: Wait) -> (Wait, Option<String>) {
         let unreadable = |member: &&RolloutMember| {
             let tried = self.state.tried(&member.application).filter(|tried| tried.outcome == TriedOutcome::Failed);
             let uid = self.state.assignment(&member.application).map(|record| &record.uid);
@@ -280,126 +230,44 @@ impl Explainer<'_> {
         (wait, Some(revision.to_owned()))
     }
 
-    fn rules(&self, step: usize) -> Option<&StepRules> {
-        self.gates.and_then(|gates| gates.rule(step))
-    }
-
-    fn step_name(&self, step: usize) -> String {
-        self.rules(step).map_or_else(|| step.saturating_add(1).to_string(), |rules| rules.name.clone())
-    }
-
+    /// Returns the progress of the only step of a Rollout without gates.
     fn step(&self, number: usize, step: &RolloutStep) -> StepReport {
-        let is = |states: &[MemberState]| {
-            let stand = |member: &&RolloutMember| {
-                self.rollout.done.get(&member.application).is_some_and(|state| states.contains(&state))
-            };
-            step.members.iter().filter(stand).count()
+        let count = |state: Option<MemberState>| {
+            step.members.iter().filter(|member| self.rollout.done.get(&member.application) == state).count()
         };
-        let gone = is(&[MemberState::Gone]);
-        let has_failed = |member: &&RolloutMember| {
-            let words = self.gates.and_then(|gates| gates.failed.get(&member.application));
-            match self.rollout.done.get(&member.application) {
-                Some(MemberState::Gone) => false,
-                stands => words.is_some() || stands == Some(MemberState::Failed),
-            }
-        };
-        let is_on_way = |member: &&RolloutMember| match self.gates {
-            Some(gates) => gates.open.contains_key(&member.application),
-            None => self.rollout.done.get(&member.application).is_none(),
-        };
-        let is_over = self.rollout.phase.is_final();
-        let goes_back = self.goes_back();
         StepReport {
-            name: self.step_name(number),
-            state: match number.cmp(&self.rollout.step) {
-                std::cmp::Ordering::Less => StepState::Done,
-                std::cmp::Ordering::Equal if self.rollout.phase == RolloutPhase::Succeeded => StepState::Done,
-                std::cmp::Ordering::Equal if is_over || goes_back => StepState::Stopped,
-                std::cmp::Ordering::Equal => StepState::Current,
-                std::cmp::Ordering::Greater if is_over || goes_back => StepState::Dropped,
-                std::cmp::Ordering::Greater => StepState::Later,
+            name: number.saturating_add(1).to_string(),
+            state: match self.rollout.phase {
+                RolloutPhase::Succeeded => StepState::Done,
+                phase if phase.is_final() => StepState::Stopped,
+                _ => StepState::Current,
             },
-            members: step.members.len().saturating_sub(gone),
-            // During a rollback, `Proven` means healthy at the previous revision.
-            proven: if goes_back { 0 } else { is(&[MemberState::Proven]) },
-            on_way: step.members.iter().filter(is_on_way).count(),
-            failed: step.members.iter().filter(has_failed).count(),
-            left_out: is(&[MemberState::Unreached, MemberState::Skipped]),
-            gates: self.rules(number).map(gates_of).unwrap_or_default(),
-            max_failures: self.rules(number).map(|rules| rules.max_failures).filter(|most| *most < usize::MAX),
+            members: step.members.len().saturating_sub(count(Some(MemberState::Gone))),
+            proven: count(Some(MemberState::Proven)),
+            on_way: count(None),
+            failed: count(Some(MemberState::Failed)),
+            left_out: count(Some(MemberState::Unreached)) + count(Some(MemberState::Skipped)),
+            gates: String::new(),
+            max_failures: None,
         }
     }
 
-    fn checks(&self) -> Vec<CheckReport> {
-        let now = self.state.meta().now;
-        let Some(rules) = self.rules(self.rollout.step) else { return Vec::new() };
-        let pairs = self.state.checked_by(self.name).flat_map(|(application, record)| {
-            record.checks.iter().zip(&rules.checks).map(move |(check, rules)| (application, check, rules))
-        });
-        let mut reports: Vec<CheckReport> = pairs
-            .map(|(application, checked, rules)| CheckReport {
-                check: rules.question.name.clone(),
-                application: application.to_string(),
-                value: checked.answer.as_ref().map(ToString::to_string).unwrap_or_default(),
-                limits: rules.limits(),
-                state: match checked.verdict {
-                    _ if checked.has_failed() => CheckState::Failed,
-                    CheckOutcome::Outside => CheckState::Outside,
-                    CheckOutcome::Within if checked.is_good(now) => CheckState::Within,
-                    CheckOutcome::Within | CheckOutcome::Open => CheckState::Waiting,
-                },
-            })
-            .collect();
-        reports.sort_by_key(|report| report.state);
-        reports.truncate(MEMBERS_MAX);
-        reports
-    }
-
-    fn goes_back(&self) -> bool {
-        self.gates.is_some_and(|gates| matches!(gates.stage, Stage::Returning | Stage::RolledBack))
-    }
-
     fn member(&self, step: usize, member: &RolloutMember) -> MemberReport {
-        let (state, wait) = self.place(step, member);
+        let (state, wait) = self.place(member);
         let cluster = self.state.cluster(&member.cluster).map_or(member.cluster.as_str(), |cluster| &cluster.name);
         MemberReport {
             application: member.application.to_string(),
             cluster: cluster.to_owned(),
-            step: self.step_name(step),
+            step: step.saturating_add(1).to_string(),
             state,
-            stuck: self.stuck.contains(&member.application),
+            stuck: false,
             wait,
         }
-    }
-
-    /// Returns the Applications of the same owner that are waiting for a Rollout and are not members of this one.
-    fn outsiders(&self) -> impl Iterator<Item = MemberReport> {
-        let waiting = self.waiting().filter(|name| !self.rollout.has(name));
-        waiting.take(OUTSIDERS_MAX).filter_map(|application| {
-            let record = self.state.assignment(application)?;
-            let revision = record.target.as_ref().map(|target| target.revision.as_str()).unwrap_or_default();
-            let cluster = self.state.cluster(&record.cluster).map_or(record.cluster.as_str(), |cluster| &cluster.name);
-            Some(MemberReport {
-                application: application.to_string(),
-                cluster: cluster.to_owned(),
-                step: String::new(),
-                state: MemberProgress::Waiting,
-                stuck: false,
-                wait: Wait::new(format!("commit {revision} {}", self.state.why_waiting(application))),
-            })
-        })
-    }
-
-    /// Returns the Applications of the same owner whose change is waiting for a Rollout.
-    fn waiting(&self) -> impl Iterator<Item = &NamespacedName> {
-        let is_ours = |owner: &Owner| owner.has(self.gates, self.rollout);
-        let own = self.state.candidates().filter(move |(_, owner)| is_ours(owner)).map(|(name, _)| name);
-        own.filter(|application| self.state.is_waiting(application))
     }
 }
 
 /// Returns a summary of a step's gates, using the field names of a RolloutPolicy.
-fn gates_of(rules: &StepRules) -> String {
+pub(crate) fn gates_of(rules: &StepRules) -> String {
     let mut gates = Vec::new();
     if rules.approval {
         gates.push("approval".to_owned());

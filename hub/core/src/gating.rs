@@ -1,10 +1,8 @@
 //! Rollout policies: which changes follow a policy, and how a policy divides the members of a Rollout into steps.
 
-mod added;
 mod advice;
 mod checks;
 mod governed;
-mod lead;
 pub(crate) mod misconfiguration;
 mod promql;
 mod reach;
@@ -28,7 +26,6 @@ pub use self::{
     advice::{Advice, Topic},
     checks::{CheckOutcome, CheckRules},
     governed::PolicyIndex,
-    lead::lead,
     reach::{BlastRadius, FleetShare},
     rolling::Rolling,
     window::Opening,

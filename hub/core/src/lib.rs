@@ -22,6 +22,7 @@ pub mod event_messages;
 pub mod explain;
 pub mod feature;
 pub mod gating;
+pub mod legacy;
 pub mod planner;
 pub mod projects;
 pub mod rules;

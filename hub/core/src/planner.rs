@@ -10,9 +10,7 @@
 //! rejects its commands.
 
 mod applications;
-mod calendar;
 pub mod cluster_secrets;
-mod comparisons;
 mod operations;
 pub mod owners;
 mod plans;
@@ -22,20 +20,20 @@ mod rerendering;
 pub mod sets;
 mod tried;
 
-pub(crate) use self::operations::has_automated_sync;
 pub use self::{
     applications::{
         Applications, PreparedApplication, RenderableApplication, RenderedSources, allows_unresolved_secrets,
         build_options, change_to_propose, initial_skipped_status, parameters, with_sources,
     },
-    comparisons::{Comparison, comparisons},
     operations::{
         PendingRequest, has_refresh_request, has_rollback_request, may_have_request, operation, pending_requests,
         pending_requests_of, termination,
     },
-    plans::{PlanLimits, Plans, begin, groups, proceed},
+    plans::{PlanLimits, Plans, groups, proceed},
     reachability::ReachabilityMonitor,
     repeats::Repetition,
     rerendering::{OutdatedTarget, rollback_version},
     tried::{SourceResolution, refreshed_revision, tried},
 };
+pub(crate) use self::{operations::has_automated_sync, repeats::repeats};
+pub use crate::legacy::{Comparison, begin, comparisons};

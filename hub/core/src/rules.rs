@@ -19,7 +19,7 @@ use windlass_protocol::{
     application,
     application_status::ApplicationStatus,
     checks::CheckDefinition,
-    ids::{Digest, NamespacedName, StateRevision},
+    ids::{NamespacedName, StateRevision},
     json, manifest,
     message::Permitted,
     resource::{
@@ -34,8 +34,8 @@ use self::pause::PausedCluster;
 use crate::{
     app_of_apps,
     effect::Change,
-    gating::{FailureAction, StepRules},
-    state::{ObjectKey, ObjectRecord, Stage, State},
+    legacy,
+    state::{ObjectKey, ObjectRecord, State},
     windows::{self, HORIZON, Moment, Windows},
 };
 
@@ -204,7 +204,7 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
     let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
     let said = RulesBuilder::new(state, moment, windows::CHANGES_MAX, &[]).rules_for(name, record);
     let skip_reconcile = said.skip_reconcile || PausedCluster::with_uid(state, app_of_apps::CLUSTER).is_some();
-    ApplicationRules { way_back: rollback_target(state, app_of_apps::CLUSTER, name), skip_reconcile, ..said }
+    ApplicationRules { way_back: legacy::rollback_target(state, app_of_apps::CLUSTER, name), skip_reconcile, ..said }
 }
 
 /// A builder of per-Application rules. It caches timetables, because many Applications have the same sync windows.
@@ -276,7 +276,7 @@ fn applications(
     for name in assigned.chain(ending) {
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
-        said.way_back = rollback_target(state, cluster, name);
+        said.way_back = legacy::rollback_target(state, cluster, name);
         if record.deleting
             && let Some((project, permitted)) = deletions::permitted(state, cluster, record)
         {
@@ -302,25 +302,6 @@ fn applications(
     pause::skip_all(state, cluster, &mut rules);
     rules.retain(|_, said| is_news(said));
     ClusterApplicationRules { applications: rules, projects, checks }
-}
-
-/// Returns the bundle that an Application would be rolled back to, until its policy's rollout has succeeded and the new
-/// bundle is verified.
-fn rollback_target(state: &State, cluster: &str, application: &NamespacedName) -> Option<Digest> {
-    // The agent's part of an app-of-apps parent has different digests, so that agent learns only that a rollback is
-    // possible.
-    let has_part = state.on_agent(application).is_some_and(|part| part.cluster == cluster);
-    let record = state.assignment(application).filter(|record| record.cluster == cluster || has_part)?;
-    let gates = state.gates(record.rollout.as_ref()?)?;
-    let (good, released) = (record.last_good.as_ref()?.digest, record.released.as_ref()?.digest);
-    let is_of_policy = |rules: &StepRules| match rules.failure {
-        FailureAction::Rollback => true,
-        // The ungated policy that replaces a removed one tolerates any number of failures.
-        FailureAction::Pause => rules.max_failures != usize::MAX,
-        FailureAction::Wait => false,
-    };
-    let is_settled = gates.stage == Stage::Succeeded && good == released;
-    (!is_settled && gates.rules.iter().any(is_of_policy)).then_some(good)
 }
 
 /// Returns whether an Application may have an annotation or finalizer that affects its rules. It is a substring search

@@ -16,11 +16,11 @@ use windlass_protocol::{
 use crate::{
     app_of_apps::ParentRecord,
     command::PlannedChange,
+    legacy::{CheckedRecord, GatesRecord},
     state::{
-        AssignmentRecord, CheckedRecord, ClusterRecord, DisconnectionRecord, GatesRecord, GroupKey, Hashes, HeldKeys,
-        HubRecord, HubTokenRecord, Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, RenderingRecord,
-        ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, State, TokenRecord, TriedRecord, TrustRecord,
-        WithdrawnRecord,
+        AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HeldKeys, HubRecord, HubTokenRecord,
+        Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, RenderingRecord, ReplacedRecord,
+        RequestRecord, RolloutRecord, SetRecord, State, TokenRecord, TriedRecord, TrustRecord, WithdrawnRecord,
     },
 };
 
@@ -190,13 +190,13 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     for (key, record) in &state.endings {
         put(&Record::Ending(key.clone(), Box::new((**record).clone())))?;
     }
-    for (name, record) in &state.gates {
+    for (name, record) in &state.legacy.gates {
         put(&Record::Gates(name.clone(), Box::new((**record).clone())))?;
     }
-    for (name, owner) in &state.candidates {
+    for (name, owner) in &state.legacy.candidates {
         put(&Record::Candidate(name.clone(), (**owner).clone()))?;
     }
-    for (member, record) in &state.checked {
+    for (member, record) in &state.legacy.checked {
         put(&Record::Checked(member.clone(), (**record).clone()))?;
     }
     for (_, link) in &state.audit {
@@ -284,10 +284,10 @@ impl Reader {
             Record::GroupKey(record) => state.group_key = Some(Arc::new(record)),
             Record::HeldKeys(node, record) => state.held_keys.insert_mut(node, Arc::new(record)),
             Record::Ending(key, record) => state.endings.insert_mut(key, Arc::new(*record)),
-            Record::Gates(name, record) => state.gates.insert_mut(name, Arc::new(*record)),
+            Record::Gates(name, record) => state.legacy.gates.insert_mut(name, Arc::new(*record)),
             Record::Audit(link) => state.audit.insert_mut(link.number, Arc::new(link)),
-            Record::Checked(member, record) => state.checked.insert_mut(member, Arc::new(record)),
-            Record::Candidate(name, owner) => state.candidates.insert_mut(name, Arc::new(owner)),
+            Record::Checked(member, record) => state.legacy.checked.insert_mut(member, Arc::new(record)),
+            Record::Candidate(name, owner) => state.legacy.candidates.insert_mut(name, Arc::new(owner)),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());

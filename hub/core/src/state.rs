@@ -3,16 +3,10 @@
 //! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
 mod assigned;
-mod baseline_health;
-mod blocked_commits;
-mod candidates;
-mod checks;
 mod clocks;
-mod decisions;
 mod disconnection;
-mod gates;
+mod failures;
 mod hubs;
-mod joining;
 mod keys;
 mod owners;
 mod parsed_fields;
@@ -41,14 +35,9 @@ use windlass_protocol::{
 };
 
 pub use self::{
-    blocked_commits::BlockedCommit,
-    candidates::Startable,
-    checks::{CheckProgress, CheckedRecord},
     clocks::{CLOCKS_DIFFER_MAX, apart},
     disconnection::DisconnectionRecord,
-    gates::{DECISIONS_MAX, DecisionRecord, GatesRecord, OpenMember, Stage, Stall},
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
-    joining::NewApplication,
     keys::{GroupKey, HeldKeys, KeyId},
     owners::Owner,
     parsed_fields::ParsedFields,
@@ -60,14 +49,15 @@ pub use self::{
     waits::{SuggestedCommand, Wait},
 };
 pub(crate) use self::{
-    candidates::{BY_ROLLOUT, UnchangedMemberEffect},
+    failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
     owners::{Origin, is_shared},
-    waits::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
 };
+pub use crate::legacy::NewApplication;
 use crate::{
     app_of_apps::{self, ParentRecord},
     command::PlannedChange,
     feature::Feature,
+    legacy::LegacyState,
 };
 
 /// An ordered map that is cheap to clone.
@@ -355,12 +345,8 @@ pub struct State {
     /// The wall-clock time at which each earlier state version was replaced. Only versions that rendered manifests are
     /// listed.
     pub(crate) version_ends: Map<u32, Millis>,
-    /// The progress of each Rollout that follows a policy.
-    pub(crate) gates: Map<NamespacedName, GatesRecord>,
-    /// Applications whose target is waiting for a Rollout, with the owner of that future Rollout.
-    pub(crate) candidates: Map<NamespacedName, Owner>,
-    /// The results of the current step's checks, by Rollout and Application.
-    pub(crate) checked: Map<(NamespacedName, NamespacedName), CheckedRecord>,
+    /// The gated Rollouts of state versions 5 and 6.
+    pub(crate) legacy: LegacyState,
     /// The retained audit records, by record number.
     pub(crate) audit: Map<u64, Link>,
     pub(crate) group_key: Option<Arc<GroupKey>>,
@@ -531,7 +517,7 @@ impl State {
         let ending = self.endings.iter().flat_map(|(_, record)| record.bundles());
         let staged = self.staged.iter().flat_map(|(_, changes)| changes.iter());
         let staged = staged.filter_map(|planned| planned.change.target.as_ref());
-        let frozen = self.gates.iter().flat_map(|(_, gates)| gates.frozen.iter().copied());
+        let frozen = self.legacy.gates.iter().flat_map(|(_, gates)| gates.frozen.iter().copied());
         // Later targets are compared with the failed bundle.
         let failed = self.quarantined.iter().filter_map(|(_, held)| held.repeats.as_ref());
         let named = current.chain(withdrawn).chain(ending).chain(staged).chain(failed);

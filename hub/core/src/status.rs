@@ -21,7 +21,8 @@ use crate::{
     command::TargetChange,
     feature::Feature,
     gating::obstacle_of_set,
-    state::{AssignmentRecord, BlockedCommit, GatesRecord, ObjectKey, ObjectRecord, State, Wait},
+    legacy::{BlockedCommit, GatesRecord},
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, State, Wait},
     status_inputs::StatusInputs,
 };
 

@@ -10,9 +10,7 @@ use windlass_protocol::{
 use crate::{
     agent_upgrade, app_of_apps,
     feature::Feature,
-    state::{
-        AssignmentRecord, BY_ROLLOUT, ClusterRecord, ObjectKey, QuarantineRecord, State, TriedOutcome, TriedRecord,
-    },
+    state::{AssignmentRecord, ClusterRecord, ObjectKey, QuarantineRecord, State, TriedOutcome, TriedRecord},
     status,
 };
 
@@ -162,27 +160,13 @@ impl<'a> StatusInputs<'a> {
             conditions
                 .push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
         }
-        if let Some(QuarantineRecord { revision, by, at, is_left_out, repeats, .. }) = self.quarantine {
-            let what = if let Some(BundleRef { revision: failed, .. }) = repeats {
+        if let Some(held @ QuarantineRecord { revision, by, at, .. }) = self.quarantine {
+            let message = held.legacy_message(self.may_retry).unwrap_or_else(|| {
                 format!(
-                    "Revision {revision} will not be synced automatically: it still has every change of revision \
-                     {failed}, which was rolled back by {by}"
+                    "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
+                     that changes the manifests. To deploy this revision anyway, sync manually"
                 )
-            } else if *is_left_out {
-                format!(
-                    "Revision {revision} will not be synced automatically: {by} ended before it reached this \
-                     Application"
-                )
-            } else {
-                format!("Revision {revision} was rolled back by {by} and will not be synced automatically")
-            };
-            let lifts = by.strip_prefix(BY_ROLLOUT).filter(|_| self.may_retry);
-            let lifts = lifts.map(|name| format!(" or run `windlass rollout retry {name}`"));
-            let has_failed = by.starts_with(BY_ROLLOUT) && !is_left_out;
-            let fix = if has_failed { "fixes the failed change" } else { "changes the manifests" };
-            let sync = if has_failed { "sync manually with --override" } else { "sync manually" };
-            let retry = lifts.unwrap_or_default();
-            let message = format!("{what}. Push a commit that {fix}. To deploy this revision anyway, {sync}{retry}");
+            });
             let last_transition_time = Some(at.rfc3339());
             conditions.push(Condition { last_transition_time, ..Condition::new(conditions::QUARANTINED, message) });
         }

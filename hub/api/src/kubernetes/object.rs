@@ -13,10 +13,9 @@ use serde_json::{Map, Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     access::{Authorizer, Rights, without_password},
+    legacy::{BlockedCommit, GatesRecord},
     rules::{access::masked_annotations, is_skipped, pause::PausedCluster, redaction::Corrections},
-    settings,
-    state::{BlockedCommit, GatesRecord},
-    status, wording,
+    settings, status, wording,
 };
 use windlass_hub_state::{replica::wall_clock, sealing::Sealer};
 use windlass_protocol::{

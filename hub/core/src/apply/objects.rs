@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::{Value, json};
 use windlass_protocol::{
     json, manifest,
-    resource::{CONTROL_NAMESPACE, ClusterSpec, DELETION_APPROVED_ANNOTATION, Decision, Kind, RESOURCES_FINALIZER},
+    resource::{CONTROL_NAMESPACE, ClusterSpec, DELETION_APPROVED_ANNOTATION, Kind, RESOURCES_FINALIZER},
 };
 
 use super::{Transaction, not_found, plural};
@@ -16,7 +16,7 @@ use crate::{
     feature::Feature,
     gating::Rolling,
     planner::owners::ORPHAN_FINALIZER,
-    state::{ClusterRecord, ObjectKey, ObjectRecord, ParsedFields, Stage},
+    state::{ClusterRecord, ObjectKey, ObjectRecord, ParsedFields},
 };
 
 /// Metadata fields that clients cannot set.
@@ -81,7 +81,7 @@ impl Transaction {
                 self.check_cluster_servers(key, &new)?;
                 self.check_own_replace(key, &old, &new)?;
                 self.check_rollout(key, &old, &new)?;
-                self.check_move(key, &old, &new)?;
+                self.legacy_check_replace(key, &old, &new)?;
                 let project = |value| json::text(value, &["spec", "project"]);
                 if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)
                 {
@@ -112,14 +112,14 @@ impl Transaction {
         }
         // Earlier state versions do not support decisions, and store the annotation like any other.
         let is_decided = key.kind == Kind::Rollout && part == Part::Main && self.state.has(Feature::Decisions);
-        if is_decided { self.take_decision(key) } else { Ok(()) }
+        if is_decided { self.legacy_decision(key) } else { Ok(()) }
     }
 
     fn delete(&mut self, key: &ObjectKey) -> Result<(), Rejection> {
         let record = self.state.object(key).cloned().ok_or_else(|| not_found(key))?;
         self.may_delete(key)?;
         self.check_own_delete(key)?;
-        self.check_running(key)?;
+        self.legacy_check_delete(key)?;
         let mut value = record.value();
         if self.state.has(Feature::ReversedDeletion) && !record.deleting && is_reversed(key, &record, &value) {
             // The finalizer keeps the ApplicationSet until its Applications have been deleted step by step.
@@ -161,22 +161,6 @@ impl Transaction {
         Err(Rejection::Invalid(
             "spec: it says what is released, and cannot be changed: see windlass rollout --help".to_owned(),
         ))
-    }
-
-    /// Rejects a user's deletion of a gated Rollout that is in progress, because nothing would complete it or roll it
-    /// back.
-    fn check_running(&self, key: &ObjectKey) -> Result<(), Rejection> {
-        let is_running =
-            key.kind == Kind::Rollout && self.state.gates(&key.name).is_some_and(|gates| !gates.is_finished());
-        if !is_running || !self.subject.starts_with("user:") {
-            return Ok(());
-        }
-        let name = &key.name;
-        let way = match self.state.refusal(name, Decision::Abort) {
-            None => format!("windlass rollout abort {name} ends it"),
-            Some(why) => why,
-        };
-        Err(Rejection::Forbidden(format!("rollout {name} is not over: {way}")))
     }
 
     fn may_delete(&self, key: &ObjectKey) -> Result<(), Rejection> {
@@ -244,7 +228,7 @@ impl Transaction {
     }
 
     /// Stores an object with the next resource version, unless it is unchanged.
-    pub(super) fn put(&mut self, key: &ObjectKey, mut value: Value, sealed: Option<Vec<u8>>) {
+    pub(crate) fn put(&mut self, key: &ObjectKey, mut value: Value, sealed: Option<Vec<u8>>) {
         let previous = self.state.object(key).cloned();
         if let Some(previous) = &previous {
             json::set(&mut value, &["metadata", "resourceVersion"], json!(previous.revision.to_string()));
@@ -289,6 +273,7 @@ impl Transaction {
         if matches!(key.kind, Kind::Application | Kind::ApplicationSet | Kind::AppProject) {
             self.governed = None;
         }
+        self.legacy_write(key, exists);
         match key.kind {
             Kind::Cluster if exists => {
                 if self.state.cluster(uid).is_none() {
@@ -302,17 +287,8 @@ impl Transaction {
                 self.begin_deletion(&key.name);
             }
             Kind::Application if !exists => self.forget_application(&key.name, uid),
-            Kind::Application => self.reassign(&key.name),
-            Kind::AppProject => self.reassign_all(),
-            Kind::ApplicationSet if !exists => {
-                self.state.sets.remove_mut(uid);
-                self.disown(key);
-            }
-            Kind::Rollout if !exists => {
-                self.end_rollout_early(&key.name, Stage::Superseded);
-                self.state.gates.remove_mut(&key.name);
-                self.state.rollouts.remove_mut(&key.name);
-            }
+            Kind::ApplicationSet if !exists => drop(self.state.sets.remove_mut(uid)),
+            Kind::Rollout if !exists => drop(self.state.rollouts.remove_mut(&key.name)),
             _ => {}
         }
     }

@@ -4,12 +4,11 @@ mod agent_upgrade;
 mod app_of_apps;
 mod deletion_safeguard;
 mod disconnection;
-mod gates;
 mod hubs;
 mod keys;
 mod operation_times;
 mod owners;
-mod plans;
+pub(crate) mod plans;
 mod quarantine;
 mod rules;
 mod status;
@@ -29,34 +28,38 @@ use windlass_protocol::{
 
 use crate::{
     Command, Effect, Envelope, ObjectKey, Precondition, Rejection, Reply, State,
-    command::{Part, PlannedChange, ReachabilityChange, SessionChange, TargetChange, Write},
+    command::{Part, PlannedChange, SessionChange, TargetChange, Write},
     desired, snapshot,
     windows::tests::Hours,
 };
 
-const CLUSTER: &str = "cluster-uid";
+pub(crate) const CLUSTER: &str = "cluster-uid";
 
 /// A state and a simulated hub that proposes commands to it.
 #[derive(Default)]
-struct Hub {
-    state: State,
-    requests: u64,
-    effects: Vec<Effect>,
+pub(crate) struct Hub {
+    pub(crate) state: State,
+    pub(crate) requests: u64,
+    pub(crate) effects: Vec<Effect>,
     /// The wall-clock time of the proposing hub.
-    clock: Millis,
-    /// The situation whose suggested commands were tried last; see `gates::suggested_commands`.
-    tried: String,
-    seen: StateRevision,
+    pub(crate) clock: Millis,
+    /// The situation whose suggested commands were tried last; see `legacy::tests::suggested_commands`.
+    pub(crate) tried: String,
+    pub(crate) seen: StateRevision,
 }
 
 impl Hub {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
+        Self::at_version(crate::STATE_VERSION)
+    }
+
+    pub(crate) fn at_version(version: u32) -> Self {
         let clock = Millis::from_secs(1_000);
         let mut hub = Self { clock, ..Self::default() };
         let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
         let bootstrap = Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "t".to_owned(), uids };
         hub.apply(bootstrap).unwrap();
-        hub.apply(Command::RaiseVersion { version: crate::STATE_VERSION }).unwrap();
+        hub.apply(Command::RaiseVersion { version }).unwrap();
         let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": "east"}});
         hub.create(Kind::Cluster, "", "east", CLUSTER, cluster).unwrap();
         let (hash, serial) = (Digest::of(b"first"), [9; 16]);
@@ -72,7 +75,7 @@ impl Hub {
         hub
     }
 
-    fn envelope(&mut self, command: Command, preconditions: Vec<Precondition>) -> Envelope {
+    pub(crate) fn envelope(&mut self, command: Command, preconditions: Vec<Precondition>) -> Envelope {
         self.requests += 1;
         let mut request = [0; 16];
         request[..8].copy_from_slice(&self.requests.to_le_bytes());
@@ -86,20 +89,27 @@ impl Hub {
         }
     }
 
-    fn apply(&mut self, command: Command) -> Result<Reply, Rejection> {
+    pub(crate) fn apply(&mut self, command: Command) -> Result<Reply, Rejection> {
         let envelope = self.envelope(command, Vec::new());
         let applied = self.state.apply(&envelope);
         self.effects = applied.effects;
         applied.result
     }
 
-    fn create(&mut self, kind: Kind, namespace: &str, name: &str, uid: &str, body: Value) -> Result<Reply, Rejection> {
+    pub(crate) fn create(
+        &mut self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        uid: &str,
+        body: Value,
+    ) -> Result<Reply, Rejection> {
         let key = ObjectKey::new(kind, namespace, name);
         let write = Write::Create { key, uid: uid.to_owned(), body: body.to_string(), sealed: None };
         self.apply(Command::Write { writes: vec![write] })
     }
 
-    fn application(&mut self, name: &str, uid: &str, finalizers: &[&str]) {
+    pub(crate) fn application(&mut self, name: &str, uid: &str, finalizers: &[&str]) {
         let body = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
             "metadata": {"name": name, "finalizers": finalizers},
@@ -108,17 +118,17 @@ impl Hub {
         self.create(Kind::Application, "argocd", name, uid, body).unwrap();
     }
 
-    fn delete(&mut self, name: &str) {
+    pub(crate) fn delete(&mut self, name: &str) {
         let key = ObjectKey::new(Kind::Application, "argocd", name);
         self.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
     }
 
-    fn target(&mut self, name: &str, uid: &str, content: &str, automated: bool) -> Result<Reply, Rejection> {
+    pub(crate) fn target(&mut self, name: &str, uid: &str, content: &str, automated: bool) -> Result<Reply, Rejection> {
         let rollout = NamespacedName::new("argocd", format!("r{}", self.requests));
         self.activate(rollout, ObjectKey::new(Kind::Application, "argocd", name), change(name, uid, content, automated))
     }
 
-    fn activate(
+    pub(crate) fn activate(
         &mut self,
         rollout: NamespacedName,
         owner: ObjectKey,
@@ -129,14 +139,20 @@ impl Hub {
     }
 
     /// Wraps a change as if it had been planned against the current state.
-    fn planned(&self, change: TargetChange) -> PlannedChange {
+    pub(crate) fn planned(&self, change: TargetChange) -> PlannedChange {
         let key = ObjectKey::application(&change.application);
         let target = self.state.assignment(&change.application).and_then(|record| record.target.as_ref());
         let generation = self.state.object(&key).map(|record| record.generation).unwrap_or_default();
         PlannedChange { generation, replaces: target.map(|bundle| bundle.digest), change }
     }
 
-    fn receipt(&mut self, seq: u64, name: &str, content: &str, health: HealthStatus) -> Result<Reply, Rejection> {
+    pub(crate) fn receipt(
+        &mut self,
+        seq: u64,
+        name: &str,
+        content: &str,
+        health: HealthStatus,
+    ) -> Result<Reply, Rejection> {
         let application = NamespacedName::new("argocd", name);
         let record = self.state.assignment(&application).cloned();
         let digest = Some(Digest::of(content.as_bytes()));
@@ -157,26 +173,26 @@ impl Hub {
         self.receipts(seq, Receipt::V1(receipt))
     }
 
-    fn receipts(&mut self, seq: u64, receipt: Receipt) -> Result<Reply, Rejection> {
+    pub(crate) fn receipts(&mut self, seq: u64, receipt: Receipt) -> Result<Reply, Rejection> {
         let (incarnation, up_to) = (Incarnation(1), ReceiptSeq(seq));
         self.apply(Command::Receipts { cluster: CLUSTER.to_owned(), incarnation, up_to, receipts: vec![receipt] })
     }
 
-    fn object(&self, name: &str) -> Option<Value> {
+    pub(crate) fn object(&self, name: &str) -> Option<Value> {
         let record = self.state.object(&ObjectKey::new(Kind::Application, "argocd", name))?;
         Some(record.value())
     }
 
-    fn generation(&self) -> Generation {
+    pub(crate) fn generation(&self) -> Generation {
         self.state.cluster(CLUSTER).unwrap().generation
     }
 }
 
-fn bundle(content: &str) -> BundleRef {
+pub(crate) fn bundle(content: &str) -> BundleRef {
     BundleRef { digest: Digest::of(content.as_bytes()), revision: format!("commit-of-{content}") }
 }
 
-fn change(name: &str, uid: &str, content: &str, automated: bool) -> TargetChange {
+pub(crate) fn change(name: &str, uid: &str, content: &str, automated: bool) -> TargetChange {
     let automated = automated.then_some(Automated { prune: true, self_heal: true, allow_empty: false });
     TargetChange {
         application: NamespacedName::new("argocd", name),
@@ -192,7 +208,7 @@ fn change(name: &str, uid: &str, content: &str, automated: bool) -> TargetChange
     }
 }
 
-fn at<'a>(value: &'a Value, pointer: &str) -> &'a str {
+pub(crate) fn at<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 

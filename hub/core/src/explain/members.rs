@@ -3,60 +3,27 @@
 use windlass_protocol::{
     application,
     ids::NamespacedName,
-    resource::{RolloutMember, RolloutPhase},
+    message::AssignmentReceipt,
+    resource::RolloutMember,
     status::{HealthStatus, OperationPhase},
-    time::Millis,
 };
 
 use super::{Explainer, MemberProgress};
 use crate::{
-    state::{AssignmentRecord, MemberState, ObjectKey, OpenMember, Stage, Wait, awaits_consent, failure_message},
+    state::{AssignmentRecord, MemberState, ObjectKey, Wait, awaits_consent, failure_message},
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
 
 impl Explainer<'_> {
-    /// Returns the state of a member and, unless it is verified, the reason.
-    pub(super) fn place(&self, step: usize, member: &RolloutMember) -> (MemberProgress, Wait) {
+    /// Returns the state of a member of a Rollout without gates and, unless it is verified, the reason.
+    pub(super) fn place(&self, member: &RolloutMember) -> (MemberProgress, Wait) {
         let application = &member.application;
         let record = self.state.assignment(application).filter(|record| record.cluster == member.cluster);
         let Some(record) = record else { return (MemberProgress::Superseded, Wait::default()) };
-        let look = |wait: Wait| wait.or(format!("windlass app get {application}"), "shows details");
-        // An Application that was deleted and recreated is still updated if its step has not started.
-        let is_ahead = step > self.rollout.step;
-        let stands = self.rollout.done.get(application).filter(|stands| *stands != MemberState::Gone || !is_ahead);
-        if self.state.is_overridden(self.name, member) {
-            let how = self.state.status_inputs(application, &record.uid).health();
-            return (
-                MemberProgress::Superseded,
-                look(Wait::new(format!("a user has manually synced the change anyway; the Application is {how}"))),
-            );
-        }
-        let is_back = self.goes_back() && stands == Some(MemberState::Proven);
-        if let Some(words) = self.gates.and_then(|gates| gates.failed.get(application)) {
-            let open = self.gates.and_then(|gates| gates.open.get(application)).filter(|_| self.goes_back());
-            let back = match open {
-                Some(_) => format!("; rolling back: {}", self.in_progress_reason(step, record, member, None).why),
-                None if is_back => "; rolled back to the previous revision".to_owned(),
-                None => String::new(),
-            };
-            return (MemberProgress::Failed, look(Wait::new(format!("{words}{back}"))));
-        }
-        if let Some(open) = self.gates.and_then(|gates| gates.open.get(application)) {
-            return (MemberProgress::Progressing, self.in_progress_reason(step, record, member, Some(open)));
-        }
-        if let Some(commit) = self.state.unproven_commit(member).filter(|_| self.goes_back()) {
-            let wait = Wait::new(format!("not updated; it keeps commit {commit}, whose rollout never completed"));
-            return (MemberProgress::Waiting, look(wait));
-        }
-        let keeps_it = record.released.as_ref().is_some_and(|released| released.digest == member.digest);
-        match stands {
-            None if keeps_it && self.rollout.phase == RolloutPhase::Aborted => (
-                MemberProgress::Progressing,
-                look(Wait::new(format!("keeps the change after the abort: {}", self.reported_message(member, record)))),
-            ),
-            Some(MemberState::Proven) if is_back => (MemberProgress::Returned, Wait::default()),
-            Some(MemberState::Proven) if self.lacks_answers(application) => {
-                (MemberProgress::Progressing, Wait::new("healthy, but one of its checks has no passing result"))
+        let reported = || reported_message(record, record.receipt.as_ref());
+        match self.rollout.done.get(application) {
+            None => {
+                (MemberProgress::Progressing, self.in_progress_reason(record, member, reported, "", &Wait::default()))
             }
             Some(MemberState::Proven) => (MemberProgress::Proven, Wait::default()),
             Some(MemberState::Superseded | MemberState::Gone) => (MemberProgress::Superseded, Wait::default()),
@@ -65,98 +32,26 @@ impl Explainer<'_> {
                 (MemberProgress::Waiting, wait)
             }
             Some(MemberState::Failed) => {
-                (MemberProgress::Failed, look(Wait::new(self.reported_message(member, record))))
+                let wait = Wait::new(reported()).or(format!("windlass app get {application}"), "shows details");
+                (MemberProgress::Failed, wait)
             }
-            Some(MemberState::Unreached) => (MemberProgress::Unreachable, self.unreached(member, record, keeps_it)),
-            Some(MemberState::Skipped) => {
-                let why = if keeps_it {
-                    self.reported_message(member, record)
-                } else {
-                    "the Application will be updated by the next rollout".to_owned()
-                };
-                (MemberProgress::Skipped, Wait::new(format!("skipped by a user; {why}")))
-            }
-            None if self.gates.is_none() => {
-                (MemberProgress::Progressing, self.in_progress_reason(step, record, member, None))
-            }
-            None => match self.unreleased(step, application) {
-                Some(wait) => (MemberProgress::Waiting, wait),
-                None => (MemberProgress::Superseded, Wait::default()),
-            },
+            Some(MemberState::Unreached) => (MemberProgress::Unreachable, Wait::default()),
+            Some(MemberState::Skipped) => (MemberProgress::Skipped, Wait::default()),
         }
     }
 
-    /// Returns the message for a member that was skipped because its cluster is unreachable.
-    fn unreached(&self, member: &RolloutMember, record: &AssignmentRecord, keeps_it: bool) -> Wait {
-        let silence =
-            self.disconnection_message(member).unwrap_or_else(|| "the cluster's agent could not be reached".to_owned());
-        let has_it = record.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(member.digest));
-        let what = match (keeps_it, self.goes_back()) {
-            (_, true) if self.state.may_have_change(self.rollout, member) => {
-                ": the Application may still run the change until the cluster reconnects"
-            }
-            (_, true) => "",
-            (true, false) if has_it => ": the Application has the change, but its health cannot be verified",
-            (true, false) => ": the Application was updated, but it is unknown whether the agent received the change",
-            (false, false) => ": the Application gets the change when the cluster reconnects",
-        };
-        Wait::new(format!("{silence}{what}"))
-    }
-
-    /// Returns whether the Rollout has halted and a member has a check without a passing result.
-    fn lacks_answers(&self, application: &NamespacedName) -> bool {
-        let checked = || self.state.checked.get(&(self.name.clone(), application.clone()));
-        self.gates.is_some_and(|gates| gates.stage == Stage::Halted)
-            && checked().is_some_and(|record| !record.is_good(self.state.meta().now))
-    }
-
-    /// Returns why a member has not been updated, or `None` if this Rollout has succeeded or was superseded.
-    fn unreleased(&self, step: usize, application: &NamespacedName) -> Option<Wait> {
-        let gates = self.gates?;
-        let current = self.rollout.step;
-        match gates.stage {
-            Stage::Succeeded | Stage::Superseded => None,
-            Stage::Aborted => Some(Wait::new(
-                "not updated; it gets the change only when a later commit changes its manifests without reverting it",
-            )),
-            Stage::RolledBack | Stage::Returning | Stage::Stranded => {
-                Some(Wait::new("not updated, because the rollout was rolled back"))
-            }
-            Stage::Releasing if gates.paused_by.is_empty() && step == current => {
-                let most = gates.rule(step).and_then(|rules| rules.max_update);
-                Some(match most {
-                    Some(0) => Wait::new("waiting for a manual sync (maxUpdate: 0)")
-                        .or(format!("windlass app sync {application}"), ""),
-                    Some(most) => Wait::new(format!("queued, because maxUpdate limits concurrent updates to {most}")),
-                    None => Wait::new("about to be updated"),
-                })
-            }
-            Stage::Approval | Stage::Window | Stage::Releasing | Stage::Halted | Stage::Unhealthy if step > current => {
-                Some(Wait::new(format!("waiting for step {} to complete", self.step_name(current))))
-            }
-            Stage::Approval | Stage::Window | Stage::Releasing | Stage::Halted | Stage::Unhealthy => {
-                Some(self.own.clone())
-            }
-        }
-    }
-
-    /// Returns why an updated member is not verified yet.
-    fn in_progress_reason(
+    /// Returns why an updated member is not verified yet. `reported` returns the message of its last status report,
+    /// `deadline` is a suffix that names its deadline, and `exits` has the commands that end the wait.
+    pub(crate) fn in_progress_reason(
         &self,
-        step: usize,
         record: &AssignmentRecord,
         member: &RolloutMember,
-        open: Option<&OpenMember>,
+        reported: impl Fn() -> String,
+        deadline: &str,
+        exits: &Wait,
     ) -> Wait {
-        let is_paused = self.gates.is_some_and(|gates| !gates.paused_by.is_empty());
-        let patience = open.zip(self.rules(step)).filter(|_| !is_paused).map(|(open, rules)| {
-            let meta = self.state.meta();
-            let ends = open.deadline_at(rules.deadline, meta).min(open.fails_at().unwrap_or(Millis(u64::MAX)));
-            format!("; it fails at {} unless it is healthy by then", meta.wall.plus(ends.since(meta.now)).rfc3339())
-        });
-        let patience = patience.unwrap_or_default();
         if let Some(silence) = self.disconnection_message(member) {
-            return Wait::new(silence).and(&self.exits);
+            return Wait::new(silence).and(exits);
         }
         if let Some(closed) = self.closed(&member.application) {
             let wait = Wait::new(format!("{closed}; the step's deadline is suspended meanwhile"));
@@ -164,13 +59,10 @@ impl Explainer<'_> {
                 .or(format!("windlass proj windows list {}", self.project(&member.application)), "shows the windows");
         }
         if awaits_consent(record) {
-            let wait = Wait::new(format!(
-                "{}; the step's deadline is suspended meanwhile",
-                self.reported_message(member, record)
-            ));
+            let wait = Wait::new(format!("{}; the step's deadline is suspended meanwhile", reported()));
             return wait
                 .or(format!("windlass app confirm-deletion {}", member.application), "confirms the pruning")
-                .and(&self.exits);
+                .and(exits);
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
         let receipt = record.receipt.as_ref();
@@ -183,24 +75,15 @@ impl Explainer<'_> {
                 if receipt.applied == released
                     || receipt.health == HealthStatus::Healthy && !receipt.message.is_empty() =>
             {
-                self.reported_message(member, record)
+                reported()
             }
             _ => "the cluster's agent has not started the sync".to_owned(),
         };
-        Wait::new(format!("{why}{patience}")).and(&self.exits)
-    }
-
-    /// Returns the sync or health message from a member's last status report.
-    fn reported_message(&self, member: &RolloutMember, record: &AssignmentRecord) -> String {
-        let Some(receipt) = &record.receipt else {
-            return "the cluster's agent has not reported the Application's status yet".to_owned();
-        };
-        let charged = self.gates.map(|gates| gates.without_preexisting_failures(&member.application, receipt));
-        failure_message(charged.as_deref().unwrap_or(receipt), record.released.as_ref().map(|bundle| bundle.digest))
+        Wait::new(format!("{why}{deadline}")).and(exits)
     }
 
     /// Returns a message if a member's cluster is disconnected.
-    fn disconnection_message(&self, member: &RolloutMember) -> Option<String> {
+    pub(crate) fn disconnection_message(&self, member: &RolloutMember) -> Option<String> {
         let cluster = self.state.cluster(&member.cluster)?;
         if let Some(silence) = self.state.silent(&member.cluster) {
             return Some(format!(
@@ -230,4 +113,12 @@ impl Explainer<'_> {
         let object = self.state.object(&ObjectKey::application(application)).map(|object| object.value());
         application::project(&object.unwrap_or_default()).to_owned()
     }
+}
+
+/// Returns the sync or health message from a status report about an assignment.
+pub(crate) fn reported_message(record: &AssignmentRecord, receipt: Option<&AssignmentReceipt>) -> String {
+    let Some(receipt) = receipt else {
+        return "the cluster's agent has not reported the Application's status yet".to_owned();
+    };
+    failure_message(receipt, record.released.as_ref().map(|bundle| bundle.digest))
 }

@@ -1,19 +1,19 @@
 //! Groups planned changes into commands. The changes of one owner become one Rollout, even if they need several log
 //! entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use windlass_protocol::{
     ids::NamespacedName,
     resource::{Kind, RolloutCause},
 };
 
-use super::calendar;
 use crate::{
     apply::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
     command::{Command, PlannedChange, TargetChange},
     feature::Feature,
     gating::PolicyIndex,
+    legacy,
     state::{ObjectKey, ObjectRecord, Owner, State},
     windows::Calendar,
 };
@@ -187,42 +187,7 @@ pub fn groups(
 pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
     let mut begun = state.plans().filter_map(|(uid, record)| Some((uid, record.next?)));
     let part = begun.next().map(|(uid, part)| Command::Proceed { plan: uid.clone(), part });
-    part.or_else(|| advance(state)).or_else(|| calendar::next_schedule_command(state, calendar))
-}
-
-/// Returns a command that moves a gated Rollout on to its next members, if one has room for more.
-fn advance(state: &State) -> Option<Command> {
-    let mut open = state.gated().filter(|(_, gates, rollout)| gates.available_slots(rollout) > 0);
-    let (name, gates, rollout) = open.next()?;
-    let number = |place: usize| u32::try_from(place).ok();
-    Some(Command::Advance { rollout: name.clone(), step: number(rollout.step)?, next: number(gates.next)? })
-}
-
-/// Returns a command that starts a Rollout for pending changes, if a policy allows one to start.
-///
-/// An owner is skipped while any of its Applications is in `unplanned`, meaning that its newest revision is not
-/// rendered yet. Otherwise the first step could verify an older revision than later steps get. `name` supplies the name
-/// and UID for the Rollout.
-#[must_use]
-pub fn begin(
-    state: &State,
-    unplanned: &BTreeSet<NamespacedName>,
-    name: impl FnOnce(&ObjectKey) -> (NamespacedName, String),
-) -> Option<Command> {
-    let is_planned = |owner: &Owner| {
-        unplanned.is_empty() || !state.members_of(owner).iter().any(|application| unplanned.contains(application))
-    };
-    let owners: BTreeSet<&Owner> = state.candidates().map(|(_, owner)| owner).collect();
-    let governed = (!owners.is_empty()).then(|| PolicyIndex::of(state))?;
-    let startable = owners.into_iter().map(|owner| (owner, state.startable(owner)));
-    let (owner, startable) = startable.into_iter().find(|(owner, startable)| {
-        let first = startable.applications.first();
-        first.is_some_and(|first| governed.policy_for(state, first).is_ok())
-            && is_planned(owner)
-            && governed.added(state, &startable.applications).is_ok()
-    })?;
-    let (rollout, rollout_uid) = name(&owner.key);
-    Some(Command::Begin { owner: owner.clone(), rollout, rollout_uid, taken: startable.digest(state) })
+    part.or_else(|| legacy::proceed(state, calendar))
 }
 
 /// Estimates the encoded size of a change in bytes.

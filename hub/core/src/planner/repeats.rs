@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef};
 
-use crate::state::{QuarantineRecord, SYNC_FAILED, State};
-
 /// The kinds that are assumed to be hooks that can fail. A bundle index has no annotations to identify real hooks.
 const HOOK_KINDS: [&str; 3] = ["Job", "Pod", "Workflow"];
 
@@ -18,15 +16,9 @@ pub enum Repetition {
     All,
 }
 
-/// Returns whether the Rollout behind a quarantine was rolled back because a sync failed.
-pub(super) fn failed_in_sync(state: &State, held: &QuarantineRecord) -> bool {
-    let gates = held.rollout().and_then(|name| state.gates(&name));
-    gates.is_some_and(|gates| gates.failed.values().any(|words| words.contains(SYNC_FAILED)))
-}
-
 /// Returns how much of the change from `good` to `failed` is still present in `candidate`. After a failed sync, any
 /// changed hook may be the fix, because the failing hook could have come from an earlier commit.
-pub(super) fn repeats(
+pub(crate) fn repeats(
     good: &[ResourceRef],
     failed: &[ResourceRef],
     candidate: &[ResourceRef],

@@ -8,7 +8,7 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
-use super::{GatesRecord, ObjectKey, ObjectRecord, RolloutRecord, State};
+use super::{ObjectKey, ObjectRecord, State};
 use crate::{app_of_apps, projects};
 
 /// The identity of a group of Applications that share their Rollouts.
@@ -25,16 +25,6 @@ pub struct Owner {
 impl From<ObjectKey> for Owner {
     fn from(key: ObjectKey) -> Self {
         Self { key, repository: String::new() }
-    }
-}
-
-impl Owner {
-    /// Returns whether a Rollout belongs to this owner.
-    #[must_use]
-    pub fn has(&self, gates: Option<&GatesRecord>, rollout: &RolloutRecord) -> bool {
-        let (spec, kind) = (&rollout.spec, self.key.kind.info().name);
-        let repository = gates.map(|gates| gates.repository.as_str()).unwrap_or_default();
-        spec.owner == self.key.name && spec.owner_kind == kind && repository == self.repository
     }
 }
 
@@ -71,7 +61,7 @@ pub(crate) struct Origin {
     /// The normalized repository URL. It includes the chart name, because each chart has its own versions.
     repository: String,
     /// The branch, tag or commit that the Application follows.
-    pub(super) reference: String,
+    pub(crate) reference: String,
 }
 
 impl Origin {

@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use windlass_protocol::{ids::NamespacedName, time::Millis};
+use windlass_protocol::{
+    ids::NamespacedName,
+    resource::{RolloutMember, RolloutStep},
+    time::Millis,
+};
 
-use super::{MemberState, State};
+use super::{MemberState, RolloutRecord, State};
 use crate::command::PlannedChange;
 
 /// A plan that is staged in parts and then carried out one part at a time.
@@ -101,5 +105,42 @@ impl State {
     #[must_use]
     pub fn staged(&self, plan: &str, part: u32) -> Option<&[PlannedChange]> {
         self.staged.get(&(plan.to_owned(), part)).map(|changes| changes.as_slice())
+    }
+}
+
+impl RolloutRecord {
+    /// Returns whether no member has a previous bundle to roll back to.
+    #[must_use]
+    pub fn is_first_install(&self) -> bool {
+        self.members().all(|member| member.previous.is_none())
+    }
+
+    /// Returns the members of all steps.
+    pub fn members(&self) -> impl Iterator<Item = &RolloutMember> {
+        self.spec.steps.iter().flat_map(|step| &step.members)
+    }
+
+    /// Returns the number of members, excluding those that were deleted during the Rollout.
+    #[must_use]
+    pub fn members_left(&self) -> usize {
+        self.spec
+            .steps
+            .iter()
+            .map(|step| step.members.len())
+            .sum::<usize>()
+            .saturating_sub(self.done.count(MemberState::Gone))
+    }
+
+    /// Returns whether an Application is a member of the Rollout.
+    #[must_use]
+    pub fn has(&self, application: &NamespacedName) -> bool {
+        self.step_of(application).is_some()
+    }
+
+    /// Returns the index of the step that contains an Application. It relies on each step's members being sorted.
+    #[must_use]
+    pub fn step_of(&self, application: &NamespacedName) -> Option<usize> {
+        let is_in = |step: &RolloutStep| step.members.binary_search_by(|one| one.application.cmp(application)).is_ok();
+        self.spec.steps.iter().position(is_in)
     }
 }

@@ -15,7 +15,8 @@ use windlass_protocol::{
 
 use crate::{
     gating::{PolicyIndex, Rolling},
-    state::{AssignmentRecord, GatesRecord, ObjectKey, ObjectRecord, RolloutRecord, State, Wait},
+    legacy::GatesRecord,
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, RolloutRecord, State, Wait},
 };
 
 /// The type of the ApplicationSet condition that reports rollout progress. It is computed on read.

@@ -2,7 +2,7 @@
 
 /// Each stored phrase and its replacement. A replacement must not contain a stored phrase.
 pub(super) const PHRASES: &[(&str, &str)] = &[
-    // Decisions about a rollout (`state/decisions.rs`).
+    // Decisions about a rollout (`legacy/state/decisions.rs`).
     (
         "rollout {rollout}: |{decision}|: |it follows no policy, so it has no gates",
         "rollout {rollout}: {decision} is not possible: the rollout has no RolloutPolicy or steps, so it updates all Applications at once",
@@ -67,7 +67,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     // For user names that contain spaces, which `{by}` does not match.
     ("~has paused it: resume it first", "has paused the rollout; run `windlass rollout resume NAME` first"),
     ("~has paused it already", "has already paused the rollout"),
-    // Writes to objects (`apply/objects.rs`, `apply/applications`, `apply/rollout`).
+    // Writes to objects (`apply/objects.rs`, `apply/applications`, `legacy/apply`).
     (
         "rollout {rollout} is not over: |windlass rollout abort {same} ends it",
         "rollout {rollout} cannot be deleted while it is in progress; run `windlass rollout abort {rollout}` first",

@@ -2,7 +2,7 @@
 
 /// Each stored phrase and its replacement. A replacement must not contain a stored phrase.
 pub(super) const PHRASES: &[(&str, &str)] = &[
-    // Progress and outcome of a rollout (`state/waits.rs`).
+    // Progress and outcome of a rollout (`legacy/state/waits.rs`).
     ("so no other one begins", "so no new rollout starts"),
     (
         "what was released to {applications} before is still applied",
@@ -44,7 +44,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ("its agent has not applied it", "its agent has not applied the change"),
     ("windlass rollout |approve| {rollout}", "run `windlass rollout approve {rollout}`"),
     ("windlass rollout |resume| {rollout}", "run `windlass rollout resume {rollout}`"),
-    // Reasons why a rollout stops or rolls back (`apply/rollout`).
+    // Reasons why a rollout stops or rolls back (`legacy/apply`).
     ("^a person said so", "requested by a user"),
     ("^{by} said so", "{by} requested a rollback"),
     (
@@ -72,7 +72,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "~ended it: who has the change keeps it, the others get it with the next commit unless that reverts it",
         "aborted the rollout: updated Applications keep the change, and the remaining ones get it only when a later commit changes their manifests without reverting it",
     ),
-    // Checks (`state/checks.rs`).
+    // Checks (`legacy/state/checks.rs`).
     ("check {check} has no answer yet", "check {check} has no result yet"),
     ("check {check} has no answer", "check {check} could not be evaluated"),
     ("check {check} has had no answer for {seconds} s", "check {check} has had no new result for {seconds} s"),
@@ -90,7 +90,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "the agent of cluster {cluster} knows no checks, upgrade it",
         "the agent of cluster {cluster} is too old to run checks; upgrade the agent",
     ),
-    // Steps and changes that are blocked (`gating.rs`, `gating/governed.rs`, `state/candidates.rs`).
+    // Steps and changes that are blocked (`gating.rs`, `gating/governed.rs`, `legacy/state/candidates.rs`).
     ("no cluster has the labels that it selects", "no cluster matches the step's cluster selector"),
     (
         "no cluster has the label {label} of its groupBy",
@@ -135,7 +135,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "its ApplicationSet no longer makes it; what it runs stays for {seconds} s, then it is deleted. `windlass appset undelete` brings it back",
         "the ApplicationSet no longer generates this Application. Its resources keep running for {seconds} s and are then deleted. To restore it, run `windlass appset undelete`",
     ),
-    // Audit records (`apply/audit.rs`, `apply/rollout/releases.rs`).
+    // Audit records (`legacy/apply/audit.rs`, `legacy/apply/releases.rs`).
     ("^its window is open", "the step's window opened"),
     ("^a person has to approve the step", "the step is waiting for approval"),
     ("^its last step is over", "the last step completed"),

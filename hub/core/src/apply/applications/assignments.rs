@@ -18,6 +18,7 @@ use crate::{
     apply::{Transaction, objects::drop_resource_finalizers, within_limit},
     command::{Rejection, TargetChange},
     feature::Feature,
+    legacy::MemberEvent,
     state::{AssignmentRecord, ClusterRecord, ObjectKey},
     status::{self, operation::OperationUpdate},
 };
@@ -126,19 +127,21 @@ impl Transaction {
             // The new target now identifies the newest commit.
             self.state.tried.remove_mut(application);
             let before = draft.before.as_ref().and_then(|before| before.target.as_ref());
-            self.carry_over_quarantine(application, before, &draft.record);
+            if !self.legacy_carry_over(application, before, &draft.record) {
+                self.forget_quarantine(&ObjectKey::application(application));
+            }
             self.update_rendering(application, &draft.record);
         }
         if draft.before.as_deref() != Some(&draft.record) {
             self.put_assignment(application, draft.record);
         }
         if draft.before.is_none() {
-            self.return_member(application);
+            self.legacy_member(application, MemberEvent::Returned);
         }
     }
 
     /// Stores an assignment and notifies its agent.
-    pub(in crate::apply) fn put_assignment(&mut self, application: &NamespacedName, mut record: AssignmentRecord) {
+    pub(crate) fn put_assignment(&mut self, application: &NamespacedName, mut record: AssignmentRecord) {
         let cluster = record.cluster.clone();
         record.changed_at = self.next_generation(&cluster);
         self.state.insert_assignment(application.clone(), record);
@@ -152,7 +155,7 @@ impl Transaction {
     }
 
     /// Marks the agent that deploys an Application, or part of it, as needing updated rules.
-    pub(in crate::apply) fn mark_rules_changed(&mut self, application: &NamespacedName) {
+    pub(crate) fn mark_rules_changed(&mut self, application: &NamespacedName) {
         self.clusters_with_new_rules.extend(self.state.on_agent(application).map(|record| record.cluster.clone()));
     }
 
@@ -170,7 +173,7 @@ impl Transaction {
     pub(in crate::apply) fn end_assignment(&mut self, application: &NamespacedName, cascade: Cascade) {
         let Some(record) = self.state.assignment(application).cloned() else { return };
         self.state.remove_assignment(application);
-        self.state.candidates.remove_mut(application);
+        self.legacy_member(application, MemberEvent::Dequeued);
         self.remove_member(application, &record);
         self.add_tombstone(application, &record, cascade);
         self.end_part(application, cascade);
@@ -214,7 +217,7 @@ impl Transaction {
         self.state.tried.remove_mut(application);
         self.state.replaced.remove_mut(application);
         self.state.renderings.remove_mut(application);
-        self.forget_quarantine(&ObjectKey::application(application), false);
+        self.forget_quarantine(&ObjectKey::application(application));
         if self.state.assignment(application).is_some_and(|record| record.uid == uid) {
             self.end_assignment(application, Cascade::Orphan);
         }

@@ -40,7 +40,7 @@ impl Transaction {
         }
         let no_assignment = || Rejection::Precondition(format!("{key} has no assignment yet: see its conditions"));
         let mut record = (*known.ok_or_else(no_assignment)?).clone();
-        if let Some(why) = self.manual_sync_rejection(application, &record, operation) {
+        if let Some(why) = self.legacy_sync_rejection(application, &record, operation) {
             return self.refuse_operation(application, uid, &why);
         }
         let mut operation = operation.clone();

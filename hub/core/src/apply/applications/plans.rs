@@ -90,7 +90,7 @@ impl Transaction {
         for planned in all {
             // A gated Rollout selects its members later, when it begins.
             let cluster = planned.change.cluster.as_deref().unwrap_or_default();
-            if self.gated_by(&planned.change.application, cluster).is_none() {
+            if !self.legacy_is_gated(&planned.change.application, cluster) {
                 members.extend(self.member(planned));
             }
         }
@@ -229,9 +229,7 @@ impl Transaction {
             |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
         if draft.is_new && change.target.as_ref().is_some_and(is_held) {
             state = Some(MemberState::Superseded);
-        } else if let Some(owner) = self.gated_by(&change.application, &draft.record.cluster).filter(|_| draft.is_new) {
-            self.await_rollout(&change.application, owner);
-            self.note_successor(&change.application, &draft.record);
+        } else if draft.is_new && self.legacy_target(&change.application, &draft.record) {
             // The Application got a rollout policy after this change was planned.
             state = Some(MemberState::Superseded);
         } else if draft.is_new {

@@ -8,10 +8,10 @@ use windlass_protocol::{
 
 use crate::{
     app_of_apps,
-    apply::{Transaction, rollout::checks::CheckResultReport},
+    apply::Transaction,
     command::{ENVELOPE_OBJECTS_MAX, Rejection},
     feature::Feature,
-    state::{AssignmentRecord, ObjectKey, Stage},
+    state::{AssignmentRecord, ObjectKey, is_proven},
     status::operation::OperationUpdate,
 };
 
@@ -60,9 +60,7 @@ impl Transaction {
                 Receipt::EndFailed { application, uid, message } => {
                     self.end_failed(cluster, application, uid, message);
                 }
-                Receipt::Checked { application, uid, ordinal, check, answer } => {
-                    self.note_check(cluster, CheckResultReport { application, uid, ordinal: *ordinal, check, answer });
-                }
+                Receipt::Checked { .. } => self.legacy_check(cluster, receipt),
             }
         }
         Ok(())
@@ -98,22 +96,19 @@ impl Transaction {
             // Clear the request, or an agent that lost its local state would run it again.
             record.operation = None;
         }
-        let released = record.released.as_ref().map(|bundle| bundle.digest);
-        let proven = crate::state::is_proven(self.state.meta.version, &record, receipt);
-        // In a gated Rollout, `last_good` advances for all members together, when the Rollout finishes.
-        let gates = record.rollout.as_ref().and_then(|name| self.state.gates(name));
-        let is_decided = gates.is_none_or(|gates| matches!(gates.stage, Stage::Succeeded | Stage::RolledBack));
-        if proven && is_decided && receipt.applied == released {
-            if gates.is_some() && record.last_good != record.released {
-                // The agent's rules include the bundle to roll back to.
-                self.mark_rules_changed(&receipt.application);
-            }
+        if !self.legacy_report(&mut record, receipt, release) {
+            self.advance_last_good(&mut record, receipt);
+            self.progress_rollout(&receipt.application, &record);
+        }
+        self.keep_assignment(&receipt.application, record);
+    }
+
+    /// Makes the deployed bundle the rollback target if a status report verifies it.
+    pub(crate) fn advance_last_good(&mut self, record: &mut AssignmentRecord, receipt: &AssignmentReceipt) {
+        if is_proven(self.state.meta.version, record, receipt) {
             record.last_good.clone_from(&record.released);
             self.state.replaced.remove_mut(&receipt.application);
         }
-        self.note_release_health(&receipt.application, &record, release);
-        self.progress_rollout(&receipt.application, &record);
-        self.keep_assignment(&receipt.application, record);
     }
 
     /// Queues a changed operation report until the Application's status is written.

@@ -59,8 +59,6 @@ impl Transaction {
         let version = self.state.meta.version;
         if assignment.target.as_ref().is_some_and(|target| record.held == Some(target.digest)) {
             self.state.renderings.insert_mut(application.clone(), Arc::new(RenderingRecord { version, ..record }));
-            // No Rollout may pick it up in place of the target that it replaces.
-            self.state.candidates.remove_mut(application);
         } else if record.version == version {
             self.state.renderings.remove_mut(application);
         }

@@ -23,6 +23,7 @@ use crate::{
     command::{ENVELOPE_OBJECTS_MAX, Part, Rejection, TargetChange, Undeletion, Withdrawal, Write},
     deletion_safeguard::{self, SafeguardSettings},
     feature::Feature,
+    legacy::MemberEvent,
     planner::owners,
     state::{ObjectKey, ObjectRecord, SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
 };
@@ -214,7 +215,7 @@ impl Transaction {
         }
         self.put(key, value, object.sealed.clone());
         self.forget_withdrawal(&key.name, record);
-        self.return_member(&key.name);
+        self.legacy_member(&key.name, MemberEvent::Returned);
         self.dirty_applications.insert(key.name.clone());
     }
 

@@ -183,7 +183,7 @@ impl Transaction {
                     return;
                 }
                 if record.session.is_none() && self.state.has(Feature::Silences) {
-                    self.handle_reconnect(cluster);
+                    self.legacy_reconnect(cluster);
                 }
                 if *incarnation > record.incarnation || record.session != Some(hub) {
                     self.effects.push(Effect::Admitted { cluster: cluster.clone() });

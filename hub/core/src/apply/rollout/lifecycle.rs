@@ -17,8 +17,9 @@ use crate::{
     command::{Rejection, Write},
     feature::Feature,
     gating::Rolling,
+    legacy::MemberEvent,
     projects::{PROJECTS_LABEL, projects_label},
-    state::{AssignmentRecord, GatesRecord, MemberState, Members, ObjectKey, RolloutRecord, Stage, is_proven},
+    state::{AssignmentRecord, MemberState, Members, ObjectKey, RolloutRecord, is_proven},
 };
 
 /// The number of finished Rollouts that are kept for each owner.
@@ -55,7 +56,7 @@ impl Transaction {
     }
 
     /// Creates a Rollout without updating any Application yet.
-    pub(in crate::apply) fn open_rollout(
+    pub(crate) fn open_rollout(
         &mut self,
         name: &NamespacedName,
         uid: &str,
@@ -99,7 +100,7 @@ impl Transaction {
 
     /// Allows an Application's agent to apply `bundle`. This is the only place that does so, except for the agent's
     /// share of an app-of-apps Application.
-    pub(in crate::apply) fn release_bundle(
+    pub(crate) fn release_bundle(
         &mut self,
         application: &NamespacedName,
         record: &mut AssignmentRecord,
@@ -118,7 +119,7 @@ impl Transaction {
     }
 
     /// Sets the states of several Rollout members.
-    pub(in crate::apply) fn note_members(&mut self, name: &NamespacedName, states: Vec<(NamespacedName, MemberState)>) {
+    pub(crate) fn note_members(&mut self, name: &NamespacedName, states: Vec<(NamespacedName, MemberState)>) {
         let Some(rollout) = self.state.rollout(name).cloned().filter(|_| !states.is_empty()) else { return };
         let mut rollout = (*rollout).clone();
         states.into_iter().for_each(|(application, state)| rollout.done.insert(application, state));
@@ -143,12 +144,9 @@ impl Transaction {
         self.put_rollout(name, rollout);
     }
 
-    /// Updates an Application's state in its Rollout after a status report.
-    pub(in crate::apply) fn progress_rollout(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
+    /// Updates an Application's state in its ungated Rollout after a status report.
+    pub(crate) fn progress_rollout(&mut self, application: &NamespacedName, record: &AssignmentRecord) {
         let (Some(name), Some(receipt)) = (&record.rollout, &record.receipt) else { return };
-        if self.state.gates(name).is_some() {
-            return self.progress_gated(name, application, record, receipt);
-        }
         let Some(rollout) = self.state.rollout(name).cloned().filter(|rollout| !rollout.phase.is_final()) else {
             return;
         };
@@ -183,24 +181,7 @@ impl Transaction {
             return self.supersede_member(application, record);
         }
         self.leave_rollout(application, record, MemberState::Gone);
-        let waits = |rollout: &RolloutRecord| {
-            rollout.has(application) && matches!(rollout.done.get(application), None | Some(MemberState::Unreached))
-        };
-        let running = self.state.gated().filter(|(_, _, rollout)| waits(rollout));
-        let running: Vec<NamespacedName> = running.map(|(name, ..)| name.clone()).collect();
-        running.iter().for_each(|name| self.note_members(name, vec![(application.clone(), MemberState::Gone)]));
-    }
-
-    /// Adds a recreated or restored Application back to the Rollouts that have not reached it yet.
-    pub(in crate::apply) fn return_member(&mut self, application: &NamespacedName) {
-        let gone = self.state.gated().filter(|(_, _, it)| it.done.get(application) == Some(MemberState::Gone));
-        let awaited = gone.filter(|(_, gates, rollout)| {
-            let steps = rollout.spec.steps.iter().skip(rollout.step);
-            let mut ahead = steps.flat_map(|step| &step.members).skip(gates.next);
-            !gates.is_rolling_back() && ahead.any(|it| it.application == *application && !self.state.is_gone(it))
-        });
-        let awaited: Vec<NamespacedName> = awaited.map(|(name, ..)| name.clone()).collect();
-        awaited.iter().for_each(|name| self.move_member(name, application, None));
+        self.legacy_member(application, MemberEvent::Removed);
     }
 
     /// Removes an Application from its Rollouts as soon as its deletion starts, although its resources may keep running
@@ -220,24 +201,23 @@ impl Transaction {
         if rollout.done.get(application) != Some(MemberState::Proven) {
             self.note_members(name, vec![(application.clone(), state)]);
         }
-        self.drop_member(name, application);
+        self.legacy_member(application, MemberEvent::Left(name));
     }
 
-    pub(in crate::apply) fn put_rollout(&mut self, name: &NamespacedName, mut rollout: RolloutRecord) {
-        rollout.phase = self.state.gates(name).map_or_else(|| phase(&rollout), GatesRecord::phase);
+    pub(crate) fn put_rollout(&mut self, name: &NamespacedName, mut rollout: RolloutRecord) {
+        rollout.phase = self.legacy_phase(name).unwrap_or_else(|| phase(&rollout));
         self.state.rollouts.insert_mut(name.clone(), Arc::new(rollout));
         self.dirty_rollouts.insert(name.clone());
     }
 
     /// Deletes an owner's oldest finished Rollouts beyond the retention limit.
-    pub(in crate::apply) fn forget_finished(&mut self, newest: &NamespacedName, owner: &ObjectKey) {
+    pub(crate) fn forget_finished(&mut self, newest: &NamespacedName, owner: &ObjectKey) {
         let kind = owner.kind.info().name;
-        let repository = |name: &NamespacedName| self.state.gates(name).map(|gates| gates.repository.as_str());
         let is_same = |(name, rollout): &(&NamespacedName, &Arc<RolloutRecord>)| {
             let spec = &rollout.spec;
             spec.owner == owner.name
                 && spec.owner_kind == kind
-                && repository(name).unwrap_or_default() == repository(newest).unwrap_or_default()
+                && self.legacy_repository(name) == self.legacy_repository(newest)
         };
         let finished = self.state.rollouts.iter().filter(|one| is_same(one) && one.1.phase.is_final());
         let mut finished: Vec<_> = finished.map(|(name, rollout)| (rollout.created_at, name.clone())).collect();
@@ -245,8 +225,9 @@ impl Transaction {
         let excess = finished.len().saturating_sub(FINISHED_PER_OWNER_MAX);
         for (_, name) in finished.into_iter().take(excess).filter(|(_, name)| name != newest) {
             self.state.rollouts.remove_mut(&name);
-            self.state.gates.remove_mut(&name);
-            self.remove(&ObjectKey { kind: Kind::Rollout, name });
+            let key = ObjectKey { kind: Kind::Rollout, name };
+            self.legacy_write(&key, false);
+            self.remove(&key);
         }
     }
 
@@ -293,21 +274,8 @@ impl Transaction {
         if let Some(finished_at) = finished_at {
             json::set(&mut value, &["status", "finishedAt"], json!(finished_at));
         }
-        if let Some(gates) = self.state.gates(name) {
-            show_gates(&mut value, gates, &rollout);
-            let step = gates.rule(rollout.step).map(|rules| rules.name.as_str()).unwrap_or_default();
-            json::set(&mut value, &["status", "stepName"], json!(step));
-            json::set(&mut value, &["status", "unreached"], json!(count(MemberState::Unreached)));
-            if matches!(gates.stage, Stage::Returning | Stage::RolledBack) {
-                // During a rollback, `Proven` means healthy at the previous revision.
-                json::set(&mut value, &["status", "proven"], json!(0));
-                json::set(&mut value, &["status", "returned"], json!(count(MemberState::Proven)));
-            }
-            let message = self.state.wait(name).to_string();
-            json::set(&mut value, &["status", "message"], json!(message));
-            if has_moved {
-                self.show_progress(&rollout.spec);
-            }
+        if self.legacy_status(name, &rollout, &mut value) && has_moved {
+            self.show_progress(&rollout.spec);
         }
         self.put(&key, value, None);
     }
@@ -334,28 +302,6 @@ impl Transaction {
             self.touched.insert(set.clone());
             self.put(&set, record.value(), record.sealed.clone());
         }
-    }
-}
-
-/// Adds the status fields that only a gated Rollout has, such as its step names, failed Applications and user
-/// decisions.
-fn show_gates(value: &mut Value, gates: &GatesRecord, rollout: &RolloutRecord) {
-    if !gates.repository.is_empty() {
-        json::set(value, &["status", "repository"], json!(gates.repository));
-    }
-    if !gates.paused_by.is_empty() {
-        json::set(value, &["status", "pausedBy"], json!(gates.paused_by));
-    }
-    let names: Vec<&str> = gates.rules.iter().map(|rules| rules.name.as_str()).collect();
-    json::set(value, &["status", "stepNames"], json!(names));
-    let failed = gates.failed.keys().filter(|name| rollout.done.get(name) != Some(MemberState::Gone));
-    let failed: Vec<String> = failed.map(ToString::to_string).collect();
-    json::set(value, &["status", "failed"], json!(failed));
-    let decisions = gates.decisions.iter();
-    let decisions: Vec<Value> =
-        decisions.map(|one| json!({"decision": one.decision.as_str(), "by": one.by, "at": one.at.rfc3339()})).collect();
-    if !decisions.is_empty() {
-        json::set(value, &["status", "decisions"], json!(decisions));
     }
 }
 

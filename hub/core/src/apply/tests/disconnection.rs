@@ -6,13 +6,13 @@ use crate::{planner::ReachabilityMonitor, status};
 const LIMIT: Millis = Millis::from_secs(90);
 
 impl Hub {
-    pub(super) fn connect(&mut self, incarnation: u64) {
+    pub(crate) fn connect(&mut self, incarnation: u64) {
         let (cluster, incarnation) = (CLUSTER.to_owned(), Incarnation(incarnation));
         let connected = SessionChange::Connected { cluster, incarnation, serial: [9; 16] };
         self.apply(Command::Batch { hub: 1, sessions: vec![connected], receipts: Vec::new() }).unwrap();
     }
 
-    pub(super) fn disconnect(&mut self, incarnation: u64) {
+    pub(crate) fn disconnect(&mut self, incarnation: u64) {
         let (cluster, incarnation) = (CLUSTER.to_owned(), Incarnation(incarnation));
         let gone = SessionChange::Disconnected { cluster, incarnation };
         self.apply(Command::Batch { hub: 1, sessions: vec![gone], receipts: Vec::new() }).unwrap();

@@ -59,7 +59,7 @@ fn released(hub: &Hub, content: &str) -> usize {
     hub.state.assignments().filter(|(_, record)| record.released == Some(bundle(content))).count()
 }
 
-pub(super) fn reread(hub: &Hub) -> State {
+pub(crate) fn reread(hub: &Hub) -> State {
     let mut records = Vec::new();
     snapshot::write::<snapshot::SnapshotError>(&hub.state, |record| {
         records.push(record);

@@ -14,7 +14,7 @@ use crate::{
 
 impl Hub {
     /// Returns a hub with one Application that is healthy on v1.
-    pub(super) fn running(automated: bool) -> Self {
+    pub(crate) fn running(automated: bool) -> Self {
         let mut hub = Self::new();
         hub.application("web", "u1", &[]);
         hub.target("web", "u1", "v1", automated).unwrap();
@@ -22,7 +22,7 @@ impl Hub {
         hub
     }
 
-    pub(super) fn status(&self, pointer: &str) -> Value {
+    pub(crate) fn status(&self, pointer: &str) -> Value {
         self.object("web").unwrap().pointer(&format!("/status{pointer}")).cloned().unwrap_or_default()
     }
 
@@ -34,7 +34,7 @@ impl Hub {
         self.apply(Command::Write { writes: vec![write] }).unwrap();
     }
 
-    pub(super) fn operate(&mut self, asked: Value) {
+    pub(crate) fn operate(&mut self, asked: Value) {
         self.patch_operation(asked.clone());
         let asked = windlass_protocol::resource::parse("operation", &asked).unwrap().value;
         self.begin(planner::operation(&asked, None));
@@ -48,7 +48,7 @@ impl Hub {
         self.apply(Command::Write { writes: vec![write] }).unwrap();
     }
 
-    pub(super) fn begin(&mut self, operation: Operation) {
+    pub(crate) fn begin(&mut self, operation: Operation) {
         let (application, uid) = (NamespacedName::new("argocd", "web"), "u1".to_owned());
         self.apply(Command::Operate { application, uid, operation }).unwrap();
     }
@@ -60,7 +60,7 @@ impl Hub {
     }
 
     /// Sends an operation report. `applied` is the bundle that the agent has fully deployed at that point.
-    pub(super) fn report(&mut self, seq: u64, applied: &str, report: OperationReport) {
+    pub(crate) fn report(&mut self, seq: u64, applied: &str, report: OperationReport) {
         let name = NamespacedName::new("argocd", "web");
         let known = self.state.assignment(&name).unwrap().receipt.clone().unwrap();
         let applied = Some(Digest::of(applied.as_bytes()));
@@ -75,7 +75,7 @@ impl Hub {
     }
 }
 
-pub(super) fn report(id: u64, content: &str, phase: OperationPhase, started: u64) -> OperationReport {
+pub(crate) fn report(id: u64, content: &str, phase: OperationPhase, started: u64) -> OperationReport {
     OperationReport {
         id: (id > 0).then_some(OperationId(id)),
         bundle: Digest::of(content.as_bytes()),
