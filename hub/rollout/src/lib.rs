@@ -1,5 +1,45 @@
-//! The rollout model.
+//! The rollout model: which version each Application may run, given a policy and the reports of agents.
+//!
+//! The [`Ledger`] is the replicated record of all gated rollouts. On the Raft leader, [`decide`] reads one [`Scope`]
+//! of it together with the facts about the [`Fleet`], and returns a [`Transition`]: a list of records to store. Hubs
+//! store a transition without evaluating any rule, so the rules can change without a new state version.
+//!
+//! ```text
+//!             ┌────────── next step ──────────┐
+//!             ▼                               │
+//! start ─► Waiting ── gates are open ──► Running ── last step passed ──► Succeeded
+//!             │                           │   │                             │
+//!             │ a newer rollout           │   └─ failure ─► Halted          │ rollback
+//!             ▼ takes the step            ▼ failure, revert    │            │
+//!         Superseded                   Undoing ◄───────────────┴────────────┘
+//!                                         └─► RolledBack
+//! ```
+//!
+//! This crate reads no clock, socket, disk or random number, and contains no message for users.
 
+mod action;
+mod checks;
+mod facts;
+mod ledger;
+mod member;
+mod pass;
+mod rollout;
+mod rules;
+mod track;
 mod version;
 
-pub use self::version::{INPUTS_MAX, Input, Inputs, JoinRender, PinnedRevision, Placement, Recipe, Render, Version};
+pub use self::{
+    action::{Action, Refusal, Request, refusal},
+    checks::{CHECK_RESULTS_MAX, CheckOutcome, CheckProgress, CheckRules, CheckState},
+    facts::{Comparison, Facts, Fleet, Link, Repetition, Report},
+    ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
+    member::{Failure, FailureReason, Hold, Member, MemberState},
+    pass::{
+        DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,
+        decide,
+    },
+    rollout::{Cause, DecisionRecord, Halt, Outcome, Pause, Rollout, RolloutId, Stage, StepRun, Unverified, Wait},
+    rules::{Misconfiguration, OnFailure, Plan, Rules, Share, Step},
+    track::{Block, BlockCause, Entry, Guard, HISTORY_MAX, Track},
+    version::{INPUTS_MAX, Input, Inputs, JoinRender, PinnedRevision, Placement, Recipe, Render, Version, VersionKey},
+};

@@ -119,6 +119,22 @@ impl Version {
     pub fn is_same(&self, other: &Self) -> bool {
         self.bundle.digest == other.bundle.digest && self.placement == other.placement
     }
+
+    #[must_use]
+    pub fn key(&self) -> VersionKey {
+        let Placement { cluster, namespace, labels, annotations } = &self.placement;
+        let count = labels.len().to_string();
+        let metadata = labels.iter().chain(annotations).flat_map(|(key, value)| [key.as_str(), value.as_str()]);
+        let parts: Vec<&str> = [cluster.as_str(), namespace, &count].into_iter().chain(metadata).collect();
+        VersionKey { bundle: self.bundle.digest, placement: Input::of(&parts) }
+    }
+}
+
+/// A compact identity of a [`Version`]. Two versions have the same key if they have the same effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionKey {
+    pub bundle: Digest,
+    pub placement: Input,
 }
 
 /// The data from which an Application of a newly added cluster is rendered as of an earlier rollout.

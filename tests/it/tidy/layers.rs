@@ -118,7 +118,8 @@ const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 8] = [
+pub(super) const PURE: [&str; 9] = [
+    "windlass-rollout",
     "windlass-fields",
     "windlass-generate",
     "windlass-protocol",

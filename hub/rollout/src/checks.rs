@@ -1,0 +1,110 @@
+//! The metric and HTTP checks of a step, and the evaluation of their results.
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{
+    checks::{CHECK_INTERVAL, CheckDefinition, CheckResult},
+    time::Millis,
+};
+
+/// The number of results that are kept for each check and Application.
+pub const CHECK_RESULTS_MAX: usize = 12;
+/// The age at which a result is stale. By then, three newer results should have arrived.
+const RESULT_AGE_MAX: Millis = Millis(4 * CHECK_INTERVAL.0);
+/// The number of consecutive results outside the limits that fails an Application.
+const OUTSIDE_MAX: usize = 3;
+
+/// A check with the limits that its results must meet. State version 6 stores it too, so never change its fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckRules {
+    /// The request that the agent sends.
+    pub question: CheckDefinition,
+    /// The lowest passing value. It is a string, so that the record can be compared for equality.
+    pub min: Option<String>,
+    pub max: Option<String>,
+    /// Whether an empty query result passes.
+    pub passes_without_data: bool,
+}
+
+/// The evaluation of one result. This enum is stored, so only append variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CheckOutcome {
+    Within,
+    Outside,
+    /// The result is no evidence for or against the change.
+    Open,
+}
+
+/// The state of a check. The variants are ordered from the worst to the best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum CheckState {
+    /// The result was outside the limits too many times in a row, so the Application has failed.
+    Failed,
+    /// The latest result is outside the limits.
+    Outside,
+    /// There is no recent result, so the soak is blocked.
+    Waiting,
+    Within,
+}
+
+/// The state of one check for one Application, with its latest result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CheckProgress<'a> {
+    pub state: CheckState,
+    pub latest: Option<&'a (Millis, CheckResult)>,
+}
+
+impl CheckRules {
+    /// Compares a result with the limits. `apply` of state version 6 calls this, so its answers must not change.
+    #[must_use]
+    pub fn evaluate(&self, answer: &CheckResult) -> CheckOutcome {
+        match answer {
+            CheckResult::Values { lowest, highest } => {
+                let Some((lowest, highest)) = Self::number(Some(lowest)).zip(Self::number(Some(highest))) else {
+                    return CheckOutcome::Open;
+                };
+                let is_below = Self::number(self.min.as_ref()).is_some_and(|min| lowest < min);
+                let is_above = Self::number(self.max.as_ref()).is_some_and(|max| highest > max);
+                if is_below || is_above { CheckOutcome::Outside } else { CheckOutcome::Within }
+            }
+            CheckResult::Status(200..=299) => CheckOutcome::Within,
+            CheckResult::Status(_) => CheckOutcome::Outside,
+            CheckResult::NoData if self.passes_without_data => CheckOutcome::Within,
+            CheckResult::NoData | CheckResult::Unanswered(_) => CheckOutcome::Open,
+        }
+    }
+
+    /// Returns the state of the check. `results` are its results with their times, oldest first.
+    #[must_use]
+    pub fn progress<'a>(&self, results: &'a [(Millis, CheckResult)], now: Millis) -> CheckProgress<'a> {
+        // An inconclusive result neither ends nor extends a series of results outside the limits.
+        let outcomes = results.iter().rev().map(|(_, result)| self.evaluate(result));
+        let series = outcomes.take_while(|outcome| *outcome != CheckOutcome::Within);
+        let outside = series.filter(|outcome| *outcome == CheckOutcome::Outside).count();
+        let latest = results.last();
+        let recent = latest.filter(|(at, _)| now.since(*at) < RESULT_AGE_MAX);
+        let state = match recent.map(|(_, result)| self.evaluate(result)) {
+            _ if outside >= OUTSIDE_MAX => CheckState::Failed,
+            Some(CheckOutcome::Within) => CheckState::Within,
+            Some(CheckOutcome::Outside) => CheckState::Outside,
+            Some(CheckOutcome::Open) | None => CheckState::Waiting,
+        };
+        CheckProgress { state, latest }
+    }
+
+    /// Formats the limits, such as `at most 0.01`. State version 6 stores the result, so the format must not change.
+    #[must_use]
+    pub fn limits(&self) -> String {
+        match (&self.min, &self.max) {
+            (Some(min), Some(max)) => format!("{min} to {max}"),
+            (Some(min), None) => format!("at least {min}"),
+            (None, Some(max)) => format!("at most {max}"),
+            (None, None) => "HTTP 2xx".to_owned(),
+        }
+    }
+
+    /// Parses a limit or a result.
+    #[must_use]
+    pub fn number(text: Option<&String>) -> Option<f64> {
+        text?.parse::<f64>().ok().filter(|number| !number.is_nan())
+    }
+}

@@ -1,0 +1,147 @@
+//! The facts that the rules read: what the planner rendered, what agents report, and what the policy specifies.
+
+use std::collections::BTreeMap;
+
+use windlass_protocol::{
+    ids::{Digest, NamespacedName, Ordinal},
+    resource::StepWindow,
+    status::HealthStatus,
+    time::Millis,
+};
+
+use crate::{CheckRules, CheckState, JoinRender, Plan, Recipe, Render, RolloutId, Version};
+
+/// The world outside the ledger, for one scope at one moment. The methods other than [`Self::applications`] are called
+/// only when a rule needs them, so they may be slow.
+pub trait Fleet {
+    /// Returns the replicated monotonic time.
+    fn now(&self) -> Millis;
+
+    /// Returns the wall-clock time, which is only recorded for display.
+    fn wall(&self) -> Millis;
+
+    /// Returns the value of [`Self::now`] at which this leader started. Agents need time to reconnect to it.
+    fn led_since(&self) -> Millis;
+
+    /// Returns the Applications of the scope.
+    fn applications(&self) -> &BTreeMap<NamespacedName, Facts>;
+
+    /// Returns the version that an Application's agent may apply, without inputs.
+    fn released(&self, application: &NamespacedName) -> Option<Version>;
+
+    /// Returns the last version that an Application ran healthy before it followed a policy, without inputs.
+    fn last_good(&self, application: &NamespacedName) -> Option<Version>;
+
+    /// Returns whether all Applications are rendered from the same commits and the same ApplicationSet.
+    fn is_consistent(&self) -> bool;
+
+    /// Applies the policy to these Applications. Returns `None` if it is missing or invalid.
+    fn plan(&self, applications: &[NamespacedName]) -> Option<Plan>;
+
+    /// Returns the data from which the scope is rendered now, if the scope is an ApplicationSet.
+    fn recipe(&self) -> Option<Recipe>;
+
+    /// Returns the name for a new rollout.
+    fn rollout_name(&self, id: RolloutId) -> NamespacedName;
+
+    fn is_open(&self, window: &StepWindow) -> bool;
+
+    /// Returns the worst state of these checks for an Application's current release.
+    fn checks(&self, application: &NamespacedName, checks: &[CheckRules]) -> CheckState;
+
+    /// Returns the agent's description of why an Application is not healthy, or its failing check. No rule reads it.
+    fn detail(&self, application: &NamespacedName, checks: &[CheckRules]) -> String;
+
+    /// Returns a fingerprint of the unhealthy resource and its reason, which is equal on clusters that fail alike.
+    fn symptom(&self, application: &NamespacedName) -> Option<String>;
+
+    /// Returns the result of a comparison, or `None` if it has not been made yet.
+    fn repetition(&self, comparison: &Comparison) -> Option<Repetition>;
+
+    /// Returns a new Application as rendered from a rollout's recipe, or `None` if it has not been rendered yet.
+    fn joined(&self, rollout: RolloutId, application: &NamespacedName) -> Option<JoinRender>;
+}
+
+/// The current facts about one Application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Facts {
+    pub uid: String,
+    /// The counter of the Application's releases. It reveals a manual sync.
+    pub ordinal: Ordinal,
+    pub render: Render,
+    /// The connection to the cluster that the Application's spec names.
+    pub link: Link,
+    pub report: Report,
+    /// Whether a policy or RollingSync steps still apply to the Application.
+    pub is_governed: bool,
+    /// Whether something outside rollouts forbids an automatic release, such as a user's rollback of the Application.
+    pub is_held: bool,
+    /// Whether a sync window of the project forbids syncs now.
+    pub is_denied: bool,
+    /// Whether the sync is waiting for a user's confirmation or for the rollouts of child Applications.
+    pub is_waiting: bool,
+}
+
+/// The state of the connection to an Application's agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Connected,
+    /// The agent has no session, but its heartbeat timeout has not expired.
+    Disconnected,
+    /// The agent's heartbeat timeout has expired.
+    Lost,
+    /// A user has stopped the reconciliation of the Application or its cluster.
+    Paused,
+}
+
+/// An agent's latest status report about an Application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// Whether the agent has applied the current release.
+    pub is_applied: bool,
+    /// Whether the agent ran a sync for the current release. It runs none if only hooks have changed.
+    pub has_synced: bool,
+    /// Whether the sync of the current release has failed and will not be retried.
+    pub has_sync_failed: bool,
+    /// The health without unchanged resources that were already unhealthy before the release.
+    pub health: HealthStatus,
+    /// The health without all resources that were already unhealthy before the release.
+    pub new_health: HealthStatus,
+    /// The time of the last report that showed a health problem, however brief.
+    pub interrupted_at: Millis,
+}
+
+impl Report {
+    /// The report of an Application whose agent has not seen its current release.
+    pub const NONE: Self = Self {
+        is_applied: false,
+        has_synced: false,
+        has_sync_failed: false,
+        health: HealthStatus::Unknown,
+        new_health: HealthStatus::Unknown,
+        interrupted_at: Millis(0),
+    };
+
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.is_applied && self.health == HealthStatus::Healthy
+    }
+}
+
+/// The question of whether `candidate` still has the object changes that led from `good` to `failed`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Comparison {
+    pub good: Option<Digest>,
+    pub failed: Digest,
+    pub candidate: Digest,
+    /// Whether the sync failed. A changed hook may then be the fix, even if the failed change did not touch it.
+    pub has_sync_failed: bool,
+}
+
+/// The amount of a failed change that a newer version leaves as it was.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Repetition {
+    Nothing,
+    Part,
+    All,
+}

@@ -1,0 +1,152 @@
+//! The record of one Application in one rollout. All types here are stored by position, so only append enum variants.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{ids::Digest, time::Millis};
+
+use crate::{Inputs, RolloutId, Version, VersionKey};
+
+/// One Application's part in a rollout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// The version that the rollout deploys. It is `None` if the Application could not be rendered.
+    pub version: Option<Arc<Version>>,
+    /// The version that this one follows in Git. A commit that restores it reverts the rollout.
+    pub previous: Option<VersionKey>,
+    /// The first rollout that contained the version. It is an earlier one if this rollout carries its change along.
+    pub origin: RolloutId,
+    /// The old and new values of the inputs that differ from the last version that a rollout completed.
+    pub change: Inputs,
+    pub step: usize,
+    /// The steps that could select the Application. It belongs to the last one, and is a canary in any other.
+    pub selection: Vec<usize>,
+    pub state: MemberState,
+    /// The start of the current state, or `None` while its deadline is suspended.
+    pub since: Option<Millis>,
+    pub degraded_since: Option<Millis>,
+    /// Whether the Application is updated before the others of its step, because an earlier change failed on it.
+    pub is_first: bool,
+    /// Whether the Application was unhealthy when the rollout started.
+    pub was_unhealthy: bool,
+    /// Whether the Application is catching up with a step that has already passed. It then succeeds or fails alone.
+    pub is_late: bool,
+    /// Whether the version was applied without a sync, so that its hooks have not run.
+    pub has_unverified_hooks: bool,
+    /// The failure, which is kept after the rollback.
+    pub failure: Option<Failure>,
+    pub hold: Option<Hold>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum MemberState {
+    /// The Application has not received the version.
+    Waiting,
+    /// The Application has received the version, and is not healthy with it at the moment.
+    Updating,
+    Verified,
+    /// The Application has failed and still runs the version.
+    Failed,
+    /// The cluster was unreachable. It catches up when it returns.
+    Deferred,
+    /// A user continued the rollout without the Application.
+    Skipped,
+    /// The version is quarantined for the Application.
+    Quarantined,
+    Unrendered,
+    /// The Application already ran the version after a completed rollout.
+    Unchanged,
+    /// The rollout cannot verify the Application's change. A later rollout deploys it.
+    Excluded,
+    RollingBack,
+    RolledBack,
+    /// The Application was not healthy in time after its rollback.
+    RollbackFailed,
+    /// A newer rollout or a manual sync has reached the Application.
+    Superseded,
+    /// The Application was deleted or has left the scope.
+    Gone,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub reason: FailureReason,
+    /// The agent's description, for display only.
+    pub detail: String,
+    /// The step whose `maxFailures` the failure counts against, if any.
+    pub counted_in: Option<usize>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureReason {
+    SyncFailed,
+    Degraded,
+    Deadline,
+    Check,
+    /// A user rolled the Application back.
+    RolledBackByUser,
+}
+
+/// The way in which a member's change is quarantined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hold {
+    /// Every version is blocked that leaves the objects as this rollout changed them from `good`.
+    Own { good: Option<VersionKey> },
+    /// Every version is blocked until the Applications that failed in this rollout are fixed.
+    Dependent,
+    /// Only this version is blocked, because a user aborted the rollout.
+    Exact,
+}
+
+impl Member {
+    /// Returns a member that is waiting for the last step of `selection`.
+    #[must_use]
+    pub fn new(version: Option<Arc<Version>>, origin: RolloutId, selection: Vec<usize>) -> Self {
+        Self {
+            state: if version.is_some() { MemberState::Waiting } else { MemberState::Unrendered },
+            version,
+            previous: None,
+            origin,
+            change: Inputs::default(),
+            step: selection.last().copied().unwrap_or_default(),
+            selection,
+            since: None,
+            degraded_since: None,
+            is_first: false,
+            was_unhealthy: false,
+            is_late: false,
+            has_unverified_hooks: false,
+            failure: None,
+            hold: None,
+        }
+    }
+
+    /// Returns whether the rollout deploys `version` to this Application.
+    #[must_use]
+    pub fn deploys(&self, version: &Version) -> bool {
+        self.version.as_ref().is_some_and(|own| own.is_same(version))
+    }
+
+    /// Returns whether a step with `take` has drawn the Application from a later step.
+    #[must_use]
+    pub fn is_canary(&self) -> bool {
+        self.selection.last().is_some_and(|home| *home != self.step)
+    }
+
+    /// Returns the new values of the changed inputs. For an Application that could not be rendered, only the old
+    /// values are known, so those are returned.
+    pub fn changed_inputs(&self) -> impl Iterator<Item = crate::Input> + '_ {
+        self.change.iter().filter(|input| self.version.as_ref().is_none_or(|version| version.inputs.contains(*input)))
+    }
+
+    /// Returns the bundles that the hubs must keep, to deploy them or to compare later versions with them.
+    pub fn bundles(&self) -> impl Iterator<Item = Digest> {
+        let is_pending = matches!(self.state, MemberState::Waiting | MemberState::Deferred);
+        let good = match self.hold {
+            Some(Hold::Own { good }) => good.map(|good| good.bundle),
+            Some(Hold::Dependent | Hold::Exact) | None => None,
+        };
+        let own = self.version.as_ref().filter(|_| is_pending || self.hold.is_some());
+        own.map(|version| version.bundle.digest).into_iter().chain(good)
+    }
+}

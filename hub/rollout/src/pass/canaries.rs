@@ -1,0 +1,83 @@
+//! Chooses the members of a step with `take`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use windlass_protocol::ids::NamespacedName;
+
+use super::{Members, Pass};
+use crate::{Input, Link, Member, MemberState, RolloutId};
+
+impl Pass<'_> {
+    /// Replaces canaries that cannot get the change, and draws more until the step has its size and exercises every
+    /// shared changed input that its candidates read.
+    pub(super) fn draw_canaries(&mut self, id: RolloutId, step: usize) {
+        let Some(rollout) = self.rollout(id).filter(|rollout| !rollout.run.is_skipped) else { return };
+        let Some((origin, take)) = rollout.steps.get(step).and_then(|it| Some((it.origin, it.take?))) else { return };
+        let is_drawn = |member: &Member| member.step == step && member.is_canary();
+        let is_unreleased = |member: &Member| {
+            matches!(member.state, MemberState::Waiting | MemberState::Quarantined | MemberState::Superseded)
+        };
+        for (name, member) in self.members(id, |member| is_drawn(member) && is_unreleased(member)) {
+            if !self.is_suitable(&name, &member) {
+                self.edit_member(id, &name, |member| member.step = member.selection.last().copied().unwrap_or(step));
+            }
+        }
+        let (mut size, mut fleet) = (0, 0);
+        let (mut covered, mut clusters) = (BTreeSet::<Input>::new(), BTreeSet::<String>::new());
+        for (_, member) in self.scope.members(id) {
+            let is_live = matches!(member.state, MemberState::Waiting | MemberState::Updating | MemberState::Verified);
+            let counts = is_live || member.failure.is_some();
+            fleet += usize::from(counts || member.state == MemberState::Deferred);
+            size += usize::from(counts && rollout.steps.get(member.step).is_some_and(|it| it.origin == origin));
+            if let Some(version) = member.version.as_ref().filter(|_| is_live && member.step == step) {
+                covered.extend(version.inputs.iter());
+                clusters.insert(version.placement.cluster.clone());
+            }
+        }
+        let candidates = self.candidates(id, step);
+        let shared = self.shared_inputs(id);
+        let mut by_cluster: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for (index, (_, member)) in candidates.iter().enumerate() {
+            by_cluster.entry(cluster(member)).or_default().push(index);
+        }
+        let wanted = take.of(fleet).saturating_sub(size).min(candidates.len());
+        let mut drawn: BTreeSet<usize> = (0..wanted).collect();
+        for (_, member) in candidates.iter().take(wanted) {
+            covered.extend(member.version.iter().flat_map(|version| version.inputs.iter()));
+            clusters.insert(cluster(member).to_owned());
+        }
+        // Candidates on the clusters that the step already has are tried first.
+        let mut queue: Vec<usize> = (0..candidates.len()).rev().collect();
+        queue.extend(clusters.iter().filter_map(|it| by_cluster.remove(it.as_str())).flatten().rev());
+        while let Some(index) = queue.pop() {
+            let Some((_, member)) = candidates.get(index) else { continue };
+            if member.changed_inputs().any(|input| shared.contains(&input) && !covered.contains(&input)) {
+                drawn.insert(index);
+                covered.extend(member.version.iter().flat_map(|version| version.inputs.iter()));
+                queue.extend(by_cluster.remove(cluster(member)).into_iter().flatten().rev());
+            }
+        }
+        for (name, _) in drawn.into_iter().filter_map(|index| candidates.get(index)) {
+            self.edit_member(id, name, |member| member.step = step);
+        }
+    }
+
+    /// Returns the members that a step could draw now, best first.
+    fn candidates(&self, id: RolloutId, step: usize) -> Members {
+        let mut candidates = self.members(id, |member| member.step > step && member.selection.contains(&step));
+        candidates.retain(|(name, member)| self.is_suitable(name, member));
+        // An Application that an earlier change broke has nothing to lose. The sort is stable, so names break ties.
+        candidates.sort_by_key(|(_, member)| (!member.is_first, member.was_unhealthy));
+        candidates
+    }
+
+    fn is_suitable(&self, application: &NamespacedName, member: &Member) -> bool {
+        let is_reachable =
+            self.facts(application).is_some_and(|facts| facts.link == Link::Connected && !facts.is_denied);
+        member.state == MemberState::Waiting && is_reachable && !self.is_unchanged(application, member)
+    }
+}
+
+fn cluster(member: &Member) -> &str {
+    member.version.as_ref().map_or("", |version| version.placement.cluster.as_str())
+}

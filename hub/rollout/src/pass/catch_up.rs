@@ -1,0 +1,92 @@
+//! Gives a cluster that joins or returns the newest rollout that its step has passed, without a new approval.
+
+use std::collections::BTreeMap;
+
+use windlass_protocol::ids::NamespacedName;
+
+use super::Pass;
+use crate::{Link, Member, MemberState, RolloutId, Track};
+
+impl Pass<'_> {
+    pub(super) fn catch_up(&mut self) {
+        let mut updating = self.finish_late_members();
+        let scope = self.scope.clone();
+        let mut sizes: BTreeMap<(RolloutId, usize), usize> = BTreeMap::new();
+        for (name, track) in scope.tracks().filter(|(_, track)| track.is_deferred) {
+            if self.deferring(name, track).next().is_none() {
+                self.edit_track(name, |track| track.is_deferred = false);
+                continue;
+            }
+            let is_ready = self.facts(name).is_some_and(|facts| facts.link == Link::Connected && !facts.is_held);
+            let Some(id) = is_ready.then(|| self.offer(name, track)).flatten() else { continue };
+            let Some((rollout, member)) = scope.rollout(id).zip(scope.member(id, name)) else { continue };
+            let Some((step, version)) = rollout.steps.get(member.step).zip(member.version.as_ref()) else { continue };
+            let size = || scope.members(id).filter(|(_, other)| other.step == member.step).count();
+            let size = *sizes.entry((id, member.step)).or_insert_with(size);
+            let count = updating.entry(step.name.clone()).or_default();
+            let has_room = *count < step.rules.max_update.map_or(usize::MAX, |most| most.of(size));
+            let is_open = step.rules.window.as_ref().is_none_or(|window| self.fleet.is_open(window));
+            if track.runs(version) || has_room && is_open {
+                *count += 1;
+                self.release(id, name, version);
+                self.edit_member(id, name, |member| member.is_late = true);
+                self.edit_rollout(id, |rollout| rollout.has_late_members = true);
+            }
+        }
+    }
+
+    /// Returns the rollouts that have deferred an Application and have not been overtaken, newest first.
+    pub(super) fn deferring(
+        &self,
+        application: &NamespacedName,
+        track: &Track,
+    ) -> impl Iterator<Item = (RolloutId, &Member)> {
+        let rollouts = self.scope.rollouts().rev().take_while(|(id, _)| *id >= track.reached);
+        rollouts.filter_map(|(id, rollout)| {
+            let member = self.scope.member(id, application).filter(|member| member.state == MemberState::Deferred)?;
+            (rollout.is_open() || rollout.offers(member.step)).then_some((id, &**member))
+        })
+    }
+
+    /// Returns the newest rollout that an Application's step has passed and that is not undone.
+    pub(super) fn offer(&self, application: &NamespacedName, track: &Track) -> Option<RolloutId> {
+        let is_offered = |(id, member): &(RolloutId, &Member)| {
+            let is_free = |version| track.runs(version) || self.block(application, version, Some(*id)).is_none();
+            self.scope.rollout(*id).is_some_and(|rollout| rollout.offers(member.step))
+                && member.hold.is_none()
+                && member.version.as_deref().is_some_and(is_free)
+        };
+        self.deferring(application, track).find(is_offered).map(|(id, _)| id)
+    }
+
+    /// Ends the observation of late members that have an outcome. Returns how many are still being updated in each
+    /// step.
+    fn finish_late_members(&mut self) -> BTreeMap<String, usize> {
+        let mut updating: BTreeMap<String, usize> = BTreeMap::new();
+        for id in self.rollouts(|rollout| rollout.has_late_members) {
+            let Some(rollout) = self.rollout(id) else { continue };
+            let mut has_late_members = false;
+            for (name, member) in self.members(id, |member| member.is_late) {
+                let is_verified = member.state == MemberState::Verified && self.is_ready(&rollout, &member);
+                let is_updating = member.state == MemberState::Updating;
+                let is_busy = matches!(
+                    member.state,
+                    MemberState::Verified | MemberState::RollingBack | MemberState::RollbackFailed
+                );
+                if is_verified {
+                    self.confirm(&name, &member, rollout.has_succeeded());
+                }
+                if is_verified || !is_updating && !is_busy {
+                    self.edit_member(id, &name, |member| member.is_late = false);
+                    continue;
+                }
+                has_late_members = true;
+                if let Some(step) = rollout.steps.get(member.step).filter(|_| is_updating) {
+                    *updating.entry(step.name.clone()).or_default() += 1;
+                }
+            }
+            self.edit_rollout(id, |rollout| rollout.has_late_members = has_late_members);
+        }
+        updating
+    }
+}

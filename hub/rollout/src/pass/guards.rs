@@ -1,0 +1,71 @@
+//! Derives what agents and readers need to know about each Application from the rest of the scope.
+
+use windlass_protocol::{ids::NamespacedName, time::Millis};
+
+use super::Pass;
+use crate::{Guard, MemberState, Track};
+
+impl Pass<'_> {
+    pub(super) fn update_guards(&mut self) {
+        let scope = self.scope.clone();
+        for (name, track) in scope.tracks() {
+            self.note_unobserved_health(name, track);
+            let Some(track) = self.scope.track(name) else { continue };
+            let (guard, block) = (self.guard(name, track), track.pending().and_then(|it| self.block(name, it, None)));
+            if (&guard, block) != (&track.guard, track.block) {
+                self.edit_track(name, |track| (track.guard, track.block) = (guard, block));
+            }
+        }
+    }
+
+    /// Records the health of a version that no step is verifying, such as one that a user synced or skipped.
+    fn note_unobserved_health(&mut self, application: &NamespacedName, track: &Track) {
+        let Some(running) = track.running().filter(|entry| !entry.is_settled) else { return };
+        let rollout = self.scope.rollout(track.reached);
+        let member = self.scope.member(track.reached, application).filter(|member| member.deploys(&running.version));
+        let has_succeeded = member.is_some() && rollout.is_some_and(|rollout| rollout.has_succeeded());
+        let is_observed = member.zip(rollout).is_some_and(|(member, rollout)| {
+            member.is_late || member.state == MemberState::Deferred || !rollout.is_finished()
+        });
+        let has_failed =
+            member.is_some_and(|member| member.failure.is_some() || member.hold.is_some()) && !has_succeeded;
+        let is_news = has_succeeded || !running.is_healthy;
+        if is_news && !is_observed && !has_failed && self.report(application).is_healthy() {
+            self.edit_track(application, |track| {
+                track
+                    .history
+                    .last_mut()
+                    .into_iter()
+                    .for_each(|it| (it.is_healthy, it.is_settled) = (true, has_succeeded));
+            });
+        }
+    }
+
+    fn guard(&self, application: &NamespacedName, track: &Track) -> Guard {
+        let Some(running) = track.running() else { return Guard::default() };
+        let is_back = running.is_settled || track.is_rolled_back;
+        let good = if is_back { Some(running) } else { track.healthy_before(&running.version) };
+        let last_good = good.map(|entry| entry.version.bundle.clone());
+        let rollout = self.scope.rollout(track.reached);
+        let newest = || self.scope.rollouts().next_back().map(|(_, rollout)| rollout);
+        if rollout.or_else(newest).is_some_and(|rollout| rollout.is_plain()) {
+            return Guard { last_good, ..Guard::default() };
+        }
+        let member = self.scope.member(track.reached, application).filter(|member| member.deploys(&running.version));
+        let verifying = rollout.zip(member).filter(|(rollout, member)| {
+            let is_released =
+                matches!(member.state, MemberState::Updating | MemberState::Verified | MemberState::Failed);
+            is_released && (member.is_late || !rollout.is_finished() && member.step == rollout.step)
+        });
+        let rules = verifying.and_then(|(rollout, member)| rollout.rules(member.step));
+        let is_checked = verifying.is_some_and(|(_, member)| !member.is_late && member.state != MemberState::Updating)
+            && rules.is_some_and(|rules| !rules.checks.is_empty());
+        Guard {
+            way_back: last_good.as_ref().filter(|_| !running.is_settled || track.is_rolled_back).map(|it| it.digest),
+            last_good,
+            keeps_data: !running.is_settled,
+            min_ready: rules.map(|rules| rules.min_ready).filter(|time| *time > Millis(0)),
+            checks: member.filter(|_| is_checked).map(|member| (track.reached, member.step)),
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Adds the Applications of new clusters to existing rollouts. Joining is not a change, so it starts no rollout.
+//!
+//! A new Application has joined if a rollout's recipe generates it. Otherwise a change has added it, and it goes
+//! through the steps like any other change.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use windlass_protocol::ids::NamespacedName;
+
+use super::{JoinRequest, Pass};
+use crate::{Input, JoinRender, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Step, Version, Write};
+
+/// The inputs of a rollout that decide whether a new Application takes part in it.
+#[derive(Debug, Default)]
+struct RolloutInputs {
+    /// The new values of the inputs that the rollout changes.
+    changed: BTreeSet<Input>,
+    /// The inputs of other changes that are unfinished or have failed. A recipe pins whole commits, so it can contain
+    /// them.
+    foreign: BTreeSet<Input>,
+}
+
+impl Pass<'_> {
+    pub(super) fn enrol_joiners(&mut self) {
+        let is_rendered = |name: &NamespacedName| self.facts(name).is_some_and(|facts| facts.render != Render::Pending);
+        let joining = self.scope.tracks().filter(|(name, track)| track.is_joining && is_rendered(name));
+        let names: Vec<NamespacedName> = joining.map(|(name, _)| name.clone()).collect();
+        if names.is_empty() {
+            return;
+        }
+        // An invalid policy blocks changes, but deploying what the other clusters already run is not a change.
+        let plan = self.fleet.plan(&names);
+        let mut inputs = BTreeMap::new();
+        for (index, name) in names.iter().enumerate() {
+            let home = plan.as_ref().and_then(|plan| plan.steps.get(*plan.selections.get(index)?.last()?));
+            let found = if plan.is_some() && home.is_none() {
+                Some(Vec::new())
+            } else {
+                self.memberships(name, home, &mut inputs)
+            };
+            let Some(found) = found else { continue };
+            let last = found.first().map(|(id, _)| *id).unwrap_or_default();
+            self.edit_track(name, |track| (track.is_joining, track.last) = (false, last));
+            found.into_iter().for_each(|(id, member)| self.put_member(id, name, member));
+        }
+    }
+
+    /// Returns a new Application's records for the open rollouts that affect it and for the newest finished one that
+    /// its step has passed, newest first. Returns `None` while a render is outstanding.
+    fn memberships(
+        &mut self,
+        application: &NamespacedName,
+        home: Option<&Step>,
+        inputs: &mut BTreeMap<RolloutId, RolloutInputs>,
+    ) -> Option<Vec<(RolloutId, Member)>> {
+        let scope = self.scope.clone();
+        let mut found = Vec::new();
+        for (id, rollout) in scope.rollouts().rev().filter(|(id, _)| scope.recipe(*id).is_some()) {
+            let Some(step) = step_of(rollout, home).filter(|step| rollout.is_open() || rollout.offers(*step)) else {
+                continue;
+            };
+            let version = match self.fleet.joined(id, application) {
+                Some(JoinRender::Done(version)) => version,
+                Some(JoinRender::Failed) if rollout.is_open() => continue,
+                Some(JoinRender::Absent | JoinRender::Failed) => break,
+                None => {
+                    self.joins.insert(JoinRequest { rollout: id, application: application.clone() });
+                    return None;
+                }
+            };
+            let RolloutInputs { changed, foreign } = inputs.entry(id).or_insert_with(|| self.rollout_inputs(id));
+            let change: crate::Inputs = version.inputs.iter().filter(|input| changed.contains(input)).collect();
+            if version.inputs.iter().any(|input| foreign.contains(&input))
+                || change.is_empty() && !rollout.has_succeeded()
+            {
+                continue;
+            }
+            let state = if step < rollout.step { MemberState::Deferred } else { MemberState::Waiting };
+            found.push((id, Member { state, change, ..Member::new(Some(version), id, vec![step]) }));
+            if rollout.is_finished() {
+                break;
+            }
+        }
+        Some(found)
+    }
+
+    fn rollout_inputs(&self, id: RolloutId) -> RolloutInputs {
+        let is_own = |member: &Member| member.hold.is_none() && member.state != MemberState::Quarantined;
+        let own = || self.scope.members(id).map(|(_, member)| member).filter(|member| is_own(member));
+        let mut foreign = BTreeSet::new();
+        for other in self.rollouts(|rollout| !rollout.has_succeeded()) {
+            let members = self.scope.members(other).filter(|(_, member)| member.version.is_some());
+            foreign.extend(members.flat_map(|(_, member)| member.changed_inputs()));
+        }
+        let established = || self.scope.tracks().map(|(_, track)| track).filter(|track| !track.is_joining);
+        foreign.extend(established().filter_map(|track| track.pending()).flat_map(|target| target.inputs.iter()));
+        let settled = established().filter_map(|track| track.settled()).map(|entry| &entry.version);
+        let cleared = own().filter_map(|member| member.version.as_ref()).chain(settled);
+        for input in cleared.flat_map(|version: &Arc<Version>| version.inputs.iter()) {
+            foreign.remove(&input);
+        }
+        RolloutInputs { changed: own().flat_map(|member| member.changed_inputs()).collect(), foreign }
+    }
+
+    /// Records what a scope runs when its policy is attached, so that clusters can join before its first rollout.
+    pub(super) fn record_baseline(&mut self) {
+        let tracks = || self.scope.tracks().map(|(_, track)| track);
+        let has_recipe = self.scope.rollouts().any(|(id, _)| self.scope.recipe(id).is_some());
+        let is_quiet = || tracks().all(|track| !track.is_unsettled()) && tracks().any(|track| track.target.is_some());
+        if has_recipe || !is_quiet() || !self.fleet.is_consistent() {
+            return;
+        }
+        let Some(recipe) = self.fleet.recipe() else { return };
+        let Some(plan) = self.fleet.plan(&[]) else { return };
+        let id = RolloutId(self.scope.header().newest.0 + 1);
+        self.edit_header(|header| header.newest = id);
+        let (step, stage) = (plan.steps.len(), Stage::Ended(Outcome::Succeeded));
+        let rollout = Rollout { step, stage, ..Rollout::new(None, String::new(), plan.steps) };
+        self.scope.store(&Write::Rollout(id, Arc::new(rollout)));
+        self.scope.store(&Write::Recipe(id, Arc::new(recipe)));
+    }
+}
+
+/// Returns the index of a new Application's step in a rollout, which may have started under another policy or before
+/// the Application's `groupBy` value existed.
+fn step_of(rollout: &Rollout, home: Option<&Step>) -> Option<usize> {
+    let steps = || rollout.steps.iter();
+    let named = home.and_then(|home| {
+        steps()
+            .rposition(|step| step.name == home.name)
+            .or_else(|| steps().rposition(|step| step.origin == home.origin))
+    });
+    named.or_else(|| rollout.steps.len().checked_sub(1).filter(|_| rollout.has_succeeded()))
+}

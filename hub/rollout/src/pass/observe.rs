@@ -1,0 +1,206 @@
+//! Turns the reports of agents and the passing of time into the states of members.
+
+use windlass_protocol::{ids::NamespacedName, status::HealthStatus, time::Millis};
+
+use super::Pass;
+use crate::{CheckState, Facts, Failure, FailureReason, Link, Member, MemberState, Render, Rollout, RolloutId, Rules};
+
+/// The time for which an Application may be Degraded before it fails.
+pub const DEGRADED_MAX: Millis = Millis::from_secs(30);
+/// The time that agents get to reconnect to a new leader before a deadline can expire.
+const NEW_LEADER_GRACE: Millis = Millis::from_secs(60);
+/// The interval between attempts of a rollback whose sync has failed. The cause is often temporary.
+const ROLLBACK_RETRY_INTERVAL: Millis = Millis::from_secs(60);
+
+/// One member with everything that its evaluation reads.
+#[derive(Clone, Copy)]
+struct Observed<'a> {
+    id: RolloutId,
+    rollout: &'a Rollout,
+    rules: &'a Rules,
+    name: &'a NamespacedName,
+    member: &'a Member,
+    facts: &'a Facts,
+}
+
+impl Pass<'_> {
+    pub(super) fn observe_members(&mut self) {
+        let scope = self.scope.clone();
+        for (id, rollout) in scope.rollouts().filter(|(_, it)| !it.is_finished() || it.has_late_members) {
+            for (name, member) in scope.members(id).filter(|(_, member)| !rollout.is_finished() || member.is_late) {
+                let Some((facts, rules)) = self.facts(name).zip(rollout.rules(member.step)) else { continue };
+                let it = Observed { id, rollout, rules, name, member, facts };
+                match member.state {
+                    MemberState::Updating | MemberState::Verified | MemberState::Failed => self.observe_release(it),
+                    MemberState::RollingBack | MemberState::RollbackFailed => self.observe_rollback(it),
+                    MemberState::Deferred => {
+                        let is_ahead = rollout.is_open() && member.step >= rollout.step;
+                        if is_ahead && facts.link == Link::Connected && !facts.is_denied {
+                            self.set_state(id, name, MemberState::Waiting);
+                        }
+                    }
+                    MemberState::Unrendered => {
+                        let track = scope.track(name).filter(|_| matches!(facts.render, Render::Done(_)));
+                        if track.is_some_and(|track| !track.is_unsettled()) {
+                            self.set_state(id, name, MemberState::Unchanged);
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn observe_release(&mut self, it: Observed<'_>) {
+        let Observed { id, rollout, rules, name, member, facts } = it;
+        if self.has_other_version(it) {
+            return;
+        }
+        let is_decided = member.state == MemberState::Failed
+            || member.state == MemberState::Verified && member.step < rollout.step && !member.is_late;
+        if facts.link == Link::Paused || facts.link == Link::Lost && rules.skips_unreachable {
+            // The last report of an unreachable cluster is no evidence for or against the change.
+            if !is_decided {
+                self.set_state(id, name, MemberState::Deferred);
+            }
+        } else if member.state == MemberState::Updating && member.is_canary() && is_out_of_reach(facts) {
+            self.set_state(id, name, MemberState::Deferred);
+        } else if facts.report.is_healthy() && (facts.link != Link::Lost || is_decided) {
+            self.observe_healthy(it);
+        } else if member.state != MemberState::Failed {
+            self.observe_unhealthy(it);
+        }
+    }
+
+    /// Handles a member whose Application no longer runs its version. Returns whether that is the case.
+    fn has_other_version(&mut self, it: Observed<'_>) -> bool {
+        let Observed { id, rollout, name, member, .. } = it;
+        let Some(track) = self.scope.track(name) else { return true };
+        let running = track.running();
+        if running.is_some_and(|entry| member.deploys(&entry.version)) {
+            return false;
+        }
+        let is_users_rollback =
+            running.is_some_and(|entry| entry.is_manual) && track.pending().is_some_and(|it| member.deploys(it));
+        let is_newer = running.is_some_and(|entry| entry.rollout > id);
+        match member.state {
+            MemberState::Failed if is_users_rollback => {}
+            _ if is_users_rollback => self.fail(it, FailureReason::RolledBackByUser),
+            MemberState::Verified if is_newer && member.step < rollout.step && !member.is_late => {}
+            _ if is_newer => self.set_state(id, name, MemberState::Superseded),
+            // Another rollout has rolled the Application back to a version before this one.
+            _ => self.set_state(id, name, MemberState::Quarantined),
+        }
+        true
+    }
+
+    fn observe_healthy(&mut self, it: Observed<'_>) {
+        let Observed { id, rollout, rules, name, member, facts } = it;
+        let is_checked = !rules.checks.is_empty() && member.step == rollout.step && !member.is_late;
+        let checks = is_checked.then(|| self.fleet.checks(name, &rules.checks));
+        let has_failed_check = member.failure.as_ref().is_some_and(|failure| failure.reason == FailureReason::Check);
+        match member.state {
+            MemberState::Failed if has_failed_check && checks != Some(CheckState::Within) => {}
+            MemberState::Verified if checks == Some(CheckState::Failed) => self.fail(it, FailureReason::Check),
+            MemberState::Verified if member.since.is_some_and(|since| since >= facts.report.interrupted_at) => {}
+            _ => {
+                let before = self.scope.track(name).and_then(|track| track.history.iter().nth_back(1));
+                let digest = member.version.as_ref().map(|version| version.bundle.digest);
+                let has_new_manifests = before.is_some_and(|entry| Some(entry.version.bundle.digest) != digest);
+                self.set_state(id, name, MemberState::Verified);
+                self.edit_member(id, name, |member| {
+                    member.has_unverified_hooks = has_new_manifests && !facts.report.has_synced;
+                    member.failure = None;
+                });
+            }
+        }
+    }
+
+    fn observe_unhealthy(&mut self, it: Observed<'_>) {
+        let Observed { id, rules, name, member, facts, .. } = it;
+        let report = facts.report;
+        if report.has_sync_failed {
+            return self.fail(it, FailureReason::SyncFailed);
+        }
+        let is_connected = facts.link == Link::Connected;
+        let is_suspended =
+            facts.is_waiting || facts.is_denied && !report.is_applied || !is_connected && !rules.skips_unreachable;
+        let started = member.since.filter(|_| member.state == MemberState::Updating);
+        let since = (!is_suspended).then(|| started.unwrap_or(self.now));
+        // An Application that was already unhealthy shows nothing about a version that it has not applied.
+        let is_degraded = report.new_health == HealthStatus::Degraded && (report.is_applied || !member.was_unhealthy);
+        let degraded_since = is_degraded.then(|| member.degraded_since.unwrap_or(self.now));
+        let is_overdue = self.is_overdue(it, since);
+        if is_overdue && !is_connected {
+            self.set_state(id, name, MemberState::Deferred);
+        } else if is_connected && self.has_expired(degraded_since, DEGRADED_MAX) {
+            self.fail(it, FailureReason::Degraded);
+        } else if is_overdue {
+            self.fail(it, FailureReason::Deadline);
+        } else if (member.state, member.since, member.degraded_since) != (MemberState::Updating, since, degraded_since)
+        {
+            self.edit_member(id, name, |member| {
+                (member.state, member.since, member.degraded_since) = (MemberState::Updating, since, degraded_since);
+            });
+        }
+    }
+
+    fn observe_rollback(&mut self, it: Observed<'_>) {
+        let Observed { id, name, member, facts, .. } = it;
+        let report = facts.report;
+        let is_replaced = self.scope.track(name).is_some_and(|track| !track.is_rolled_back);
+        let is_restored = report.is_applied && report.new_health == HealthStatus::Healthy;
+        // An unreachable cluster applies the rollback when it returns.
+        if is_replaced || is_restored || matches!(facts.link, Link::Lost | Link::Paused) {
+            return self.set_state(id, name, MemberState::RolledBack);
+        }
+        if member.state == MemberState::RollbackFailed {
+            return;
+        }
+        let is_suspended = facts.is_waiting || facts.is_denied && !report.is_applied;
+        let since = (!is_suspended).then(|| member.since.unwrap_or(self.now));
+        // During a rollback, `degraded_since` is the time at which the last attempt failed.
+        let failed_at = report.has_sync_failed.then(|| member.degraded_since.unwrap_or(self.now));
+        let is_retry_due = self.has_expired(failed_at, ROLLBACK_RETRY_INTERVAL);
+        if self.is_overdue(it, since) {
+            let state =
+                if facts.link == Link::Connected { MemberState::RollbackFailed } else { MemberState::RolledBack };
+            return self.set_state(id, name, state);
+        }
+        if is_retry_due {
+            self.deploy(name, true);
+        }
+        let failed_at = failed_at.filter(|_| !is_retry_due);
+        if (member.since, member.degraded_since) != (since, failed_at) {
+            self.edit_member(id, name, |member| (member.since, member.degraded_since) = (since, failed_at));
+        }
+    }
+
+    fn is_overdue(&self, it: Observed<'_>, since: Option<Millis>) -> bool {
+        self.has_expired(since.map(|since| since.max(it.rollout.resumed_at)), it.rules.deadline)
+            && (self.fleet.led_since().plus(NEW_LEADER_GRACE) <= self.now || since >= Some(self.fleet.led_since()))
+    }
+
+    fn has_expired(&self, since: Option<Millis>, limit: Millis) -> bool {
+        since.is_some_and(|since| since.plus(limit) <= self.now) && self.scope.pause().is_none()
+    }
+
+    fn fail(&mut self, it: Observed<'_>, reason: FailureReason) {
+        let Observed { id, rollout, rules, name, member, facts } = it;
+        // One cluster that was broken before must not roll back a change that is healthy elsewhere.
+        let is_preexisting = reason == FailureReason::Deadline
+            && facts.report.is_applied
+            && facts.report.new_health == HealthStatus::Healthy
+            && self.scope.members(id).any(|(_, other)| other.state == MemberState::Verified);
+        let checks = if reason == FailureReason::Check { rules.checks.as_slice() } else { &[] };
+        let counted_in = (!member.is_late && !is_preexisting).then_some(rollout.step);
+        let failure = Failure { reason, detail: self.fleet.detail(name, checks), counted_in };
+        self.set_state(id, name, MemberState::Failed);
+        self.edit_member(id, name, |member| member.failure = Some(failure));
+    }
+}
+
+/// Returns whether an Application has not applied its release and cannot do so now.
+fn is_out_of_reach(facts: &Facts) -> bool {
+    !facts.report.is_applied && (facts.link != Link::Connected || facts.is_denied)
+}

@@ -1,0 +1,174 @@
+//! Decides which versions a failed, undone or aborted rollout blocks.
+//!
+//! A quarantine is not a list of versions. Each question is answered from the failed members, by comparing what they
+//! would get now with what failed, so a fix lifts the quarantine for everyone at once.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use windlass_protocol::ids::NamespacedName;
+
+use super::Pass;
+use crate::{
+    Block, BlockCause, Comparison, FailureReason, Hold, Inputs, Member, MemberState, Repetition, Rollout, RolloutId,
+    Version,
+};
+
+/// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
+pub(super) type Cache = BTreeMap<(RolloutId, Option<RolloutId>), Arc<Fix>>;
+
+/// Whether the Applications that failed in a rollout have been given a fix.
+#[derive(Debug, Default)]
+pub(super) struct Fix {
+    /// Whether one of them would get the failed objects again.
+    is_repeated: bool,
+    /// Whether one of them was deleted, so that only the inputs can show a fix.
+    is_unknown: bool,
+    /// The changed inputs of those that would get the failed objects again.
+    inputs: Inputs,
+}
+
+impl Pass<'_> {
+    /// Returns the quarantine that keeps a version from an Application. `as_of` is the rollout that the version
+    /// belongs to, or `None` for the Application's target.
+    pub(super) fn block(
+        &self,
+        application: &NamespacedName,
+        version: &Version,
+        as_of: Option<RolloutId>,
+    ) -> Option<Block> {
+        let quarantined = self.scope.rollouts().rev().filter(|(id, it)| it.quarantine.is_some() && Some(*id) != as_of);
+        quarantined
+            .map(|(id, _)| id)
+            .find_map(|id| Some(Block { rollout: id, cause: self.block_by(id, application, version, as_of)? }))
+    }
+
+    /// Returns why the quarantine of the rollout `id` blocks a version, if it does.
+    pub(super) fn block_by(
+        &self,
+        id: RolloutId,
+        application: &NamespacedName,
+        version: &Version,
+        as_of: Option<RolloutId>,
+    ) -> Option<BlockCause> {
+        let culprits = self.scope.rollout(id)?.quarantine.as_ref()?;
+        let track = self.scope.track(application).filter(|track| track.overridden < id)?;
+        let member = self.scope.member(id, application).filter(|member| member.state != MemberState::Gone);
+        let is_later = as_of.is_none_or(|as_of| as_of > id);
+        let is_same = member.is_some_and(|member| member.deploys(version));
+        let has_moved_on = track.settled().is_some_and(|entry| entry.rollout > id);
+        let is_dependent = match member.and_then(|member| Some((member, member.hold?))) {
+            Some((_, Hold::Exact)) if is_same => return Some(BlockCause::Aborted),
+            Some((_, Hold::Own { .. })) if is_same => return Some(BlockCause::Same),
+            Some((member, Hold::Own { .. })) if is_later && self.repetition(member, version) == Repetition::All => {
+                return Some(BlockCause::Repeats);
+            }
+            Some((_, Hold::Dependent)) => is_same || is_later && !has_moved_on,
+            _ => false,
+        };
+        if !is_dependent && culprits.is_empty() {
+            return None;
+        }
+        let settled = track.settled().map(|entry| &entry.version.inputs);
+        let is_new = |input| settled.is_none_or(|settled| !settled.contains(input));
+        let reads_culprit = culprits.iter().any(|input| version.inputs.contains(input) && is_new(input));
+        // A new Application has no record in the failed rollout, and the failed input may have been edited since.
+        let is_new_reader = is_later && track.history.is_empty() && member.is_none() && !culprits.is_empty();
+        if !is_dependent && !reads_culprit && !is_new_reader {
+            return None;
+        }
+        let fix = self.fix(id, as_of);
+        let is_unfixed = fix.is_repeated && (is_dependent || reads_culprit || fix.inputs.overlaps(&version.inputs));
+        (is_unfixed || fix.is_unknown && reads_culprit).then_some(BlockCause::Dependent)
+    }
+
+    fn fix(&self, id: RolloutId, as_of: Option<RolloutId>) -> Arc<Fix> {
+        if let Some(known) = self.quarantines.borrow().get(&(id, as_of)) {
+            return Arc::clone(known);
+        }
+        let (mut fix, mut inputs) = (Fix::default(), Vec::new());
+        let is_counted = |member: &Member| member.failure.as_ref().is_some_and(|it| it.counted_in.is_some());
+        for (name, failed) in self.scope.members(id).filter(|(_, member)| is_counted(member)) {
+            let Some(track) = self.scope.track(name).filter(|_| failed.state != MemberState::Gone) else {
+                fix.is_unknown = true;
+                continue;
+            };
+            let own = as_of.and_then(|as_of| self.scope.member(as_of, name)?.version.as_ref());
+            let Some(version) = own.or(track.target.as_ref()) else { continue };
+            if self.repetition(failed, version) == Repetition::All {
+                fix.is_repeated = true;
+                let settled = track.settled().map(|entry| &entry.version.inputs);
+                inputs.extend(version.inputs.iter().filter(|input| settled.is_none_or(|it| !it.contains(*input))));
+            }
+        }
+        let fix = Arc::new(Fix { inputs: inputs.into_iter().collect(), ..fix });
+        self.quarantines.borrow_mut().insert((id, as_of), Arc::clone(&fix));
+        fix
+    }
+
+    /// Returns how much of a quarantined member's change a version leaves as it was.
+    pub(super) fn repetition(&self, member: &Member, candidate: &Version) -> Repetition {
+        let (Some(failed), Some(Hold::Own { good })) = (&member.version, member.hold) else {
+            return Repetition::Nothing;
+        };
+        if failed.is_same(candidate) {
+            return Repetition::All;
+        }
+        let is_placed_alike = failed.placement == candidate.placement;
+        let good = good.map(|good| good.bundle);
+        if good == Some(failed.bundle.digest) {
+            // Only the placement failed, and the manifests may be changed to suit it.
+            return if is_placed_alike { Repetition::Part } else { Repetition::Nothing };
+        }
+        let has_sync_failed = member.failure.as_ref().is_some_and(|it| it.reason == FailureReason::SyncFailed);
+        let comparison =
+            Comparison { good, failed: failed.bundle.digest, candidate: candidate.bundle.digest, has_sync_failed };
+        let objects = self.fleet.repetition(&comparison).unwrap_or_else(|| {
+            self.comparisons.borrow_mut().insert(comparison);
+            Repetition::All
+        });
+        if is_placed_alike { objects } else { objects.min(Repetition::Part) }
+    }
+
+    /// Quarantines a member's change for its own Application.
+    pub(super) fn hold_own(&mut self, id: RolloutId, application: &NamespacedName, member: &Member) {
+        let history = self.scope.track(application).map(|track| track.history.as_slice()).unwrap_or_default();
+        let good = history.iter().rfind(|it| it.is_healthy && it.rollout <= id && !member.deploys(&it.version));
+        let good = good.map(|entry| entry.version.key());
+        self.edit_member(id, application, |member| member.hold = Some(Hold::Own { good }));
+        self.open_quarantine(id, &Inputs::default());
+    }
+
+    pub(super) fn open_quarantine(&mut self, id: RolloutId, culprits: &Inputs) {
+        if !culprits.is_empty() || self.scope.rollout(id).is_some_and(|rollout| rollout.quarantine.is_none()) {
+            self.edit_rollout(id, |rollout| {
+                let known = rollout.quarantine.take().unwrap_or_default();
+                rollout.quarantine = Some(known.iter().chain(culprits.iter()).collect());
+            });
+        }
+        self.quarantines.get_mut().clear();
+    }
+
+    pub(super) fn lift_quarantine(&mut self, id: RolloutId) {
+        for (name, _) in self.members(id, |member| member.hold.is_some()) {
+            self.edit_member(id, &name, |member| member.hold = None);
+        }
+        self.edit_rollout(id, |rollout| rollout.quarantine = None);
+        self.quarantines.get_mut().clear();
+    }
+
+    /// Takes the members out of open rollouts that must not be updated any more.
+    pub(super) fn withhold_members(&mut self) {
+        let scope = self.scope.clone();
+        for id in self.rollouts(Rollout::is_open) {
+            for (name, member) in scope.members(id).filter(|(_, member)| member.state == MemberState::Waiting) {
+                let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { continue };
+                let is_held = self.facts(name).is_some_and(|facts| facts.is_held);
+                if track.reached > id {
+                    self.set_state(id, name, MemberState::Superseded);
+                } else if !track.runs(version) && (is_held || self.block(name, version, Some(id)).is_some()) {
+                    self.set_state(id, name, MemberState::Quarantined);
+                }
+            }
+        }
+    }
+}

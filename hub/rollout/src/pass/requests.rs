@@ -1,0 +1,179 @@
+//! Carries out the actions of users.
+
+use windlass_protocol::{resource::Decision, time::Millis};
+
+use super::{EventKind, Pass};
+use crate::{
+    Action, CheckState, DecisionRecord, Hold, Inputs, Link, Member, MemberState, Outcome, Pause, Request, Rollout,
+    RolloutId, Stage, Wait, refusal,
+};
+
+/// The maximum number of actions that a rollout records.
+const DECISIONS_MAX: usize = 20;
+/// The name of the step into which an emergency merges the remaining steps.
+const EMERGENCY_STEP: &str = "emergency";
+
+impl Pass<'_> {
+    pub(super) fn handle_requests(&mut self) {
+        for Request { rollout: id, action, by } in self.before.requests() {
+            let refusal = refusal(&self.scope, *id, *action);
+            let record = DecisionRecord { action: *action, by: by.clone(), at: self.fleet.wall(), refusal };
+            self.edit_rollout(*id, |rollout| {
+                rollout.decisions.drain(..rollout.decisions.len().saturating_sub(DECISIONS_MAX - 1));
+                rollout.decisions.push(record);
+            });
+            if let Some(rollout) = self.rollout(*id).filter(|_| refusal.is_none()) {
+                self.event(*id, EventKind::Requested(*action, by.clone()));
+                self.carry_out(*id, &rollout, *action, by);
+            }
+        }
+    }
+
+    fn carry_out(&mut self, id: RolloutId, rollout: &Rollout, action: Action, by: &str) {
+        let now = self.now;
+        match action {
+            Action::Decide(Decision::Approve) => self.edit_rollout(id, |rollout| {
+                (rollout.run.is_approved, rollout.wait) = (true, Wait::Updating);
+            }),
+            Action::Decide(Decision::Promote) => self.edit_rollout(id, |rollout| rollout.run.is_promoted = true),
+            Action::Decide(Decision::Pause) => {
+                self.edit_rollout(id, |rollout| rollout.pause = Some(Pause { by: by.to_owned(), at: now }));
+            }
+            Action::Decide(Decision::Resume) => self.resume(),
+            Action::Decide(Decision::Rollback) => {
+                self.end_own_pause(rollout);
+                self.undo_for_user(id, by, None);
+            }
+            Action::RollBackTo => {
+                let later = self.rollouts(|rollout| rollout.name.is_some());
+                later
+                    .into_iter()
+                    .rev()
+                    .take_while(|later| *later > id)
+                    .for_each(|it| self.undo_for_user(it, by, Some(id)));
+            }
+            Action::Decide(Decision::Retry) => {
+                self.lift_quarantine(id);
+                let is_stopped = rollout.wait.is_blocked() || matches!(rollout.stage, Stage::Halted(_));
+                if rollout.is_open() && is_stopped {
+                    self.end(id, Outcome::Retried);
+                }
+            }
+            Action::Decide(Decision::Skip) => self.skip(id, rollout),
+            Action::Decide(Decision::Abort) => self.abort(id, rollout, by),
+            Action::Decide(Decision::Emergency) => self.merge_steps(id, rollout),
+        }
+    }
+
+    /// Ends the pause of the scope. The paused time counts toward neither soaks nor deadlines.
+    fn resume(&mut self) {
+        let now = self.now;
+        let length = self.scope.pause().map(|(_, pause)| now.since(pause.at)).unwrap_or_default();
+        for id in self.rollouts(|rollout| !rollout.is_finished() || rollout.has_late_members || rollout.pause.is_some())
+        {
+            self.edit_rollout(id, |rollout| {
+                (rollout.pause, rollout.resumed_at) = (None, now);
+                rollout.run.calm_since = rollout.run.calm_since.plus(length).min(now);
+            });
+        }
+    }
+
+    /// Ends a pause that was requested for a rollout that a user now ends.
+    fn end_own_pause(&mut self, rollout: &Rollout) {
+        if rollout.pause.is_some() {
+            self.resume();
+        }
+    }
+
+    fn skip(&mut self, id: RolloutId, rollout: &Rollout) {
+        let checks = rollout.rules(rollout.step).map(|rules| rules.checks.as_slice()).unwrap_or_default();
+        for (name, member) in self.members(id, |_| true) {
+            let is_checked = member.step == rollout.step && member.state == MemberState::Verified && !checks.is_empty();
+            if member.is_stuck(rollout) || is_checked && self.fleet.checks(&name, checks) != CheckState::Within {
+                self.set_state(id, &name, MemberState::Skipped);
+            }
+            if member.failure.is_some() {
+                self.edit_member(id, &name, |member| member.failure.iter_mut().for_each(|it| it.counted_in = None));
+            }
+        }
+        if matches!(rollout.stage, Stage::Halted(_)) {
+            // The user accepts the change. Applications that were rolled back on their own stay quarantined.
+            let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RolledBack);
+            for (name, _) in self.members(id, |member| member.hold.is_some() && !is_back(member)) {
+                self.edit_member(id, &name, |member| member.hold = None);
+            }
+            let has_hold = self.scope.members(id).any(|(_, member)| member.hold.is_some());
+            self.edit_rollout(id, |rollout| rollout.quarantine = has_hold.then(Inputs::default));
+            self.quarantines.get_mut().clear();
+        }
+        // A rollout that halted before its step started must still pass that step's gates.
+        let has_started = rollout.stage == Stage::Running
+            || self.scope.members(id).any(|(_, it)| it.step == rollout.step && it.state == MemberState::Skipped)
+            || self.scope.members(id).any(|(_, it)| it.step == rollout.step && it.state == MemberState::Verified);
+        self.edit_rollout(id, |rollout| {
+            (rollout.stage, rollout.wait) = (if has_started { Stage::Running } else { Stage::Waiting }, Wait::Updating);
+            (rollout.run.is_skipped, rollout.run.stalled_since) = (has_started, None);
+        });
+    }
+
+    /// Ends a rollout without a rollback. The Applications that do not have its change get it only with a newer one.
+    fn abort(&mut self, id: RolloutId, rollout: &Rollout, by: &str) {
+        self.end_own_pause(rollout);
+        let is_left = |member: &Member| matches!(member.state, MemberState::Waiting | MemberState::Deferred);
+        for (name, member) in self.members(id, |member| is_left(member) && member.hold.is_none()) {
+            let has_owner = member.origin != id && self.scope.rollout(member.origin).is_some_and(|it| it.is_open());
+            if !has_owner {
+                self.edit_member(id, &name, |member| member.hold = Some(Hold::Exact));
+                self.open_quarantine(id, &Inputs::default());
+            }
+        }
+        self.end(id, Outcome::Aborted(by.to_owned()));
+    }
+
+    /// Moves all remaining members into the current step and removes its gates, except for health. If no Application
+    /// is verified yet, one is updated first. Steps with `maxUpdate: 0` stay as they are.
+    fn merge_steps(&mut self, id: RolloutId, rollout: &Rollout) {
+        let current = rollout.step;
+        let is_manual = |step: usize| rollout.rules(step).is_some_and(crate::Rules::is_manual);
+        let end = (current..rollout.steps.len())
+            .find(|step| is_manual(*step))
+            .unwrap_or(rollout.steps.len())
+            .max(current + 1);
+        let merged = self.members(id, |member| (current..end).contains(&member.step));
+        let has_proof = self.scope.members(id).any(|(_, member)| member.state == MemberState::Verified);
+        let rank = |(name, member): &&(_, std::sync::Arc<Member>)| {
+            let is_connected = self.facts(name).is_some_and(|facts| facts.link == Link::Connected);
+            (
+                member.state != MemberState::Updating,
+                member.state != MemberState::Waiting,
+                !is_connected,
+                member.step,
+                member.was_unhealthy,
+            )
+        };
+        let first = merged.iter().filter(|_| !has_proof).min_by_key(rank).map(|(name, _)| name.clone());
+        for (name, _) in &merged {
+            self.edit_member(id, name, |member| {
+                (member.step, member.selection, member.is_first) =
+                    (current, vec![current], first.as_ref() == Some(name));
+            });
+        }
+        self.edit_rollout(id, |rollout| {
+            let failures = rollout.steps.iter().take(end).skip(current).map(|step| step.rules.max_failures).min();
+            for (index, step) in rollout.steps.iter_mut().enumerate().skip(current) {
+                let rules = &mut step.rules;
+                (rules.approval, rules.window, rules.soak, rules.min_ready) = (false, None, Millis(0), Millis(0));
+                (rules.checks, rules.max_update) = (Vec::new(), rules.max_update.filter(|_| is_manual(index)));
+                (step.take, step.misconfiguration) = (None, None);
+                if index == current && !is_manual(index) {
+                    (step.name, rules.max_failures) = (EMERGENCY_STEP.to_owned(), failures.unwrap_or_default());
+                }
+            }
+        });
+        for older in self.rollouts(Rollout::is_open).into_iter().filter(|older| *older < id) {
+            if self.shares_member(older, id) {
+                self.end(older, Outcome::Superseded);
+            }
+        }
+    }
+}

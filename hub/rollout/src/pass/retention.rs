@@ -1,0 +1,35 @@
+//! Removes finished rollouts that nothing depends on any more.
+
+use std::collections::BTreeSet;
+
+use super::Pass;
+use crate::{RolloutId, Write};
+
+/// The number of finished rollouts that are kept for each scope, in addition to those that are still needed.
+pub const FINISHED_MAX: usize = 10;
+
+impl Pass<'_> {
+    pub(super) fn forget_finished(&mut self) {
+        let finished = self.rollouts(|it| it.is_finished() && !it.has_late_members && it.pause.is_none());
+        let is_abandoned = self.scope.tracks().next().is_none();
+        let excess = finished.len().saturating_sub(FINISHED_MAX);
+        let is_hidden = |id: &RolloutId| self.scope.rollout(*id).is_some_and(|rollout| rollout.name.is_none());
+        let old = finished.iter().enumerate().filter(|(index, id)| *index < excess || is_abandoned && is_hidden(id));
+        let old: Vec<RolloutId> = old.map(|(_, id)| *id).collect();
+        if old.is_empty() {
+            return;
+        }
+        // New clusters are rendered from the newest rollout that succeeded.
+        let succeeded =
+            self.scope.rollouts().rev().find(|(id, it)| it.has_succeeded() && self.scope.recipe(*id).is_some());
+        let mut needed: BTreeSet<RolloutId> =
+            succeeded.map(|(id, _)| id).filter(|_| !is_abandoned).into_iter().collect();
+        for (name, track) in self.scope.tracks() {
+            needed.extend(track.block.map(|block| block.rollout));
+            needed.extend(track.is_deferred.then(|| self.offer(name, track)).flatten());
+        }
+        for id in old.into_iter().filter(|id| !needed.contains(id)) {
+            self.scope.store(&Write::RemoveRollout(id));
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Moves rollouts through the pipeline of steps. A step finishes its rollout, then takes the newest eligible one.
+
+use windlass_protocol::ids::NamespacedName;
+
+use super::{EventKind, Pass};
+use crate::{Cause, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
+
+impl Pass<'_> {
+    pub(super) fn advance_steps(&mut self) {
+        // Running steps finish first, so that the newest rollout that is waiting can take a step that becomes free.
+        for id in self.rollouts(Rollout::is_open) {
+            self.end_if_overtaken(id);
+            if self.scope.rollout(id).is_some_and(|rollout| rollout.stage == Stage::Running) {
+                self.advance(id);
+            }
+        }
+        for id in self.rollouts(|rollout| rollout.stage == Stage::Waiting).into_iter().rev() {
+            // Each iteration starts or passes a step.
+            while self.advance(id) {}
+        }
+    }
+
+    /// Starts or continues the current step. Returns whether the rollout can go on at once.
+    fn advance(&mut self, id: RolloutId) -> bool {
+        let Some(rollout) = self.rollout(id).filter(|it| matches!(it.stage, Stage::Waiting | Stage::Running)) else {
+            return false;
+        };
+        let Some(rules) = rollout.rules(rollout.step) else {
+            self.succeed(id);
+            return false;
+        };
+        self.draw_canaries(id, rollout.step);
+        let wait = match rollout.stage {
+            Stage::Waiting => self.gate(id, &rollout, rules),
+            _ => self.release_step(id, &rollout, rules).or_else(|| self.verify_step(id, &rollout, rules)),
+        };
+        match wait {
+            Some(wait) => {
+                if wait != rollout.wait && (wait == Wait::Approval || wait.is_blocked() && !rollout.wait.is_blocked()) {
+                    self.event(id, if wait == Wait::Approval { EventKind::AwaitsApproval } else { EventKind::Blocked });
+                }
+                self.edit_rollout(id, |rollout| rollout.wait = wait);
+                return false;
+            }
+            None if rollout.stage == Stage::Waiting => self.start_step(id, &rollout),
+            None => self.pass_step(id, &rollout),
+        }
+        true
+    }
+
+    /// Returns the gate that keeps the current step from starting.
+    fn gate(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
+        let (mut has_change, mut has_unhealthy) = (false, false);
+        for (name, member) in self.scope.members(id) {
+            has_unhealthy |= member.state == MemberState::Updating && !member.is_late;
+            // A step that only verifies again what it has already passed needs no second approval.
+            let running = self.scope.track(name).and_then(|track| track.running());
+            let has_passed = running.is_some_and(|it| member.deploys(&it.version) && it.is_healthy && !it.is_manual);
+            let is_due =
+                member.step == rollout.step || member.step > rollout.step && member.selection.contains(&rollout.step);
+            has_change |= is_due && matches!(member.state, MemberState::Waiting | MemberState::Deferred) && !has_passed;
+        }
+        let is_gated = has_change && !rollout.run.is_promoted;
+        if is_gated && rules.approval && !rollout.run.is_approved {
+            return Some(Wait::Approval);
+        }
+        if is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window)) {
+            return Some(Wait::Window);
+        }
+        let is_in_way = |(other, running): &(RolloutId, &std::sync::Arc<Rollout>)| {
+            *other != id && running.is_active() && self.contends(*other, running, id, rollout)
+        };
+        let busy = self.scope.rollouts().find(is_in_way).map(|(other, _)| Wait::Busy(other));
+        busy.or_else(|| has_unhealthy.then_some(Wait::EarlierStep))
+    }
+
+    /// Returns whether the current steps of two rollouts would update the same Applications.
+    fn contends(&self, other: RolloutId, running: &Rollout, id: RolloutId, rollout: &Rollout) -> bool {
+        if running.step_name() == rollout.step_name() {
+            return self.shares_member(other, id);
+        }
+        let mut own = self.scope.members(id).filter(|(_, member)| member.step == rollout.step);
+        other < id && own.any(|(name, _)| self.scope.member(other, name).is_some_and(|it| it.step == running.step))
+    }
+
+    fn start_step(&mut self, id: RolloutId, rollout: &Rollout) {
+        for older in self.rollouts(Rollout::is_open).into_iter().filter(|older| *older < id) {
+            let Some(other) = self.rollout(older) else { continue };
+            // An older rollout stays if it has a change for the step that this one cannot deploy.
+            let is_covered =
+                |name: &NamespacedName| self.scope.member(id, name).is_some_and(|it| it.state == MemberState::Waiting);
+            let mut waiting =
+                self.scope.members(older).filter(|(_, it)| it.step == other.step && it.state == MemberState::Waiting);
+            let is_passed_over = other.step_name() == rollout.step_name() && waiting.all(|(name, _)| is_covered(name));
+            drop(waiting);
+            let has_work =
+                self.scope.members(id).any(|(_, it)| it.step == rollout.step && it.state == MemberState::Waiting);
+            if is_passed_over && has_work && self.shares_member(older, id) {
+                self.end(older, Outcome::Superseded);
+            }
+        }
+        if rollout.wait == Wait::Window && !rollout.run.is_promoted {
+            self.event(id, EventKind::WindowOpened);
+        }
+        let now = self.now;
+        self.edit_rollout(id, |rollout| {
+            (rollout.stage, rollout.wait, rollout.run.calm_since) = (Stage::Running, Wait::Updating, now);
+        });
+    }
+
+    /// Updates as many members of the current step as `maxUpdate` allows. Returns a wait until all have an outcome.
+    fn release_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
+        let (mut size, mut updating, mut failed, mut has_led, mut is_leading) = (0, 0, 0, false, false);
+        for (_, member) in self.scope.members(id).filter(|(_, member)| !member.is_late) {
+            size += usize::from(member.step == rollout.step);
+            updating += usize::from(member.state == MemberState::Updating);
+            failed += usize::from(member.state == MemberState::Failed && rollout.is_plain());
+            let is_first = member.is_first && member.step == rollout.step;
+            has_led |= is_first && member.state == MemberState::Verified && self.is_ready(rollout, member);
+            is_leading |= is_first && matches!(member.state, MemberState::Updating | MemberState::Verified);
+        }
+        let mut waiting =
+            self.members(id, |member| member.step == rollout.step && member.state == MemberState::Waiting);
+        waiting.sort_by_key(|(_, member)| !member.is_first);
+        let most = rules.max_update.map_or(usize::MAX, |most| most.of(size));
+        let mut left = 0;
+        for (name, member) in waiting {
+            let Some((version, facts)) = member.version.as_ref().zip(self.facts(&name)) else { continue };
+            let is_away = facts.link == Link::Paused || facts.link == Link::Lost && rules.skips_unreachable;
+            let has_it = self.scope.track(&name).is_some_and(|track| track.runs(version));
+            let is_its_turn = member.is_first || has_led || !is_leading;
+            if self.is_unchanged(&name, &member) {
+                self.edit_track(&name, |track| track.reached = id);
+                self.set_state(id, &name, MemberState::Unchanged);
+            } else if is_away {
+                self.set_state(id, &name, MemberState::Deferred);
+            } else if has_it || is_its_turn && updating + failed < most {
+                self.release(id, &name, version);
+                is_leading |= member.is_first;
+                updating += 1;
+            } else {
+                left += 1;
+            }
+        }
+        match (updating, failed, left) {
+            (0, 0, 0) => None,
+            (0, 0, _) if rules.is_manual() => Some(Wait::ManualSync),
+            (0, 1.., _) => Some(Wait::Unhealthy),
+            _ => Some(Wait::Updating),
+        }
+    }
+
+    /// Returns whether a member already runs its version after a completed rollout, so that it has nothing to verify.
+    pub(super) fn is_unchanged(&self, application: &NamespacedName, member: &Member) -> bool {
+        let running = self.scope.track(application).and_then(|track| track.running());
+        running.is_some_and(|entry| entry.is_settled && member.deploys(&entry.version))
+    }
+
+    fn pass_step(&mut self, id: RolloutId, rollout: &Rollout) {
+        for (name, member) in self.members(id, |it| it.step == rollout.step && it.state == MemberState::Verified) {
+            self.confirm(&name, &member, false);
+        }
+        let has_members = self.scope.members(id).any(|(_, member)| member.step == rollout.step);
+        if has_members && self.scope.members(id).any(|(_, member)| member.step > rollout.step) {
+            self.event(id, EventKind::StepPassed);
+        }
+        self.edit_rollout(id, |rollout| {
+            (rollout.stage, rollout.wait, rollout.run) = (Stage::Waiting, Wait::Updating, StepRun::default());
+            rollout.step += 1;
+        });
+    }
+
+    fn succeed(&mut self, id: RolloutId) {
+        for (name, member) in self.members(id, |member| member.state == MemberState::Verified && !member.is_late) {
+            self.confirm(&name, &member, true);
+        }
+        self.end(id, Outcome::Succeeded);
+    }
+
+    /// Records that an Application ran a member's version healthy, and whether its rollout has succeeded.
+    pub(super) fn confirm(&mut self, application: &NamespacedName, member: &Member, is_settled: bool) {
+        self.edit_track(application, |track| {
+            if let Some(entry) = track.history.iter_mut().rfind(|entry| member.deploys(&entry.version)) {
+                entry.is_healthy = true;
+                entry.is_settled |= is_settled;
+            }
+        });
+    }
+
+    /// Ends a rollout whose current step was taken over by newer versions, or that has nothing left to deploy.
+    fn end_if_overtaken(&mut self, id: RolloutId) {
+        use MemberState::{Deferred, Failed, Gone, Quarantined, Superseded, Unchanged, Updating, Verified, Waiting};
+        let Some(rollout) = self.rollout(id) else { return };
+        let members = || self.scope.members(id).map(|(_, member)| member);
+        let step = || members().filter(|member| member.step == rollout.step).map(|member| member.state);
+        let is_halted = matches!(rollout.stage, Stage::Halted(_));
+        let is_alive = |state| {
+            if is_halted { state == Failed } else { matches!(state, Waiting | Updating | Verified | Failed | Deferred) }
+        };
+        let is_over = members().all(|member| matches!(member.state, Superseded | Gone | Quarantined | Unchanged))
+            && !members().all(|member| member.state == Unchanged);
+        if is_over && members().any(|member| member.state == Quarantined) {
+            self.end(id, Outcome::RolledBack(Cause::Quarantined));
+        } else if is_over || step().any(|state| state == Superseded) && !step().any(is_alive) {
+            self.end(id, Outcome::Superseded);
+        }
+    }
+}

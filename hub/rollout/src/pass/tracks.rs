@@ -1,0 +1,146 @@
+//! Brings each Application's record up to date with the planner's renders and with manual syncs.
+
+use std::sync::Arc;
+
+use windlass_protocol::ids::NamespacedName;
+
+use super::{EventKind, Pass};
+use crate::{Entry, Facts, MemberState, Outcome, Render, Rollout, RolloutId, Track, Version, Write};
+
+impl Pass<'_> {
+    pub(super) fn update_tracks(&mut self) {
+        for (name, track) in self.before.tracks() {
+            if self.facts(name).is_none_or(|facts| facts.uid != track.uid) {
+                self.remove_track(name);
+            }
+        }
+        let has_recipe = self.scope.rollouts().any(|(id, _)| self.scope.recipe(id).is_some());
+        for (name, facts) in self.fleet.applications() {
+            match self.scope.track(name) {
+                None if facts.is_governed => self.adopt(name, facts, has_recipe),
+                None => continue,
+                Some(track) if track.ordinal != facts.ordinal => self.note_manual_sync(name, facts),
+                Some(_) => {}
+            }
+            if let Render::Done(version) = &facts.render {
+                self.set_target(name, version);
+            }
+        }
+    }
+
+    fn remove_track(&mut self, application: &NamespacedName) {
+        self.scope.store(&Write::RemoveTrack(application.clone()));
+        self.tracks.insert(application.clone());
+        for id in self.rollouts(|_| true) {
+            let is_history = |state: MemberState| {
+                state == MemberState::Verified && self.scope.rollout(id).is_some_and(|it| it.is_finished())
+            };
+            if self.scope.member(id, application).is_some_and(|member| !is_history(member.state)) {
+                self.set_state(id, application, MemberState::Gone);
+            }
+        }
+    }
+
+    /// Starts the record of an Application. The version that it runs is the baseline, whatever its health, because no
+    /// rollout is responsible for it.
+    fn adopt(&mut self, application: &NamespacedName, facts: &Facts, has_recipe: bool) {
+        let released = self.fleet.released(application);
+        let is_earlier =
+            |good: &Version| !facts.report.is_applied && released.as_ref().is_some_and(|it| !it.is_same(good));
+        let earlier = self.fleet.last_good(application).filter(is_earlier);
+        let entry = |version: Version, is_settled: bool| Entry {
+            version: Arc::new(version),
+            rollout: RolloutId::default(),
+            is_healthy: is_settled,
+            is_settled,
+            is_manual: false,
+        };
+        let running = released.map(|version| entry(version, earlier.is_none()));
+        let history: Vec<Entry> = earlier.map(|version| entry(version, true)).into_iter().chain(running).collect();
+        let (uid, is_joining) = (facts.uid.clone(), has_recipe && history.is_empty());
+        self.edit_track(application, |track| {
+            *track = Track { uid, ordinal: facts.ordinal, history, is_joining, ..Track::default() };
+        });
+    }
+
+    fn set_target(&mut self, application: &NamespacedName, version: &Arc<Version>) {
+        // The commit is not compared, because most commits change none of an Application's inputs.
+        let is_known = |target: &Arc<Version>| target.is_same(version) && target.inputs == version.inputs;
+        if self.scope.track(application).is_some_and(|track| track.target.as_ref().is_some_and(is_known)) {
+            return;
+        }
+        self.edit_track(application, |track| {
+            let revision = track.target.as_ref().filter(|target| target.is_same(version)).map(|it| it.bundle.clone());
+            let with = |bundle| Arc::new(Version { bundle, ..(**version).clone() });
+            track.target = Some(revision.map_or_else(|| Arc::clone(version), with));
+            // An input that changed without changing the manifests is not part of the next change.
+            for entry in track.history.iter_mut().filter(|entry| entry.version.is_same(version)) {
+                entry.version = with(entry.version.bundle.clone());
+            }
+        });
+    }
+
+    /// Records a release that no rollout made. Gates do not block a user's command.
+    fn note_manual_sync(&mut self, application: &NamespacedName, facts: &Facts) {
+        let Some(track) = self.scope.track(application).cloned() else { return };
+        let released = self.fleet.released(application);
+        self.edit_track(application, |track| track.ordinal = facts.ordinal);
+        let Some(released) = released else { return self.edit_track(application, |track| track.history.clear()) };
+        if track.runs(&released) {
+            return;
+        }
+        let known = track.target.iter().chain(track.history.iter().map(|entry| &entry.version));
+        let version = known.into_iter().find(|version| version.is_same(&released)).cloned();
+        let is_waiting = |id: &RolloutId| {
+            let member = self.scope.member(*id, application);
+            member.is_some_and(|member| member.deploys(&released) && member.state == MemberState::Waiting)
+        };
+        // The oldest rollout with the version verifies it first.
+        let waiting = self.rollouts(Rollout::is_open).into_iter().find(is_waiting);
+        let newest = self.scope.header().newest;
+        let rollout = waiting.unwrap_or(RolloutId(newest.0 + 1));
+        let is_override = track.block.is_some() && track.target.as_ref().is_some_and(|it| it.is_same(&released));
+        let version = version.unwrap_or_else(|| Arc::new(released));
+        self.edit_track(application, |track| {
+            track.push(Entry { version, rollout, is_healthy: false, is_settled: false, is_manual: true });
+            (track.reached, track.is_joining) = (track.reached.max(rollout), false);
+            track.overridden = if is_override { newest } else { track.overridden };
+        });
+        if let Some(id) = waiting {
+            self.event(id, EventKind::Synced(application.clone()));
+        }
+    }
+
+    /// Hands Applications whose policy was removed back to ordinary syncing, once no rollout is updating them.
+    pub(super) fn release_ungoverned(&mut self) {
+        for (name, _) in self.fleet.applications().iter().filter(|(_, facts)| !facts.is_governed) {
+            let Some(track) = self.scope.track(name).cloned() else { continue };
+            let mut unfinished = self.rollouts(|rollout| !rollout.is_finished());
+            unfinished.retain(|id| self.scope.member(*id, name).is_some());
+            let has_new_commit = track
+                .target
+                .as_ref()
+                .is_some_and(|target| self.scope.member(track.last, name).is_none_or(|member| !member.deploys(target)));
+            for id in unfinished.clone().into_iter().filter(|_| has_new_commit) {
+                if self.scope.rollout(id).is_some_and(|it| it.is_open() && (!it.is_active() || it.is_plain())) {
+                    self.end(id, Outcome::Superseded);
+                    unfinished.retain(|other| *other != id);
+                }
+            }
+            let is_blocked = !has_new_commit && track.pending().is_some_and(|it| self.block(name, it, None).is_some());
+            if !unfinished.is_empty() || is_blocked || self.deploys.contains_key(name) {
+                continue;
+            }
+            match track.pending().filter(|_| self.facts(name).is_some_and(|facts| !facts.is_held)) {
+                // The record is removed by the next pass, after the release has been stored with it.
+                Some(version) => {
+                    let (version, rollout) = (Arc::clone(version), track.last);
+                    let entry = Entry { version, rollout, is_healthy: true, is_settled: true, is_manual: false };
+                    self.edit_track(name, |track| track.push(entry));
+                    self.deploy(name, false);
+                }
+                None => self.remove_track(name),
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The steps of a rollout and their gates, as a policy defines them.
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{resource::StepWindow, time::Millis};
+
+use crate::CheckRules;
+
+/// The gates of one step. They are copied from the policy when a rollout starts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rules {
+    pub approval: bool,
+    /// The time window in which the step may start.
+    pub window: Option<StepWindow>,
+    pub soak: Millis,
+    /// The time for which each Application must be healthy without a container restart. It runs during the soak.
+    pub min_ready: Millis,
+    /// The time that an Application may stay unhealthy before it fails.
+    pub deadline: Millis,
+    pub max_update: Option<Share>,
+    pub max_failures: usize,
+    /// Whether the step continues without disconnected clusters.
+    pub skips_unreachable: bool,
+    pub on_failure: OnFailure,
+    pub checks: Vec<CheckRules>,
+}
+
+impl Rules {
+    /// Returns whether users sync the step's Applications themselves (`maxUpdate: 0`).
+    #[must_use]
+    pub fn is_manual(&self) -> bool {
+        self.max_update.is_some_and(|most| most.of(1) == 0)
+    }
+}
+
+/// The reaction to failed Applications.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnFailure {
+    Rollback,
+    /// Stop and wait for a user's decision.
+    Pause,
+    /// Wait until the Applications are healthy, as RollingSync does without a policy. Nothing is quarantined, and a
+    /// newer commit takes over at once.
+    Wait,
+}
+
+/// A number of Applications, as a count or a percentage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Share {
+    Count(usize),
+    Percent(usize),
+}
+
+impl Share {
+    /// Returns the share of `total`. A percentage above zero is rounded down, but never below one.
+    #[must_use]
+    pub fn of(self, total: usize) -> usize {
+        match self {
+            Self::Count(count) => count,
+            Self::Percent(percent) => (total.saturating_mul(percent) / 100).max(percent.min(1)),
+        }
+    }
+}
+
+/// One step of a rollout. A policy step with `groupBy` becomes one of these for each label value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    pub name: String,
+    /// The index of the policy step that this one comes from.
+    pub origin: usize,
+    /// The minimum number of canaries in all steps with this origin, or `None` if the step takes every Application
+    /// that it selects.
+    pub take: Option<Share>,
+    pub rules: Rules,
+    /// The mistake in the policy that stops the rollout at this step.
+    pub misconfiguration: Option<Misconfiguration>,
+}
+
+/// A probable typo in a policy, which would otherwise update Applications too early.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Misconfiguration {
+    /// No cluster matches the step's selector.
+    NoCluster,
+    /// No cluster has the label of `groupBy`.
+    NoLabel { label: String },
+    /// `order` lists a value that no cluster has, and omits one that a cluster has.
+    Order { label: String, unknown: String, omitted: String },
+}
+
+/// A policy applied to a list of Applications.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    pub steps: Vec<Step>,
+    /// For each Application, the steps that could select it, in order. The last one is the step that it belongs to
+    /// unless an earlier one takes it as a canary. The list is empty if no step selects it.
+    pub selections: Vec<Vec<usize>>,
+}

@@ -1,0 +1,142 @@
+//! The record of one Application across rollouts. All types here are stored by position, so only append enum variants.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{
+    ids::{Digest, Ordinal},
+    message::BundleRef,
+    time::Millis,
+};
+
+use crate::{RolloutId, Version};
+
+/// The number of versions that are kept for each Application, which limits how far `rollback --to` can go.
+pub const HISTORY_MAX: usize = 12;
+
+/// The versions that an Application has run, and the one that Git specifies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Track {
+    pub uid: String,
+    /// The Application's release counter when the last entry of `history` was released.
+    pub ordinal: Ordinal,
+    /// The newest version that was rendered.
+    pub target: Option<Arc<Version>>,
+    /// The released versions, oldest first. The last one is running. A rollback removes the versions that it undoes.
+    pub history: Vec<Entry>,
+    /// The newest rollout that has the Application as a member.
+    pub last: RolloutId,
+    /// The newest rollout whose step has reached the Application. Older rollouts no longer update it.
+    pub reached: RolloutId,
+    /// The quarantines of rollouts up to this one do not apply, because a user has overridden them.
+    pub overridden: RolloutId,
+    /// Whether the running version was restored by a rollback.
+    pub is_rolled_back: bool,
+    /// Whether the Application is new, and it is not known yet whether its cluster joined or a change added it.
+    pub is_joining: bool,
+    /// Whether a rollout has deferred the Application because it was unreachable.
+    pub is_deferred: bool,
+    /// The quarantine that blocks `target`.
+    pub block: Option<Block>,
+    pub guard: Guard,
+}
+
+/// A version that an Application has received.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub version: Arc<Version>,
+    pub rollout: RolloutId,
+    /// Whether the Application passed its step with the version. A rollback restores only such versions.
+    pub is_healthy: bool,
+    /// Whether a rollout with the version has succeeded.
+    pub is_settled: bool,
+    /// Whether a user synced the version.
+    pub is_manual: bool,
+}
+
+/// The quarantine that keeps a version from an Application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Block {
+    /// The rollout that failed, was rolled back or was aborted.
+    pub rollout: RolloutId,
+    pub cause: BlockCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlockCause {
+    /// The version itself failed or was rolled back.
+    Same,
+    /// The version leaves the failed objects as they were.
+    Repeats,
+    /// The change failed on another Application, and has not been fixed there.
+    Dependent,
+    Aborted,
+}
+
+/// The instructions for an Application's agent while a rollout is not complete.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guard {
+    /// The last bundle that was verified.
+    pub last_good: Option<BundleRef>,
+    /// The bundle that a rollback would restore, or has restored.
+    pub way_back: Option<Digest>,
+    /// Whether resources that may hold data must not be pruned.
+    pub keeps_data: bool,
+    /// The time within which no new container may restart.
+    pub min_ready: Option<Millis>,
+    /// The rollout and step whose checks the agent runs.
+    pub checks: Option<(RolloutId, usize)>,
+}
+
+impl Track {
+    #[must_use]
+    pub fn running(&self) -> Option<&Entry> {
+        self.history.last()
+    }
+
+    #[must_use]
+    pub fn runs(&self, version: &Version) -> bool {
+        self.running().is_some_and(|entry| entry.version.is_same(version))
+    }
+
+    /// Returns the target if the Application does not run it.
+    #[must_use]
+    pub fn pending(&self) -> Option<&Arc<Version>> {
+        self.target.as_ref().filter(|target| !self.runs(target))
+    }
+
+    /// Returns the newest version that a rollout has completed.
+    #[must_use]
+    pub fn settled(&self) -> Option<&Entry> {
+        self.history.iter().rfind(|entry| entry.is_settled)
+    }
+
+    /// Returns the newest version other than `version` that the Application ran healthy.
+    #[must_use]
+    pub fn healthy_before(&self, version: &Version) -> Option<&Entry> {
+        self.history.iter().rfind(|entry| entry.is_healthy && !entry.version.is_same(version))
+    }
+
+    /// Returns whether the Application has a change that no rollout has completed.
+    #[must_use]
+    pub fn is_unsettled(&self) -> bool {
+        self.pending().is_some() || self.running().is_some_and(|entry| !entry.is_settled)
+    }
+
+    /// Returns the bundles that the hubs must keep.
+    pub fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
+        let versions = self.history.iter().map(|entry| &entry.version).chain(&self.target);
+        versions.map(|version| version.bundle.digest)
+    }
+
+    pub(crate) fn push(&mut self, entry: Entry) {
+        // No rollback restores a version that was never healthy.
+        self.history.retain(|known| known.is_healthy);
+        self.history.push(entry);
+        self.is_rolled_back = false;
+        if self.history.len() > HISTORY_MAX {
+            let settled = self.history.iter().rposition(|entry| entry.is_settled);
+            self.history.remove(usize::from(settled == Some(0)));
+        }
+    }
+}
