@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use serde_json::{Map, Value};
 
-use super::{GenerateCause, GenerateLimits, Size, SizeLimit, Sources};
+use super::{Fingerprint, GenerateCause, GenerateLimits, Size, SizeLimit, Sources};
 
 /// The memory limit is divided by this to get the limit for one parameter set, because rendering copies a set several
 /// times.
@@ -78,7 +78,13 @@ impl<'a> Budget<'a> {
 /// A list of parameter sets that are charged to a [`Budget`] for as long as they are in the list.
 pub(super) struct ParameterSets<'a> {
     budget: &'a Budget<'a>,
-    sets: Vec<(Map<String, Value>, Size)>,
+    sets: Vec<(ParameterSet, Size)>,
+}
+
+/// The parameters for one Application, and the generator elements that they come from.
+pub(super) struct ParameterSet {
+    pub(super) parameters: Map<String, Value>,
+    pub(super) elements: Vec<Fingerprint>,
 }
 
 impl<'a> ParameterSets<'a> {
@@ -86,23 +92,23 @@ impl<'a> ParameterSets<'a> {
         Self { budget, sets: Vec::new() }
     }
 
-    pub(super) fn push(&mut self, set: Map<String, Value>) -> Result<(), GenerateCause> {
-        let size = Size::of_map(&set);
+    pub(super) fn push(
+        &mut self,
+        parameters: Map<String, Value>,
+        elements: Vec<Fingerprint>,
+    ) -> Result<(), GenerateCause> {
+        let size = Size::of_map(&parameters);
         self.budget.check_parameter_set(size)?;
         self.budget.charge(size)?;
-        self.sets.push((set, size));
+        self.sets.push((ParameterSet { parameters, elements }, size));
         Ok(())
     }
 
     /// Modifies the parameter set at `index` and updates the budget with its new size.
-    pub(super) fn update(
-        &mut self,
-        index: usize,
-        change: impl FnOnce(&mut Map<String, Value>),
-    ) -> Result<(), GenerateCause> {
+    pub(super) fn update(&mut self, index: usize, change: impl FnOnce(&mut ParameterSet)) -> Result<(), GenerateCause> {
         let Some((set, size)) = self.sets.get_mut(index) else { return Ok(()) };
         change(set);
-        self.budget.release(std::mem::replace(size, Size::of_map(set)));
+        self.budget.release(std::mem::replace(size, Size::of_map(&set.parameters)));
         self.budget.check_parameter_set(*size)?;
         self.budget.charge(*size)
     }
@@ -115,17 +121,17 @@ impl<'a> ParameterSets<'a> {
         self.sets.is_empty()
     }
 
-    pub(super) fn get(&self, index: usize) -> Option<&Map<String, Value>> {
+    pub(super) fn get(&self, index: usize) -> Option<&ParameterSet> {
         self.sets.get(index).map(|(set, _)| set)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Map<String, Value>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ParameterSet> {
         self.sets.iter().map(|(set, _)| set)
     }
 
     /// Returns the parameter sets in order, releasing each from the budget. Sets that are not consumed stay charged, so
     /// stop early only when the run ends.
-    pub(super) fn into_sets(mut self) -> impl Iterator<Item = Map<String, Value>> {
+    pub(super) fn into_sets(mut self) -> impl Iterator<Item = ParameterSet> {
         let budget = self.budget;
         std::mem::take(&mut self.sets).into_iter().map(move |(set, size)| {
             budget.release(size);

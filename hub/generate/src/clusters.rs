@@ -15,7 +15,7 @@ use windlass_protocol::{
     },
 };
 
-use super::{Engine, GenerateCause, Inputs, ParameterSets, Size, normalize};
+use super::{Engine, Fingerprint, GenerateCause, Inputs, ParameterSets, Size, normalize};
 
 /// The fields of a registered Cluster that the cluster generator uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,16 +105,18 @@ pub(super) fn sets<'a>(generator: &ClusterGenerator, inputs: &Inputs<'a>) -> Res
     let mut result = ParameterSets::new(budget);
     for cluster in selected.into_values() {
         let mut set = cluster_set(cluster, engine);
+        let element = Fingerprint::of_parameters("cluster", &set);
         engine.append_values(&generator.values, &mut set, budget)?;
-        result.push(set)?;
+        result.push(set, vec![element])?;
     }
     if generator.flat_list {
         let mut set = Map::new();
-        budget.check_parameter_set(result.iter().map(Size::of_map).sum())?;
-        let list = result.into_sets().map(Value::Object).collect();
+        budget.check_parameter_set(result.iter().map(|set| Size::of_map(&set.parameters)).sum())?;
+        let element = Fingerprint::combined(result.iter().flat_map(|set| &set.elements));
+        let list = result.into_sets().map(|set| Value::Object(set.parameters)).collect();
         engine.insert(&mut set, &["clusters"], Value::Array(list));
         result = ParameterSets::new(budget);
-        result.push(set)?;
+        result.push(set, vec![element])?;
     }
     Ok(result)
 }

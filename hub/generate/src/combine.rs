@@ -12,7 +12,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    Engine, GenerateCause, Inputs, ParameterSets, Size,
+    Engine, Fingerprint, GenerateCause, Inputs, ParameterSets, Size,
     engine::{Template, digest},
     produce,
 };
@@ -47,8 +47,11 @@ pub(super) fn matrix<'a>(
     for set in first.iter() {
         let rendered = match &template {
             Some(template) => {
-                let generator = template.render(set, inputs).map_err(at)?;
-                Some(child("matrix", 1, &generator, inputs, depth)?)
+                let generator = template.render(&set.parameters, inputs).map_err(at)?;
+                let outer = inputs.templated_lists.replace(Some(template.lists));
+                let sets = child("matrix", 1, &generator, inputs, depth);
+                inputs.templated_lists.set(outer);
+                Some(sets?)
             }
             None => None,
         };
@@ -57,7 +60,8 @@ pub(super) fn matrix<'a>(
                 let limit = inputs.limits.applications;
                 return Err(GenerateCause::Limit { name: "Applications", limit });
             }
-            result.push(inputs.engine.multiply(set, other)?)?;
+            let elements = set.elements.iter().chain(&other.elements).copied().collect();
+            result.push(inputs.engine.multiply(&set.parameters, &other.parameters)?, elements)?;
         }
     }
     Ok(result)
@@ -90,7 +94,10 @@ pub(super) fn merge<'a>(
         let sets = child("merge", index + 1, other, inputs, depth)?;
         for (key, place) in by_key(&sets, &generator.merge_keys, inputs)? {
             if let (Some(base), Some(set)) = (places.get(&key), sets.get(place)) {
-                result.update(*base, |base| inputs.engine.override_with(base, set))?;
+                result.update(*base, |base| {
+                    inputs.engine.override_with(&mut base.parameters, &set.parameters);
+                    base.elements.extend(&set.elements);
+                })?;
             }
         }
     }
@@ -106,7 +113,7 @@ fn by_key(
     let mut places = BTreeMap::new();
     for (index, set) in sets.iter().enumerate() {
         let key: BTreeMap<&str, Option<&Value>> =
-            keys.iter().map(|key| (key.as_str(), inputs.engine.lookup(set, key))).collect();
+            keys.iter().map(|key| (key.as_str(), inputs.engine.lookup(&set.parameters, key))).collect();
         let key = json!(key).to_string();
         inputs.budget.check_parameter_set(Size::of_bytes(key.len()))?;
         inputs.budget.charge_work(Size::of_bytes(key.len()))?;
@@ -145,15 +152,18 @@ struct Child {
     values: Vec<(Vec<String>, String)>,
     /// The child's selector, which is not rendered, as in Argo CD.
     selector: Option<Value>,
+    /// The fingerprint of the lists in the child, as they are written in the spec.
+    lists: Fingerprint,
 }
 
 impl Child {
     fn new(generator: &Value, engine: &Engine) -> Result<Self, GenerateCause> {
+        let lists = Fingerprint::of_templated_lists(generator);
         let mut generator = generator.clone();
         let selector = generator.as_object_mut().and_then(|map| map.remove("selector"));
         let mut values = Vec::new();
         take_values(&mut generator, &mut Vec::new(), &mut values);
-        Ok(Self { template: engine.template(generator)?, values, selector })
+        Ok(Self { template: engine.template(generator)?, values, selector, lists })
     }
 
     fn render(&self, set: &Map<String, Value>, inputs: &Inputs<'_>) -> Result<Value, GenerateCause> {

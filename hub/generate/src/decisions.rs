@@ -18,7 +18,7 @@ use windlass_protocol::{
 };
 use windlass_template::{Params, flatten};
 
-use super::{ClusterView, GenerateCause, Inputs, ParameterSets};
+use super::{ClusterView, Fingerprint, GenerateCause, Inputs, ParameterSets};
 
 /// The default value of `statusListKey`.
 const DEFAULT_LIST: &str = "clusters";
@@ -67,26 +67,23 @@ pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Re
             };
             // As in Argo CD, skip clusters that are not registered.
             if let Some(cluster) = entry.get(key).and_then(|name| clusters.get(text(name).as_str())) {
-                result.push(set(generator, cluster, &entry, inputs))?;
+                let mut set = set(cluster, &entry);
+                let element = Fingerprint::of_parameters("decision", &set);
+                if !generator.values.is_empty() {
+                    inputs.engine.insert(&mut set, &["values"], json!(generator.values));
+                }
+                result.push(set, vec![element])?;
             }
         }
     }
     Ok(result)
 }
 
-fn set(
-    generator: &DecisionGenerator,
-    cluster: &ClusterView,
-    entry: &Map<String, Value>,
-    inputs: &Inputs<'_>,
-) -> Map<String, Value> {
+fn set(cluster: &ClusterView, entry: &Map<String, Value>) -> Map<String, Value> {
     let mut set = Map::new();
     set.insert("name".to_owned(), json!(cluster.name));
     set.insert("server".to_owned(), json!(cluster.server));
     set.extend(entry.iter().map(|(key, value)| (key.clone(), Value::String(text(value)))));
-    if !generator.values.is_empty() {
-        inputs.engine.insert(&mut set, &["values"], json!(generator.values));
-    }
     set
 }
 

@@ -15,7 +15,7 @@ use windlass_template::{
     GoTemplate, Limits, Params, TemplateError, TemplateErrorKind, flatten, go, render_str, render_value,
 };
 
-use super::{Budget, GenerateCause, GenerateLimits, ParameterSets, Size, Sources};
+use super::{Budget, GenerateCause, GenerateLimits, ParameterSets, Size, Sources, budget::ParameterSet};
 
 /// The template syntax of an ApplicationSet, as selected by `spec.goTemplate`.
 #[derive(Clone, Debug)]
@@ -167,7 +167,7 @@ impl Engine {
     ) -> Result<ParameterSets<'a>, GenerateCause> {
         let Some(selector) = selector else { return Ok(sets) };
         let mut selected = ParameterSets::new(budget);
-        for set in sets.into_sets() {
+        for ParameterSet { parameters: set, elements } in sets.into_sets() {
             let is_selected = match self {
                 Self::Flat => selector.matches(|key| set.get(key).and_then(Value::as_str)),
                 Self::Go(..) => {
@@ -180,7 +180,7 @@ impl Engine {
                 }
             };
             if is_selected {
-                selected.push(set)?;
+                selected.push(set, elements)?;
             }
         }
         Ok(selected)

@@ -19,7 +19,9 @@ use windlass_protocol::{
     yaml::{self, ValueDocument},
 };
 
-use super::{Engine, GO_YAML, GenerateCause, GenerateLimits, Inputs, ParameterSets, Size, SourceFile, normalize};
+use super::{
+    Engine, Fingerprint, GO_YAML, GenerateCause, GenerateLimits, Inputs, ParameterSets, Size, SourceFile, normalize,
+};
 
 /// The maximum directory depth that a Git generator searches.
 const DEPTH_MAX: usize = 64;
@@ -168,7 +170,8 @@ pub(super) fn sets<'a>(generator: &GitGenerator, inputs: &Inputs<'a>) -> Result<
             let mut set = Map::new();
             insert_path(engine, &generator.path_param_prefix, path, None, &mut set);
             engine.append_values(&generator.values, &mut set, budget)?;
-            result.push(set)?;
+            // The generator reads only the name of a directory. Its files are inputs of the render.
+            result.push(set, vec![Fingerprint::of(&[b"directory", generator.repo_url.as_bytes(), path.as_bytes()])])?;
         }
     } else if !generator.files.is_empty() {
         let globs = compile(&generator.files, Dialect::Pathspec)?;
@@ -281,6 +284,7 @@ fn file_sets(
         }
     };
     let empty = Map::new();
+    let element = Fingerprint::of(&[b"file", generator.repo_url.as_bytes(), file.path.as_bytes(), &file.content]);
     for (index, object) in objects.iter().enumerate() {
         let map = match object {
             Value::Object(map) => map,
@@ -299,7 +303,7 @@ fn file_sets(
         let (directory, name) = file.path.rsplit_once('/').unwrap_or((".", &file.path));
         insert_path(engine, &generator.path_param_prefix, directory, Some(name), &mut set);
         engine.append_values(&generator.values, &mut set, budget)?;
-        result.push(set)?;
+        result.push(set, vec![element])?;
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ mod conditions;
 mod decisions;
 mod engine;
 mod error;
+mod fingerprints;
 mod git;
 mod ignored;
 mod list;
@@ -28,8 +29,8 @@ mod run;
 mod size;
 
 use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
     sync::Arc,
 };
 
@@ -45,7 +46,7 @@ use windlass_template::Limits;
 
 use self::{
     application::ApplicationRenderer,
-    budget::{Budget, ParameterSets},
+    budget::{Budget, ParameterSet, ParameterSets},
     engine::Engine,
 };
 
@@ -54,6 +55,7 @@ pub use self::{
     clusters::ClusterView,
     conditions::{ApplicationSetCondition, conditions},
     error::{GenerateCause, GenerateError, Interruption, SizeLimit, SourceUnavailable},
+    fingerprints::Fingerprint,
     git::Selection,
     ignored::IgnoredFields,
     names::normalize,
@@ -248,6 +250,8 @@ const WARNINGS_MAX: usize = 20;
 struct Inputs<'a> {
     counts: RefCell<Counts>,
     warnings: RefCell<Vec<String>>,
+    /// The fingerprint of the unrendered lists in the templated matrix child that is running, if one is.
+    templated_lists: Cell<Option<Fingerprint>>,
     set: &'a NamespacedName,
     clusters: &'a [ClusterView],
     sources: &'a dyn Sources,
@@ -320,6 +324,7 @@ pub fn generate_again(
         budget: &budget,
         counts: RefCell::default(),
         warnings: RefCell::default(),
+        templated_lists: Cell::new(None),
         set: name,
         clusters,
         sources,
@@ -330,7 +335,7 @@ pub fn generate_again(
     let settled = if settled.is_empty() || run::depends_on_time(spec) { &nothing } else { settled };
     let mut made = RunOutput::default();
     let mut result = generate_from(spec, &inputs, settled, &mut made);
-    if result.is_ok() && made.names.is_empty() && !made.refused.is_empty() {
+    if result.is_ok() && made.inputs.is_empty() && !made.refused.is_empty() {
         // If every Application is invalid, the template is broken. Fail the run, so that nothing is deleted.
         result = Err(made.refused.swap_remove(0));
     }
@@ -339,6 +344,7 @@ pub fn generate_again(
         result: result.map(|()| made.applications),
         counts: given.map(|(generator, count)| GeneratorCount { generator, count }).collect(),
         unchanged: made.unchanged,
+        inputs: made.inputs,
         refused: made.refused,
         warnings: inputs.warnings.into_inner(),
     }
@@ -347,7 +353,7 @@ pub fn generate_again(
 /// The Applications and per-Application errors that a run has collected so far.
 #[derive(Default)]
 struct RunOutput {
-    names: BTreeSet<String>,
+    inputs: BTreeMap<String, Vec<Fingerprint>>,
     applications: Vec<GeneratedApplication>,
     unchanged: BTreeMap<Digest, String>,
     refused: Vec<GenerateError>,
@@ -362,7 +368,9 @@ fn generate_from(
     let (engine, limits) = (&inputs.engine, inputs.limits);
     IgnoredFields::new(&spec.ignore_application_differences).map_err(GenerateError::of_set)?;
     let making = ApplicationRenderer { set: inputs.set, spec, engine, limits };
+    let shared = Fingerprint::of_template(spec);
     for (index, generator) in spec.generators.iter().enumerate() {
+        let settings = Fingerprint::of_settings(generator);
         let produced = inputs
             .inside(&format!("generators[{index}]"), || produce(generator, inputs, 0))
             .map_err(|(kind, cause)| GenerateError::new(index, kind, cause))?;
@@ -371,10 +379,10 @@ fn generate_from(
             let template = application::merge_templates(template, &spec.template);
             let template = engine.template(template).map_err(|wrong| error(wrong.into()))?;
             let place = format!("{index} {kind} ");
-            for set in sets.into_sets() {
+            for ParameterSet { parameters: set, mut elements } in sets.into_sets() {
                 let parameters = engine::digest(&set);
                 let made_of = Digest::of(&[place.as_bytes(), &parameters.0].concat());
-                if made.names.len() + made.refused.len() == limits.applications {
+                if made.inputs.len() + made.refused.len() == limits.applications {
                     let limit = limits.applications;
                     return Err(error(GenerateCause::Limit { name: "Applications", limit }));
                 }
@@ -394,11 +402,13 @@ fn generate_from(
                         Err(error) => return Err(error),
                     },
                 };
-                if !made.names.insert(name.clone()) {
+                if made.inputs.contains_key(&name) {
                     let set = inputs.set.name.clone();
                     made.refused.push(error(GenerateCause::DuplicateName { set, application: name }));
                     continue;
                 }
+                elements.extend(settings.into_iter().chain([shared]));
+                made.inputs.insert(name.clone(), elements);
                 match new {
                     Some(new) => made.applications.push(new),
                     None => drop(made.unchanged.insert(made_of, name)),

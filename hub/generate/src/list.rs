@@ -7,7 +7,7 @@
 use serde_json::{Map, Value};
 use windlass_protocol::{resource::ListGenerator, yaml};
 
-use super::{GO_YAML, GenerateCause, Inputs, ParameterSets};
+use super::{Fingerprint, GO_YAML, GenerateCause, Inputs, ParameterSets};
 
 pub(super) fn sets<'a>(generator: &ListGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
     let Inputs { engine, budget, .. } = inputs;
@@ -18,12 +18,18 @@ pub(super) fn sets<'a>(generator: &ListGenerator, inputs: &Inputs<'a>) -> Result
         if !engine.is_go() {
             check_texts(&path, map)?;
         }
-        result.push(engine.set_of(map, budget)?)?;
+        result.push(engine.set_of(map, budget)?, fingerprint(map, inputs))?;
     }
     if !generator.elements_yaml.is_empty() {
         yaml_sets(&generator.elements_yaml, inputs, &mut result)?;
     }
     Ok(result)
+}
+
+/// Returns the input that a list element stands for. If a matrix rendered the list, its values come from the matrix's
+/// first child, so equal values do not make it a shared input.
+fn fingerprint(element: &Map<String, Value>, inputs: &Inputs<'_>) -> Vec<Fingerprint> {
+    vec![inputs.templated_lists.get().unwrap_or_else(|| Fingerprint::of_parameters("list", element))]
 }
 
 fn check_texts(path: &str, element: &Map<String, Value>) -> Result<(), GenerateCause> {
@@ -53,8 +59,8 @@ fn yaml_sets(text: &str, inputs: &Inputs<'_>, result: &mut ParameterSets<'_>) ->
     };
     for (index, element) in elements.iter().enumerate() {
         match element {
-            Value::Object(map) => result.push(inputs.engine.set_of(map, inputs.budget)?)?,
-            Value::Null => result.push(Map::new())?,
+            Value::Object(map) => result.push(inputs.engine.set_of(map, inputs.budget)?, fingerprint(map, inputs))?,
+            Value::Null => result.push(Map::new(), Vec::new())?,
             _ => return Err(bad(format!("{PATH}[{index}]"), "must be a map")),
         }
     }

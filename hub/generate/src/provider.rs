@@ -387,8 +387,9 @@ pub(super) fn sets<'a>(
         if !inputs.engine.is_go() && matches!(request.question, ProviderQuery::PullRequests(_)) {
             set.retain(|name, _| !name.starts_with("labels."));
         }
+        let element = crate::Fingerprint::of_parameters("provider", &set);
         inputs.engine.append_values(values, &mut set, inputs.budget)?;
-        sets.push(set)?;
+        sets.push(set, vec![element])?;
     }
     Ok(sets)
 }

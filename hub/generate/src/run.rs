@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{ids::Digest, resource::ApplicationSetSpec};
 
-use super::{GenerateError, GeneratedApplication};
+use super::{Fingerprint, GenerateError, GeneratedApplication};
 
 /// The result of running an ApplicationSet's generators.
 #[derive(Clone, Debug)]
@@ -21,6 +21,9 @@ pub struct GeneratorRun {
     /// The names of Applications that were not rendered because their parameters are unchanged, by
     /// [`GeneratedApplication::made_of`].
     pub unchanged: BTreeMap<Digest, String>,
+    /// The inputs of each Application in `result` and `unchanged`, by name: the template, its generator's settings, and
+    /// each generator element that it was made from.
+    pub inputs: BTreeMap<String, Vec<Fingerprint>>,
     /// The errors of individual invalid Applications, which do not affect the others.
     pub refused: Vec<GenerateError>,
     /// Non-fatal problems that may indicate a mistake in the ApplicationSet.
@@ -51,7 +54,14 @@ impl GeneratorRun {
 
 impl From<Result<Vec<GeneratedApplication>, GenerateError>> for GeneratorRun {
     fn from(result: Result<Vec<GeneratedApplication>, GenerateError>) -> Self {
-        Self { result, counts: Vec::new(), unchanged: BTreeMap::new(), refused: Vec::new(), warnings: Vec::new() }
+        Self {
+            result,
+            counts: Vec::new(),
+            unchanged: BTreeMap::new(),
+            inputs: BTreeMap::new(),
+            refused: Vec::new(),
+            warnings: Vec::new(),
+        }
     }
 }
 
