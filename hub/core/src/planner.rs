@@ -3,6 +3,8 @@
 //! - [`Applications`] turns Applications into assignments.
 //! - [`Plans`] groups the assignments into commands.
 //! - [`sets`] turns ApplicationSets into Applications.
+//! - [`Renders`] contains the committed results, with their [`inputs`], for the rollout controller.
+//! - [`joins`] prepares the Applications of newly added clusters as of an earlier rollout.
 //! - [`cluster_secrets`] creates Clusters from Argo CD's cluster Secrets.
 //! - [`owners`] collects objects whose owners are gone, and finishes deletions.
 //!
@@ -11,10 +13,13 @@
 
 mod applications;
 pub mod cluster_secrets;
+pub mod inputs;
+pub mod joins;
 mod operations;
 pub mod owners;
 mod plans;
 mod reachability;
+mod renders;
 mod repeats;
 mod rerendering;
 pub mod sets;
@@ -31,6 +36,7 @@ pub use self::{
     },
     plans::{PlanLimits, Plans, groups, proceed},
     reachability::ReachabilityMonitor,
+    renders::{ApplicationRender, Renders, SetOutcome, SetRender},
     repeats::Repetition,
     rerendering::{OutdatedTarget, rollback_version},
     tried::{SourceResolution, refreshed_revision, tried},

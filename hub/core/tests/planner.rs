@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+mod renders;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};

@@ -28,6 +28,9 @@ use crate::{previews::Reservation, providers::Providers};
 
 /// The maximum number of Git revisions that one ApplicationSet may read. Each of them is polled.
 const REFERENCES_MAX: usize = 1_000;
+/// The maximum number of generator runs per ApplicationSet and pass. Each level of nesting can reveal new inputs to
+/// fetch, and one more run produces the result.
+pub(crate) const ROUNDS_MAX: usize = 4;
 
 /// A repository URL and revision, as written in a Git generator.
 pub(crate) type Reference = (String, String);

@@ -11,6 +11,7 @@ mod collect;
 mod connectivity;
 mod events;
 pub mod generator_trees;
+mod joins;
 mod owners;
 mod plan;
 pub mod polls;
@@ -21,6 +22,6 @@ mod repair;
 mod tick;
 
 pub use self::{
-    collect::collect_garbage, connectivity::monitor_agents, events::write_events, owners::collect_owned, plan::Planner,
-    repair::repair_blobs, tick::tick,
+    collect::collect_garbage, connectivity::monitor_agents, events::write_events, joins::JoinRenderer,
+    owners::collect_owned, plan::Planner, repair::repair_blobs, tick::tick,
 };

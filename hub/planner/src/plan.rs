@@ -23,15 +23,18 @@ use std::{
 };
 
 use tokio::{
-    sync::broadcast::{
-        self,
-        error::{RecvError, TryRecvError},
+    sync::{
+        broadcast::{
+            self,
+            error::{RecvError, TryRecvError},
+        },
+        watch::{Receiver, Sender},
     },
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 use windlass_generate::GenerateLimits;
-use windlass_hub_core::{Command, Effect, ObjectKey, ObjectRecord};
+use windlass_hub_core::{Command, Effect, ObjectKey, ObjectRecord, planner::Renders};
 use windlass_hub_state::{replica::Replica, repositories::Repositories, sealing::Sealer};
 use windlass_protocol::{
     ids::{Digest, NamespacedName, StateRevision},
@@ -46,7 +49,7 @@ use self::{
     tracked_refs::{PlannedInputs, RefInterner, TrackedRef},
     watch::{RefKey, Watches},
 };
-use crate::{providers::Providers, rendering::Renderer};
+use crate::{JoinRenderer, providers::Providers, rendering::Renderer};
 
 /// The delay before a pass, so that API writes in quick succession share one pass.
 const GATHER: Duration = Duration::from_millis(20);
@@ -101,6 +104,10 @@ pub struct Planner {
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
     /// retried until the next full pass.
     unrendered: BTreeMap<NamespacedName, String>,
+    /// The references in which this pass has found a new commit for an ApplicationSet's generators, by the set's UID.
+    generated_from: BTreeMap<String, BTreeSet<RefKey>>,
+    renders: Renders,
+    published: Sender<Renders>,
 }
 
 impl std::fmt::Debug for Planner {
@@ -147,12 +154,34 @@ impl Planner {
             application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
             unrendered: BTreeMap::new(),
+            generated_from: BTreeMap::new(),
+            renders: Renders::default(),
+            published: Sender::default(),
         }
     }
 
     /// Returns the planner with these limits on ApplicationSets.
     pub fn with_set_limits(self, set_limits: GenerateLimits) -> Self {
         Self { set_limits, ..self }
+    }
+
+    /// Returns a receiver of the committed results. They are empty while this hub is not the leader.
+    #[must_use]
+    pub fn renders(&self) -> Receiver<Renders> {
+        self.published.subscribe()
+    }
+
+    /// Returns a renderer for the Applications of newly added clusters. Call this after [`Self::with_set_limits`].
+    #[must_use]
+    pub fn join_renderer(&self) -> JoinRenderer {
+        JoinRenderer {
+            replica: self.replica.clone(),
+            sources: self.sources.clone(),
+            providers: self.providers.clone(),
+            renderer: self.renderer.clone(),
+            sealer: Arc::clone(&self.sealer),
+            limits: self.set_limits,
+        }
     }
 
     /// Runs planning passes while this hub is the leader, until shutdown.
@@ -226,6 +255,16 @@ impl Planner {
         self.cluster_secrets.clear();
         self.unrendered.clear();
         self.providers.retain(&BTreeSet::new());
+        self.renders = Renders::default();
+        self.publish();
+    }
+
+    /// Publishes the committed results if they have changed.
+    fn publish(&mut self) {
+        self.incomplete.iter().for_each(|name| self.renders.defer(name));
+        if self.published.borrow().changes() != self.renders.changes() {
+            self.published.send_replace(self.renders.clone());
+        }
     }
 
     async fn pass(&mut self, changed: &ChangedObjects) {
@@ -248,6 +287,7 @@ impl Planner {
             self.application_index.refresh(&self.replica.state());
         }
         self.plan_applications(&repositories).await;
+        self.publish();
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());
         self.catch_up(changed, &repositories).await;
         self.handle_requests(&repositories).await;

@@ -10,6 +10,7 @@
 
 mod build_environment;
 mod fetching;
+mod inputs;
 mod memo;
 mod sources;
 mod timeouts;
@@ -27,8 +28,9 @@ use windlass_hub_state::{
     blobs::{BundleError, Bundles},
     repositories::Repositories,
 };
-use windlass_protocol::ids::Digest;
+use windlass_protocol::{ids::Digest, message::ResourceRef};
 use windlass_render::{ChartDependency, Limits, MountedTree, RenderError};
+use windlass_rollout::Input;
 use windlass_source::Remotes;
 use windlass_store::blobs::BlobLease;
 
@@ -75,6 +77,8 @@ pub struct Rendering {
     /// For each source, the paths that the result depends on. A commit that changes none of them renders the same
     /// bundle. `None` if the result depends on the commit ID itself.
     pub read: Option<Arc<[ReadPaths]>>,
+    /// The fingerprints of the files that were read, and of the commit if the result depends on it.
+    pub inputs: Arc<[Input]>,
 }
 
 /// The error for an Application that could not be rendered.
@@ -119,6 +123,7 @@ impl AttemptError {
 
 #[derive(Debug)]
 struct CachedRender {
+    inputs: Arc<[Input]>,
     read: Arc<[ReadPaths]>,
     /// The digest of the inputs that only Helm charts use. `None` if the render had no charts.
     chart_inputs: Option<Digest>,
@@ -133,7 +138,7 @@ impl CachedRender {
         let paths = self.read.iter().flatten().flat_map(|(path, id)| std::iter::once(path).chain(id));
         let kinds = kinds.iter().flat_map(|(group, kind, namespace)| [group, kind, namespace]);
         let strings = paths.chain(kinds).chain(images).chain(warnings).chain(self.unreadable.iter().flatten());
-        strings.map(|string| string.len() + STRING_OVERHEAD).sum()
+        strings.map(|string| string.len() + STRING_OVERHEAD).sum::<usize>() + size_of_val(&*self.inputs)
     }
 }
 
@@ -242,18 +247,25 @@ impl Renderer {
                 });
             }
         };
-        let UnstoredBundle { key, chart_inputs: told, bundle, observed, unreadable, read, depends } = match rendered {
-            Attempt::Known(rendering) => return Ok(*rendering),
-            Attempt::New(rendered) => *rendered,
-        };
+        let UnstoredBundle { key, chart_inputs: told, bundle, observed, unreadable, read, inputs, depends } =
+            match rendered {
+                Attempt::Known(rendering) => return Ok(*rendering),
+                Attempt::New(rendered) => *rendered,
+            };
         let stored = self.bundles.save_releasing(bundle, permit).await;
         let lease = stored.map_err(|error| AttemptError::Hub(error.to_string()))?;
         let (kept, files) = (observed.clone(), Arc::clone(&unreadable));
         self.remember(
             key,
-            CachedRender { read: Arc::clone(&read), chart_inputs: told, observed: kept, unreadable: files },
+            CachedRender {
+                inputs: Arc::clone(&inputs),
+                read: Arc::clone(&read),
+                chart_inputs: told,
+                observed: kept,
+                unreadable: files,
+            },
         );
-        Ok(Rendering { observed, unreadable, lease: Some(lease), read: depends.then_some(read) })
+        Ok(Rendering { observed, unreadable, lease: Some(lease), read: depends.then_some(read), inputs })
     }
 
     /// Waits until the blobs of these leases are stored on a majority of hubs. Call this before proposing their
@@ -263,6 +275,11 @@ impl Renderer {
     /// Returns a [`BundleError`] that names the hubs that did not respond.
     pub async fn replicate<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
         self.bundles.replicate(leases).await
+    }
+
+    /// Returns the resource list of each bundle, in order. Returns `None` if this hub cannot read one of them.
+    pub async fn indexes(&self, bundles: Vec<Digest>) -> Option<Vec<Arc<Vec<ResourceRef>>>> {
+        self.bundles.indexes(bundles).await
     }
 
     /// Compares the contents of bundles, as Rollouts require before they start. Returns the command that records the

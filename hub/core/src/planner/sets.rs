@@ -21,7 +21,8 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use self::{content::ApplicationBuilder, report::SetReport, withdrawals::Withdrawals};
+pub(super) use self::content::ApplicationBuilder;
+use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
     command::{Command, Part, Undeletion, Withdrawal, Write},
     deletion_safeguard,
@@ -49,6 +50,9 @@ pub struct SetPlan {
     pub written: BTreeMap<String, Digest>,
     /// The generated Applications that already exist and are not owned by this ApplicationSet.
     pub taken: Vec<ObjectKey>,
+    /// Whether the Applications match the run once the plan is committed. They do not if a generator failed or the
+    /// changes need an approval.
+    pub is_applied: bool,
 }
 
 /// Compares the generated Applications with the stored ones. `new_uid` supplies UIDs for new Applications, and `wall`
@@ -93,6 +97,7 @@ pub fn plan(
         report.accept(counts, first.is_empty());
         plan.first.extend(first);
         plan.writes = difference.writes;
+        plan.is_applied = true;
     }
     plan.report = report.writes(run);
     plan

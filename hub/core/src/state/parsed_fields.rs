@@ -3,15 +3,16 @@
 use std::sync::OnceLock;
 
 use serde::Deserialize;
-use windlass_protocol::resource::Kind;
+use windlass_protocol::{ids::NamespacedName, manifest::TRACKING_ANNOTATION, resource::Kind};
 
 use super::ObjectRecord;
-use crate::summary;
+use crate::{app_of_apps, summary};
 
 /// The cached values of one object. They are not replicated, and a clone starts empty because its JSON may be replaced.
 #[derive(Debug, Default)]
 pub struct ParsedFields {
     project: OnceLock<Box<str>>,
+    parent: OnceLock<Option<Box<NamespacedName>>>,
     summary: OnceLock<Option<Box<str>>>,
 }
 
@@ -31,6 +32,12 @@ impl ObjectRecord {
             let named = serde_json::from_str::<Object>(&self.body).ok().map(|object| object.spec.project);
             named.filter(|name| !name.is_empty()).unwrap_or_else(|| "default".into())
         })
+    }
+
+    /// Returns the app-of-apps parent that the object's tracking annotation names.
+    pub(crate) fn parent(&self) -> Option<&NamespacedName> {
+        let parse = || self.body.contains(TRACKING_ANNOTATION).then(|| app_of_apps::tracker(&self.value()))?;
+        self.known.parent.get_or_init(|| parse().map(Box::new)).as_deref()
     }
 
     /// Returns the cached result of [`summary::of`]. `kind` must be the object's kind.

@@ -9,7 +9,10 @@ use tokio::time::Instant;
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     command::TargetChange,
-    planner::{self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution},
+    planner::{
+        self, ApplicationRender, Applications, OutdatedTarget, PreparedApplication, RenderableApplication,
+        SourceResolution,
+    },
     rules,
     state::Rerendered,
 };
@@ -21,7 +24,7 @@ use windlass_protocol::{
     sources,
     status::{Condition, UNREAD, conditions},
 };
-use windlass_source::{CommitId, Repository, SourceError, Sources};
+use windlass_source::{CommitId, RefState, Repository, SourceError, Sources};
 use windlass_store::blobs::BlobLease;
 
 use super::{
@@ -50,6 +53,8 @@ struct PlanResult {
     change: Option<(TargetChange, SourceResolution)>,
     lease: Option<BlobLease>,
     rerendered: Option<Rerendered>,
+    /// The result for the rollout controller, if the Application was rendered.
+    rendered: Option<ApplicationRender>,
 }
 
 impl Planner {
@@ -73,6 +78,7 @@ impl Planner {
                     unplanned.remove(name);
                 }
             }
+            self.publish();
             if has_newcomer {
                 // A new Application triggers a fresh poll, so other Applications may now be planned at an outdated
                 // commit.
@@ -106,9 +112,9 @@ impl Planner {
             };
             let PreparedApplication::Render(render) = applications.prepare(&name, record) else { continue };
             let since = *self.fresh.entry(name).or_insert_with(Instant::now);
-            for SourceRef { repository, reference } in SourceRef::followed(&render, repositories) {
-                if self.read_fresh(&repository, &reference, since).await.is_none() {
-                    awaited.insert(repository.url);
+            for source in SourceRef::followed(&render, repositories) {
+                if self.read_source(record, &source, Some(since)).await.is_none() {
+                    awaited.insert(source.repository.url);
                 }
             }
         }
@@ -152,6 +158,22 @@ impl Planner {
         wanted.extract_if(.., |name| self.follows_any(name, &early)).collect()
     }
 
+    /// Returns the state of a source. If `since` is set, returns `None` until a poll has started after that time.
+    async fn read_source(
+        &mut self,
+        record: &ObjectRecord,
+        source: &SourceRef,
+        since: Option<Instant>,
+    ) -> Option<RefState> {
+        // An Application that a new commit has just generated belongs to that commit. Waiting for another poll would
+        // leave its ApplicationSet behind for as long as commits keep arriving.
+        let mut generated_from = record.owners.iter().filter_map(|set| self.generated_from.get(set));
+        match since.filter(|_| !generated_from.any(|references| references.contains(&source.key()))) {
+            Some(since) => self.read_fresh(&source.repository, &source.reference, since).await,
+            None => Some(self.watches.watch_ref(&source.repository, &source.reference).await),
+        }
+    }
+
     fn follows_any(&self, name: &NamespacedName, urls: &BTreeSet<String>) -> bool {
         self.planned.get(name).is_some_and(|seen| seen.repositories().any(|url| urls.contains(url)))
     }
@@ -174,7 +196,7 @@ impl Planner {
         // Failures are committed first, so that no other Application prunes resources that a failed Application may now
         // want.
         let mut failures = Proposals::new(&self.replica, &self.renderer, Arc::clone(state));
-        let mut planned = Vec::new();
+        let (mut planned, mut results) = (Vec::new(), Vec::new());
         loop {
             while rendering.len() < IN_FLIGHT
                 && let Some(name) = names.next()
@@ -185,6 +207,7 @@ impl Planner {
                 if rules::is_skipped(record) || applications.stays_paused(state, name, record) {
                     // Forget it, so that it is planned again when it is no longer skipped or paused.
                     self.planned.remove(name);
+                    self.renders.record(name, record, ApplicationRender::failed(record));
                     if let Some(change) = planner::initial_skipped_status(name, record) {
                         proposals.add(record, change, &SourceResolution::Nothing, None).await;
                     }
@@ -198,13 +221,15 @@ impl Planner {
                 };
                 rendering.push(job.run(name.clone(), Arc::clone(record), self.renderer.clone()));
             }
-            let Some(PlanResult { name, record, seen, change, lease, rerendered }) = rendering.next().await else {
+            let Some(PlanResult { name, record, seen, change, lease, rerendered, rendered }) = rendering.next().await
+            else {
                 break;
             };
             proposals.add_rerendered(rerendered);
             if let Some((change, found)) = change {
                 let to = if change.target.is_some() { &mut proposals } else { &mut failures };
                 to.add(&record, change, &found, lease).await;
+                results.push((name.clone(), Arc::clone(&record), result_of(&record, rendered, seen.as_ref())));
             }
             if let Some(seen) = seen {
                 self.fresh.remove(&name);
@@ -218,14 +243,14 @@ impl Planner {
             Some(_) => proposals.finish().await,
             None => None,
         };
-        let is_committed = others.is_some();
-        if let Some(others) = others {
-            self.planned.extend(planned);
-            self.incomplete.extend(others);
-        } else {
+        let Some(others) = others else {
             self.incomplete.extend(group.iter().cloned());
-        }
-        is_committed
+            return false;
+        };
+        self.planned.extend(planned);
+        results.into_iter().for_each(|(name, record, result)| self.renders.record(&name, &record, result));
+        self.incomplete.extend(others);
+        true
     }
 
     /// Returns the Applications to plan: those that changed or whose planning is incomplete, or all of them if
@@ -238,6 +263,7 @@ impl Planner {
             let all = state.objects(Kind::Application, None).filter(|(_, record)| living(record));
             self.planned
                 .retain(|name, _| state.object(&ObjectKey::application(name)).is_some_and(|record| living(record)));
+            self.renders.remove_deleted_applications(state);
             return all.map(|(key, _)| key.name.clone()).collect();
         }
         for name in changed {
@@ -246,6 +272,7 @@ impl Planner {
                 Some(_) => drop(open.insert(name)),
                 None => {
                     self.planned.remove(&name);
+                    self.renders.remove(&name);
                     self.fresh.remove(&name);
                 }
             }
@@ -264,11 +291,8 @@ impl Planner {
         let since = self.is_fresh(name, record).then(|| *self.fresh.entry(name.clone()).or_insert_with(Instant::now));
         let mut states = Vec::new();
         // Start the polls of all sources before returning early for a pending one.
-        for SourceRef { repository, reference } in &named {
-            states.push(match since {
-                Some(since) => self.read_fresh(repository, reference, since).await,
-                None => Some(self.watches.watch_ref(repository, reference).await),
-            });
+        for source in &named {
+            states.push(self.read_source(record, source, since).await);
         }
         let (mut places, mut commits) = (Vec::with_capacity(named.len()), Vec::new());
         let (mut errors, mut found) = (Vec::new(), SourceResolution::Unread);
@@ -297,6 +321,19 @@ impl Planner {
         let (sources, repositories) = (self.sources.clone(), Arc::clone(repositories));
         let outdated = OutdatedTarget::of(&self.replica.state(), &render);
         Job::Render(Box::new(RenderJob { render, sources, repositories, commits, last, outdated, errors, places }))
+    }
+}
+
+/// Returns an Application's result for the rollout controller. `seen` is `None` if the planner retries.
+fn result_of(
+    record: &ObjectRecord,
+    rendered: Option<ApplicationRender>,
+    seen: Option<&PlannedInputs>,
+) -> ApplicationRender {
+    let result = rendered.unwrap_or_else(|| ApplicationRender::failed(record));
+    match seen {
+        Some(seen) => result.at(seen.revisions()),
+        None => result.provisional(),
     }
 }
 
@@ -342,7 +379,7 @@ impl Job {
             Self::Pending => (None, None),
             Self::Render(job) => return job.run(name, record, &renderer).await,
         };
-        PlanResult { name, seen, record, change, lease: None, rerendered: None }
+        PlanResult { name, seen, record, change, lease: None, rerendered: None, rendered: None }
     }
 }
 
@@ -361,7 +398,7 @@ impl RenderJob {
             Err(error @ SourceError::Unverified { .. }) => {
                 let change = Some((self.render.finish(Err(vec![error.to_string()])), found));
                 let seen = Some(PlannedInputs::new(&record, self.places, None));
-                return PlanResult { name, record, seen, change, lease: None, rerendered: None };
+                return PlanResult { name, record, seen, change, lease: None, rerendered: None, rendered: None };
             }
             // This error is transient. Do not record the Application as planned, so that the next pass retries.
             Err(error) => {
@@ -369,13 +406,13 @@ impl RenderJob {
                     self.render.finish(Err(vec![unreadable_source_message(&error, None)])),
                     SourceResolution::Unread,
                 ));
-                return PlanResult { name, record, seen: None, change, lease: None, rerendered: None };
+                return PlanResult { name, record, seen: None, change, lease: None, rerendered: None, rendered: None };
             }
         };
-        let (outcome, lease, read) = match renderer.render(&self.render, &opened, &self.repositories).await {
+        let (outcome, lease, read, files) = match renderer.render(&self.render, &opened, &self.repositories).await {
             Ok(rendering) => match self.damaged(&rendering.unreadable).await {
-                None => (Ok(rendering.observed), rendering.lease, rendering.read),
-                Some(problem) => (Err(vec![problem]), None, None),
+                None => (Ok(rendering.observed), rendering.lease, rendering.read, rendering.inputs),
+                Some(problem) => (Err(vec![problem]), None, None, Arc::default()),
             },
             Err(refused) => {
                 let mut problems = refused.problems;
@@ -384,7 +421,7 @@ impl RenderJob {
                     // This marker tells `app wait` to keep waiting instead of failing.
                     problems.iter_mut().for_each(|problem| problem.push_str(&format!("; {UNREAD}")));
                 }
-                (Err(problems), None, None)
+                (Err(problems), None, None, Arc::default())
             }
         };
         let rerendered = match &outcome {
@@ -393,13 +430,15 @@ impl RenderJob {
         };
         // If signatures are required, every new commit must be verified, whichever files it changes.
         let read = read.filter(|_| !self.render.rules.requires_signatures());
+        let sources = self.render.sources.clone();
         let mut change = self.render.finish(outcome);
+        let rendered = Some(ApplicationRender::of(&record, &change, &sources, &files));
         change
             .conditions
             .extend(self.errors.into_iter().map(|error| Condition::new(conditions::COMPARISON_ERROR, error)));
         let seen =
             (found != SourceResolution::Unread).then(|| PlannedInputs::new(&record, self.places, read.as_deref()));
-        PlanResult { name, record, seen, change: Some((change, found)), lease, rerendered }
+        PlanResult { name, record, seen, change: Some((change, found)), lease, rerendered, rendered }
     }
 
     /// Renders the same commits with the behaviour of the Windlass version that rendered the current target, to find

@@ -66,7 +66,13 @@ impl Proposals {
         if let Some(tried) = planner::tried(&self.state, &change, found) {
             self.tried.push((change.application.clone(), tried));
         }
-        let Some(planned) = planner::change_to_propose(&self.state, record, change) else { return };
+        let stored = self.state.assignment(&change.application).and_then(|known| known.target.as_ref());
+        let is_stored = stored.map(|bundle| bundle.digest) == change.target.as_ref().map(|bundle| bundle.digest);
+        let Some(planned) = planner::change_to_propose(&self.state, record, change) else {
+            // A rollout may release the bundle, so it must be on a majority of hubs even if it is not the target.
+            self.leases.extend(lease.filter(|_| !is_stored));
+            return;
+        };
         if let Some(target) = &planned.change.target {
             self.targets.push((planned.change.application.clone(), planned.replaces, target.digest));
         }

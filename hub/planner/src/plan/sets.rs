@@ -13,7 +13,10 @@ use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State, access,
     command::{ENVELOPE_BYTES_MAX, Part, Write},
     deletion_safeguard,
-    planner::sets::{self, capacity},
+    planner::{
+        SetOutcome, SetRender,
+        sets::{self, capacity},
+    },
 };
 use windlass_hub_state::{
     replica::wall_clock,
@@ -24,15 +27,13 @@ use windlass_protocol::{
     json,
     resource::{APPROVED_ANNOTATION, ApplicationSetSpec, Kind, WITHHELD_ANNOTATION, parse},
 };
+use windlass_rollout::PinnedRevision;
 
-use super::{Planner, generated::GeneratedApplications};
-use crate::generator_trees::{self, Reference, RequestedInputs, Trees};
+use super::{Planner, generated::GeneratedApplications, tracked_refs::RefSnapshot, watch::RefKey};
+use crate::generator_trees::{self, ROUNDS_MAX, Reference, RequestedInputs, Trees};
 
 /// The maximum number of object writes in one Raft command.
 const WRITES_PER_COMMAND_MAX: usize = 100;
-/// The maximum number of generator runs per ApplicationSet and pass. Each level of nesting can reveal new inputs to
-/// fetch, and one more run produces the result.
-const ROUNDS_MAX: usize = 4;
 
 const REFRESH_POINTER: &str = "/metadata/annotations/argocd.argoproj.io~1application-set-refresh";
 
@@ -58,6 +59,8 @@ pub(super) struct SetCache {
     taken: Vec<ObjectKey>,
     /// The bytes that the last run would have added, if it failed on the hub-wide size limit.
     awaited_bytes: Option<usize>,
+    /// The commits that the generators read in the last run.
+    revisions: BTreeMap<RefKey, PinnedRevision>,
 }
 
 impl Planner {
@@ -68,6 +71,8 @@ impl Planner {
             .filter(|(_, record)| !record.deleting)
             .map(|(key, record)| (key.clone(), Arc::clone(record)))
             .collect();
+        self.renders.remove_deleted_sets(state);
+        self.generated_from.clear();
         if sets.is_empty() {
             self.sets.clear();
             self.providers.retain(&BTreeSet::new());
@@ -156,7 +161,10 @@ impl Planner {
             }
             if missing.is_empty() {
                 seen.awaited_bytes = self.reserve_room(key, &mut run);
-                let taken = self.propose_set(state, (key, record), &spec, run, &mut seen.taken).await;
+                let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
+                let (taken, outcome) = self.propose_set(state, (key, record), &spec, run, &mut seen.taken).await;
+                let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
+                self.renders.record_set(&self.replica.state(), result, outcome);
                 seen.fingerprint =
                     taken.as_ref().map(|(_, more)| fingerprint(&commits, &seen.requested, owned.wrapping_add(*more)));
                 seen.fingerprint.take_if(|_| reader.is_incomplete());
@@ -173,6 +181,20 @@ impl Planner {
         }
         tracing::error!(set = %key, "ApplicationSet not generated: its generators requested yet another Git revision on every attempt");
         false
+    }
+
+    /// Returns the commits that a generator run has read, and records which of them are new since the previous run.
+    fn note_revisions(&mut self, set: &ObjectRecord, seen: &mut SetCache, reader: &Reader) -> Vec<PinnedRevision> {
+        let read = seen.requested.references.iter().filter_map(|(url, revision)| {
+            let key = (reader.repository(url).origin(), generator_trees::reference(revision).to_owned());
+            let revision = RefSnapshot::of(&self.watches.state(&key)?).pinned(&key)?;
+            Some((key, revision))
+        });
+        let read: BTreeMap<RefKey, PinnedRevision> = read.collect();
+        let moved = read.iter().filter(|(key, now)| seen.revisions.get(*key).is_some_and(|before| before != *now));
+        self.generated_from.insert(set.uid.clone(), moved.map(|(key, _)| key.clone()).collect());
+        seen.revisions = read;
+        seen.revisions.values().cloned().collect()
     }
 
     fn has_room(&self, bytes: usize) -> bool {
@@ -203,7 +225,7 @@ impl Planner {
         spec: &Arc<ApplicationSetSpec>,
         run: GeneratorRun,
         taken_by_others: &mut Vec<ObjectKey>,
-    ) -> Option<(GeneratedApplications, u64)> {
+    ) -> (Option<(GeneratedApplications, u64)>, SetOutcome) {
         let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
         let (name, replica) = (key.clone(), self.replica.clone());
         // Comparing thousands of Applications is slow, so keep it off the threads that serve the API.
@@ -211,7 +233,7 @@ impl Planner {
             let new_uid = || replica.new_uid().unwrap_or_default();
             sets::plan(&state, &name, &set, &spec, &run, state.time_by(wall_clock()), new_uid)
         });
-        let mut plan = planning.await.ok()?;
+        let Ok(mut plan) = planning.await else { return (None, SetOutcome::Incomplete) };
         *taken_by_others = std::mem::take(&mut plan.taken);
         let mut made = GeneratedApplications::of(&self.application_index, key, record, &mut plan);
         // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated
@@ -225,14 +247,19 @@ impl Planner {
         self.write_applications(key, new, &plan.written, &mut made, (&mut taken, &mut more)).await;
         for command in std::mem::take(&mut plan.first) {
             if !self.propose_for(&seen, command).await {
-                return None;
+                return (None, SetOutcome::Incomplete);
             }
         }
         self.write_applications(key, changed, &plan.written, &mut made, (&mut taken, &mut more)).await;
         if !plan.report.is_empty() {
             taken &= self.propose_for(&seen, Command::Write { writes: plan.report }).await;
         }
-        taken.then_some((made, more))
+        let outcome = match (taken, plan.is_applied) {
+            (_, false) => SetOutcome::NotApplied,
+            (true, true) => SetOutcome::Applied,
+            (false, true) => SetOutcome::Incomplete,
+        };
+        (taken.then_some((made, more)), outcome)
     }
 
     /// Proposes Application writes in batches, each of which can fail separately. Clears `taken` on a failure, and adds

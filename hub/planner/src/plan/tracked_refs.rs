@@ -8,10 +8,14 @@ use std::{
 };
 
 use tokio::time::Instant;
-use windlass_hub_core::{ObjectRecord, planner::allows_unresolved_secrets};
+use windlass_hub_core::{
+    ObjectRecord,
+    planner::{allows_unresolved_secrets, inputs},
+};
 use windlass_hub_state::repositories::Repositories;
 use windlass_protocol::ids::NamespacedName;
 use windlass_render::Tree;
+use windlass_rollout::PinnedRevision;
 use windlass_source::{CommitId, Origin, RefState};
 
 use super::{Planner, watch::RefKey};
@@ -83,6 +87,11 @@ impl PlannedInputs {
         self.sources.iter().map(|place| (*place.reference).clone()).eq(states.iter().map(RefSnapshot::of))
     }
 
+    /// Returns the commits that the Application's sources resolved to.
+    pub(super) fn revisions(&self) -> impl Iterator<Item = PinnedRevision> {
+        self.sources.iter().filter_map(|place| place.reference.pinned(&place.source))
+    }
+
     /// Returns the URLs of the Application's Git repositories. Charts and artifacts are omitted, because resources do
     /// not move between them in one push.
     pub(super) fn repositories(&self) -> impl Iterator<Item = &str> {
@@ -95,6 +104,11 @@ impl PlannedInputs {
 }
 
 impl RefSnapshot {
+    pub(super) fn pinned(&self, (origin, reference): &RefKey) -> Option<PinnedRevision> {
+        let Self::Commit(commit, _) = self else { return None };
+        Some(inputs::pinned(&origin.url, &origin.chart, reference, commit.as_str()))
+    }
+
     pub(super) fn of(state: &RefState) -> Self {
         let error = state.error.as_ref().map(ToString::to_string);
         match (&state.commit, error) {
@@ -202,7 +216,7 @@ impl Planner {
                 }
             }
         }
-        let mut behind = Vec::new();
+        let (mut behind, revision) = (Vec::new(), now.pinned(source));
         for (name, seen) in &mut self.planned {
             for place in seen.sources.iter_mut().filter(|place| place.source == *source && place.reference != *now) {
                 let changes = match place.reference.as_ref() {
@@ -212,6 +226,7 @@ impl Planner {
                 match (changes, &seen.read) {
                     (Some(changes), Some(read)) if !read.iter().any(|path| changes.contains(path)) => {
                         place.reference = Arc::clone(now);
+                        revision.iter().for_each(|revision| self.renders.advance(name, revision));
                     }
                     _ => behind.push(name.clone()),
                 }

@@ -1,5 +1,8 @@
 //! The planner's subscriptions to polled references: one per (repository, reference), kept as long as each pass uses
 //! it.
+//!
+//! A pass sees each reference in the state that it had when the pass began. Generators and Applications are therefore
+//! planned at the same commit, however often new commits arrive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,6 +34,8 @@ pub(super) struct Watches {
 struct WatchedRef {
     repository: Repository,
     state: watch::Receiver<RefState>,
+    /// The state that this pass uses. A newer one wakes the planner for another pass.
+    current: RefState,
     /// The time at which the planner last triggered a poll of this reference.
     asked: Option<Instant>,
     follower: tokio::task::AbortHandle,
@@ -61,9 +66,10 @@ impl Watches {
         });
     }
 
-    /// Marks all references as unused at the start of a pass.
+    /// Marks all references as unused and reads their states, at the start of a pass.
     pub(super) fn begin(&mut self) {
         self.used.clear();
+        self.refs.values_mut().for_each(|watched| watched.current = watched.state.borrow().clone());
     }
 
     /// Unsubscribes from the references that this pass did not use.
@@ -77,14 +83,14 @@ impl Watches {
     }
 
     pub(super) fn state(&self, key: &RefKey) -> Option<RefState> {
-        Some(self.refs.get(key)?.state.borrow().clone())
+        Some(self.refs.get(key)?.current.clone())
     }
 
     pub(super) async fn watch_ref(&mut self, repository: &Repository, reference: &str) -> RefState {
         let key = (repository.origin(), reference.to_owned());
         self.used.insert(key.clone());
         if let Some(watched) = self.refs.get(&key).filter(|watched| watched.repository == *repository) {
-            return watched.state.borrow().clone();
+            return watched.current.clone();
         }
         let state = self.sources.subscribe(repository, reference).await;
         let (changed, mut follow) = (Arc::clone(&self.changed), state.clone());
@@ -96,8 +102,13 @@ impl Watches {
             }
         });
         let now = state.borrow().clone();
-        let watched =
-            WatchedRef { repository: repository.clone(), state, asked: None, follower: follower.abort_handle() };
+        let watched = WatchedRef {
+            repository: repository.clone(),
+            state,
+            current: now.clone(),
+            asked: None,
+            follower: follower.abort_handle(),
+        };
         self.refs.insert(key, watched);
         now
     }

@@ -12,8 +12,13 @@ use windlass_hub_core::{
 use windlass_hub_state::blobs::EncodedBundle;
 use windlass_protocol::{ids::Digest, manifest, message::BundleRef, resource::ApplicationSource, sources};
 use windlass_render::{BuildEnvironment, MountedTree, Request, Tree as _};
+use windlass_rollout::Input;
 
-use super::{AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, build_environment, timeouts::CancellableTree};
+use super::{
+    AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, build_environment,
+    inputs::{self, ReadSource},
+    timeouts::CancellableTree,
+};
 
 pub(super) struct Work {
     pub(super) renderer: Renderer,
@@ -44,6 +49,7 @@ pub(super) struct UnstoredBundle {
     pub(super) observed: RenderedSources,
     pub(super) unreadable: Arc<[Vec<String>]>,
     pub(super) read: Arc<[ReadPaths]>,
+    pub(super) inputs: Arc<[Input]>,
     /// Whether the result depends only on the paths in `read`, and not on the commit ID.
     pub(super) depends: bool,
 }
@@ -81,6 +87,7 @@ impl Work {
             warnings,
         };
         let told = if has_charts { self.chart_inputs() } else { None };
+        let inputs = self.inputs(&read);
         let (read, unreadable) = (read.into(), unreadable.into());
         Ok(Attempt::New(Box::new(UnstoredBundle {
             key,
@@ -89,8 +96,17 @@ impl Work {
             observed,
             unreadable,
             read,
+            inputs,
             depends,
         })))
+    }
+
+    fn inputs(&self, read: &[ReadPaths]) -> Arc<[Input]> {
+        let sources = self.parts.iter().zip(read).map(|(part, read)| {
+            let commit = part.sees_commit().then_some(part.environment.revision.as_str());
+            ReadSource { source: &part.source, tree: &part.tree, read, commit }
+        });
+        inputs::of(&sources.collect::<Vec<_>>())
     }
 
     fn render(&self) -> Result<Vec<Option<windlass_render::RenderedSource>>, AttemptError> {
@@ -126,6 +142,7 @@ impl Work {
             unreadable: Arc::clone(&known.unreadable),
             lease: Some(lease),
             read: Some(Arc::clone(&known.read)),
+            inputs: Arc::clone(&known.inputs),
         })
     }
 

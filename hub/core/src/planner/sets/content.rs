@@ -30,7 +30,7 @@ const KEPT_FINALIZERS: [&str; 2] =
 
 /// The settings of an ApplicationSet that are needed to build each of its Applications.
 #[derive(Debug)]
-pub(super) struct ApplicationBuilder<'a> {
+pub(in crate::planner) struct ApplicationBuilder<'a> {
     spec: &'a ApplicationSetSpec,
     owner: Value,
     ignored: IgnoredFields,
@@ -39,7 +39,12 @@ pub(super) struct ApplicationBuilder<'a> {
 }
 
 impl<'a> ApplicationBuilder<'a> {
-    pub(super) fn new(state: &State, key: &ObjectKey, set: &ObjectRecord, spec: &'a ApplicationSetSpec) -> Self {
+    pub(in crate::planner) fn new(
+        state: &State,
+        key: &ObjectKey,
+        set: &ObjectRecord,
+        spec: &'a ApplicationSetSpec,
+    ) -> Self {
         let owner = owners::by_set(key, &set.uid);
         // An ApplicationSet with invalid rules fails during generation, before this point.
         let ignored = IgnoredFields::new(&spec.ignore_application_differences).unwrap_or_default();
@@ -47,7 +52,7 @@ impl<'a> ApplicationBuilder<'a> {
     }
 
     /// Returns the desired Application object, with the preserved fields taken from `existing`.
-    pub(super) fn application(&self, generated: &GeneratedApplication, existing: Option<&Value>) -> Value {
+    pub(in crate::planner) fn application(&self, generated: &GeneratedApplication, existing: Option<&Value>) -> Value {
         let mut value = existing.cloned().unwrap_or_else(|| json!({}));
         let preserved = self.spec.preserved_fields.as_ref();
         let own = KEPT_ANNOTATIONS.into_iter();

@@ -1,0 +1,184 @@
+//! Renders the Applications of newly added clusters as of an earlier rollout, for the rollout controller.
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
+use windlass_generate::{GenerateLimits, GeneratorRun};
+use windlass_hub_core::{
+    ObjectKey, State,
+    event_messages::EventContent,
+    planner::joins::{EarlierSet, PreparedJoin, RenderableJoin, pinned_revision},
+};
+use windlass_hub_state::{replica::Replica, repositories::Repositories, sealing::Sealer};
+use windlass_protocol::{ids::NamespacedName, sources};
+use windlass_rollout::{JoinRender, Recipe};
+use windlass_source::Sources;
+use windlass_store::blobs::BlobLease;
+
+use crate::{
+    events,
+    generator_trees::{self, ROUNDS_MAX, Trees},
+    previews::Previews,
+    providers::Providers,
+    rendering::{OpenedSource, Renderer, SourceRef},
+};
+
+/// The maximum number of Applications that one call renders at the same time.
+const IN_FLIGHT: usize = 64;
+
+/// Renders Applications from the [`Recipe`] of a rollout. Cheap to clone.
+#[derive(Clone)]
+pub struct JoinRenderer {
+    pub(crate) replica: Replica,
+    pub(crate) sources: Sources,
+    pub(crate) providers: Providers,
+    pub(crate) renderer: Renderer,
+    pub(crate) sealer: Arc<Sealer>,
+    pub(crate) limits: GenerateLimits,
+}
+
+impl std::fmt::Debug for JoinRenderer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("JoinRenderer").finish_non_exhaustive()
+    }
+}
+
+/// An Application that could not be rendered from a recipe.
+#[derive(Clone, Debug)]
+struct JoinFailure {
+    /// The pinned revisions that failed. It is empty if the failure came before they were looked up.
+    revision: String,
+    reason: String,
+}
+
+impl JoinFailure {
+    fn new(revision: &str, reason: &impl ToString) -> Self {
+        Self { revision: revision.to_owned(), reason: reason.to_string() }
+    }
+}
+
+type Joined = Result<(JoinRender, Option<BlobLease>), JoinFailure>;
+
+impl JoinRenderer {
+    /// Generates the ApplicationSet of `recipe` for the current clusters, and renders `applications` at the pinned
+    /// revisions. Returns one result per Application, in order. The bundles are stored on a majority of hubs.
+    pub async fn render(
+        &self,
+        set: &ObjectKey,
+        recipe: &Recipe,
+        applications: &[NamespacedName],
+    ) -> Vec<(NamespacedName, JoinRender)> {
+        let state = self.replica.state();
+        let repositories = Repositories::new(&state, &self.sealer);
+        let mut joined: Vec<Joined> = match self.generate(&state, set, recipe, &repositories).await {
+            Ok(Some((earlier, run))) => {
+                let prepared = earlier.prepare(&state, &repositories.applications(&state), &run, applications);
+                let rendering: Vec<_> = prepared.into_iter().map(|one| self.join(one, recipe, &repositories)).collect();
+                stream::iter(rendering).buffered(IN_FLIGHT).collect().await
+            }
+            Ok(None) => applications.iter().map(|_| Ok((JoinRender::Absent, None))).collect(),
+            Err(failure) => applications.iter().map(|_| Err(failure.clone())).collect(),
+        };
+        let leases: Vec<BlobLease> = joined.iter_mut().flatten().filter_map(|(_, lease)| lease.take()).collect();
+        let stored = self.renderer.replicate(&leases).await;
+        let mut results = Vec::with_capacity(joined.len());
+        for (name, result) in applications.iter().zip(joined) {
+            let result = match (result, &stored) {
+                (Ok((JoinRender::Done(version), _)), Err(error)) => {
+                    self.report(name, JoinFailure::new(&version.bundle.revision, error), recipe).await
+                }
+                (Ok((result, _)), _) => result,
+                (Err(failure), _) => self.report(name, failure, recipe).await,
+            };
+            results.push((name.clone(), result));
+        }
+        results
+    }
+
+    /// Runs the recipe's generators. Returns `None` if the ApplicationSet is gone or reads a reference that is not pinned.
+    async fn generate(
+        &self,
+        state: &Arc<State>,
+        set: &ObjectKey,
+        recipe: &Recipe,
+        repositories: &Repositories,
+    ) -> Result<Option<(Arc<EarlierSet>, GeneratorRun)>, JoinFailure> {
+        let Some(earlier) = EarlierSet::of(state, set, recipe).map(Arc::new) else { return Ok(None) };
+        let reader = repositories.reader_for_set(&self.sources, state, &earlier.value);
+        let clusters = Arc::new(earlier.clusters(state));
+        // Like a preview, this run waits for providers and does not start polling them.
+        let (reservation, _cancel) = Previews::new(self.limits).begin();
+        let trees = Trees::new(Arc::clone(state), self.providers.clone());
+        let mut trees = trees.map_err(|error| JoinFailure::new("", &error))?.for_preview(reservation);
+        for _ in 0..ROUNDS_MAX {
+            let (name, shared, clusters, limits) =
+                (set.name.clone(), Arc::clone(&earlier), Arc::clone(&clusters), self.limits);
+            let generating = tokio::task::spawn_blocking(move || {
+                let settled = std::collections::BTreeMap::new();
+                (windlass_generate::generate_again(&name, &shared.spec, &clusters, &trees, &limits, &settled), trees)
+            });
+            let (run, returned) = generating.await.map_err(|error| JoinFailure::new("", &error))?;
+            trees = returned;
+            let requested = trees.take_requested();
+            let missing = trees.missing(&requested);
+            if missing.is_empty() {
+                run.result.as_ref().map_err(|error| JoinFailure::new("", error))?;
+                return Ok(Some((earlier, run)));
+            }
+            for (url, written) in missing {
+                let reference = generator_trees::reference(&written);
+                let Some(revision) = pinned_revision(recipe, &url, "", reference) else { return Ok(None) };
+                let repository = reader.repository(&url);
+                let failure = |error| JoinFailure::new(revision, &error);
+                let commit = self.sources.resolve_pinned(&repository, revision).await.map_err(failure)?;
+                let tree = reader.tree(&repository, reference, &commit).await.map_err(failure)?;
+                trees.insert((url, written), Ok(tree));
+            }
+        }
+        Err(JoinFailure::new("", &"the generators requested another Git revision on every attempt"))
+    }
+
+    async fn join(&self, prepared: PreparedJoin, recipe: &Recipe, repositories: &Repositories) -> Joined {
+        let join = match prepared {
+            PreparedJoin::Absent => return Ok((JoinRender::Absent, None)),
+            PreparedJoin::Blocked(reason) => return Err(JoinFailure::new("", &reason)),
+            PreparedJoin::Render(join) => *join,
+        };
+        let named = SourceRef::followed(&join.render, repositories);
+        let pins = named.iter().map(SourceRef::key);
+        let pins = pins.map(|(origin, reference)| pinned_revision(recipe, &origin.url, &origin.chart, &reference));
+        let Some(revisions) = pins.collect::<Option<Vec<&str>>>() else { return Ok((JoinRender::Absent, None)) };
+        let rendered = Box::pin(self.render_at(join, &named, &revisions, repositories)).await;
+        rendered.map_err(|reason| JoinFailure::new(&sources::join(revisions.iter().copied()), &reason))
+    }
+
+    async fn render_at(
+        &self,
+        join: RenderableJoin,
+        named: &[SourceRef],
+        revisions: &[&str],
+        repositories: &Repositories,
+    ) -> Result<(JoinRender, Option<BlobLease>), String> {
+        let mut commits = Vec::with_capacity(named.len());
+        for (one, revision) in named.iter().zip(revisions) {
+            commits
+                .push(self.sources.resolve_pinned(&one.repository, revision).await.map_err(|error| error.to_string())?);
+        }
+        let reader = repositories.reader(&self.sources, &join.render.rules);
+        let opened = OpenedSource::all(&reader, named, commits).await.map_err(|error| error.to_string())?;
+        let rendered = self.renderer.render(&join.render, &opened, repositories).await;
+        let rendering = rendered.map_err(|refused| refused.problems.join("; "))?;
+        Ok((join.finish(rendering.observed, &rendering.inputs)?, rendering.lease))
+    }
+
+    async fn report(&self, application: &NamespacedName, failure: JoinFailure, recipe: &Recipe) -> JoinRender {
+        let JoinFailure { mut revision, reason } = failure;
+        if let Some(first) = recipe.revisions.first().filter(|_| revision.is_empty()) {
+            revision.clone_from(&first.resolved);
+        }
+        tracing::info!(%application, revision, reason, "failed to render an earlier rollout for a new Application");
+        let content = EventContent::earlier_revision_failed(&revision, &reason);
+        events::write_event(&self.replica, &ObjectKey::application(application), content).await;
+        JoinRender::Failed
+    }
+}
