@@ -37,7 +37,7 @@ use windlass_engine::{
 };
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
-    ids::NamespacedName,
+    ids::{Epoch, NamespacedName},
     message::{Assignment, Cascade, Tombstone},
     rules::ClusterRules,
     session::DesiredChange,
@@ -141,6 +141,8 @@ pub(crate) struct Executor {
     time: TimeOfDay,
     environment: Arc<Environment>,
     rules: ClusterRules,
+    /// The hub's epoch of the newest desired state, or zero if it is unknown.
+    epoch: Epoch,
     discovery: Option<Arc<Discovery>>,
     /// The error of the last API discovery, if it failed.
     cluster_error: Option<ClusterError>,
@@ -208,6 +210,7 @@ impl Executor {
             limits,
             environment: Arc::new(environment),
             rules: ClusterRules::default(),
+            epoch: Epoch::ZERO,
             discovery: None,
             cluster_error: None,
             outage_error: None,
@@ -226,6 +229,7 @@ impl Executor {
 
     /// Loads the rules, assignments and tombstones from a restored checkpoint.
     pub(crate) fn restore(&mut self, mut restored: RestoredState) {
+        self.epoch = restored.position.epoch;
         self.handle_rules(restored.rules);
         for record in restored.assignments {
             let key = key_of(&record.assignment);
@@ -335,6 +339,7 @@ impl Executor {
             Command::Rules(rules) => self.handle_rules(*rules),
             Command::Desired(change, orphaned) => {
                 let mut change = *change;
+                self.epoch = change.epoch;
                 self.loader.retry_refused();
                 // The hub sends the full state to an agent that has none, so earlier records may have been lost.
                 let memory = if change.known.is_some() { CheckpointHistory::Lost } else { CheckpointHistory::Whole };
@@ -425,6 +430,7 @@ impl Executor {
         let key = key_of(&assignment);
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.reconciler.handle_assignment(assignment);
+            slot.reconciler.handle_epoch(self.epoch);
             slot.outdated_until = None;
             slot.assigned_at = self.clock.now();
             slot.retry_bundles();
@@ -474,6 +480,7 @@ impl Executor {
         let resync = Millis::from_secs(self.limits.resync_seconds);
         let mut slot = Slot::new(assignment, resume, Arc::clone(&self.environment), now, resync);
         slot.reconciler.handle_time_of_day(self.time);
+        slot.reconciler.handle_epoch(self.epoch);
         slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
         if let Some(discovery) = &self.discovery {
             slot.reconciler.handle_kinds(Arc::clone(discovery.kinds()));

@@ -12,15 +12,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use windlass_engine::{DeletionProgress, StatusView, sync::RETRYING};
+use windlass_engine::{DeletionProgress, StatusView};
 use windlass_protocol::{
     checks::CHECKS_CAPABILITY,
     clock::ClockOffset,
     ids::{Digest, NamespacedName, ReceiptSeq},
-    message::{
-        AssignmentReceipt, CHUNK_BYTES, OperationReport, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY, Receipt,
-        ReceiptUpload,
-    },
+    message::{AssignmentReceipt, CHUNK_BYTES, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY, Receipt, ReceiptUpload},
     status::SyncStatus,
     time::Millis,
 };
@@ -62,6 +59,8 @@ struct QueuedReport {
 /// The status that was last reported for one assignment, used to detect changes.
 #[derive(Debug, Default)]
 struct Entry {
+    /// The start time of the operation that was being retried in the last offered status.
+    retrying: Option<Millis>,
     /// The most recently created report.
     told: Option<Receipt>,
     /// The sequence number of that report, while it is still queued.
@@ -162,6 +161,7 @@ impl Reporter {
         }
         let (detail, due) = self.due_detail(view, now);
         let entry = self.assignments.entry(view.application.clone()).or_default();
+        entry.retrying = retrying(view);
         let digest = detail.as_ref().map_or(entry.detail, |(digest, _)| Some(*digest));
         let mut receipt = view.receipt(now, digest);
         let unheard = entry.waiting.and_then(|seq| self.waiting.get(&seq)).map(|waiting| &waiting.receipt);
@@ -312,11 +312,7 @@ impl Reporter {
                 && told.is_none_or(|told| !told.phase.is_final() || told.started_at != operation.started_at)
         });
         // Send the first failure immediately too, so that its message is visible during the retries.
-        let has_failed = |operation: &OperationReport| operation.retries > 0 || operation.message.contains(RETRYING);
-        let retried = view.operation.as_ref().is_some_and(|operation| {
-            has_failed(operation)
-                && told.is_none_or(|told| !has_failed(told) || told.started_at != operation.started_at)
-        });
+        let retried = view.is_retrying && entry.and_then(|entry| entry.retrying) != retrying(view);
         // The per-resource details must not contradict a new sync or health status.
         let told = entry.and_then(Entry::told);
         let judged = told.is_some_and(|told| told.health != view.health || told.sync != view.sync);
@@ -381,6 +377,11 @@ impl Reporter {
         let receipts = u64::try_from(self.waiting.len()).unwrap_or(u64::MAX).saturating_mul(RECEIPT_COST);
         receipts.saturating_add(self.detail_bytes)
     }
+}
+
+/// Returns the start time of the running operation if it is being retried.
+fn retrying(view: &StatusView) -> Option<Millis> {
+    view.operation.as_ref().filter(|_| view.is_retrying).map(|operation| operation.started_at)
 }
 
 /// Returns whether a status has no information yet. Sending it as the first detailed status would delay the first

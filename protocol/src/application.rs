@@ -3,10 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    application_status::ApplicationStatus,
-    json,
-    resource::SKIP_RECONCILE_ANNOTATION,
-    status::{HOOK_AWAITED, HOOK_STUCK},
+    application_status::ApplicationStatus, json, older_peers::OperationWait, resource::SKIP_RECONCILE_ANNOTATION,
 };
 
 /// The project of an Application whose spec names none.
@@ -45,7 +42,6 @@ pub fn is_operating(application: &Value) -> bool {
 #[must_use]
 pub fn can_replace_operation(application: &Value, is_dry_run: bool) -> bool {
     let state = ApplicationStatus::of(application).operation_state();
-    let message = state.message();
-    let is_stuck = message.contains(HOOK_AWAITED) && message.contains(HOOK_STUCK);
+    let is_stuck = state.awaited() == Some(OperationWait::StuckHook);
     application.get("operation").is_none_or(Value::is_null) && (is_stuck || !is_dry_run && state.is_automated())
 }

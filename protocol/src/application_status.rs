@@ -17,7 +17,10 @@ pub use self::{
     operation::{OperationState, SyncResultView},
     write::ApplicationStatusMut,
 };
-use crate::status::{Condition, HealthStatus, SyncStatus};
+use crate::{
+    older_peers::ConditionCause,
+    status::{Condition, HealthStatus, SyncStatus},
+};
 
 /// A JSON value that may be missing, with lookups that tolerate wrong types.
 #[derive(Clone, Copy, Debug)]
@@ -199,6 +202,12 @@ impl<'a> ConditionView<'a> {
     #[must_use]
     pub fn message(self) -> &'a str {
         self.0.get("message").text()
+    }
+
+    /// Returns the condition's cause, if it is one that affects decisions.
+    #[must_use]
+    pub fn cause(self) -> Option<ConditionCause> {
+        ConditionCause::from_message(self.message())
     }
 
     /// Returns `lastTransitionTime` in RFC 3339 format, or `None` if the condition has no such field.

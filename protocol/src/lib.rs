@@ -33,6 +33,7 @@ pub mod json;
 pub mod jsonnet;
 pub mod manifest;
 pub mod message;
+pub mod older_peers;
 pub mod percent;
 pub mod permitted;
 pub mod resource;

@@ -451,6 +451,9 @@ pub struct SyncResultResource {
     pub sync_phase: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hook_phase: String,
+    /// Windlass only: the reason for the status `PruneSkipped`. Older agents omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skip_reason: Option<crate::status::PruneSkipReason>,
 }
 
 /// A request from an agent that has no valid certificate. It can be repeated with the same token and key.

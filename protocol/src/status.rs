@@ -22,19 +22,19 @@ pub const WRITES_BLOCKED: &str = "writesBlocked";
 /// The key in a Cluster's `status.facts` that explains why its agent runs without a Lease. Absent while it has one.
 pub const LEASE_WARNING: &str = "leaseWarning";
 
-/// Argo CD's operation message for a sync that is only waiting for a hook. Code matches on this text.
+/// Argo CD's operation message for a sync that is only waiting for a hook. [`crate::older_peers`] reads it.
 pub const HOOK_AWAITED: &str = "waiting for completion of hook";
-/// Argo CD's operation message for a sync that is waiting for a user to confirm a prune. Code matches on this text.
+/// Argo CD's operation message for a sync that is waiting for a user to confirm a prune. [`crate::older_peers`] reads it.
 pub const CONSENT_AWAITED: &str = "Waiting for pruning confirmation of";
 
 /// The marker in the operation message of a dry run.
 pub const DRY_RUN: &str = "(dry run)";
 
 /// The message for a failed or incomplete sync that the displayed operation hides, because that operation is a dry run
-/// or for another commit. Code matches on this text.
+/// or for another commit. [`crate::older_peers`] reads it.
 pub const UNFINISHED: &str = "the last sync of these manifests has not succeeded";
 
-/// The phrase that marks a source error as one that the hub keeps retrying. Code matches on this text.
+/// The phrase that marks a source error as one that the hub keeps retrying. [`crate::older_peers`] reads it.
 pub const UNREAD: &str = "the hub goes on trying";
 
 /// The phrase that follows [`HOOK_AWAITED`] if the hook can never start, for example because of a misspelt image. A new
@@ -152,6 +152,26 @@ impl Health {
     }
 }
 
+/// The reason why a sync did not prune a resource that is no longer in the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PruneSkipReason {
+    /// The resource is never pruned, for example because of `Prune=false`.
+    Protected,
+    /// Pruning was not requested.
+    NotRequested,
+    /// The resource may contain data, and the latest commit contains it or a rollback may need it.
+    KeptForRollback,
+    /// The resource may contain data, and the manifests may be older than it because the hub was restored.
+    KeptAfterRestore,
+    /// Some of the desired manifests are invalid.
+    IncompleteBundle,
+    /// The sync would prune more resources than the deletion safeguard allows without approval.
+    NeedsApproval,
+    /// A reason that a newer Windlass version added.
+    #[serde(other)]
+    Unknown,
+}
+
 /// An entry of an Application's `status.resources`. Agents send it as JSON in a detail blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -176,6 +196,9 @@ pub struct ResourceStatus {
     /// Whether the resource is a hook, which is excluded from the comparison.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hook: bool,
+    /// Windlass only: whether the resource was already unhealthy before the last sync, which did not change it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_unhealthy: bool,
     #[serde(skip_serializing_if = "is_zero")]
     pub sync_wave: i64,
     /// The last operation's message for the resource. For an error, it is the API server's message.

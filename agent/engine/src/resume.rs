@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
-    ids::{Digest, OperationId},
+    ids::{Digest, Epoch, OperationId, Ordinal},
     manifest::ResourceKey,
     message::{BundleRef, Cascade, Operation, OperationReport, SyncResultResource},
     status::HealthStatus,
@@ -65,6 +65,71 @@ pub struct ResumePoint {
     /// The resources that were already unhealthy before the latest revision was rolled out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sickness: Option<BaselineHealth>,
+    /// The resources that were already unhealthy before the last synced bundle was first synced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before_sync: Option<UnhealthyBeforeSync>,
+    /// The placement of the last assignment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Placement>,
+    /// The released change of placement that is not applied yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement_change: Option<PlacementChange>,
+    /// Whether a rollback changed the namespace but not the bundle, so that no digest shows what it left behind.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_rolled_back_namespace: bool,
+    /// The workloads that are checked for restarts within `minReady`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started: Option<StartedWorkloads>,
+    /// The hub's epoch of the last assignment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<Epoch>,
+    /// The resources from before the hub's last restore that no released bundle has contained since.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept_after_restore: BTreeSet<ResourceKey>,
+}
+
+/// The destination namespace and its metadata in one release.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Placement {
+    pub ordinal: Ordinal,
+    pub namespace: String,
+    /// The digest of the namespace's labels and annotations.
+    pub metadata: Digest,
+}
+
+/// The changes of [`Placement`] since the last successful full sync.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlacementChange {
+    /// The namespace before the first change.
+    pub from_namespace: String,
+    /// Whether the namespace and the bundle have stayed the same.
+    pub is_metadata_only: bool,
+    /// Whether the sync of an earlier placement failed or was stopped. A new sync must then replace its result.
+    pub follows_failure: bool,
+}
+
+/// The workloads that one release changed, and that may therefore have started containers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StartedWorkloads {
+    pub ordinal: Ordinal,
+    /// The time of day at which the release's first sync started.
+    pub since: Millis,
+    pub workloads: BTreeSet<ResourceKey>,
+    /// The description of the first container that restarted within `minReady`.
+    pub early_restart: Option<String>,
+}
+
+/// The unhealthy resources at the start of a bundle's first sync. Unlike [`BaselineHealth`], it includes resources that
+/// an earlier unverified revision made unhealthy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UnhealthyBeforeSync {
+    pub bundle: Digest,
+    /// The unhealthy resources and how long each is exempt, sorted by key.
+    pub objects: Vec<(ResourceKey, HealthExemption)>,
 }
 
 /// The resources that were already unhealthy when the first revision after the last good one was rolled out.
@@ -78,6 +143,9 @@ pub struct BaselineHealth {
     pub good: Option<Digest>,
     /// Whether no unverified revision remains in the cluster, so that the next rollout records a new baseline.
     pub is_settled: bool,
+    /// Whether the same bundle has since been released with another placement, which needs a new baseline.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_placement: bool,
     /// The unhealthy resources and how long each is exempt, sorted by key.
     pub objects: Vec<(ResourceKey, HealthExemption)>,
 }
@@ -106,6 +174,17 @@ pub struct RollbackChanges {
     pub created: BTreeSet<ResourceKey>,
     /// Whether configuration-only hooks, such as ConfigMaps, may have been overwritten.
     pub has_hooks: bool,
+    /// The namespace that a rollback would return to, if the unverified revision has the same bundle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+}
+
+impl RollbackChanges {
+    /// Returns whether syncing `bundle` to `namespace` is the rollback that undoes these changes.
+    #[must_use]
+    pub fn is_undone_by(&self, bundle: Digest, namespace: &str) -> bool {
+        self.to == bundle && self.namespace.as_ref().is_none_or(|previous| previous == namespace)
+    }
 }
 
 /// The stages of deleting an Application, in order.
@@ -186,6 +265,9 @@ pub struct RunningPoint {
     /// The reason why the operation must stop early, if it must.
     #[serde(default)]
     pub stop: Option<StopReason>,
+    /// Whether another placement has been released since the tasks were planned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_placement: bool,
 }
 
 /// The reason why an operation is stopped before it completes.

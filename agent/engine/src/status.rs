@@ -32,10 +32,12 @@ pub struct StatusView {
     pub worst_health: HealthStatus,
     /// The explanation of the health or sync status, not truncated.
     pub message: String,
-    /// The health without the resources that were already unhealthy before the rollout, or `None` if there were none.
+    /// The health that a rollout evaluates, or `None` if that is simply `health`.
     pub release: Option<ReleaseHealth>,
     /// The running or most recent operation.
     pub operation: Option<OperationReport>,
+    /// Whether an attempt of the running operation has failed, and another one is scheduled or running.
+    pub is_retrying: bool,
     /// The requested operations that have finished since [`crate::Reconciler::acknowledge_report`], oldest first.
     pub ended: Vec<OperationReport>,
     /// The status of every desired or managed resource, sorted by key.
@@ -78,6 +80,7 @@ impl StatusView {
             message: reason.to_owned(),
             release: None,
             operation: None,
+            is_retrying: false,
             ended: Vec::new(),
             resources: Vec::new(),
             sync_result: Vec::new(),
@@ -191,7 +194,8 @@ mod tests {
     };
 
     use super::*;
-    use crate::sync::RETRYING;
+
+    const RETRYING: &str = "Retrying attempt #";
 
     #[test]
     fn the_detail_view_serializes_like_a_detail() {

@@ -22,6 +22,9 @@
 //! | `build`, `plan`, `dry_run` | the tasks of an attempt, and the dry run before the first change |
 //! | `run`, `outcome`, `hooks` | running tasks, handling their results, and cleaning up hooks |
 //! | `rollback` | rollbacks |
+//! | `placement` | releases that change the destination namespace or its metadata |
+//! | `restarts` | containers that restart within a rollout's `minReady` |
+//! | `hub_restore` | resources with data after the hub is restored from a backup |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `recovery` | recovery after the agent has lost its disk |
 //! | `time_of_day` | sync windows, and the times in reports |
@@ -40,15 +43,18 @@ mod dry_run;
 mod endpoints;
 mod facts;
 mod hooks;
+mod hub_restore;
 mod live_cache;
 mod managed;
 mod observe;
 mod outcome;
 mod oversized;
+mod placement;
 mod plan;
 mod pods;
 mod recovery;
 mod report;
+mod restarts;
 mod rollback;
 mod run;
 mod succession;
@@ -92,7 +98,6 @@ use crate::{
 
 pub use self::{
     managed::{DesiredManifest, ManagedObject},
-    run::RETRYING,
     time_of_day::TimeOfDay,
 };
 
@@ -141,6 +146,10 @@ pub struct Reconciler {
     pods: BTreeMap<ResourceKey, pods::PodInspection>,
     /// The readiness of the Pods that each Service selects.
     service_pods: BTreeMap<ResourceKey, endpoints::ServicePodCheck>,
+    /// The schedule for listing the Pods of each workload that the release started.
+    restart_checks: BTreeMap<ResourceKey, restarts::RestartCheck>,
+    /// The earliest time for the next of those lists.
+    next_restart_list: Millis,
     /// The time of the last poll.
     seen_at: Millis,
     time: TimeOfDay,
@@ -191,7 +200,7 @@ impl Reconciler {
         let ignore = ignore_rules(&assignment, &environment);
         let operation = record.running.as_ref().map(|_| Operation::resumed());
         let ending = record.ending.map(DeletionState::new);
-        Self {
+        let mut reconciler = Self {
             environment,
             assignment,
             rules: ApplicationRules::default(),
@@ -220,6 +229,8 @@ impl Reconciler {
             blocked_reason: None,
             pods: BTreeMap::new(),
             service_pods: BTreeMap::new(),
+            restart_checks: BTreeMap::new(),
+            next_restart_list: Millis(0),
             seen_at: Millis(0),
             time: TimeOfDay::default(),
             began_at: None,
@@ -233,7 +244,9 @@ impl Reconciler {
             worst_of_release: None,
             bundle_without_new_failures: None,
             timeout: None,
-        }
+        };
+        reconciler.note_placement();
+        reconciler
     }
 
     /// Returns the desired state that the hub last sent for this Application.
@@ -257,6 +270,7 @@ impl Reconciler {
         self.ignore = ignore_rules(&assignment, &self.environment);
         let made_its_namespace = self.creates_namespace();
         self.assignment = assignment;
+        self.note_placement();
         if placed_otherwise || self.creates_namespace() != made_its_namespace {
             self.looked = None;
         }
@@ -446,6 +460,7 @@ impl Reconciler {
             return if self.record_changed && !self.is_persisting() { self.persist(now) } else { None };
         }
         self.bring_up_to_date();
+        self.expire_started_workloads();
         // Each iteration returns an action, waits, or advances the operation by one state, so few are needed.
         for _ in 0..TURNS_MAX {
             if self.is_persisting() {
@@ -480,7 +495,7 @@ impl Reconciler {
             match self.step(now) {
                 run::OperationStep::Act(work, purpose) => return Some(self.act(*work, purpose)),
                 run::OperationStep::Wait if self.record_changed => {}
-                run::OperationStep::Wait => return self.poll_pods(now),
+                run::OperationStep::Wait => return self.poll_restarts(now).or_else(|| self.poll_pods(now)),
                 run::OperationStep::Again => {}
             }
         }

@@ -2,6 +2,7 @@
 
 use windlass_protocol::{
     ids::Ordinal,
+    message::OperationReport,
     status::{Condition, HealthStatus, OperationPhase, SyncStatus},
 };
 
@@ -20,6 +21,7 @@ fn view(health: HealthStatus) -> StatusView {
         message: String::new(),
         release: None,
         operation: None,
+        is_retrying: false,
         ended: Vec::new(),
         resources: Vec::new(),
         sync_result: Vec::new(),
@@ -126,6 +128,7 @@ fn details(reporter: &Reporter) -> usize {
 fn with_operation(text: &str, phase: Option<OperationPhase>, retries: u32) -> StatusView {
     StatusView {
         conditions: vec![Condition::new("X", text)],
+        is_retrying: retries > 0,
         operation: phase.map(|phase| OperationReport {
             id: None,
             bundle: Digest::of(b"b"),

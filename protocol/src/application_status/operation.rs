@@ -1,9 +1,14 @@
 //! Read-only views of `status.operationState` and its `syncResult`.
 
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::Node;
-use crate::{resource::OPERATION_INFO, status::OperationPhase};
+use crate::{
+    older_peers::{self, OperationWait},
+    resource::OPERATION_INFO,
+    status::{OperationPhase, PruneSkipReason},
+};
 
 /// A read-only view of `status.operationState`: the running or most recent sync operation of an Application.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +49,12 @@ impl<'a> OperationState<'a> {
     #[must_use]
     pub fn message(self) -> &'a str {
         self.0.get("message").text()
+    }
+
+    /// Returns the event that the operation is waiting for, if it is one that affects decisions.
+    #[must_use]
+    pub fn awaited(self) -> Option<OperationWait> {
+        OperationWait::from_message(self.message())
     }
 
     /// Returns the start time in RFC 3339 format, or `""` if there is no operation.
@@ -133,5 +144,15 @@ impl<'a> SyncResultView<'a> {
     #[must_use]
     pub fn resources(self) -> &'a [Value] {
         self.0.get("resources").items()
+    }
+
+    /// Returns why an entry of [`Self::resources`] was not pruned, or `None` if its status is not `PruneSkipped`.
+    #[must_use]
+    pub fn skip_reason(result: &Value) -> Option<PruneSkipReason> {
+        let result = Node(Some(result));
+        (result.get("status").text() == "PruneSkipped").then(|| {
+            let sent = result.get("skipReason").0.and_then(|reason| PruneSkipReason::deserialize(reason).ok());
+            sent.unwrap_or_else(|| older_peers::prune_skip_reason(result.get("message").text()))
+        })
     }
 }

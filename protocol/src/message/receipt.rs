@@ -7,6 +7,7 @@ use crate::{
     checks::CheckResult,
     codec,
     ids::{Digest, NamespacedName, OperationId, Ordinal},
+    older_peers::OperationWait,
     status::{HealthStatus, OperationPhase, SyncStatus},
     time::Millis,
 };
@@ -32,7 +33,7 @@ pub enum Receipt {
     /// The result of a rollout check for the release `ordinal`. Only for hubs with
     /// [`CHECKS_CAPABILITY`](crate::checks::CHECKS_CAPABILITY).
     Checked { application: NamespacedName, uid: String, ordinal: Ordinal, check: String, answer: CheckResult },
-    /// The status of an Application that had unhealthy resources before the rollout. Only for hubs with
+    /// The status of an Application whose health in a rollout differs from its own health. Only for hubs with
     /// [`RELEASE_HEALTH_CAPABILITY`].
     V2(AssignmentReceipt, ReleaseHealth),
 }
@@ -149,7 +150,8 @@ pub struct AssignmentReceipt {
     pub observed_at: Millis,
 }
 
-/// An Application's health, excluding resources that were already unhealthy before the rollout.
+/// An Application's health in a rollout. It excludes resources that were already unhealthy or that their manifests
+/// suspend, and is Degraded if a container restarted within `minReady`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseHealth {
     /// The worst health that is attributed to the rollout. It ignores resources that were already unhealthy and that
@@ -179,4 +181,12 @@ pub struct OperationReport {
     /// The finish time, or `None` while the operation is running.
     pub finished_at: Option<Millis>,
     pub retries: u32,
+}
+
+impl OperationReport {
+    /// Returns the event that the operation is waiting for, if it is one that affects decisions.
+    #[must_use]
+    pub fn awaited(&self) -> Option<OperationWait> {
+        OperationWait::from_message(&self.message)
+    }
 }

@@ -1,6 +1,7 @@
 //! Records which resources were already unhealthy before a rollout, and reports health without them. Only the agent
 //! sees every resource before the first change. The hub decides how the result affects the rollout.
 
+use serde_json::Value;
 use windlass_protocol::{
     ids::Digest,
     json,
@@ -13,13 +14,13 @@ use super::{
     Reconciler,
     compare::{Comparison, ResourceComparison},
     live_cache::CacheLookup,
-    plan::Task,
+    plan::{Task, TaskWork},
     report::unhealthy_message,
 };
 use crate::{
     health,
     packed::Packed,
-    resume::{BaselineHealth, HealthExemption},
+    resume::{BaselineHealth, HealthExemption, UnhealthyBeforeSync},
     scope::ResolvedManifest,
 };
 
@@ -29,8 +30,9 @@ impl Reconciler {
     /// Records the unhealthy resources once a newly released bundle is ready to sync. The record is saved with the
     /// first change, not in a separate write.
     pub(super) fn record_baseline_health(&mut self) {
+        self.note_recovery_since_sync();
         let Some(release) = self.assignment.released.as_ref().map(|bundle| bundle.digest) else { return };
-        if self.record.sickness.as_ref().is_some_and(|known| known.release == release) {
+        if self.record.sickness.as_ref().is_some_and(|known| known.release == release && !known.has_old_placement) {
             return self.note_recovery(release);
         }
         let Some(comparison) = self.comparisons.get(&release).filter(|_| self.is_ready(&release)) else { return };
@@ -49,20 +51,34 @@ impl Reconciler {
             };
             objects = known.objects.into_iter().filter(|(_, excuse)| *excuse != EXPIRED).map(judged).collect();
         }
-        self.record.sickness = Some(BaselineHealth { release, good, is_settled: is_late, objects });
+        self.record.sickness =
+            Some(BaselineHealth { release, good, is_settled: is_late, has_old_placement: false, objects });
         self.worst_of_release = None;
         jobs.iter().for_each(|key| self.note_job(key));
     }
 
-    /// Returns the health without the resources that were already unhealthy before the rollout. Returns `None` if there
-    /// were none, or while any resource is unknown.
+    /// Returns the health that a rollout evaluates, or `None` if that is simply the Application's health.
     pub(super) fn release_health(&self) -> Option<ReleaseHealth> {
+        let Some(restart) = self.early_restart() else { return self.health_without_exempt_resources() };
+        let health = HealthStatus::Degraded;
+        Some(ReleaseHealth { health, worst_health: health, new_health: health, message: restart.to_owned() })
+    }
+
+    /// Returns the health without the resources that were already unhealthy before the rollout, or that their manifests
+    /// suspend. Returns `None` if there are none, or while any resource is unknown.
+    fn health_without_exempt_resources(&self) -> Option<ReleaseHealth> {
         let released = self.assignment.released.as_ref()?.digest;
-        let sickness = self.record.sickness.as_ref().filter(|it| it.release == released && !it.objects.is_empty())?;
+        let sickness = self.record.sickness.as_ref().filter(|it| it.release == released && !it.has_old_placement);
+        let exempt = sickness.map(|known| known.objects.as_slice()).unwrap_or_default();
+        let mut statuses = self.world.ours().filter_map(|(_, live)| Some(live.health.as_ref()?.0.status));
+        if exempt.is_empty() && !statuses.any(|status| status == HealthStatus::Suspended) {
+            return None;
+        }
         let comparison = self.comparisons.get(&released).filter(|comparison| comparison.is_known())?;
         let (mut new, mut touched) = (None, None);
         for (item, _, health) in self.unhealthy(comparison) {
-            let worst: &mut Option<(&ResourceKey, Health)> = match find_exemption(&sickness.objects, &item.key) {
+            let worst: &mut Option<(&ResourceKey, Health)> = match find_exemption(exempt, &item.key) {
+                _ if is_suspended_on_purpose(&item.manifest, Some(health.status)) => continue,
                 Some(HealthExemption::Lasting | HealthExemption::UntilHealthy) => continue,
                 Some(HealthExemption::While(was)) if was == health.status => continue,
                 Some(HealthExemption::Void) => &mut touched,
@@ -80,12 +96,16 @@ impl Reconciler {
         Some(ReleaseHealth { health, worst_health, new_health, message })
     }
 
-    /// Returns whether a wave ignores this resource's health during a rollout, because it was already unhealthy or the
-    /// rollback does not change it.
+    /// Returns whether a wave ignores this resource's health during a rollout, because it was already unhealthy, its
+    /// manifest suspends it, or the rollback does not change it.
     pub(super) fn is_exempt_from_wave(&self, task: &Task) -> bool {
-        let Some(running) = self.record.running.as_ref().filter(|_| self.rules.way_back.is_some()) else {
-            return false;
-        };
+        let is_in_rollout = self.rules.way_back.is_some() || self.rules.keeps_data;
+        let Some(running) = self.record.running.as_ref().filter(|_| is_in_rollout) else { return false };
+        if let TaskWork::Apply { manifest, .. } = &task.work
+            && is_suspended_on_purpose(manifest, self.status_of(&task.key))
+        {
+            return true;
+        }
         let sickness = self.record.sickness.as_ref().filter(|known| known.release == running.bundle.digest);
         let excuse = sickness.and_then(|known| find_exemption(&known.objects, &task.key));
         if self.is_rolling_back() {
@@ -94,6 +114,40 @@ impl Reconciler {
         match excuse {
             Some(HealthExemption::Lasting | HealthExemption::UntilHealthy) => true,
             Some(HealthExemption::While(was)) => self.status_of(&task.key) == Some(was),
+            Some(HealthExemption::Void) | None => false,
+        }
+    }
+
+    /// Records the unhealthy resources before the first sync of a bundle. A later sync of the same bundle must not
+    /// exempt resources that the first one made unhealthy.
+    pub(super) fn note_unhealthy_before_sync(&mut self, bundle: Digest) {
+        let known = self.record.before_sync.as_ref().map(|known| known.bundle);
+        // After an agent upgrade or a lost disk, only the last report shows that the bundle was synced before.
+        if known.or_else(|| self.record.report.as_ref().map(|report| report.bundle)) == Some(bundle) {
+            return;
+        }
+        let Some(comparison) = self.comparisons.get(&bundle) else { return };
+        self.record.before_sync = Some(UnhealthyBeforeSync { bundle, objects: self.initial_exemptions(comparison) });
+    }
+
+    /// Ends the exemption of resources that were Progressing before the sync and are now healthy.
+    fn note_recovery_since_sync(&mut self) {
+        let Some(mut known) = self.record.before_sync.take() else { return };
+        let count = known.objects.len();
+        known.objects.retain(|(key, exemption)| {
+            let health = self.world.get(key).and_then(|live| live.health.as_ref());
+            let status = health.map(|(health, _)| self.with_pods(key, health.clone()).status);
+            *exemption != HealthExemption::UntilHealthy || status != Some(HealthStatus::Healthy)
+        });
+        self.record_changed |= known.objects.len() != count;
+        self.record.before_sync = Some(known);
+    }
+
+    /// Returns whether a resource with this health was already unhealthy before the last sync, which did not change it.
+    pub(super) fn was_unhealthy(&self, key: &ResourceKey, status: HealthStatus) -> bool {
+        match self.record.before_sync.as_ref().and_then(|known| find_exemption(&known.objects, key)) {
+            Some(HealthExemption::Lasting | HealthExemption::UntilHealthy) => status != HealthStatus::Healthy,
+            Some(HealthExemption::While(was)) => was == status,
             Some(HealthExemption::Void) | None => false,
         }
     }
@@ -121,7 +175,7 @@ impl Reconciler {
         key.kind == "Job" && key.group == "batch" && self.world.object(key).is_some_and(has_limit)
     }
 
-    fn status_of(&self, key: &ResourceKey) -> Option<HealthStatus> {
+    pub(super) fn status_of(&self, key: &ResourceKey) -> Option<HealthStatus> {
         Some(self.world.get(key)?.health.as_ref()?.0.status)
     }
 
@@ -140,7 +194,7 @@ impl Reconciler {
         let is_back = !known.is_settled
             && known.good == Some(release)
             && self.operation.is_none()
-            && self.record.applied.as_ref().is_some_and(|applied| applied.digest == release)
+            && self.reported_applied() == Some(release)
             && comparison.is_known()
             && self.unhealthy(comparison).all(|(item, ..)| find_exemption(&known.objects, &item.key).is_some());
         if let Some(known) = self.record.sickness.as_mut().filter(|_| is_back || !arrived.is_empty()) {
@@ -176,6 +230,15 @@ impl Reconciler {
             let health = self.health_of(item, known).filter(|health| health.status != HealthStatus::Healthy)?;
             health::affects_application_health(&item.manifest).then_some((item, verdict, health))
         })
+    }
+}
+
+/// Returns whether a resource is Suspended because its manifest says so.
+fn is_suspended_on_purpose(manifest: &Packed, status: Option<HealthStatus>) -> bool {
+    status == Some(HealthStatus::Suspended) && {
+        let manifest = manifest.parse_fields(&["spec"]);
+        let is_set = |field| json::at(&manifest, &["spec", field]).and_then(Value::as_bool) == Some(true);
+        is_set("suspend") || is_set("paused")
     }
 }
 

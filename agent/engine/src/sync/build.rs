@@ -54,6 +54,9 @@ impl Reconciler {
             return self.finish(operation, OperationPhase::Failed, message, now);
         }
         restore_hook_results(&mut tasks, &running);
+        if let Some(running) = &mut self.record.running {
+            running.has_old_placement = false;
+        }
         if is_dry_run(&running.cause) {
             tasks.iter_mut().filter(|task| task.is_hook() && task.state == TaskState::Pending).for_each(|task| {
                 task.state = TaskState::Skipped;
@@ -61,6 +64,8 @@ impl Reconciler {
             });
         } else {
             self.note_undo(digest, &tasks);
+            self.note_unhealthy_before_sync(digest);
+            self.note_started_workloads(&tasks);
             self.record_planned_changes(&mut tasks, operation);
         }
         // Hooks and the namespace may not have been observed yet, unlike resources to apply or prune.
@@ -109,6 +114,7 @@ impl Reconciler {
             Cause::End(phase) => return Some(plan::hooks(comparison, &run, |of| of == *phase)),
         };
         let namespace = self.creates_namespace().then(|| self.new_namespace());
+        let is_pruned_by_user = asked.is_some_and(|asked| asked.prune) && !is_of_release(&running.cause);
         let scheme = TaskPlanner {
             comparison,
             world: &self.world,
@@ -116,7 +122,8 @@ impl Reconciler {
             settings: &self.environment.settings,
             ignore: &self.ignore,
             prune,
-            spares: &|key| !asked.is_some_and(|asked| asked.prune) && self.is_protected_from_pruning(key),
+            spares: &|key| !is_pruned_by_user && self.is_protected_from_pruning(key),
+            predates_restore: &|key| !is_pruned_by_user && self.is_kept_after_restore(key),
             undoes: &|key| is_of_release(&running.cause) && self.undoes(running.bundle.digest, key),
             adopted: &self.record.adopted,
             only: Some(&only).filter(|only| !only.is_empty()),
@@ -133,14 +140,15 @@ impl Reconciler {
 
     /// Returns which hooks the operation runs. A rollback applies only configuration hooks, because the others have
     /// already succeeded for that bundle and an old migration could damage a newer schema. A Git revert is a new
-    /// commit, and runs all hooks.
+    /// commit, and runs all hooks. New namespace metadata alone runs none.
     fn hooks_of(&self, running: &RunningPoint) -> Hooks {
         let is = |known: &Option<BundleRef>| known.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
         let applies_only = matches!(&running.cause, Cause::Asked(asked) if asked.sync_options.iter().any(|it| it == APPLY_ONLY_OPTION));
-        let goes_back = is_of_release(&running.cause) && is(&self.assignment.last_good);
+        let is_release = is_of_release(&running.cause);
+        let goes_back = is_release && (is(&self.assignment.last_good) || self.is_rolling_back());
         if !is(&self.assignment.target) && (goes_back || applies_only) {
             Hooks::Passive
-        } else if applies_only {
+        } else if applies_only || (is_release && self.changes_only_namespace_metadata(&running.bundle)) {
             Hooks::None
         } else {
             Hooks::All

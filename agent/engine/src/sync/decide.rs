@@ -33,6 +33,7 @@ impl Reconciler {
         if let Some(operation) = &mut self.operation {
             operation.successor = None;
         }
+        self.note_released_after_restore();
         self.record_rollback_state(now);
         self.decide_requested(now);
         self.drop_short_heal();
@@ -125,7 +126,8 @@ impl Reconciler {
             Cause::End(_) => false,
         };
         let Some(released) = self.assignment.released.as_ref() else { return };
-        if follows && released.digest != running.bundle.digest {
+        let is_displaced = running.has_old_placement && !matches!(running.cause, Cause::Asked(_));
+        if follows && (released.digest != running.bundle.digest || is_displaced) {
             let patience = if self.is_rollback_to(released) { SupersedePolicy::None } else { SupersedePolicy::Hooks };
             self.succeed_by(Successor { stop: StopReason::Released, policy: patience });
         }
@@ -153,7 +155,7 @@ impl Reconciler {
         let before = [self.record.applied.as_ref(), self.assignment.last_good.as_ref()];
         let newest = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
         let is = |known: Option<&BundleRef>| known.is_some_and(|known| known.digest == bundle.digest);
-        before.into_iter().any(is) || !newest.into_iter().any(is)
+        before.into_iter().any(is) || self.rules.way_back == Some(bundle.digest) || !newest.into_iter().any(is)
     }
 
     /// Records that another operation is waiting to replace the running one. If several are waiting, the most urgent
@@ -212,6 +214,7 @@ impl Reconciler {
             tried: false,
             prunes_last: false,
             stop: None,
+            has_old_placement: false,
         });
         self.record_ahead = true;
         self.operation = Some(Operation::fresh());
@@ -249,7 +252,8 @@ impl Reconciler {
             let spares = automated.prune
                 && self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest)
                 && self.world.orphans(comparison).any(|(key, _)| self.record.spared.contains(key));
-            if !changes.is_empty() || !prunable.is_empty() || spares || self.needs_sync_without_diff(&released) {
+            let is_owed = spares || self.needs_sync_without_diff(&released) || self.placement_needs_sync(comparison);
+            if !changes.is_empty() || !prunable.is_empty() || is_owed {
                 self.begin(Cause::Automatic, released, now);
             }
             return;
@@ -318,6 +322,7 @@ impl Reconciler {
             prune::prune_permission(&live.object, &options) != PruneVerdict::Kept
                 && !crate::tracking::is_terminating(&live.object)
                 && !self.is_protected_from_pruning(key)
+                && !self.is_kept_after_restore(key)
         });
         allowed.map(|(key, _)| key.clone()).collect()
     }
@@ -381,13 +386,14 @@ impl Reconciler {
     /// Marks the released bundle as applied, without an operation, if the cluster already matches it.
     fn adopt(&mut self) {
         let Some(released) = self.assignment.released.clone() else { return };
-        if self.record.applied.as_ref().is_some_and(|applied| *applied == released) || !self.is_ready(&released.digest)
-        {
+        let is_applied = self.record.applied.as_ref() == Some(&released) && self.record.placement_change.is_none();
+        if is_applied || !self.is_ready(&released.digest) {
             return;
         }
         let Some(comparison) = self.comparisons.get(&released.digest) else { return };
         let failed = self.record.attempt.as_ref().is_some_and(|it| self.is_same(it, &released) && !it.succeeded);
-        let synced = comparison.verdicts().all(|(_, verdict)| *verdict == ResourceComparison::Synced);
+        let synced = comparison.verdicts().all(|(_, verdict)| *verdict == ResourceComparison::Synced)
+            && !self.placement_needs_sync(comparison);
         let prune = self.assignment.policy.automated.is_some_and(|automated| automated.prune);
         let leftover = match self.assignment.policy.automated {
             // Without automated sync, any resource left to prune requires a manual sync.
@@ -402,7 +408,7 @@ impl Reconciler {
         if self.assignment.policy.automated.is_some() {
             self.record.attempt = Some(self.attempt(&released, true));
         }
-        self.record.applied = Some(released);
+        (self.record.applied, self.record.placement_change) = (Some(released), None);
         self.record_changed = true;
     }
 }

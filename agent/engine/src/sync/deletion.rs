@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use windlass_protocol::{manifest::ResourceKey, message::Cascade, status::HOOK_STUCK, time::Millis};
+use windlass_protocol::{manifest::ResourceKey, message::Cascade, time::Millis};
 
 use super::{Reconciler, outcome::Purpose};
 use crate::{
@@ -104,7 +104,7 @@ impl Reconciler {
         }
         let Some(ending) = &mut self.ending else { return };
         let operation = self.operation.as_ref();
-        let message = operation.map(|operation| operation.message.clone()).unwrap_or_default();
+        let message = operation.map(super::run::Operation::progress).unwrap_or_default();
         let running = self.record.running.as_ref();
         let failure = running.and_then(|running| running.failure.clone()).or_else(|| {
             let lost = running.and_then(|running| self.bundles.get(&running.bundle.digest));
@@ -114,7 +114,7 @@ impl Reconciler {
             Some(failure) => {
                 DeletionProgress::Failing(format!("deletion is blocked in the {} phase: {failure}", phase.as_str()))
             }
-            None if message.ends_with(HOOK_STUCK) => {
+            None if operation.is_some_and(|operation| operation.is_stuck) => {
                 DeletionProgress::Failing(format!("deletion is blocked in the {} phase: {message}", phase.as_str()))
             }
             None => DeletionProgress::Pending(format!("{}: {message}", phase.as_str())),

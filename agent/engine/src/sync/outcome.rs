@@ -48,6 +48,8 @@ pub(super) enum Purpose {
     End(ResourceKey),
     /// Listing the Pods of an unhealthy workload or of a Service.
     Look(ResourceKey),
+    /// Listing the Pods of a workload that the release started.
+    Restarts(ResourceKey),
 }
 
 impl Reconciler {
@@ -303,9 +305,11 @@ impl Reconciler {
             return Some(Work::Untrack { key: task.key.clone(), uid });
         }
         if !self.may_prune(&live.object) {
-            NEEDS_CONFIRMATION.clone_into(&mut task.message);
+            task.needs_confirmation = true;
+            "needs confirmation".clone_into(&mut task.message);
             return None;
         }
+        task.needs_confirmation = false;
         let propagation = match self.sync_options().value_for(&live.object, "PrunePropagationPolicy") {
             Some("background") => Propagation::Background,
             Some("orphan") => Propagation::Orphan,
@@ -362,6 +366,12 @@ impl Reconciler {
             Purpose::Trial { .. } | Purpose::Pods { .. } | Purpose::Tidy { .. } => {}
             Purpose::LetGo(key) => self.settle_finalizer_removal(key, outcome, now),
             Purpose::End(key) => self.settle_end(&key, outcome, now),
+            Purpose::Restarts(key) => match outcome {
+                Outcome::Observed(pods) => self.settle_restarts(&key, Some(&parse_pods(&pods)), now),
+                // The general backoff delays the next list until the API server is available.
+                Outcome::Failed(Failure { reason: FailureReason::Unavailable, .. }) => {}
+                _ => self.settle_restarts(&key, None, now),
+            },
             Purpose::Look(key) => {
                 if let Outcome::Observed(pods) = outcome {
                     self.settle_look(&key, &parse_pods(&pods), now);
@@ -703,8 +713,6 @@ const UNTRACKED_MESSAGE: &str =
     "untracked instead of pruned: the resource existed before this Application took it over";
 /// The prune result for a resource that has moved to another Application.
 const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to another Application";
-/// The message of a prune task that waits for a user's confirmation (`Prune=confirm`).
-pub(super) const NEEDS_CONFIRMATION: &str = "needs confirmation";
 /// The value of [`Task::replacing`] for a resource that must be deleted and recreated. It cannot be mistaken for a UID.
 const RECREATE: &str = "recreate";
 /// How long discovery is retried for an unknown kind whose CRD is not expected.

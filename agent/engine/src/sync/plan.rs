@@ -7,6 +7,7 @@ use windlass_protocol::{
     json::at,
     manifest::{self, ResourceKey},
     message::{Operation as RequestedOperation, SyncResultResource},
+    status::PruneSkipReason,
     time::Millis,
 };
 
@@ -70,6 +71,10 @@ pub(super) struct Task {
     pub(super) before: Option<(String, String)>,
     /// The last check of whether this hook's containers have started.
     pub(super) start_check: Option<HookStartCheck>,
+    /// Whether this prune is waiting for a user's confirmation (`Prune=confirm`).
+    pub(super) needs_confirmation: bool,
+    /// The reason why this prune is skipped.
+    skip_reason: Option<PruneSkipReason>,
 }
 
 /// A sync wave within a phase. Its tasks are ordered only by kind, and do not wait for each other's health.
@@ -142,6 +147,8 @@ impl Task {
             was_rejected_in_dry_run: false,
             before: None,
             start_check: None,
+            needs_confirmation: false,
+            skip_reason: None,
         }
     }
 
@@ -206,6 +213,7 @@ impl Task {
             message: self.message.clone(),
             sync_phase: phase.as_str().to_owned(),
             hook_phase: hook_phase.to_owned(),
+            skip_reason: self.skip_reason,
         }
     }
 }
@@ -239,6 +247,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) prune: bool,
     /// Returns whether a resource is kept despite `prune`; see [`super::Reconciler::is_protected_from_pruning`].
     pub(super) spares: &'a dyn Fn(&ResourceKey) -> bool,
+    /// Returns whether a resource is kept despite `prune`, because the hub was restored from a backup.
+    pub(super) predates_restore: &'a dyn Fn(&ResourceKey) -> bool,
     /// Returns whether a rollback deletes a resource even without `prune` or approval; see
     /// [`super::Reconciler::undoes`].
     pub(super) undoes: &'a dyn Fn(&ResourceKey) -> bool,
@@ -388,6 +398,7 @@ impl TaskPlanner<'_> {
         let orphans: Vec<_> = orphans.filter(|(key, _)| self.includes(key)).collect();
         let (count, managed) = (orphans.len(), self.world.ours().count());
         let over = prune::is_over_budget(self.settings, count, managed) && !self.approved;
+        let needs_approval = format!("pruning {count} of {managed} objects at once needs --approve-prune");
         let mirrored = mirror(orphans.iter().map(|(_, live)| order::wave(&live.object)));
         let applied = others.iter().filter(|task| task.phase == Phase::Sync).map(|task| task.wave);
         // This wave follows every other task of the Sync phase, including other prunes.
@@ -403,28 +414,31 @@ impl TaskPlanner<'_> {
             let (_, version) = live.object.group_version();
             let mut task = Task::new(key.clone(), version, Phase::Sync, wave, TaskWork::Prune);
             let verdict = prune::prune_permission(&live.object, self.options);
-            let reason = match verdict {
-                _ if self.adopted.contains(key) && self.comparison.placed.complete => None,
-                PruneVerdict::Kept => Some("ignored (no prune)".to_owned()),
-                _ if (self.undoes)(key) && self.comparison.placed.complete => None,
-                _ if !self.prune => Some("ignored (requires pruning)".to_owned()),
-                _ if (self.spares)(key) => Some(
-                    "ignored (kept because the latest commit contains it or a rollback may need it; sync with \
-                     --prune to delete it)"
-                        .to_owned(),
+            let (reason, why) = match verdict {
+                _ if self.adopted.contains(key) && self.comparison.placed.complete => (None, ""),
+                PruneVerdict::Kept => (Some(PruneSkipReason::Protected), "no prune"),
+                _ if (self.undoes)(key) && self.comparison.placed.complete => (None, ""),
+                _ if !self.prune => (Some(PruneSkipReason::NotRequested), "requires pruning"),
+                _ if (self.predates_restore)(key) => (
+                    Some(PruneSkipReason::KeptAfterRestore),
+                    "kept because the hub was restored from a backup that may be older than it; sync with --prune to \
+                     delete it",
                 ),
-                _ if !self.comparison.placed.complete => Some(
-                    "ignored (bundle is incomplete: a manifest or the resource exclusions in argocd-cm are invalid)"
-                        .to_owned(),
+                _ if (self.spares)(key) => (
+                    Some(PruneSkipReason::KeptForRollback),
+                    "kept because the latest commit contains it or a rollback may need it; sync with --prune to \
+                     delete it",
                 ),
-                _ if over => {
-                    Some(format!("ignored (pruning {count} of {managed} objects at once needs --approve-prune)"))
-                }
-                PruneVerdict::NeedsConfirmation | PruneVerdict::Allowed => None,
+                _ if !self.comparison.placed.complete => (
+                    Some(PruneSkipReason::IncompleteBundle),
+                    "bundle is incomplete: a manifest or the resource exclusions in argocd-cm are invalid",
+                ),
+                _ if over => (Some(PruneSkipReason::NeedsApproval), needs_approval.as_str()),
+                PruneVerdict::NeedsConfirmation | PruneVerdict::Allowed => (None, ""),
             };
-            if let Some(reason) = reason {
-                task.state = TaskState::Skipped;
-                task.message = reason;
+            if reason.is_some() {
+                // Released CLIs read these messages instead of the reason.
+                (task.state, task.skip_reason, task.message) = (TaskState::Skipped, reason, format!("ignored ({why})"));
             }
             tasks.push(task);
         }

@@ -249,7 +249,7 @@ fn failing(pod: &Value) -> Option<ContainerFailure> {
 }
 
 /// The kinds in the `apps` group that keep Pods running.
-const KINDS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"];
+pub(super) const KINDS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"];
 /// The waiting reason of a container whose image name is invalid.
 const INVALID: &str = "InvalidImageName";
 /// The number of restarts at which a crash-looping container makes its workload Degraded.

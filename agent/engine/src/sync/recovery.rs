@@ -31,8 +31,10 @@ impl Reconciler {
             self.recall_running(report);
             return;
         }
-        if let Some(released) = released.filter(|released| released.digest == report.bundle) {
-            self.record.attempt = Some(self.attempt(&released, report.phase == OperationPhase::Succeeded));
+        // A success is recalled only from `applied`, because the operation may have synced an earlier placement.
+        let has_failed = report.phase != OperationPhase::Succeeded;
+        if let Some(released) = released.filter(|released| has_failed && released.digest == report.bundle) {
+            self.record.attempt = Some(self.attempt(&released, false));
         }
         self.record.report = Some(report);
     }
@@ -79,6 +81,7 @@ impl Reconciler {
             tried: false,
             prunes_last: false,
             stop: None,
+            has_old_placement: false,
         });
         self.operation = Some(Operation::resumed());
     }

@@ -16,6 +16,7 @@ use super::{
     facts,
     live_cache::{CacheLookup, Live},
     plan::{self, Task, TaskState},
+    run::Operation,
 };
 use crate::{
     health,
@@ -52,13 +53,16 @@ impl Reconciler {
             uid: self.assignment.uid.clone(),
             ordinal: self.assignment.ordinal,
             target: comparison.and(target).map(|target| target.digest),
-            applied: self.record.applied.as_ref().map(|applied| applied.digest),
+            applied: self.reported_applied(),
             sync,
             health,
             worst_health: self.worst.map_or(health, |worst| worst.max(health)),
             message: self.message(comparison, &resources, &conditions, health),
             release: self.release_health(),
             operation: self.operation_report(),
+            is_retrying: self.reported_operation().is_some_and(|running| {
+                running.retries > 0 || self.operation.as_ref().is_some_and(Operation::awaits_retry)
+            }),
             ended: self.ended.clone(),
             resources,
             sync_result: results,
@@ -164,6 +168,7 @@ impl Reconciler {
             };
             let mut line = line(key, &item.version, status, message);
             line.health = self.health_of(item, known);
+            line.was_unhealthy = line.health.as_ref().is_some_and(|health| self.was_unhealthy(key, health.status));
             line.sync_wave = order::wave(&item.manifest);
             lines.push(line);
         }
@@ -250,7 +255,7 @@ impl Reconciler {
             },
             bundle: running.bundle.digest,
             phase: if is_terminated { OperationPhase::Terminating } else { OperationPhase::Running },
-            message: unavailable.or_else(|| operation.map(|it| it.message.clone())).unwrap_or_default(),
+            message: unavailable.or_else(|| operation.map(Operation::progress)).unwrap_or_default(),
             started_at: running.started_at,
             finished_at: None,
             retries: running.retries,

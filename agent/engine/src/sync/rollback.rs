@@ -45,22 +45,23 @@ impl Reconciler {
         self.spared_until.is_some_and(|until| until <= self.seen_at)
     }
 
-    /// Returns whether the rollout can still be rolled back, or was rolled back from a revision that is still the
-    /// latest in Git.
+    /// Returns whether no rollout of the released version has succeeded, the rollout can still be rolled back, or it
+    /// was rolled back from a version that is still the latest in Git.
     fn is_rollback_possible(&self) -> bool {
         let newest = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
-        self.rules.way_back.is_some() && newest.into_iter().any(|bundle| digest(bundle) != self.rules.way_back)
+        let differs = newest.into_iter().any(|bundle| digest(bundle) != self.rules.way_back);
+        self.rules.keeps_data || self.rules.way_back.is_some() && (differs || self.record.has_rolled_back_namespace)
     }
 
-    fn may_contain_data(&self, key: &ResourceKey) -> bool {
+    pub(super) fn may_contain_data(&self, key: &ResourceKey) -> bool {
         may_hold_data(key) || self.world.get(key).is_some_and(|live| live.facts.deletes_claims)
     }
 
     /// Records the resources that are kept for a possible rollback, so that they are pruned later even without
     /// `selfHeal`.
     pub(super) fn record_rollback_state(&mut self, now: Millis) {
-        let way_back = self.rules.way_back;
-        self.record_changed |= self.record.undo.take_if(|undo| Some(undo.to) != way_back).is_some();
+        self.follow_rollback_target();
+        self.note_namespace_rollback();
         self.note_adopted();
         if self.is_rollback_possible() {
             self.spared_until = None;
@@ -80,6 +81,35 @@ impl Reconciler {
                 self.wake(until);
             }
         }
+    }
+
+    /// Drops the changes to undo once their revision is verified. A rollback that skips revisions still undoes them.
+    fn follow_rollback_target(&mut self) {
+        let way_back = self.rules.way_back;
+        let Some(undo) = self.record.undo.take_if(|undo| Some(undo.to) != way_back) else { return };
+        let earlier = way_back.filter(|to| Some(*to) != digest(self.record.applied.as_ref()));
+        self.record.undo = earlier.map(|to| RollbackChanges { to, namespace: None, ..undo });
+        self.record_changed = true;
+    }
+
+    /// Records whether the released version is a rollback that changes only the namespace.
+    fn note_namespace_rollback(&mut self) {
+        let newest = [self.assignment.target.as_ref(), self.assignment.released.as_ref()];
+        let is_at_target = self.rules.way_back.is_some() && newest.map(digest) == [self.rules.way_back; 2];
+        let is_rollback = is_at_target
+            && match self.namespace_being_left() {
+                Some(_) => !self.rules.keeps_data,
+                None => self.record.has_rolled_back_namespace,
+            };
+        self.record_changed |=
+            std::mem::replace(&mut self.record.has_rolled_back_namespace, is_rollback) != is_rollback;
+    }
+
+    /// Returns whether syncing `bundle` to the released namespace is a rollback.
+    fn is_rollback_target(&self, bundle: Digest) -> bool {
+        let undo = self.record.undo.as_ref();
+        self.rules.way_back == Some(bundle)
+            && undo.is_none_or(|undo| undo.is_undone_by(bundle, &self.assignment.namespace))
     }
 
     /// Clears the record of a taken-over resource once a newer bundle is verified, or once the resource has been
@@ -108,9 +138,15 @@ impl Reconciler {
     /// Records the resources that a sync of an unverified bundle will create or take over, so that a rollback can undo
     /// this.
     pub(super) fn note_undo(&mut self, bundle: Digest, tasks: &[Task]) {
-        let Some(to) = self.rules.way_back.filter(|to| *to != bundle) else { return };
-        let undo =
-            self.record.undo.get_or_insert_with(|| RollbackChanges { to, created: BTreeSet::new(), has_hooks: false });
+        let Some(to) = self.rules.way_back else { return };
+        // A release that changes only the namespace has the same digest as its rollback target.
+        let namespace =
+            self.namespace_being_left().filter(|_| to == bundle && self.rules.keeps_data).map(str::to_owned);
+        if self.is_rollback_target(bundle) && (namespace.is_none() || self.record.undo.is_some()) {
+            return;
+        }
+        let new = RollbackChanges { to, created: BTreeSet::new(), has_hooks: false, namespace };
+        let undo = self.record.undo.get_or_insert(new);
         for task in tasks {
             match &task.work {
                 TaskWork::Apply { .. } if matches!(self.world.find(&task.key), CacheLookup::Absent) => {
@@ -133,14 +169,15 @@ impl Reconciler {
     pub(super) fn undoes(&self, bundle: Digest, key: &ResourceKey) -> bool {
         let is_free =
             |live: &Packed| prune::prune_permission(live, &self.sync_options()) == prune::DeletionPermission::Allowed;
-        self.record.undo.as_ref().is_some_and(|undo| undo.to == bundle && undo.created.contains(key))
+        let undo = self.record.undo.as_ref().filter(|undo| undo.is_undone_by(bundle, &self.assignment.namespace));
+        undo.is_some_and(|undo| undo.created.contains(key))
             && !self.may_contain_data(key)
             && self.world.object(key).is_some_and(is_free)
     }
 
     /// Returns whether a rollback to `bundle` has changes to undo that the diff does not show.
     pub(super) fn has_to_undo(&self, bundle: Digest) -> bool {
-        let undo = self.record.undo.as_ref().filter(|undo| undo.to == bundle);
+        let undo = self.record.undo.as_ref().filter(|undo| undo.is_undone_by(bundle, &self.assignment.namespace));
         let is_left = |key: &ResourceKey| self.comparisons.get(&bundle).is_some_and(|bundle| !bundle.desires(key));
         undo.is_some_and(|undo| undo.has_hooks || undo.created.iter().any(|key| self.undoes(bundle, key)))
             || self.record.adopted.iter().any(is_left)
@@ -148,7 +185,7 @@ impl Reconciler {
 
     /// Returns whether the running operation is the rollback of a rollout.
     pub(super) fn is_rolling_back(&self) -> bool {
-        self.record.running.as_ref().is_some_and(|running| Some(running.bundle.digest) == self.rules.way_back)
+        self.record.running.as_ref().is_some_and(|running| self.is_rollback_target(running.bundle.digest))
     }
 
     /// Keeps the live size of a PersistentVolumeClaim during a rollback. A claim cannot shrink, and the API server's

@@ -16,7 +16,7 @@ use windlass_protocol::{
     manifest::ResourceKey,
     message::{OperationReport, RetryPolicy},
     retry::OperationRetry,
-    status::{CONSENT_AWAITED, HOOK_AWAITED, HealthStatus, OperationPhase},
+    status::{CONSENT_AWAITED, HOOK_AWAITED, HOOK_STUCK, HealthStatus, OperationPhase},
     time::Millis,
 };
 
@@ -24,18 +24,15 @@ use super::{
     Reconciler,
     decide::is_full_sync,
     dry_run::DryRunProgress,
-    outcome::{NEEDS_CONFIRMATION, Purpose},
+    outcome::Purpose,
     plan::{Stage, Task, TaskState, TaskWork},
     succession::Successor,
 };
 use crate::{
     action::Work,
     order::Phase,
-    resume::{Cause, StopReason},
+    resume::{Cause, RunningPoint, StopReason},
 };
-
-/// The start of the retry notice that follows the failure message while an operation waits for its next attempt.
-pub const RETRYING: &str = "Retrying attempt #";
 
 /// The in-memory state of the running operation. The part that survives a restart is in the resume point.
 #[derive(Debug)]
@@ -54,6 +51,8 @@ pub(super) struct Operation {
     /// The operation that is waiting to replace this one.
     pub(super) successor: Option<Successor>,
     pub(super) message: String,
+    /// Whether the last step found that the awaited hooks cannot start.
+    pub(super) is_stuck: bool,
     /// Whether this is a retry or follows a restart. Resources that are in sync are then not written again.
     pub(super) resumed: bool,
     /// Whether the tasks must be rebuilt, because the destination namespace has been deleted.
@@ -83,6 +82,7 @@ impl Operation {
             verdict: None,
             successor: None,
             message: String::new(),
+            is_stuck: false,
             resumed: false,
             is_outdated: false,
             rebuilds: 0,
@@ -92,6 +92,15 @@ impl Operation {
     /// Returns the state for an operation that is retried, or continued after a restart.
     pub(super) fn resumed() -> Self {
         Self { resumed: true, ..Self::fresh() }
+    }
+
+    /// Returns the message to report.
+    pub(super) fn progress(&self) -> String {
+        format!("{}{}", self.message, if self.is_stuck { HOOK_STUCK } else { "" })
+    }
+
+    pub(super) const fn awaits_retry(&self) -> bool {
+        self.retry_at.is_some()
     }
 
     pub(super) fn tasks(&self) -> &[Task] {
@@ -133,6 +142,7 @@ impl Reconciler {
     /// Advances the running operation by one step.
     pub(super) fn step(&mut self, now: Millis) -> OperationStep {
         let Some(mut operation) = self.operation.take() else { return OperationStep::Wait };
+        operation.is_stuck = false;
         let mut step = self.step_operation(&mut operation, now);
         if matches!(step, OperationStep::Wait) {
             step = self.step_succession(&mut operation, now);
@@ -417,7 +427,7 @@ impl Reconciler {
         if !self.is_dry_run() && !self.rules.held && (policy.limit < 0 || i64::from(retries) < policy.limit) {
             let wait = backoff(&policy, retries);
             operation.retry_at = Some(now.plus(wait));
-            operation.message = format!("{message}. {RETRYING}{} in {}s.", retries + 1, wait.as_secs());
+            operation.message = format!("{message}. Retrying attempt #{} in {}s.", retries + 1, wait.as_secs());
             self.note_results(operation);
             return OperationStep::Again;
         }
@@ -441,24 +451,12 @@ impl Reconciler {
             return OperationStep::Again;
         }
         let succeeded = phase == OperationPhase::Succeeded;
-        // A superseded sync does not count as an attempt. A terminated one does, so that it is not restarted
-        // automatically.
-        let counts = running.cause != Cause::Automatic || matches!(running.stop, None | Some(StopReason::Terminated));
-        let follows = self.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
-        if is_full_sync(&running.cause) && follows && counts {
-            self.record.attempt = Some(self.attempt(&running.bundle, succeeded));
-        }
-        if !counts {
-            // The superseded sync may have changed resources, so the previous bundle would need a new sync too.
-            self.record.attempt = None;
-        }
-        if is_full_sync(&running.cause) && succeeded {
-            self.record.applied = Some(running.bundle.clone());
-            self.record.undo.take_if(|undo| undo.to == running.bundle.digest);
-        }
-        if is_full_sync(&running.cause) && succeeded && !follows && matches!(running.cause, Cause::Asked(_)) {
-            // A different revision was synced, so automated sync must apply the released bundle again.
-            self.record.attempt = None;
+        self.record_attempt(&running, succeeded);
+        let is_displaced = running.has_old_placement && !succeeded && !matches!(running.cause, Cause::Asked(_));
+        if let Some(change) = self.record.placement_change.as_mut().filter(|_| is_displaced) {
+            // Reports name only the bundle, so the hub would attribute this failure to the new placement.
+            (change.follows_failure, self.record.report) = (true, None);
+            return OperationStep::Again;
         }
         if self.is_quiet(&running.cause) {
             return OperationStep::Again;
@@ -483,6 +481,34 @@ impl Reconciler {
             self.note_results(operation);
         }
         OperationStep::Again
+    }
+
+    /// Records what a finished operation has applied, and whether automated sync must try the released bundle again.
+    fn record_attempt(&mut self, running: &RunningPoint, succeeded: bool) {
+        // A superseded sync does not count as an attempt. A terminated one does, so that it is not restarted
+        // automatically.
+        let counts = running.cause != Cause::Automatic || matches!(running.stop, None | Some(StopReason::Terminated));
+        let follows = self.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest)
+            && !running.has_old_placement;
+        if is_full_sync(&running.cause) && follows && counts {
+            self.record.attempt = Some(self.attempt(&running.bundle, succeeded));
+        }
+        if !counts {
+            // The superseded sync may have changed resources, so the previous bundle would need a new sync too.
+            self.record.attempt = None;
+        }
+        if !is_full_sync(&running.cause) || !succeeded {
+            return;
+        }
+        self.record.applied = Some(running.bundle.clone());
+        if !running.has_old_placement {
+            self.record.placement_change = None;
+            self.record.undo.take_if(|undo| undo.is_undone_by(running.bundle.digest, &self.assignment.namespace));
+        }
+        if !follows && matches!(running.cause, Cause::Asked(_)) {
+            // A different revision was synced, so automated sync must apply the released bundle again.
+            self.record.attempt = None;
+        }
     }
 
     /// Returns whether an operation is hidden from status reports. A self-heal after a failed sync is hidden, so that
@@ -530,7 +556,7 @@ fn refreshes(cause: &Cause) -> bool {
 
 /// Returns Argo CD's message for prunes that wait for confirmation, if there are any.
 fn unconfirmed(tasks: &[Task]) -> Option<String> {
-    let waits = |task: &&Task| task.state == TaskState::Pending && task.message == NEEDS_CONFIRMATION;
+    let waits = |task: &&Task| task.state == TaskState::Pending && task.needs_confirmation;
     let mut waiting = tasks.iter().filter(waits);
     let Task { key: ResourceKey { group, kind, name, .. }, version, .. } = waiting.next()?;
     let slash = if group.is_empty() { "" } else { "/" };

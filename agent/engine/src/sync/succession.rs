@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_protocol::{status::HOOK_STUCK, time::Millis};
+use windlass_protocol::time::Millis;
 
 use super::{
     Reconciler,
@@ -81,7 +81,7 @@ impl Reconciler {
         task.state == TaskState::Pending && self.world.object(&task.key).is_some_and(|live| is_from_run(live, run))
     }
 
-    /// Adds a note to the operation's message if its hooks cannot start, so that a user can fix them.
+    /// Marks the operation as stuck if its hooks cannot start, so that a user can fix them.
     fn step_stuck(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
         let Some(issued) = operation.issued_at().filter(|_| !self.is_stopping() && !operation.is_in_flight()) else {
             return OperationStep::Wait;
@@ -99,11 +99,8 @@ impl Reconciler {
         // Keep the last result while a new check is in flight, so that the message does not flap.
         let was_stuck = running().all(|(_, task)| task.start_check.is_some_and(|looked| looked.is_stuck(now)));
         let look = self.look_at_hooks(operation, &hooks, now);
-        let is_stuck =
+        operation.is_stuck =
             matches!(look, HookCheckResult::CannotRun) || (was_stuck && matches!(look, HookCheckResult::Act(_)));
-        if is_stuck && !operation.message.ends_with(HOOK_STUCK) {
-            operation.message.push_str(HOOK_STUCK);
-        }
         if let HookCheckResult::Act(step) = look {
             return step;
         }

@@ -138,3 +138,32 @@ fn a_job_may_expire_once_it_has_succeeded() {
         assert_eq!(driver.charged().0, charged);
     }
 }
+
+#[test]
+fn only_a_workload_that_its_manifest_suspends_is_healthy_for_the_rollout() {
+    let mut paused = deployment("a", "ok2");
+    paused["spec"]["paused"] = json!(true);
+    let mut driver = Driver::new(Some(ALL));
+    driver.roll_out(&bundle("ok ok", "1"));
+    driver.roll_out(&[paused, deployment("b", "ok"), wave(config("settings", "2"), 1)]);
+    assert_eq!((driver.status().health, driver.charged()), (Suspended, (Healthy, Healthy)));
+    assert_eq!(driver.status().applied, driver.status().target, "the next wave must not wait for the workload");
+    let key = ResourceKey::of(driver.live("Deployment", "b").unwrap());
+    driver.cluster.patch(&key, &json!({"spec": {"paused": true}}), "kubectl").unwrap();
+    driver.run(MINUTE);
+    assert_eq!(driver.charged(), (Suspended, Suspended));
+}
+
+#[test]
+fn the_status_marks_unchanged_resources_that_were_unhealthy_before_the_sync() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.supersede(&bundle("bad bad ok", "1"));
+    driver.supersede(&bundle("bad bad2 bad", "2"));
+    // A second sync of the same bundle must not exempt the resources that the first one broke.
+    driver.sync(|_| {});
+    driver.run(MINUTE);
+    driver.restart();
+    driver.run(MINUTE);
+    let marked = driver.status().resources.into_iter().filter(|resource| resource.was_unhealthy);
+    assert_eq!(marked.map(|resource| resource.name).collect::<Vec<_>>(), ["a"]);
+}

@@ -17,7 +17,7 @@ use crate::driver::*;
 const MINUTE: Millis = Millis(60_000);
 const CLAIM: &str = "PersistentVolumeClaim";
 
-fn claim(name: &str, size: &str) -> Value {
+pub(crate) fn claim(name: &str, size: &str) -> Value {
     json!({"apiVersion": "v1", "kind": CLAIM, "metadata": {"name": name}, "spec": {"resources": {"requests": {"storage": size}}}})
 }
 
@@ -132,6 +132,22 @@ fn a_rollback_without_prune_deletes_only_resources_of_the_failed_revision() {
         assert_eq!(driver.names_of("ConfigMap"), ["a", "kept", "left", "taken"]);
         assert_eq!(driver.names_of(CLAIM), ["data"]);
     }
+}
+
+#[test]
+fn a_rollback_that_skips_a_revision_undoes_the_newest_and_runs_no_hook() {
+    let mut driver = Driver::new(Some(Automated { prune: false, ..ALL }));
+    driver.roll_out(&[config("a", "1"), hook("migrate", "PreSync", "ok")]);
+    let first = driver.assignment.released.clone();
+    driver.roll_out(&[config("a", "2")]);
+    driver.roll_out(&[config("a", "3"), config("new", "1")]);
+    let way_back = first.as_ref().map(|first| first.digest);
+    driver.reconciler.handle_rules(ApplicationRules { way_back, ..ApplicationRules::default() });
+    driver.assignment.released = first;
+    driver.assign();
+    driver.run(MINUTE);
+    assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "1");
+    assert_eq!((driver.names_of("ConfigMap"), driver.count("apply batch/Job default/migrate")), (vec!["a"], 1));
 }
 
 #[test]

@@ -1,0 +1,63 @@
+//! Tests that the older manifests of a restored hub delete no data.
+
+use windlass_protocol::{ids::Epoch, status::PruneSkipReason, time::Millis};
+
+use crate::{driver::*, rollback::claim};
+
+const LONG: Millis = Millis(600_000);
+const CLAIM: &str = "PersistentVolumeClaim";
+
+/// Returns a driver whose hub was restored from a backup that predates the claim `new` and the ConfigMap `b`.
+fn restored(restarts: bool) -> Driver {
+    let mut driver = Driver::new(Some(ALL));
+    driver.reconciler.handle_epoch(Epoch(1));
+    driver.release(&[claim("old", "1Gi"), claim("new", "1Gi"), config("a", "2"), config("b", "1")]);
+    driver.run(LONG);
+    driver.release(&[claim("old", "1Gi"), config("a", "1")]);
+    if restarts {
+        driver.restart();
+    }
+    driver.reconciler.handle_epoch(Epoch(2));
+    driver.run(LONG);
+    driver
+}
+
+#[test]
+fn a_restore_prunes_no_claim_until_a_user_does() {
+    for restarts in [false, true] {
+        let mut driver = restored(restarts);
+        assert!(driver.live("ConfigMap", "b").is_none());
+        let skipped = driver.status().sync_result.into_iter().find(|result| result.name == "new").unwrap();
+        assert_eq!(skipped.skip_reason, Some(PruneSkipReason::KeptAfterRestore));
+        // A later bundle can be older than the claim too, such as that of a rollout in the backup.
+        driver.restart();
+        driver.release(&[claim("old", "1Gi"), config("a", "3")]);
+        driver.run(LONG);
+        assert!(driver.live(CLAIM, "new").is_some());
+        driver.sync(|operation| operation.prune = true);
+        driver.run(LONG);
+        assert!(driver.live(CLAIM, "new").is_none());
+    }
+}
+
+#[test]
+fn a_claim_that_the_restored_hub_has_released_is_pruned_normally() {
+    let mut driver = restored(false);
+    driver.release(&[claim("new", "1Gi"), config("a", "2")]);
+    driver.run(LONG);
+    assert!(driver.live(CLAIM, "old").is_none() && driver.live(CLAIM, "new").is_some());
+    driver.release(&[config("a", "2")]);
+    driver.run(LONG);
+    assert!(driver.live(CLAIM, "new").is_none());
+}
+
+#[test]
+fn the_first_epoch_of_an_older_checkpoint_is_not_a_restore() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[claim("data", "1Gi"), config("a", "1")]);
+    driver.run(LONG);
+    driver.release(&[config("a", "1")]);
+    driver.reconciler.handle_epoch(Epoch(7));
+    driver.run(LONG);
+    assert!(driver.live(CLAIM, "data").is_none());
+}
