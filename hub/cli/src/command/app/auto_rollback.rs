@@ -3,12 +3,13 @@
 use std::{cell::RefCell, time::Duration};
 
 use anyhow::Result;
+use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_protocol::{
     application_status::ApplicationStatus,
     json,
-    status::{DRY_RUN, OperationPhase, conditions},
+    status::{DRY_RUN, HealthStatus, OperationPhase, ResourceStatus, conditions},
 };
 
 use super::{
@@ -101,7 +102,15 @@ async fn perform(client: &Client, options: Wait, output: &mut Output) -> Result<
         (Ok(()), Some(DeploymentResult::Quarantined(code, why))) => {
             Ok(Some(Failure::with_code(code, format!("{name}: {why}"))))
         }
-        (Ok(()), _) => Ok(None),
+        (Ok(()), _) => {
+            for ignored in waited.last.values().flatten().flat_map(resources).filter(|it| it.was_unhealthy) {
+                output.print_message(format!(
+                    "Warning: ignoring {}, which was already unhealthy before the sync",
+                    ignored.key()
+                ));
+            }
+            Ok(None)
+        }
     }
 }
 
@@ -131,14 +140,38 @@ fn evaluate_deployment(app: &Value, degraded: &mut Option<Instant>) -> Option<De
             DeploymentResult::Unchanged(failure)
         });
     }
-    let health = view::health(app);
-    if !matches!(health, "Degraded" | "Missing") {
+    let (health, why) = attributed_health(app);
+    if !matches!(health, HealthStatus::Degraded | HealthStatus::Missing) {
         *degraded = None;
-        return (view::sync_status(app) == "Synced" && health == "Healthy").then_some(DeploymentResult::Healthy);
+        let is_done = view::sync_status(app) == "Synced" && health == HealthStatus::Healthy;
+        return is_done.then_some(DeploymentResult::Healthy);
     }
-    let why = ApplicationStatus::of(app).health().message();
-    let why = if why.is_empty() { health.to_owned() } else { format!("{health}: {why}") };
+    let why = if why.is_empty() { health.to_string() } else { format!("{health}: {why}") };
     (degraded.get_or_insert_with(Instant::now).elapsed() >= DEGRADED_GRACE).then_some(DeploymentResult::Failed(why))
+}
+
+/// Returns the Application's health and its explanation, without the resources that were already unhealthy before the
+/// sync.
+fn attributed_health(app: &Value) -> (HealthStatus, String) {
+    let own = ApplicationStatus::of(app).health();
+    let status = own.status().unwrap_or(HealthStatus::Unknown);
+    let (ignored, others): (Vec<_>, Vec<_>) = resources(app).partition(|resource| resource.was_unhealthy);
+    if ignored.is_empty() || matches!(status, HealthStatus::Healthy | HealthStatus::Unknown) {
+        return (status, own.message().to_owned());
+    }
+    let counted = others.iter().filter(|resource| !resource.hook && !resource.requires_pruning);
+    let worst = counted.filter_map(|it| Some((it, it.health.as_ref()?))).max_by_key(|(_, health)| health.status);
+    match worst {
+        Some((resource, health)) if health.message.is_empty() => {
+            (health.status.min(status), resource.key().to_string())
+        }
+        Some((resource, health)) => (health.status.min(status), format!("{}: {}", resource.key(), health.message)),
+        None => (HealthStatus::Healthy, String::new()),
+    }
+}
+
+fn resources(app: &Value) -> impl Iterator<Item = ResourceStatus> {
+    ApplicationStatus::of(app).resources().iter().filter_map(|resource| ResourceStatus::deserialize(resource).ok())
 }
 
 /// Returns the result for an Application whose latest revision is quarantined, or `None` while its rollback is in
@@ -153,7 +186,8 @@ fn evaluate_quarantined(app: &Value, why: &str) -> Option<DeploymentResult> {
         Some(failure) => {
             Some(DeploymentResult::Quarantined(UNKNOWN, format!("{why}; the last sync failed: {failure}")))
         }
-        None => (view::health(app) == "Healthy").then(|| DeploymentResult::Quarantined(ROLLED_BACK, why.to_owned())),
+        None => (attributed_health(app).0 == HealthStatus::Healthy)
+            .then(|| DeploymentResult::Quarantined(ROLLED_BACK, why.to_owned())),
     }
 }
 
@@ -199,4 +233,34 @@ async fn roll_back(
 fn has_synced_revision(app: &Value, revision: &str) -> bool {
     let state = ApplicationStatus::of(app).operation_state();
     state.phase() == Some(OperationPhase::Succeeded) && state.sync_result().revision() == revision
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_resources_that_were_healthy_before_the_sync_decide_the_result() {
+        let app = |was_unhealthy: bool, other: &str| {
+            json!({"status": {"sync": {"status": "Synced"}, "health": {"status": "Degraded"}, "resources": [
+                {"kind": "Pod", "name": "old", "health": {"status": "Degraded"}, "wasUnhealthy": was_unhealthy},
+                {"kind": "Job", "name": "hook", "health": {"status": "Degraded"}, "hook": true},
+                {"kind": "Pod", "name": "new", "health": {"status": other}}]}})
+        };
+        // Each row gives whether the deployment has succeeded, and whether the timer for a rollback runs.
+        for (was_unhealthy, other, expected) in [
+            (true, "Healthy", (true, false)),
+            (true, "Progressing", (false, false)),
+            (true, "Degraded", (false, true)),
+            (false, "Healthy", (false, true)),
+        ] {
+            let mut degraded = None;
+            let result = evaluate_deployment(&app(was_unhealthy, other), &mut degraded);
+            let is_healthy = matches!(result, Some(DeploymentResult::Healthy));
+            assert_eq!((is_healthy, degraded.is_some()), expected, "{was_unhealthy} {other}");
+        }
+        assert!(attributed_health(&app(true, "Degraded")).1.contains("new"));
+    }
 }

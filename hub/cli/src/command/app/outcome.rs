@@ -9,9 +9,10 @@ use anyhow::Result;
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_protocol::{
-    application_status::{ApplicationStatus, ConditionView},
+    application_status::{ApplicationStatus, SyncResultView},
     json,
-    status::UNFINISHED,
+    older_peers::ConditionCause,
+    status::PruneSkipReason,
 };
 
 use super::{
@@ -167,7 +168,7 @@ fn check_results<'a>(
             && view::sync_status(app) != "Synced"
         {
             problems.extend(pending_prune_message(app, again).map(|left| format!("{name}: {left}")));
-        } else if again.is_none() && skipped_prunes(app).any(|(_, message)| message.contains("--approve-prune")) {
+        } else if again.is_none() && skipped_prunes(app).any(|(_, reason)| reason == PruneSkipReason::NeedsApproval) {
             // The selected resources were to be pruned, but the deletion safeguard requires approval.
             problems.extend(
                 pending_prune_message(app, "sync these resources again with").map(|left| format!("{name}: {left}")),
@@ -206,8 +207,9 @@ pub(super) fn sync_failed(app: &Value) -> Option<String> {
     if !tells_nothing {
         return failed(app);
     }
-    let mut conditions = ApplicationStatus::of(app).conditions().map(ConditionView::message);
-    conditions.find(|message| message.starts_with(UNFINISHED)).map(str::to_owned)
+    let mut conditions = ApplicationStatus::of(app).conditions();
+    let unfinished = conditions.find(|condition| condition.cause() == Some(ConditionCause::UnfinishedSync));
+    unfinished.map(|condition| condition.message().to_owned())
 }
 
 /// Returns one line per failed resource with its error, for use when the operation's message was truncated.
@@ -231,14 +233,14 @@ const MESSAGE_CHARS_MAX: usize = 400;
 /// Returns a message with the number of resources that still require pruning and the next step, or `None` if there are
 /// none.
 fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
-    let messages: Vec<&str> = skipped_prunes(app).map(|(_, message)| message).filter(|it| !it.contains(KEPT)).collect();
-    let count = messages.len();
-    let says = |words: &str| messages.iter().any(|message| message.contains(words));
+    let reasons = skipped_prunes(app).map(|(_, reason)| reason);
+    let reasons: Vec<PruneSkipReason> = reasons.filter(|reason| *reason != PruneSkipReason::Protected).collect();
+    let count = reasons.len();
     // Large deletions need --approve-prune, and no flag helps while the desired manifests are incomplete.
     let what = match () {
-        () if messages.is_empty() => return None,
-        () if says("--approve-prune") => format!("require pruning: {again} --approve-prune"),
-        () if says(INCOMPLETE) => {
+        () if reasons.is_empty() => return None,
+        () if reasons.contains(&PruneSkipReason::NeedsApproval) => format!("require pruning: {again} --approve-prune"),
+        () if reasons.contains(&PruneSkipReason::IncompleteBundle) => {
             let name = view::qualified(app);
             format!(
                 "were not pruned because a manifest in Git is invalid: run `windlass app get {name}` to see the \
@@ -254,7 +256,7 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
 /// none.
 fn protected_resources_notice(app: &Value) -> Option<String> {
     let kept: Vec<&Value> =
-        skipped_prunes(app).filter(|(_, message)| message.contains(KEPT)).map(|(it, _)| it).collect();
+        skipped_prunes(app).filter(|(_, reason)| *reason == PruneSkipReason::Protected).map(|(it, _)| it).collect();
     let name = |it: &&Value| format!("{} {}", json::text(it, &["kind"]), json::text(it, &["name"]));
     let names: Vec<String> = kept.iter().take(PROTECTED_RESOURCES_MAX).map(name).collect();
     let more = match kept.len().saturating_sub(PROTECTED_RESOURCES_MAX) {
@@ -271,17 +273,10 @@ fn protected_resources_notice(app: &Value) -> Option<String> {
 }
 
 /// Returns each resource that the operation did not prune, with the reason.
-fn skipped_prunes(app: &Value) -> impl Iterator<Item = (&Value, &str)> {
-    results(app)
-        .iter()
-        .filter(|result| json::text(result, &["status"]) == "PruneSkipped")
-        .map(|result| (result, json::text(result, &["message"])))
+fn skipped_prunes(app: &Value) -> impl Iterator<Item = (&Value, PruneSkipReason)> {
+    results(app).iter().filter_map(|result| Some((result, SyncResultView::skip_reason(result)?)))
 }
 
-/// The text, copied from Argo CD, in the agent's result for a resource that is protected from pruning.
-const KEPT: &str = "no prune";
-/// The text in the agent's result when pruning was skipped because the desired manifests are incomplete.
-const INCOMPLETE: &str = "bundle is incomplete";
 /// The maximum number of protected resources named in the notice. The resource table shows all of them.
 const PROTECTED_RESOURCES_MAX: usize = 5;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use serde_json::{Value, json};
-use windlass_protocol::{application_status::ApplicationStatus, json, status::HOOK_AWAITED};
+use windlass_protocol::{application_status::ApplicationStatus, json, older_peers::OperationWait};
 
 use super::{app_path, can_replace_operation, is_deleting, is_operating, key};
 use crate::{
@@ -47,7 +47,12 @@ pub(super) fn check_can_start(apps: &[Value], is_dry_run: bool) -> Result<(), St
         [only] => only.clone(),
         _ => "NAME".to_owned(),
     };
-    let awaits_hook = |app: &&Value| ApplicationStatus::of(app).operation_state().message().contains(HOOK_AWAITED);
+    let awaits_hook = |app: &&Value| {
+        matches!(
+            ApplicationStatus::of(app).operation_state().awaited(),
+            Some(OperationWait::Hook | OperationWait::StuckHook)
+        )
+    };
     let hint = if busy.iter().any(awaits_hook) { HOOK_HINT } else { "" };
     let others = if apps.len() > busy.len() { ". No operation was started on the other Applications" } else { "" };
     Err(StartError::Busy { names: names.join(" "), one, hint, others })

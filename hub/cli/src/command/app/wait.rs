@@ -15,8 +15,9 @@ use windlass_protocol::{
     application::is_skipped,
     application_status::{ApplicationStatus, ConditionView, HealthView},
     json,
+    older_peers::ConditionCause,
     resource::{Kind, REFRESH_ANNOTATION, SKIP_RECONCILE_ANNOTATION},
-    status::{SyncStatus, UNREAD, conditions},
+    status::{SyncStatus, conditions},
 };
 
 use super::{
@@ -48,6 +49,7 @@ pub(crate) struct Wait {
     resources: Vec<ResourceFilter>,
     /// Roll back if the sync fails or the Application stays Degraded for 10 s
     ///
+    /// Ignores resources that were already unhealthy before the sync, unless the sync changes them.
     /// Works on one Application, and --timeout defaults to 300 s. Exit codes: 0 healthy; 1 rolled back; 2 failed, with
     /// no earlier deployment to roll back to; 3 timed out; 4 failed without changing the cluster; 20 state unknown or
     /// rollback failed.
@@ -215,10 +217,10 @@ pub(super) fn render_errors(app: &Value) -> Option<String> {
         "" => &[conditions::COMPARISON_ERROR, conditions::INVALID_SPEC_ERROR],
         _ => &[conditions::COMPARISON_ERROR],
     };
-    let noted = blocking_conditions(app, types).filter(|condition| condition.last_transition_time().is_some());
-    let problems: Vec<&str> = noted.map(ConditionView::message).collect();
+    let noted = || blocking_conditions(app, types).filter(|condition| condition.last_transition_time().is_some());
+    let problems: Vec<&str> = noted().map(ConditionView::message).collect();
     // A repository that the hub cannot reach may still contain valid manifests.
-    let is_known = !problems.iter().any(|problem| problem.contains(UNREAD));
+    let is_known = !noted().any(|condition| condition.cause() == Some(ConditionCause::UnreachableSource));
     (is_known && !problems.is_empty()).then(|| problems.join("\n"))
 }
 
