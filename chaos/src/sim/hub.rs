@@ -37,6 +37,8 @@ pub(crate) struct Hub {
     pub(crate) leading: bool,
     /// The index of the latest Git commit that the hub has fetched.
     pub(crate) commit: usize,
+    /// The planner's caches and results. They are empty unless the hub considers itself the leader.
+    pub(crate) planner: super::planner::PlannerMemory,
     pub(crate) waiters: BTreeMap<RequestId, Waiter>,
     /// An outdated copy of the state, used by [`Plant::OlderGeneration`].
     pub(crate) older: Option<State>,
@@ -62,6 +64,11 @@ pub(crate) enum Waiter {
 }
 
 impl Hub {
+    fn stop_leading(&mut self) {
+        self.leading = false;
+        self.planner = super::planner::PlannerMemory::default();
+    }
+
     pub(crate) fn new(clock_skew: u64) -> Self {
         Self {
             state: State::default(),
@@ -69,6 +76,7 @@ impl Hub {
             up: true,
             leading: false,
             commit: 0,
+            planner: super::planner::PlannerMemory::default(),
             waiters: BTreeMap::new(),
             older: None,
             clock_skew,
@@ -297,7 +305,7 @@ impl World {
     pub(crate) fn stop_hub(&mut self, hub: u64, downtime: Millis) {
         let Some(node) = self.hubs.get_mut(&hub).filter(|node| node.up) else { return };
         node.up = false;
-        node.leading = false;
+        node.stop_leading();
         node.apply_due = false;
         node.older = None;
         self.outboxes.remove(&hub);
@@ -366,7 +374,7 @@ impl World {
     pub(crate) fn step_down(&mut self, hub: u64) {
         let leader = self.leader;
         if let Some(node) = self.hubs.get_mut(&hub).filter(|_| hub != leader) {
-            node.leading = false;
+            node.stop_leading();
         }
     }
 

@@ -1,16 +1,25 @@
 //! The leader's planning loop. It reads the local replica and proposes changes with preconditions on what it read. A
 //! deposed leader can run it concurrently with the new one.
 
-use std::collections::BTreeSet;
+mod memory;
+
+use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_generate::{
-    GenerateError, GenerateLimits, GeneratedApplication, SourceFile, SourceUnavailable, Sources, generate,
+    GenerateError, GenerateLimits, GeneratedApplication, SourceFile, SourceUnavailable, Sources, generate_again,
 };
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State,
     command::{InitialBundle, Write},
-    planner::{self, Applications, PendingRequest, PlanLimits, Plans, PreparedApplication, RenderedSources},
-    windows::Calendar,
+    planner::{
+        self, Applications, PendingRequest, PlanLimits, Plans, PreparedApplication, RenderedSources, SetOutcome,
+        SetRender, SourceResolution, inputs,
+        references::RefSnapshot,
+        regeneration::SharedInputs,
+        requests,
+        tracker::{PlanOutcome, RenderAttempt},
+    },
+    windows::{Calendar, Moment},
 };
 use windlass_protocol::{
     ids::{NamespacedName, uuid_v4},
@@ -18,6 +27,8 @@ use windlass_protocol::{
     time::Millis,
 };
 
+pub(crate) use self::memory::PlannerMemory;
+use self::memory::{CREDENTIALS, Simulated};
 use super::{World, event::Event, hub::Waiter};
 use crate::Plant;
 
@@ -74,19 +85,24 @@ impl World {
         if state.meta().cluster_id.is_empty() {
             return;
         }
-        let mut plans = self.plan_sets(hub, &state);
+        let mut memory = std::mem::take(&mut node.planner);
+        memory.begin(&state);
+        let mut plans = self.plan_sets(hub, &state, &mut memory);
         let garbage = planner::owners::collect(&state)
             .into_iter()
             .map(|step| (Command::Write { writes: step.writes }, step.preconditions));
         plans.extend(garbage);
-        plans.extend(plan_operations(&state));
+        plans.extend(plan_operations(&state, self.wall_of(hub)));
         let uid = uuid_v4(self.time.random.bytes16());
         let name = |owner: &ObjectKey| {
             let suffix: String = uid.chars().take(8).collect();
             (NamespacedName::new(super::client::NAMESPACE, format!("{}-{suffix}", owner.name.name)), uid.clone())
         };
         let next = planner::proceed(&state, &NoCalendar).or_else(|| self.compare(&state));
-        let targets = self.plan_targets(&state, commit);
+        let targets = self.plan_targets(&state, commit, &mut memory);
+        if let Some(node) = self.hubs.get_mut(&hub) {
+            node.planner = memory;
+        }
         // Begin a rollout only when no changes remain to be planned.
         let next =
             next.or_else(|| targets.is_empty().then(|| planner::begin(&state, &BTreeSet::new(), name)).flatten());
@@ -108,23 +124,40 @@ impl World {
         (!compared.is_empty()).then_some(Command::Compared { compared })
     }
 
-    fn plan_sets(&mut self, hub: u64, state: &State) -> Vec<(Command, Vec<Precondition>)> {
+    fn plan_sets(&mut self, hub: u64, state: &State, memory: &mut PlannerMemory) -> Vec<(Command, Vec<Precondition>)> {
         let mut plans = Vec::new();
-        let clusters = Applications::cluster_views(state);
+        let (clusters, version) = memory.clusters.views();
+        let shared = SharedInputs::new(state, (&clusters, version), CREDENTIALS);
         let wall = self.wall_of(hub);
         for (key, set) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {
+            let (generated, taken) = memory.sets.entry(set.uid.clone()).or_default();
+            let owned = memory.index.owned(&set.uid);
+            let digest = shared.of_set(set, taken, false).digest(state, owned, "", &BTreeSet::new(), &[]);
+            if *generated == Some(digest) {
+                continue;
+            }
             let value = set.value();
             let Ok(spec) = parse::<ApplicationSetSpec>("spec", &value.get("spec").cloned().unwrap_or_default()) else {
                 continue;
             };
-            let result = generate(&key.name, &spec.value, &clusters, &NoSources, &GenerateLimits::default());
+            let (limits, settled) = (GenerateLimits::default(), std::collections::BTreeMap::new());
+            let run = generate_again(&key.name, &spec.value, &clusters, &NoSources, &limits, &settled);
             let random = &mut self.time.random;
             let new_uid = || uuid_v4(random.bytes16());
-            let plan = planner::sets::plan(state, key, set, &spec.value, &result.clone().into(), wall, new_uid);
+            let plan = planner::sets::plan(state, key, set, &spec.value, &run, wall, new_uid);
+            // Proposals return no result here, so a run counts as committed once it has nothing left to write.
+            let is_committed = plan.first.is_empty() && plan.writes.is_empty();
+            let outcome = match (plan.is_applied, is_committed) {
+                (false, _) => SetOutcome::NotApplied,
+                (true, true) => SetOutcome::Applied,
+                (true, false) => SetOutcome::Incomplete,
+            };
+            (*generated, *taken) = ((is_committed && plan.report.is_empty()).then_some(digest), plan.taken);
+            memory.tracker.renders.record_set(state, SetRender::of(key, set, &run, Vec::new()), outcome);
             // Apply the writes only if the ApplicationSet that they were generated from is unchanged.
             let of_set = unchanged(key, set);
             if self.plant == Some(Plant::BorrowsNames) {
-                plans.extend(lost(state, key, set, &result).map(|command| (command, vec![of_set.clone()])));
+                plans.extend(lost(state, key, set, &run.result).map(|command| (command, vec![of_set.clone()])));
             } else {
                 plans.extend(plan.first.into_iter().map(|command| (command, vec![of_set.clone()])));
             }
@@ -140,31 +173,64 @@ impl World {
         plans
     }
 
-    fn plan_targets(&mut self, state: &State, commit: usize) -> Vec<(Command, Vec<Precondition>)> {
-        let applications = Applications::new(state);
+    /// Renders one Application at a commit.
+    fn plan_application(
+        &mut self,
+        record: &Arc<ObjectRecord>,
+        prepared: PreparedApplication,
+        commit: usize,
+        memory: &mut PlannerMemory,
+    ) -> PlanOutcome<Simulated> {
+        let render = match prepared {
+            PreparedApplication::Render(render) => render,
+            PreparedApplication::Blocked(change) => {
+                return PlanOutcome::unrendered(Arc::clone(record), *change, SourceResolution::Nothing, Vec::new());
+            }
+        };
+        let (directory, revision) = (path(&render).to_owned(), format!("{commit:040x}"));
+        let keys = render.sources.iter().map(|source| (source.repo_url.clone(), source.target_revision.clone()));
+        let sources = keys.map(|key| memory.tracker.source(key, RefSnapshot::at(revision.clone()))).collect();
+        let mut files = Vec::new();
+        let attempt = match self.git.render(commit, &directory) {
+            Err(error) => RenderAttempt::Failed { problems: vec![error], is_transient: false },
+            Ok(rendered) => {
+                let manifests = rendered.blobs.iter().filter(|(digest, _)| *digest != rendered.bundle.digest);
+                files.extend(manifests.map(|(digest, _)| inputs::file("", &directory, Some(&digest.to_string()))));
+                self.blobs.extend(rendered.blobs);
+                self.crashing.extend(rendered.crashes.then_some(rendered.bundle.digest));
+                let observed = RenderedSources {
+                    bundle: rendered.bundle,
+                    source_type: "Directory".to_owned(),
+                    images: Vec::new(),
+                    kinds: rendered.kinds,
+                    shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
+                    warnings: Vec::new(),
+                };
+                memory.directories.insert(directory.clone());
+                RenderAttempt::Rendered { observed, read: Some(vec![&directory]), files: &files }
+            }
+        };
+        PlanOutcome::of_attempt(Arc::clone(record), *render, (sources, revision), Vec::new(), attempt)
+    }
+
+    fn plan_targets(
+        &mut self,
+        state: &State,
+        commit: usize,
+        memory: &mut PlannerMemory,
+    ) -> Vec<(Command, Vec<Precondition>)> {
+        let (applications, context) = memory.clusters.applications(state, CREDENTIALS, Applications::new);
         let mut changes = Vec::new();
-        for (key, record) in state.objects(Kind::Application, None).filter(|(_, record)| !record.deleting) {
-            let change = match applications.prepare(&key.name, record) {
-                PreparedApplication::Blocked(change) => *change,
-                PreparedApplication::Render(render) => {
-                    let rendered = self.git.render(commit, path(&render)).map_err(|error| vec![error]);
-                    let observed = rendered.map(|rendered| {
-                        self.blobs.extend(rendered.blobs);
-                        self.crashing.extend(rendered.crashes.then_some(rendered.bundle.digest));
-                        RenderedSources {
-                            bundle: rendered.bundle,
-                            source_type: "Directory".to_owned(),
-                            images: Vec::new(),
-                            kinds: rendered.kinds,
-                            shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
-                            warnings: Vec::new(),
-                        }
-                    });
-                    render.finish(observed)
-                }
+        for name in memory.applications_to_plan(state, context, &self.git, commit) {
+            let Some(record) = state.object(&ObjectKey::application(&name)).filter(|record| !record.deleting) else {
+                continue;
             };
-            changes.extend(planner::change_to_propose(state, record, change).map(|planned| (record, planned)));
+            if !memory.tracker.skip(state, &applications, &name, record) {
+                let outcome = self.plan_application(record, applications.prepare(&name, record), commit, memory);
+                changes.extend(memory.propose(state, outcome).map(|planned| (record, planned)));
+            }
         }
+        memory.tracker.follow();
         // Small limits split most ApplicationSet changes into several parts.
         let limits = PlanLimits { changes: 2, plan: 5, ..PlanLimits::default() };
         let mut plans = Plans::new(state, RolloutCause::Commit, limits);
@@ -218,12 +284,13 @@ fn lost<'a>(
     lost.map(|(app, _)| Command::Write { writes: vec![Write::Delete { key: app.clone() }] })
 }
 
-fn plan_operations(state: &State) -> Vec<(Command, Vec<Precondition>)> {
+fn plan_operations(state: &State, now: Millis) -> Vec<(Command, Vec<Precondition>)> {
     let plans = planner::pending_requests(state).into_iter().map(|asked| match asked {
         PendingRequest::Operation { application, record, operation } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             let uid = record.uid.clone();
-            let command = match operation {
+            let moment = Moment { calendar: &NoCalendar, now };
+            let command = match requests::admit(state, (&application, &record), operation, moment) {
                 Ok(asked) => {
                     let operation = planner::operation(&asked, None);
                     Command::Operate { application, uid, operation }

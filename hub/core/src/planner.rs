@@ -1,8 +1,10 @@
 //! Planning on the Raft leader: computes commands from the state and the rendered sources, without changing anything.
 //!
+//! - [`tracker`] selects the Applications to plan, from the [`references`] that the caller polls.
+//! - [`requests`] resolves manual syncs.
 //! - [`Applications`] turns Applications into assignments.
 //! - [`Plans`] groups the assignments into commands.
-//! - [`sets`] turns ApplicationSets into Applications.
+//! - [`sets`] turns ApplicationSets into Applications, and [`regeneration`] decides when.
 //! - [`Renders`] contains the committed results, with their [`inputs`], for the rollout controller.
 //! - [`joins`] prepares the Applications of newly added clusters as of an earlier rollout.
 //! - [`cluster_secrets`] creates Clusters from Argo CD's cluster Secrets.
@@ -11,25 +13,35 @@
 //! The results depend only on the arguments. Two planners can disagree only if one has an older state, and `apply`
 //! rejects its commands.
 
+mod application_index;
 mod applications;
+mod cluster_cache;
 pub mod cluster_secrets;
+mod generated;
 pub mod inputs;
 pub mod joins;
 mod operations;
 pub mod owners;
 mod plans;
 mod reachability;
+pub mod references;
+pub mod regeneration;
 mod renders;
 mod repeats;
+pub mod requests;
 mod rerendering;
 pub mod sets;
+pub mod tracker;
 mod tried;
 
 pub use self::{
+    application_index::ApplicationIndex,
     applications::{
         Applications, PreparedApplication, RenderableApplication, RenderedSources, allows_unresolved_secrets,
         build_options, change_to_propose, initial_skipped_status, parameters, with_sources,
     },
+    cluster_cache::ClusterCache,
+    generated::GeneratedApplications,
     operations::{
         PendingRequest, has_refresh_request, has_rollback_request, may_have_request, operation, pending_requests,
         pending_requests_of, termination,

@@ -4,11 +4,8 @@
 //! A pass skips an Application whose object, commit, project and clusters are unchanged since the last pass. A periodic
 //! full pass plans every Application, in case a change was missed.
 
-mod application_index;
 mod applications;
-mod cluster_cache;
 mod cluster_secrets;
-mod generated;
 mod joining;
 mod proposals;
 mod requests;
@@ -17,7 +14,7 @@ mod tracked_refs;
 mod watch;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
@@ -34,19 +31,21 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_generate::GenerateLimits;
-use windlass_hub_core::{Command, Effect, ObjectKey, ObjectRecord, planner::Renders};
+use windlass_hub_core::{
+    Command, Effect, ObjectKey,
+    planner::{ApplicationIndex, ClusterCache, Renders, tracker::Tracker},
+};
 use windlass_hub_state::{replica::Replica, repositories::Repositories, sealing::Sealer};
 use windlass_protocol::{
-    ids::{Digest, NamespacedName, StateRevision},
+    ids::{NamespacedName, StateRevision},
     resource::Kind,
 };
+use windlass_render::Tree;
 use windlass_source::{RefState, Repository, Sources};
 
 use self::{
-    application_index::ApplicationIndex,
-    cluster_cache::ClusterCache,
     requests::WaitingRequests,
-    tracked_refs::{PlannedInputs, RefInterner, TrackedRef},
+    tracked_refs::{COMPARED_MIN, Polled},
     watch::{RefKey, Watches},
 };
 use crate::{JoinRenderer, providers::Providers, rendering::Renderer};
@@ -78,20 +77,9 @@ pub struct Planner {
     secret: Option<[u8; 32]>,
     period: Duration,
     watches: Watches,
-    /// The inputs with which each Application was last planned.
-    planned: HashMap<NamespacedName, PlannedInputs>,
-    /// The digest of the projects, destinations and settings that Applications were last planned with. `None` forces
-    /// all Applications to be planned again.
-    context: Option<Digest>,
-    /// The Applications whose planning is incomplete and must be retried in the next pass.
-    incomplete: BTreeSet<NamespacedName>,
-    /// The state revision at which this hub became the leader. Objects that were written later are planned only after a
-    /// fresh Git poll.
-    led_from: Option<StateRevision>,
-    /// For each new or modified Application, the time at which it started waiting for a fresh Git poll.
-    fresh: BTreeMap<NamespacedName, Instant>,
-    followed: BTreeMap<Arc<RefKey>, TrackedRef>,
-    shared: RefInterner,
+    tracker: Tracker<Polled>,
+    /// The trees of widely used references. They stay open, so that comparing them with the next commit is fast.
+    open_trees: BTreeMap<RefKey, Option<Arc<dyn Tree>>>,
     waiting: WaitingRequests,
     sets: BTreeMap<ObjectKey, sets::SetCache>,
     set_limits: GenerateLimits,
@@ -104,9 +92,6 @@ pub struct Planner {
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
     /// retried until the next full pass.
     unrendered: BTreeMap<NamespacedName, String>,
-    /// The references in which this pass has found a new commit for an ApplicationSet's generators, by the set's UID.
-    generated_from: BTreeMap<String, BTreeSet<RefKey>>,
-    renders: Renders,
     published: Sender<Renders>,
 }
 
@@ -139,13 +124,8 @@ impl Planner {
             secret: None,
             period,
             watches,
-            planned: HashMap::new(),
-            context: None,
-            incomplete: BTreeSet::new(),
-            led_from: None,
-            fresh: BTreeMap::new(),
-            followed: BTreeMap::new(),
-            shared: RefInterner::default(),
+            tracker: Tracker::new(COMPARED_MIN),
+            open_trees: BTreeMap::new(),
             waiting: WaitingRequests::new(git_wait),
             sets: BTreeMap::new(),
             set_limits: GenerateLimits::default(),
@@ -154,8 +134,6 @@ impl Planner {
             application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
             unrendered: BTreeMap::new(),
-            generated_from: BTreeMap::new(),
-            renders: Renders::default(),
             published: Sender::default(),
         }
     }
@@ -207,7 +185,7 @@ impl Planner {
                 () = tokio::time::sleep_until(due) => changed = ChangedObjects::All,
             }
             if forgot.elapsed() >= self.period * FULL_EVERY {
-                self.context = None;
+                self.tracker.plan_all();
                 self.unrendered.clear();
                 forgot = Instant::now();
             }
@@ -231,7 +209,7 @@ impl Planner {
             }
             if led {
                 let began = Instant::now();
-                self.led_from.get_or_insert_with(|| self.replica.state().meta().revision);
+                self.tracker.begin(&self.replica.state());
                 let news = std::mem::take(&mut changed);
                 // Cancelling a pass is as safe as a crash: the next leader continues from the committed state.
                 if shutdown.run_until_cancelled(self.pass(&news)).await.is_none() {
@@ -247,23 +225,19 @@ impl Planner {
     }
 
     fn forget(&mut self) {
-        self.context = None;
-        self.planned.clear();
-        self.fresh.clear();
-        self.led_from = None;
+        self.tracker = Tracker::new(COMPARED_MIN);
+        self.open_trees.clear();
         self.sets.clear();
         self.cluster_secrets.clear();
         self.unrendered.clear();
         self.providers.retain(&BTreeSet::new());
-        self.renders = Renders::default();
         self.publish();
     }
 
     /// Publishes the committed results if they have changed.
-    fn publish(&mut self) {
-        self.incomplete.iter().for_each(|name| self.renders.defer(name));
-        if self.published.borrow().changes() != self.renders.changes() {
-            self.published.send_replace(self.renders.clone());
+    fn publish(&self) {
+        if self.published.borrow().changes() != self.tracker.renders.changes() {
+            self.published.send_replace(self.tracker.renders.clone());
         }
     }
 
@@ -292,11 +266,6 @@ impl Planner {
         self.catch_up(changed, &repositories).await;
         self.handle_requests(&repositories).await;
         self.watches.end();
-    }
-
-    /// Returns whether an object was last written after this hub became the leader.
-    fn is_recent(&self, record: &ObjectRecord) -> bool {
-        self.led_from.is_some_and(|revision| record.revision > revision)
     }
 
     /// Returns the state of a reference from a poll that started at or after `since`, or `None` while that poll is

@@ -15,11 +15,11 @@ use windlass_protocol::{
 use windlass_rollout::{Input, Inputs, JoinRender, Recipe};
 
 use super::{
-    ApplicationRender, Applications, PreparedApplication, RenderableApplication, RenderedSources, inputs, sets,
+    ApplicationRender, Applications, PreparedApplication, RenderableApplication, RenderedSources, inputs,
+    requests::reasons, sets,
 };
 use crate::{
     access,
-    command::TargetChange,
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -99,7 +99,7 @@ impl EarlierSet {
             let record = ObjectRecord { body, ..ObjectRecord::clone(stored) };
             let spec_inputs = inputs::generated(run.inputs.get(&name.name)?);
             Some(match applications.prepare(name, &record) {
-                PreparedApplication::Blocked(change) => PreparedJoin::Blocked(reasons(&change)),
+                PreparedApplication::Blocked(change) => PreparedJoin::Blocked(reasons(&change.conditions)),
                 PreparedApplication::Render(render) => {
                     PreparedJoin::Render(Box::new(RenderableJoin { render: *render, record, spec_inputs }))
                 }
@@ -119,10 +119,6 @@ impl RenderableJoin {
         let change = self.render.finish(Ok(rendered));
         let mut result = ApplicationRender::of(&self.record, &change, &sources, files);
         result.set_spec_inputs(&self.spec_inputs);
-        result.version.map(JoinRender::Done).ok_or_else(|| reasons(&change))
+        result.version.map(JoinRender::Done).ok_or_else(|| reasons(&change.conditions))
     }
-}
-
-fn reasons(change: &TargetChange) -> String {
-    change.conditions.iter().map(|condition| condition.message.as_str()).collect::<Vec<_>>().join("; ")
 }

@@ -15,7 +15,7 @@ use windlass_rollout::{JoinRender, PinnedRevision, Render, Version};
 
 use super::*;
 
-const URL: &str = "https://git.example/r";
+pub(super) const URL: &str = "https://git.example/r";
 
 /// An ApplicationSet with one Application for each of the clusters `a` and `b`.
 struct Fleet {
@@ -24,7 +24,7 @@ struct Fleet {
     renders: Renders,
 }
 
-fn name(name: &str) -> NamespacedName {
+pub(super) fn name(name: &str) -> NamespacedName {
     NamespacedName::new("argocd", name)
 }
 
@@ -32,14 +32,14 @@ fn pin(commit: &str) -> PinnedRevision {
     inputs::pinned(URL, "", "HEAD", commit)
 }
 
-fn spec(cluster: &str) -> Value {
+pub(super) fn spec(cluster: &str) -> Value {
     json!({
         "project": "default", "source": {"repoURL": URL, "path": "web"},
         "destination": {"name": cluster, "namespace": "shop"}, "syncPolicy": {"automated": {}},
     })
 }
 
-fn rendered(content: &str) -> RenderedSources {
+pub(super) fn rendered(content: &str) -> RenderedSources {
     RenderedSources {
         bundle: BundleRef { digest: Digest::of(content.as_bytes()), revision: content.to_owned() },
         source_type: "Directory".to_owned(),

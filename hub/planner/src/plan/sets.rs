@@ -11,10 +11,11 @@ use tokio::time::Instant;
 use windlass_generate::{ClusterView, GeneratorRun};
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State, access,
-    command::{ENVELOPE_BYTES_MAX, Part, Write},
-    deletion_safeguard,
+    command::{Part, Write},
     planner::{
-        SetOutcome, SetRender,
+        GeneratedApplications, SetOutcome, SetRender,
+        references::SourceTypes as _,
+        regeneration::{self, SetInputs, SharedInputs},
         sets::{self, capacity},
     },
 };
@@ -25,15 +26,12 @@ use windlass_hub_state::{
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
     json,
-    resource::{APPROVED_ANNOTATION, ApplicationSetSpec, Kind, WITHHELD_ANNOTATION, parse},
+    resource::{ApplicationSetSpec, Kind, parse},
 };
 use windlass_rollout::PinnedRevision;
 
-use super::{Planner, generated::GeneratedApplications, tracked_refs::RefSnapshot, watch::RefKey};
+use super::{Planner, tracked_refs::Polled, watch::RefKey};
 use crate::generator_trees::{self, ROUNDS_MAX, Reference, RequestedInputs, Trees};
-
-/// The maximum number of object writes in one Raft command.
-const WRITES_PER_COMMAND_MAX: usize = 100;
 
 const REFRESH_POINTER: &str = "/metadata/annotations/argocd.argoproj.io~1application-set-refresh";
 
@@ -71,8 +69,7 @@ impl Planner {
             .filter(|(_, record)| !record.deleting)
             .map(|(key, record)| (key.clone(), Arc::clone(record)))
             .collect();
-        self.renders.remove_deleted_sets(state);
-        self.generated_from.clear();
+        self.tracker.renders.remove_deleted_sets(state);
         if sets.is_empty() {
             self.sets.clear();
             self.providers.retain(&BTreeSet::new());
@@ -83,24 +80,14 @@ impl Planner {
         let (clusters, version) = self.cluster_cache.views();
         let known: BTreeSet<&ObjectKey> = sets.iter().map(|(key, _)| key).collect();
         self.sets.retain(|key, _| known.contains(key));
-        // Credentials and projects determine which submodules a generator can read.
-        let access = format!("{} {}", repositories.version, versions(state, Kind::AppProject));
+        let shared = SharedInputs::new(state, (&clusters, version), repositories.version);
         for (key, record) in &sets {
             let mut seen = self.sets.remove(key).unwrap_or_default();
             let owned = self.application_index.owned(&record.uid);
-            let value = record.value();
-            let brake = safeguard_fingerprint(state, &value);
-            let own = access::sets::own_clusters(state, &value, &clusters);
-            let names = own.as_ref().map(|own| own.iter().map(|cluster| &cluster.name).collect::<Vec<_>>());
-            // A conflicting Application can be adopted while it is being deleted, or created once it is gone.
-            let status =
-                |key: &ObjectKey| state.object(key).map_or('-', |record| if record.deleting { 'd' } else { 't' });
-            let free: String = seen.taken.iter().map(status).collect();
-            let fits = seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes));
-            let text =
-                format!("{} {} {version} {brake} {free} {names:?} {access} {fits}", record.uid, record.generation);
-            let clusters = own.map_or_else(|| Arc::clone(&clusters), Arc::new);
-            wrote |= self.plan_set(state, (key, record), (&clusters, &text, owned), &mut seen, repositories).await;
+            let mut inputs =
+                shared.of_set(record, &seen.taken, seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes)));
+            let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
+            wrote |= self.plan_set(state, (key, record), (&clusters, &inputs, owned), &mut seen, repositories).await;
             self.sets.insert(key.clone(), seen);
         }
         self.providers.retain(&self.sets.values().flat_map(|seen| seen.requested.queries.keys()).collect());
@@ -113,7 +100,7 @@ impl Planner {
         &mut self,
         state: &Arc<State>,
         (key, record): (&ObjectKey, &Arc<ObjectRecord>),
-        (clusters, text, owned): (&Arc<Vec<ClusterView>>, &str, u64),
+        (clusters, inputs, owned): (&Arc<Vec<ClusterView>>, &SetInputs, u64),
         seen: &mut SetCache,
         repositories: &Repositories,
     ) -> bool {
@@ -123,16 +110,14 @@ impl Planner {
         let mut commits = String::new();
         let references: Vec<Reference> = seen.requested.references.iter().cloned().collect();
         self.refresh_set_sources(key, record, seen, &reader).await;
-        let is_new = seen.generation != Some(record.generation) && self.is_recent(record);
+        let is_new = seen.generation != Some(record.generation) && self.tracker.is_recent(record);
         let since = is_new.then(|| *seen.fresh.get_or_insert_with(Instant::now));
         if !self.add_trees(references, since, &mut trees, &mut commits, &reader).await {
             return false;
         }
         self.providers.update(&mut seen.requested.queries);
         let fingerprint = |commits: &str, asked: &RequestedInputs, owned: u64| {
-            let kinds: Vec<String> = asked.kinds.iter().map(|kind| versions(state, *kind)).collect();
-            let answers: Vec<u64> = asked.queries.values().copied().collect();
-            Digest::of(format!("{text} {owned} {commits} {} {answers:?}", kinds.join(" ")).as_bytes())
+            inputs.digest(state, owned, commits, &asked.kinds, &asked.queries.values().copied().collect::<Vec<_>>())
         };
         if seen.fingerprint == Some(fingerprint(&commits, &seen.requested, owned)) {
             return false;
@@ -164,7 +149,7 @@ impl Planner {
                 let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
                 let (taken, outcome) = self.propose_set(state, (key, record), &spec, run, &mut seen.taken).await;
                 let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
-                self.renders.record_set(&self.replica.state(), result, outcome);
+                self.tracker.renders.record_set(&self.replica.state(), result, outcome);
                 seen.fingerprint =
                     taken.as_ref().map(|(_, more)| fingerprint(&commits, &seen.requested, owned.wrapping_add(*more)));
                 seen.fingerprint.take_if(|_| reader.is_incomplete());
@@ -187,12 +172,12 @@ impl Planner {
     fn note_revisions(&mut self, set: &ObjectRecord, seen: &mut SetCache, reader: &Reader) -> Vec<PinnedRevision> {
         let read = seen.requested.references.iter().filter_map(|(url, revision)| {
             let key = (reader.repository(url).origin(), generator_trees::reference(revision).to_owned());
-            let revision = RefSnapshot::of(&self.watches.state(&key)?).pinned(&key)?;
+            let revision = self.watches.snapshot(&key).pinned(Polled::name(&key))?;
             Some((key, revision))
         });
         let read: BTreeMap<RefKey, PinnedRevision> = read.collect();
         let moved = read.iter().filter(|(key, now)| seen.revisions.get(*key).is_some_and(|before| before != *now));
-        self.generated_from.insert(set.uid.clone(), moved.map(|(key, _)| key.clone()).collect());
+        self.tracker.note_generated(set, moved.map(|(key, _)| key.clone()).collect());
         seen.revisions = read;
         seen.revisions.values().cloned().collect()
     }
@@ -217,7 +202,7 @@ impl Planner {
     /// Proposes the changes from a generator run. If all were committed, returns the up-to-date Applications and the
     /// wrapping difference that the writes make to [`ApplicationIndex::owned`].
     ///
-    /// [`ApplicationIndex::owned`]: super::application_index::Noticed::owned
+    /// [`ApplicationIndex::owned`]: windlass_hub_core::planner::ApplicationIndex::owned
     async fn propose_set(
         &self,
         state: &Arc<State>,
@@ -265,7 +250,7 @@ impl Planner {
     /// Proposes Application writes in batches, each of which can fail separately. Clears `taken` on a failure, and adds
     /// the change in [`ApplicationIndex::owned`] to `more`.
     ///
-    /// [`ApplicationIndex::owned`]: super::application_index::Noticed::owned
+    /// [`ApplicationIndex::owned`]: windlass_hub_core::planner::ApplicationIndex::owned
     async fn write_applications(
         &self,
         set: &ObjectKey,
@@ -274,7 +259,7 @@ impl Planner {
         made: &mut GeneratedApplications,
         (taken, more): (&mut bool, &mut u64),
     ) {
-        for writes in chunks(writes.into_iter()) {
+        for writes in regeneration::batches(writes) {
             let command = Command::Write { writes: writes.clone() };
             match self.replica.propose("hub", "applicationset", Vec::new(), command).await {
                 Ok(reply) => {
@@ -378,49 +363,4 @@ impl Planner {
             self.watches.schedule_pass();
         }
     }
-}
-
-/// Returns a fingerprint of the deletion safeguard's inputs. They can change while the ApplicationSet and its sources
-/// do not: through an approval, a new limit, or the next hour's budget.
-fn safeguard_fingerprint(state: &State, set: &serde_json::Value) -> String {
-    let annotation = |name: &str| json::text(set, &["metadata", "annotations", name]).to_owned();
-    let withheld = annotation(WITHHELD_ANNOTATION);
-    let hour = if withheld.is_empty() { 0 } else { state.meta().now.as_secs() / 3_600 };
-    // A paused rollout blocks even approved moves, so resuming it must trigger another run.
-    let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
-    format!(
-        "{:?} {withheld} {} {hour} {paused:?}",
-        deletion_safeguard::SafeguardSettings::of(state, set),
-        annotation(APPROVED_ANNOTATION)
-    )
-}
-
-/// Returns a string that changes whenever an object of this kind is created, changed or deleted.
-fn versions(state: &State, kind: Kind) -> String {
-    let newest = state.objects(kind, None).map(|(_, record)| record.revision.0).max().unwrap_or_default();
-    format!("{kind:?} {} {newest}", state.objects(kind, None).count())
-}
-
-/// Splits writes into batches that each fit into one Raft log entry.
-fn chunks(writes: impl Iterator<Item = Write>) -> Vec<Vec<Write>> {
-    let mut chunks: Vec<Vec<Write>> = Vec::new();
-    let mut bytes = 0;
-    for write in writes {
-        let size = match &write {
-            Write::Create { body, .. } | Write::Replace { body, .. } => body.len() + 512,
-            Write::Delete { .. } => 512,
-        };
-        let full = chunks
-            .last()
-            .is_none_or(|chunk| chunk.len() >= WRITES_PER_COMMAND_MAX || bytes + size > ENVELOPE_BYTES_MAX / 2);
-        if full {
-            chunks.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += size;
-        if let Some(chunk) = chunks.last_mut() {
-            chunk.push(write);
-        }
-    }
-    chunks
 }

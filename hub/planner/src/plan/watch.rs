@@ -14,7 +14,10 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
+use windlass_hub_core::planner::references::RefSnapshot;
 use windlass_source::{CommitId, Origin, RefState, Repository, Sources};
+
+use super::tracked_refs::snapshot;
 
 /// The delay before another pass while a request is waiting for a poll result.
 const RECHECK_DELAY: Duration = Duration::from_millis(100);
@@ -84,6 +87,10 @@ impl Watches {
 
     pub(super) fn state(&self, key: &RefKey) -> Option<RefState> {
         Some(self.refs.get(key)?.current.clone())
+    }
+
+    pub(super) fn snapshot(&self, key: &RefKey) -> RefSnapshot<CommitId> {
+        self.refs.get(key).map_or(RefSnapshot::PENDING, |watched| snapshot(&watched.current))
     }
 
     pub(super) async fn watch_ref(&mut self, repository: &Repository, reference: &str) -> RefState {

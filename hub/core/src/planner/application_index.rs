@@ -3,28 +3,27 @@
 //! passes.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use windlass_generate::Size;
-use windlass_hub_core::{
-    ObjectKey, ObjectRecord, State,
-    planner::{self, sets::capacity},
-};
 use windlass_protocol::{
     ids::{NamespacedName, StateRevision},
     resource::Kind,
 };
 
+use super::{may_have_request, sets::capacity};
+use crate::state::{ObjectKey, ObjectRecord, State};
+
 /// The planner's index of Applications. It is kept between passes, so that only changed objects are parsed again.
 #[derive(Debug, Default)]
-pub(super) struct ApplicationIndex {
-    applications: HashMap<NamespacedName, Application>,
+pub struct ApplicationIndex {
+    applications: BTreeMap<NamespacedName, Application>,
     /// For each owner's UID, the wrapping sum of the fingerprints of its Applications.
-    owned: HashMap<String, u64>,
+    owned: BTreeMap<String, u64>,
     /// The total size of all Applications that have an owner, as counted for the hub-wide limit.
     generated_bytes: usize,
     asking: BTreeSet<NamespacedName>,
@@ -77,7 +76,7 @@ impl Application {
 
 impl ApplicationIndex {
     /// Updates the index from all Applications in the state.
-    pub(super) fn refresh(&mut self, state: &State) {
+    pub fn refresh(&mut self, state: &State) {
         let mut count = 0;
         for (key, record) in state.objects(Kind::Application, None) {
             count += 1;
@@ -90,7 +89,7 @@ impl ApplicationIndex {
     }
 
     /// Updates the index entry of one Application, or removes it if the Application was deleted.
-    pub(super) fn update_one(&mut self, state: &State, name: &NamespacedName) {
+    pub fn update_one(&mut self, state: &State, name: &NamespacedName) {
         match state.object(&ObjectKey::application(name)) {
             Some(record) => self.note(name, record),
             None => {
@@ -102,32 +101,32 @@ impl ApplicationIndex {
 
     /// Returns a combined fingerprint of an owner's Applications. It changes when a field that an ApplicationSet writes
     /// changes in any of them.
-    pub(super) fn owned(&self, owner: &str) -> u64 {
+    pub fn owned(&self, owner: &str) -> u64 {
         self.owned.get(owner).copied().unwrap_or_default()
     }
 
     /// Returns the fingerprint of the fields that an ApplicationSet writes in one Application.
-    pub(super) fn fingerprint(&self, application: &NamespacedName) -> Option<u64> {
+    pub fn fingerprint(&self, application: &NamespacedName) -> Option<u64> {
         self.applications.get(application).map(|known| known.fingerprint)
     }
 
     /// Returns the total size of all generated Applications, as counted for the hub-wide limit.
-    pub(super) const fn generated_bytes(&self) -> usize {
+    pub const fn generated_bytes(&self) -> usize {
         self.generated_bytes
     }
 
     /// Returns the size of an Application's spec, labels and annotations, in bytes of JSON.
-    pub(super) fn stored_bytes(&self, application: &NamespacedName) -> Option<usize> {
+    pub fn stored_bytes(&self, application: &NamespacedName) -> Option<usize> {
         self.applications.get(application).map(|known| known.bytes)
     }
 
     /// Returns the Applications that may have a pending sync, refresh or terminate request.
-    pub(super) fn asking(&self) -> Vec<NamespacedName> {
+    pub fn asking(&self) -> Vec<NamespacedName> {
         self.asking.iter().cloned().collect()
     }
 
     /// Returns the Applications that have changed since the last call.
-    pub(super) fn take_changed(&mut self) -> BTreeSet<NamespacedName> {
+    pub fn take_changed(&mut self) -> BTreeSet<NamespacedName> {
         std::mem::take(&mut self.changed)
     }
 
@@ -142,7 +141,7 @@ impl ApplicationIndex {
             let sum = self.owned.entry(owner.clone()).or_default();
             *sum = sum.wrapping_add(print);
         }
-        if planner::may_have_request(record) {
+        if may_have_request(record) {
             self.asking.insert(name.clone());
         }
         let known = Application { revision: record.revision, owners: record.owners.clone(), fingerprint: print, bytes };

@@ -4,22 +4,23 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_generate::ClusterView;
-use windlass_hub_core::{
-    ObjectKey, ObjectRecord, State, app_of_apps,
-    gating::Rolling,
-    planner::{self, Applications},
-    rules::pause,
-};
-use windlass_hub_state::repositories::Repositories;
 use windlass_protocol::{
     ids::{Digest, StateRevision},
     resource::Kind,
 };
 
+use super::{Applications, build_options};
+use crate::{
+    app_of_apps,
+    gating::Rolling,
+    rules::pause,
+    state::{ObjectKey, ObjectRecord, State},
+};
+
 /// The planner's cache of clusters and projects. It is kept between passes, so that only changed objects are parsed
 /// again.
 #[derive(Debug, Default)]
-pub(super) struct ClusterCache {
+pub struct ClusterCache {
     clusters: BTreeMap<String, Cluster>,
     /// The generator views of all clusters, built on first use.
     views: Option<Arc<Vec<ClusterView>>>,
@@ -40,7 +41,7 @@ struct Cluster {
 
 impl ClusterCache {
     /// Updates the cache from all Clusters in the state.
-    pub(super) fn refresh(&mut self, state: &State) {
+    pub fn refresh(&mut self, state: &State) {
         let mut count = 0;
         for (key, record) in state.objects(Kind::Cluster, None) {
             count += 1;
@@ -53,7 +54,7 @@ impl ClusterCache {
     }
 
     /// Updates the cache entry of one Cluster, or removes it if the Cluster was deleted.
-    pub(super) fn update_one(&mut self, state: &State, name: &str) {
+    pub fn update_one(&mut self, state: &State, name: &str) {
         match state.object(&ObjectKey::new(Kind::Cluster, "", name)) {
             Some(record) => self.note(name, record),
             None => {
@@ -88,22 +89,27 @@ impl ClusterCache {
     }
 
     /// Returns the clusters as generators see them, and a version number that changes whenever they do.
-    pub(super) fn views(&mut self) -> (Arc<Vec<ClusterView>>, u64) {
+    pub fn views(&mut self) -> (Arc<Vec<ClusterView>>, u64) {
         let all = || Arc::new(self.clusters.values().map(|cluster| cluster.view.clone()).collect());
         (Arc::clone(self.views.get_or_insert_with(all)), self.views_version)
     }
 
     /// Returns the projects and destinations for checking Applications, and a digest of every planning input other than
-    /// the Application itself and its commit.
-    pub(super) fn applications(&mut self, state: &State, repositories: &Repositories) -> (Arc<Applications>, Digest) {
-        let mut text =
-            format!("{} {}\n{}\n", self.destinations_version, state.meta().version, planner::build_options(state));
+    /// the Application itself and its commit. `credentials` changes with the repository Secrets, and `read` is called
+    /// if the cached result is outdated.
+    pub fn applications(
+        &mut self,
+        state: &State,
+        credentials: Digest,
+        read: impl FnOnce(&State) -> Applications,
+    ) -> (Arc<Applications>, Digest) {
+        let mut text = format!("{} {}\n{}\n", self.destinations_version, state.meta().version, build_options(state));
         for (key, record) in state.objects(Kind::AppProject, None) {
             text.push_str(&format!("{key} {} {}\n", record.uid, record.generation));
         }
         let sets = state.objects(Kind::ApplicationSet, None);
         sets.filter(|(_, set)| Rolling::governs(state, set)).for_each(|(_, set)| text.push_str(&set.uid));
-        text.push_str(&repositories.version.to_string());
+        text.push_str(&credentials.to_string());
         let context = Digest::of(text.as_bytes());
         // Keep the Applications that the hub syncs itself out of `context`, so that a change to them does not replan
         // all others.
@@ -112,7 +118,7 @@ impl ClusterCache {
         match &self.applications {
             Some((known, applications)) if *known == all => (Arc::clone(applications), context),
             _ => {
-                let applications = Arc::new(repositories.applications(state));
+                let applications = Arc::new(read(state));
                 self.applications = Some((all, Arc::clone(&applications)));
                 (applications, context)
             }

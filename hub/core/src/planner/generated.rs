@@ -3,14 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::{ObjectKey, ObjectRecord, command::Write, planner::sets::SetPlan};
 use windlass_protocol::ids::{Digest, NamespacedName};
 
-use super::application_index::{self, ApplicationIndex};
+use super::{
+    application_index::{self, ApplicationIndex},
+    sets::SetPlan,
+};
+use crate::{
+    command::Write,
+    state::{ObjectKey, ObjectRecord},
+};
 
 /// The Applications that matched one generation of an ApplicationSet, each with its fingerprint at that time.
 #[derive(Debug, Default)]
-pub(super) struct GeneratedApplications {
+pub struct GeneratedApplications {
     /// The UID and generation of the ApplicationSet.
     version: (String, u64),
     /// The name and fingerprint of each Application, keyed by the digest of the inputs that it was generated from.
@@ -19,10 +25,10 @@ pub(super) struct GeneratedApplications {
 
 impl GeneratedApplications {
     /// Records the Applications that `plan` found to be up to date. Call this before the plan's writes are proposed.
-    pub(super) fn of(noticed: &ApplicationIndex, key: &ObjectKey, set: &ObjectRecord, plan: &mut SetPlan) -> Self {
+    pub fn of(index: &ApplicationIndex, key: &ObjectKey, set: &ObjectRecord, plan: &mut SetPlan) -> Self {
         let settled = std::mem::take(&mut plan.settled).into_iter().filter_map(|(made_of, name)| {
             let name = NamespacedName::new(key.name.namespace.as_str(), name);
-            let print = noticed.fingerprint(&name)?;
+            let print = index.fingerprint(&name)?;
             Some((made_of, (name, print)))
         });
         Self { version: (set.uid.clone(), set.generation), applications: settled.collect() }
@@ -30,20 +36,20 @@ impl GeneratedApplications {
 
     /// Removes all entries and returns the Applications that are still unchanged. Returns none if the ApplicationSet
     /// has changed.
-    pub(super) fn settled(&mut self, noticed: &ApplicationIndex, set: &ObjectRecord) -> BTreeMap<Digest, String> {
+    pub fn settled(&mut self, index: &ApplicationIndex, set: &ObjectRecord) -> BTreeMap<Digest, String> {
         let made = std::mem::take(&mut self.applications);
         if self.version != (set.uid.clone(), set.generation) {
             return BTreeMap::new();
         }
-        let same = made.into_iter().filter(|(_, (name, print))| noticed.fingerprint(name) == Some(*print));
+        let same = made.into_iter().filter(|(_, (name, print))| index.fingerprint(name) == Some(*print));
         same.map(|(made_of, (name, _))| (made_of, name.name)).collect()
     }
 
     /// Records the result of a write, so that an ApplicationSet's own writes do not trigger another generation. Returns
     /// the wrapping difference that the write makes to [`ApplicationIndex::owned`].
-    pub(super) fn record_write(
+    pub fn record_write(
         &mut self,
-        noticed: &ApplicationIndex,
+        index: &ApplicationIndex,
         written: &BTreeMap<String, Digest>,
         write: &Write,
         body: &str,
@@ -53,6 +59,6 @@ impl GeneratedApplications {
         if let Some(made_of) = written.get(&key.name.name) {
             self.applications.insert(*made_of, (key.name.clone(), print));
         }
-        print.wrapping_sub(noticed.fingerprint(&key.name).unwrap_or_default())
+        print.wrapping_sub(index.fingerprint(&key.name).unwrap_or_default())
     }
 }
