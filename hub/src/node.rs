@@ -275,6 +275,7 @@ impl Components {
         shutdown: &CancellationToken,
     ) -> anyhow::Result<()> {
         tasks.spawn(self.gateway.run(listener, shutdown.clone()));
+        tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
         tasks.spawn(self.planner.run(shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
         tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));

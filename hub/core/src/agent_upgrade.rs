@@ -112,8 +112,8 @@ pub(crate) fn conditions(
         );
         found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
     }
-    let has_query =
-        state.requested_checks(application).is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));
+    let has_query = crate::rollouts::requested_checks(state, application)
+        .is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));
     if has_query && lacks(AgentFeature::CompleteCheckResults) {
         let message = format!(
             "The agent of cluster {name} accepts partial query results and ignores NaN series, so a check of this rollout can \

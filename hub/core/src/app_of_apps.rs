@@ -145,7 +145,16 @@ pub(crate) fn awaits_children(state: &State, parent: &NamespacedName) -> bool {
         record.is_some_and(|record| tracker(&record.value()).as_ref() == Some(parent))
     };
     let members = state.gated().flat_map(|(_, _, rollout)| rollout.spec.steps.iter().flat_map(|step| &step.members));
-    state.candidates().map(|(name, _)| name).chain(members.map(|member| &member.application)).any(is_child)
+    let tracks =
+        state.ledger().scopes().flat_map(|(_, scope)| scope.tracks().map(move |(name, track)| (scope, name, track)));
+    let rolling =
+        tracks.filter(|(scope, _, track)| crate::rollouts::is_rolling_out(scope, track)).map(|(_, name, _)| name);
+    state
+        .candidates()
+        .map(|(name, _)| name)
+        .chain(members.map(|member| &member.application))
+        .chain(rolling)
+        .any(is_child)
 }
 
 /// Returns the health of a child Application as its parent should see it. An automated child is Progressing until it

@@ -229,6 +229,9 @@ impl Transaction {
             }
             Command::Proceed { plan, part } => self.proceed(plan, *part).map(done),
             Command::Tried { tried } => self.tried(tried).map(done),
+            Command::StageTransition { .. } | Command::Transition { .. } | Command::ContinueTransition { .. } => {
+                self.transition_command(command).map(done)
+            }
             Command::Rerendered { results } => self.record_rerendered(results).map(done),
             Command::Silence { changes } => self.silence(changes).map(done),
             Command::Begin { .. }
@@ -287,6 +290,9 @@ impl Transaction {
             | Command::Proceed { .. }
             | Command::Tried { .. }
             | Command::Rerendered { .. }
+            | Command::StageTransition { .. }
+            | Command::Transition { .. }
+            | Command::ContinueTransition { .. }
             | Command::Compared { .. }
             | Command::Join { .. }
             | Command::Silence { .. }

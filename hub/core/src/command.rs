@@ -16,6 +16,7 @@ use crate::{
     audit::AuditEvent,
     gating::Opening,
     planner::Repetition,
+    rollouts::{ScopeId, TransitionPart},
     state::{GroupKey, HeldKeys, HubRecord, ObjectKey, Owner, TriedRecord, TrustRecord},
 };
 
@@ -369,6 +370,27 @@ pub enum Command {
         /// The result for each Application, at most [`ENVELOPE_OBJECTS_MAX`].
         results: Vec<crate::state::Rerendered>,
     },
+    /// Adds one part to a transition of gated rollouts that is too large for a single command. It has no effect until
+    /// [`Command::Transition`].
+    StageTransition {
+        scope: ScopeId,
+        /// A random name for the transition.
+        attempt: String,
+        index: u32,
+        part: TransitionPart,
+    },
+    /// Accepts the leader's decisions about the gated rollouts of one scope, and stores their first part.
+    Transition {
+        scope: ScopeId,
+        /// The serial of the scope that the leader read. The command is rejected if it has changed.
+        serial: u64,
+        attempt: String,
+        /// The number of parts that were staged before this last one.
+        staged: u32,
+        part: TransitionPart,
+    },
+    /// Stores the next part of an accepted transition.
+    ContinueTransition { scope: ScopeId, index: u32 },
 }
 
 impl Command {
@@ -418,7 +440,10 @@ impl Command {
             | Self::Compared { .. }
             | Self::Join { .. }
             | Self::Audit { .. } => 6,
-            Self::Rerendered { .. } => 7,
+            Self::Rerendered { .. }
+            | Self::StageTransition { .. }
+            | Self::Transition { .. }
+            | Self::ContinueTransition { .. } => 7,
         }
     }
 }

@@ -12,10 +12,12 @@ use windlass_protocol::{
     time::Millis,
 };
 
-pub(crate) use self::members::reported_message;
+pub use windlass_rollout::CheckState;
+
+pub(crate) use self::members::{MemberExplainer, reported_message};
 use crate::{
     gating::StepRules,
-    legacy,
+    legacy, rollouts,
     state::{MemberState, RolloutRecord, State, TriedOutcome, Wait},
     windows::{self, Moment},
     wording,
@@ -43,6 +45,35 @@ pub struct Explanation {
     pub checks: Vec<CheckReport>,
     /// The decisions that a user can currently make about the Rollout.
     pub decisions: Vec<Decision>,
+    /// The revisions in each step, across all rollouts of the same Applications. Empty without a policy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pipeline: Vec<PipelineStep>,
+}
+
+/// The revisions that run in one step, and those that are in it or waiting for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PipelineStep {
+    pub name: String,
+    pub running: Vec<RunningRevision>,
+    /// The unfinished rollouts whose current step this is, newest first.
+    pub rollouts: Vec<WaitingRevision>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RunningRevision {
+    pub revision: String,
+    pub applications: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WaitingRevision {
+    pub rollout: String,
+    pub revision: String,
+    /// Whether the step has started for this rollout.
+    pub started: bool,
+    /// The rollout's `status.waitingFor`.
+    pub waiting_for: &'static str,
 }
 
 impl Explanation {
@@ -68,18 +99,6 @@ pub struct CheckReport {
     /// The limits that the result must meet, such as `at most 0.01`.
     pub limits: String,
     pub state: CheckState,
-}
-
-/// The state of a check. Checks are listed in the order of these variants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub enum CheckState {
-    /// The result was outside the limits too many times in a row, so the Application has failed.
-    Failed,
-    /// The latest result is outside the limits.
-    Outside,
-    /// There is no recent result, so the soak is blocked.
-    Waiting,
-    Within,
 }
 
 /// The progress of one step of a Rollout.
@@ -147,9 +166,12 @@ pub enum MemberProgress {
 /// Returns the explanation of a Rollout, or `None` if the Rollout does not exist.
 #[must_use]
 pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Option<Explanation> {
-    let rollout = state.rollout(name)?;
     let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
-    let explainer = Explainer { state, rollout, moment, has_windows };
+    let members = MemberExplainer { state, moment, has_windows };
+    if let Some(view) = rollouts::RolloutView::find(state, name) {
+        return Some(rollouts::explain(&view, members));
+    }
+    let explainer = Explainer { state, rollout: state.rollout(name)?, members };
     Some(legacy::explain(explainer, name).unwrap_or_else(|| explainer.explain_ungated()))
 }
 
@@ -158,9 +180,7 @@ pub fn explain(state: &State, name: &NamespacedName, moment: Moment<'_>) -> Opti
 pub(crate) struct Explainer<'a> {
     pub(crate) state: &'a State,
     pub(crate) rollout: &'a RolloutRecord,
-    moment: Moment<'a>,
-    /// Whether any project has sync windows. If none has, the lookup is skipped for each member.
-    has_windows: bool,
+    pub(crate) members: MemberExplainer<'a>,
 }
 
 impl Explainer<'_> {
@@ -183,6 +203,7 @@ impl Explainer<'_> {
             more,
             checks: Vec::new(),
             decisions: Vec::new(),
+            pipeline: Vec::new(),
         }
     }
 

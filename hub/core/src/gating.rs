@@ -4,6 +4,7 @@ mod advice;
 mod checks;
 mod governed;
 pub(crate) mod misconfiguration;
+mod plan;
 mod promql;
 mod reach;
 mod rolling;
@@ -33,6 +34,8 @@ pub use self::{
 
 /// The default time that a rollout member may stay unhealthy before it counts as failed.
 const DEADLINE: Millis = Millis::from_secs(600);
+/// The default time within which no new container may restart.
+const MIN_READY: Millis = Millis::from_secs(10);
 /// The maximum number of steps in a policy and in a Rollout.
 const STEPS_MAX: usize = 100;
 
@@ -90,6 +93,7 @@ struct ParsedStep {
     order: Vec<String>,
     take: Option<Budget>,
     max_update: Option<Budget>,
+    min_ready: Millis,
     rules: StepRules,
 }
 
@@ -228,6 +232,7 @@ impl ParsedStep {
             order: Vec::new(),
             take: None,
             max_update: None,
+            min_ready: Millis(0),
             rules,
         }
     }

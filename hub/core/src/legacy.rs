@@ -10,11 +10,17 @@ mod explain;
 mod hooks;
 mod lead;
 mod planner;
+mod policy;
 mod rules;
 mod state;
 
 pub(crate) use self::{
-    explain::explain, hooks::MemberEvent, planner::proceed, rules::rollback_target, state::LegacyState,
+    explain::explain,
+    hooks::MemberEvent,
+    planner::proceed,
+    policy::{with_field_names, without_new_fields},
+    rules::rollback_target,
+    state::LegacyState,
 };
 pub use self::{
     planner::{Comparison, begin, comparisons},

@@ -25,6 +25,7 @@ pub mod gating;
 pub mod legacy;
 pub mod planner;
 pub mod projects;
+pub mod rollouts;
 pub mod rules;
 pub mod settings;
 pub mod snapshot;

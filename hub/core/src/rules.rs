@@ -34,7 +34,7 @@ use self::pause::PausedCluster;
 use crate::{
     app_of_apps,
     effect::Change,
-    legacy,
+    rollouts,
     state::{ObjectKey, ObjectRecord, State},
     windows::{self, HORIZON, Moment, Windows},
 };
@@ -138,8 +138,15 @@ impl CommonRules {
             let said = rules.applications.entry(name.to_string()).or_default();
             said.uid.clone_from(&record.uid);
             let (operation, was_sick_before) =
-                (receipt.operation.clone(), state.has_no_attributed_failure(name, record));
-            said.last = Some(Box::new(LastReportedStatus { applied: receipt.applied, operation, was_sick_before }));
+                (receipt.operation.clone(), rollouts::has_no_attributed_failure(state, name, record));
+            // A newer release of the same manifests has another destination, which the agent has not applied yet.
+            let is_moved =
+                receipt.ordinal != record.ordinal && receipt.applied == record.released.as_ref().map(|it| it.digest);
+            said.last = Some(Box::new(LastReportedStatus {
+                applied: receipt.applied.filter(|_| !is_moved),
+                operation,
+                was_sick_before,
+            }));
         }
         rules.document()
     }
@@ -204,7 +211,9 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
     let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
     let said = RulesBuilder::new(state, moment, windows::CHANGES_MAX, &[]).rules_for(name, record);
     let skip_reconcile = said.skip_reconcile || PausedCluster::with_uid(state, app_of_apps::CLUSTER).is_some();
-    ApplicationRules { way_back: legacy::rollback_target(state, app_of_apps::CLUSTER, name), skip_reconcile, ..said }
+    let mut rules = ApplicationRules { skip_reconcile, ..said };
+    rollouts::add_agent_rules(state, app_of_apps::CLUSTER, name, &mut rules);
+    rules
 }
 
 /// A builder of per-Application rules. It caches timetables, because many Applications have the same sync windows.
@@ -276,14 +285,14 @@ fn applications(
     for name in assigned.chain(ending) {
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
-        said.way_back = legacy::rollback_target(state, cluster, name);
+        rollouts::add_agent_rules(state, cluster, name, &mut said);
         if record.deleting
             && let Some((project, permitted)) = deletions::permitted(state, cluster, record)
         {
             said.project.clone_from(&project);
             projects.insert(project, permitted);
         }
-        if let Some((asked, questions)) = state.requested_checks(name) {
+        if let Some((asked, questions)) = rollouts::requested_checks(state, name) {
             let is_known = checks.contains_key(&asked.questions);
             let bytes = questions.iter().map(|question| question.query.len() + question.path.len()).sum::<usize>();
             questions_bytes = questions_bytes.saturating_add(if is_known { 0 } else { bytes });

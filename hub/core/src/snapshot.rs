@@ -17,6 +17,7 @@ use crate::{
     app_of_apps::ParentRecord,
     command::PlannedChange,
     legacy::{CheckedRecord, GatesRecord},
+    rollouts::{Observation, PendingTransition, ScopeId, TransitionPart},
     state::{
         AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HeldKeys, HubRecord, HubTokenRecord,
         Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, RenderingRecord, ReplacedRecord,
@@ -66,6 +67,10 @@ enum Record {
     Audit(Link),
     Rendering(NamespacedName, RenderingRecord),
     VersionEnd(u32, Millis),
+    Ledger(ScopeId, windlass_rollout::Record),
+    Observation(NamespacedName, Observation),
+    PendingTransition(ScopeId, PendingTransition),
+    TransitionPart((ScopeId, u32), TransitionPart),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -158,6 +163,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
         put(&Record::Staged(part.clone(), (**changes).clone()))?;
     }
     put_remaining_records(state, &mut put)?;
+    put_rollout_records(state, &mut put)?;
     let end = Record::End { records };
     let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
         .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
@@ -207,6 +213,24 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     }
     for (node, record) in &state.held_keys {
         put(&Record::HeldKeys(*node, (**record).clone()))?;
+    }
+    Ok(())
+}
+
+/// Writes the records of gated rollouts.
+fn put_rollout_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E>) -> Result<(), E> {
+    let rollouts = &state.gated_rollouts;
+    for (scope, record) in rollouts.ledger.records() {
+        put(&Record::Ledger(scope.clone(), record))?;
+    }
+    for (name, record) in &rollouts.observations {
+        put(&Record::Observation(name.clone(), (**record).clone()))?;
+    }
+    for (scope, record) in &rollouts.pending {
+        put(&Record::PendingTransition(scope.clone(), (**record).clone()))?;
+    }
+    for (key, part) in &rollouts.parts {
+        put(&Record::TransitionPart(key.clone(), (**part).clone()))?;
     }
     Ok(())
 }
@@ -288,6 +312,10 @@ impl Reader {
             Record::Audit(link) => state.audit.insert_mut(link.number, Arc::new(link)),
             Record::Checked(member, record) => state.legacy.checked.insert_mut(member, Arc::new(record)),
             Record::Candidate(name, owner) => state.legacy.candidates.insert_mut(name, Arc::new(owner)),
+            Record::Ledger(scope, record) => state.gated_rollouts.ledger.load(&scope, record),
+            Record::Observation(name, it) => state.gated_rollouts.observations.insert_mut(name, Arc::new(it)),
+            Record::PendingTransition(scope, it) => state.gated_rollouts.pending.insert_mut(scope, Arc::new(it)),
+            Record::TransitionPart(key, part) => state.gated_rollouts.parts.insert_mut(key, Arc::new(part)),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -332,7 +360,12 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         Record::Staged(_, changes) => {
             Ok(changes.iter().filter_map(|planned| Some(planned.change.target.as_ref()?.digest)).collect())
         }
-        Record::Meta(_)
+        Record::Ledger(_, windlass_rollout::Record::Write(write)) => Ok(write.bundles()),
+        Record::TransitionPart(_, part) => Ok(part.bundles().collect()),
+        Record::Ledger(..)
+        | Record::Observation(..)
+        | Record::PendingTransition(..)
+        | Record::Meta(_)
         | Record::Object(..)
         | Record::Cluster(..)
         | Record::Token(..)

@@ -58,6 +58,7 @@ use crate::{
     command::PlannedChange,
     feature::Feature,
     legacy::LegacyState,
+    rollouts::RolloutState,
 };
 
 /// An ordered map that is cheap to clone.
@@ -347,6 +348,8 @@ pub struct State {
     pub(crate) version_ends: Map<u32, Millis>,
     /// The gated Rollouts of state versions 5 and 6.
     pub(crate) legacy: LegacyState,
+    /// The rollouts that follow a policy or RollingSync steps, from state version 7.
+    pub(crate) gated_rollouts: RolloutState,
     /// The retained audit records, by record number.
     pub(crate) audit: Map<u64, Link>,
     pub(crate) group_key: Option<Arc<GroupKey>>,
@@ -521,7 +524,7 @@ impl State {
         // Later targets are compared with the failed bundle.
         let failed = self.quarantined.iter().filter_map(|(_, held)| held.repeats.as_ref());
         let named = current.chain(withdrawn).chain(ending).chain(staged).chain(failed);
-        named.map(|bundle| bundle.digest).chain(frozen)
+        named.map(|bundle| bundle.digest).chain(frozen).chain(self.gated_rollouts.bundles())
     }
 
     /// Returns the digests of the per-resource details that the current status reports refer to.

@@ -185,6 +185,14 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
 /// Updates a Rollout's `status.message` on read. An idle Rollout gets its current reason and next steps, and `held`
 /// adds the changes that are blocked outside it.
 pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Option<&BlockedCommit>) {
+    if let Some(view) = crate::rollouts::RolloutView::find(state, name) {
+        // A watch event describes an earlier moment, for which the stored message is the right one.
+        let stored = state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
+        if stored.is_some_and(|it| it.revision.to_string() == json::text(value, &["metadata", "resourceVersion"])) {
+            json::set(value, &["status", "message"], json!(view.message().to_string()));
+        }
+        return;
+    }
     let is_at_rest = state.gates(name).is_some_and(GatesRecord::is_at_rest);
     let own = if is_at_rest { state.wait(name) } else { Wait::new(json::text(value, &["status", "message"])) };
     let whole = held.map_or_else(|| own.clone(), |held| own.clone().and(&held.wait)).to_string();

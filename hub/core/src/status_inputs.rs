@@ -47,6 +47,8 @@ pub struct StatusInputs<'a> {
     stored: Option<(&'a State, &'a NamespacedName)>,
     /// Whether the target is not deployed because only a Windlass upgrade changed it.
     is_rerendered: bool,
+    /// The Application's record in gated rollouts.
+    track: Option<&'a windlass_rollout::Track>,
 }
 
 impl State {
@@ -70,6 +72,7 @@ impl State {
                 .map(|(application, _)| (self, application)),
             stored: self.objects.get_key_value(&owner).map(|(key, _)| (self, &key.name)),
             is_rerendered: self.has_held_target(application),
+            track: self.ledger().track(application).map(|(_, _, track)| track).filter(|track| track.uid == uid),
             assignment,
             quarantine: quarantine.filter(|record| record.uid == uid),
             may_retry: quarantine.is_some_and(|record| self.may_retry(application, record)),
@@ -89,6 +92,10 @@ impl<'a> StatusInputs<'a> {
             Some(_) if self.is_failing() || self.unreachable_since.is_some() => SyncStatus::Unknown,
             // After a rollback the cluster runs an older revision, whatever the last status report compared against.
             Some(_) if self.quarantine.is_some() => SyncStatus::OutOfSync,
+            // The agent does not know about a new destination that is waiting for its rollout.
+            Some(_) if self.track.is_some_and(|track| track.block.is_some() || track.is_moving()) => {
+                SyncStatus::OutOfSync
+            }
             Some(record) => status::sync_status(record),
             None => SyncStatus::Unknown,
         }
@@ -145,7 +152,8 @@ impl<'a> StatusInputs<'a> {
     /// Returns the revision that was rolled back, as long as it is quarantined.
     #[must_use]
     pub fn rolled_back_revision(&self) -> Option<&'a str> {
-        self.quarantine.map(|record| record.revision.as_str())
+        let blocked = self.track.filter(|track| track.block.is_some()).and_then(|track| track.target.as_ref());
+        self.quarantine.map(|record| record.revision.as_str()).or_else(|| blocked.map(|it| it.bundle.revision.as_str()))
     }
 
     /// Returns the conditions that the hub computes on read. They do not include the planner's or the agent's
@@ -173,12 +181,20 @@ impl<'a> StatusInputs<'a> {
         if let (Some((state, application)), Some(target)) =
             (self.waiting, self.assignment.and_then(|record| record.target.as_ref()))
         {
-            conditions.push(if self.is_rerendered {
-                rendering_changed(application, &target.revision)
-            } else {
-                let message = format!("commit {} {}", target.revision, state.why_waiting(application));
-                Condition::new(conditions::ROLLOUT_PENDING, message)
-            });
+            if self.is_rerendered {
+                conditions.push(rendering_changed(application, &target.revision));
+            } else if self.track.is_none_or(|track| track.pending().is_none()) {
+                let why = if self.track.is_some() {
+                    "waits for its rollout to begin".to_owned()
+                } else {
+                    state.why_waiting(application)
+                };
+                conditions
+                    .push(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {} {why}", target.revision)));
+            }
+        }
+        if let Some((state, application)) = self.stored.filter(|_| self.track.is_some() && self.quarantine.is_none()) {
+            conditions.extend(crate::rollouts::condition(state, application));
         }
         if let Some((state, application)) = self.stored {
             conditions.extend(agent_upgrade::conditions(state, application, self.cluster));

@@ -19,9 +19,10 @@ pub mod previews;
 pub mod providers;
 pub mod rendering;
 mod repair;
+mod rollouts;
 mod tick;
 
 pub use self::{
     collect::collect_garbage, connectivity::monitor_agents, events::write_events, joins::JoinRenderer,
-    owners::collect_owned, plan::Planner, repair::repair_blobs, tick::tick,
+    owners::collect_owned, plan::Planner, repair::repair_blobs, rollouts::RolloutLoop, tick::tick,
 };

@@ -162,6 +162,13 @@ impl Planner {
         }
     }
 
+    /// Returns the loop that drives gated rollouts from this planner's renders.
+    #[must_use]
+    pub fn rollout_loop(&self) -> crate::RolloutLoop {
+        let (replica, renderer) = (self.replica.clone(), self.renderer.clone());
+        crate::RolloutLoop { replica, renderer, joins: self.join_renderer(), renders: self.renders() }
+    }
+
     /// Runs planning passes while this hub is the leader, until shutdown.
     pub async fn run(mut self, shutdown: CancellationToken) {
         let mut effects = self.replica.live().effects();

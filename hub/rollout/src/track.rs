@@ -105,6 +105,12 @@ impl Track {
         self.target.as_ref().filter(|target| !self.runs(target))
     }
 
+    /// Returns whether the target has another placement than the running version.
+    #[must_use]
+    pub fn is_moving(&self) -> bool {
+        self.target.as_ref().zip(self.running()).is_some_and(|(target, it)| target.placement != it.version.placement)
+    }
+
     /// Returns the newest version that a rollout has completed.
     #[must_use]
     pub fn settled(&self) -> Option<&Entry> {

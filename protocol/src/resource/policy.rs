@@ -47,6 +47,9 @@ pub struct PolicyStep {
     /// The duration for which all of the step's Applications must stay healthy before the next step starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub soak: Option<String>,
+    /// The duration for which each Application must be healthy without a restart of a container that the rollout started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_ready: Option<String>,
     /// The number of Applications that may fail before the Rollout fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_failures: Option<usize>,

@@ -108,7 +108,7 @@ impl View {
             Kind::AppProject => !settings::has_conditions(key, &record.body),
             Kind::Rollout => {
                 let is_at_rest = self.state.gates(&key.name).is_some_and(GatesRecord::is_at_rest);
-                !is_at_rest && self.held(&key.name).is_none()
+                !is_at_rest && self.held(&key.name).is_none() && self.state.ledger().find(&key.name).is_none()
             }
             Kind::Cluster if self.is_stale => false,
             Kind::Namespace | Kind::ApplicationSet => false,

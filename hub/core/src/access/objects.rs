@@ -17,6 +17,7 @@ use super::{
 use crate::{
     ObjectKey, ObjectRecord, State,
     projects::{PROJECTS_LABEL, projects_label, without_password},
+    rollouts::RolloutView,
 };
 
 pub(super) use crate::changes::sync_request::items;
@@ -64,7 +65,9 @@ impl Authorizer<'_> {
         if key.kind == Kind::Application {
             return rights.show_application(record.project(), &key.name);
         }
-        if key.kind == Kind::Rollout && self.state.rollout(&key.name).is_some() {
+        if key.kind == Kind::Rollout
+            && (self.state.rollout(&key.name).is_some() || self.state.ledger().find(&key.name).is_some())
+        {
             let mut members = self.members(&key.name).peekable();
             if members.peek().is_some() && !members.all(|(project, name)| rights.show_application(project, name)) {
                 return false;
@@ -153,6 +156,15 @@ impl Authorizer<'_> {
         let record = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
         let label = record.and_then(|record| record.labels.get(PROJECTS_LABEL));
         on_members(action, label.map(String::as_str), self.members(name))
+    }
+
+    /// Returns the permission to undo all later rollouts, which can affect every Application of the Rollout's scope.
+    #[must_use]
+    pub fn on_rollback_to(&self, name: &NamespacedName) -> Permission {
+        let Some(view) = RolloutView::find(self.state, name) else { return self.on_rollout("rollback", name) };
+        let record = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
+        let label = record.and_then(|record| record.labels.get(PROJECTS_LABEL));
+        on_members("rollback", label.map(String::as_str), view.scope.tracks().filter_map(|(name, _)| self.member(name)))
     }
 
     /// Returns the permission to create a join token. `create` on the cluster suffices for the first agent; a later
@@ -267,7 +279,13 @@ impl Authorizer<'_> {
     /// Returns the project and name of each of a Rollout's Applications that still exists.
     fn members(&self, rollout: &NamespacedName) -> impl Iterator<Item = (&str, &NamespacedName)> {
         let steps = self.state.rollout(rollout).into_iter().flat_map(|rollout| &rollout.spec.steps);
-        steps.flat_map(|step| &step.members).filter_map(|member| self.member(&member.application))
+        let gated =
+            RolloutView::find(self.state, rollout).into_iter().flat_map(|view| view.members()).map(|(name, _)| name);
+        steps
+            .flat_map(|step| &step.members)
+            .map(|member| &member.application)
+            .chain(gated)
+            .filter_map(|name| self.member(name))
     }
 
     fn member<'n>(&self, name: &'n NamespacedName) -> Option<(&str, &'n NamespacedName)> {

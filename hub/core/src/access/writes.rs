@@ -104,6 +104,11 @@ impl Authorizer<'_> {
             (Kind::ApplicationSet, ["metadata", "annotations", sets::REFRESH_ANNOTATION]) => {
                 Some(self.on(Verb::Get, key, old))
             }
+            (Kind::Rollout, ["metadata", "annotations", DECISION_ANNOTATION])
+                if change.new == crate::rollouts::Action::RollBackTo.as_str() =>
+            {
+                Some(self.on_rollback_to(&key.name))
+            }
             (Kind::Rollout, ["metadata", "annotations", DECISION_ANNOTATION]) => {
                 let action = match change.new.as_str().and_then(Decision::parse) {
                     Some(Decision::Pause | Decision::Rollback | Decision::Abort) => "rollback",

@@ -58,6 +58,9 @@ impl State {
             | Command::Proceed { .. }
             | Command::Tried { .. }
             | Command::Rerendered { .. }
+            | Command::StageTransition { .. }
+            | Command::Transition { .. }
+            | Command::ContinueTransition { .. }
             | Command::Silence { .. }
             | Command::Clock { .. }
             | Command::Begin { .. }

@@ -112,7 +112,11 @@ impl Transaction {
         }
         // Earlier state versions do not support decisions, and store the annotation like any other.
         let is_decided = key.kind == Kind::Rollout && part == Part::Main && self.state.has(Feature::Decisions);
-        if is_decided { self.legacy_decision(key) } else { Ok(()) }
+        match (is_decided, self.state.has_legacy_rollouts()) {
+            (false, _) => Ok(()),
+            (true, true) => self.legacy_decision(key),
+            (true, false) => self.queue_action(key),
+        }
     }
 
     fn delete(&mut self, key: &ObjectKey) -> Result<(), Rejection> {
@@ -120,6 +124,7 @@ impl Transaction {
         self.may_delete(key)?;
         self.check_own_delete(key)?;
         self.legacy_check_delete(key)?;
+        self.check_unfinished(key)?;
         let mut value = record.value();
         if self.state.has(Feature::ReversedDeletion) && !record.deleting && is_reversed(key, &record, &value) {
             // The finalizer keeps the ApplicationSet until its Applications have been deleted step by step.

@@ -3,3 +3,4 @@
 mod lifecycle;
 mod quarantine;
 mod syncs;
+mod transitions;

@@ -10,7 +10,7 @@ use windlass_protocol::{
 
 use super::{Explainer, MemberProgress};
 use crate::{
-    state::{AssignmentRecord, MemberState, ObjectKey, Wait, awaits_consent, failure_message},
+    state::{AssignmentRecord, MemberState, ObjectKey, State, Wait, awaits_consent, failure_message},
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
 
@@ -22,9 +22,10 @@ impl Explainer<'_> {
         let Some(record) = record else { return (MemberProgress::Superseded, Wait::default()) };
         let reported = || reported_message(record, record.receipt.as_ref());
         match self.rollout.done.get(application) {
-            None => {
-                (MemberProgress::Progressing, self.in_progress_reason(record, member, reported, "", &Wait::default()))
-            }
+            None => (
+                MemberProgress::Progressing,
+                self.members.in_progress_reason(record, application, reported, "", &Wait::default()),
+            ),
             Some(MemberState::Proven) => (MemberProgress::Proven, Wait::default()),
             Some(MemberState::Superseded | MemberState::Gone) => (MemberProgress::Superseded, Wait::default()),
             Some(MemberState::Manual) => {
@@ -39,29 +40,39 @@ impl Explainer<'_> {
             Some(MemberState::Skipped) => (MemberProgress::Skipped, Wait::default()),
         }
     }
+}
 
+/// The explanations of an updated Application that do not depend on its Rollout.
+#[derive(Clone, Copy)]
+pub(crate) struct MemberExplainer<'a> {
+    pub(super) state: &'a State,
+    pub(crate) moment: Moment<'a>,
+    /// Whether any project has sync windows. If none has, the lookup is skipped for each member.
+    pub(super) has_windows: bool,
+}
+
+impl MemberExplainer<'_> {
     /// Returns why an updated member is not verified yet. `reported` returns the message of its last status report,
     /// `deadline` is a suffix that names its deadline, and `exits` has the commands that end the wait.
     pub(crate) fn in_progress_reason(
         &self,
         record: &AssignmentRecord,
-        member: &RolloutMember,
+        application: &NamespacedName,
         reported: impl Fn() -> String,
         deadline: &str,
         exits: &Wait,
     ) -> Wait {
-        if let Some(silence) = self.disconnection_message(member) {
+        if let Some(silence) = self.disconnection_message(&record.cluster) {
             return Wait::new(silence).and(exits);
         }
-        if let Some(closed) = self.closed(&member.application) {
+        if let Some(closed) = self.closed(application) {
             let wait = Wait::new(format!("{closed}; the step's deadline is suspended meanwhile"));
-            return wait
-                .or(format!("windlass proj windows list {}", self.project(&member.application)), "shows the windows");
+            return wait.or(format!("windlass proj windows list {}", self.project(application)), "shows the windows");
         }
         if awaits_consent(record) {
             let wait = Wait::new(format!("{}; the step's deadline is suspended meanwhile", reported()));
             return wait
-                .or(format!("windlass app confirm-deletion {}", member.application), "confirms the pruning")
+                .or(format!("windlass app confirm-deletion {}", application), "confirms the pruning")
                 .and(exits);
         }
         let released = record.released.as_ref().map(|bundle| bundle.digest);
@@ -83,18 +94,16 @@ impl Explainer<'_> {
     }
 
     /// Returns a message if a member's cluster is disconnected.
-    pub(crate) fn disconnection_message(&self, member: &RolloutMember) -> Option<String> {
-        let cluster = self.state.cluster(&member.cluster)?;
-        if let Some(silence) = self.state.silent(&member.cluster) {
+    pub(crate) fn disconnection_message(&self, uid: &str) -> Option<String> {
+        let cluster = self.state.cluster(uid)?;
+        if let Some(silence) = self.state.silent(uid) {
             return Some(format!(
                 "no word from the agent of cluster {} since {}",
                 cluster.name,
                 silence.since.rfc3339()
             ));
         }
-        self.state
-            .has_no_session(&member.cluster)
-            .then(|| format!("the agent of cluster {} is not connected", cluster.name))
+        self.state.has_no_session(uid).then(|| format!("the agent of cluster {} is not connected", cluster.name))
     }
 
     /// Returns a message if the sync windows of an Application's project currently block its sync.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{
-    checks::{CheckDefinition, CheckResult, PROMETHEUS},
+    checks::{CheckDefinition, PROMETHEUS},
     resource::{FieldError, NoData, PolicyCheck},
 };
+
+pub use windlass_rollout::{CheckOutcome, CheckRules};
 
 use super::promql;
 
@@ -18,129 +19,76 @@ const NAME_MAX: usize = 63;
 /// The maximum length of a query or path. Agents keep these in memory for all their Applications.
 const TEXT_MAX: usize = 2_048;
 
-/// One check of a rollout step, copied from the policy when the Rollout is created.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckRules {
-    pub question: CheckDefinition,
-    /// The inclusive lower limit for the query's values, as written in the policy.
-    pub min: Option<String>,
-    /// The inclusive upper limit for the query's values, as written in the policy.
-    pub max: Option<String>,
-    /// Whether the check passes if the query returns no data.
-    pub passes_without_data: bool,
+/// Parses the checks of a step and appends validation errors to `problems`.
+pub(super) fn read_checks(path: &str, checks: &[PolicyCheck], problems: &mut Vec<FieldError>) -> Vec<CheckRules> {
+    let path = format!("{path}.checks");
+    if checks.len() > CHECKS_MAX {
+        let message = format!("Too many: {} checks; the limit is {CHECKS_MAX}", checks.len());
+        problems.push(FieldError::new(path, message));
+        return Vec::new();
+    }
+    let (mut names, mut read) = (BTreeSet::new(), Vec::new());
+    for (index, check) in checks.iter().enumerate() {
+        let path = format!("{path}[{index}]");
+        if !check.name.is_empty() && !names.insert(check.name.as_str()) {
+            let message = format!("Duplicate value: {:?}: another check of the step has this name", check.name);
+            problems.push(FieldError::new(format!("{path}.name"), message));
+        }
+        read.push(read_one(&path, check, problems));
+    }
+    read
 }
 
-/// The outcome of evaluating one check result against its limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CheckOutcome {
-    Within,
-    Outside,
-    /// The result is inconclusive: the request failed or returned no usable value.
-    Open,
-}
-
-impl CheckRules {
-    /// Parses the checks of a step and appends validation errors to `problems`.
-    pub(super) fn read(path: &str, checks: &[PolicyCheck], problems: &mut Vec<FieldError>) -> Vec<Self> {
-        let path = format!("{path}.checks");
-        if checks.len() > CHECKS_MAX {
-            let message = format!("Too many: {} checks; the limit is {CHECKS_MAX}", checks.len());
-            problems.push(FieldError::new(path, message));
-            return Vec::new();
-        }
-        let (mut names, mut read) = (BTreeSet::new(), Vec::new());
-        for (index, check) in checks.iter().enumerate() {
-            let path = format!("{path}[{index}]");
-            if !check.name.is_empty() && !names.insert(check.name.as_str()) {
-                let message = format!("Duplicate value: {:?}: another check of the step has this name", check.name);
-                problems.push(FieldError::new(format!("{path}.name"), message));
-            }
-            read.push(Self::read_one(&path, check, problems));
-        }
-        read
+fn read_one(path: &str, check: &PolicyCheck, problems: &mut Vec<FieldError>) -> CheckRules {
+    let PolicyCheck { name, query, min, max, endpoint, path: asked, no_data } = check;
+    let has_limit = !min.is_null() || !max.is_null();
+    let [least, most] = [("min", min), ("max", max)].map(|(field, value)| bound(path, field, value, problems));
+    let mut refuse = |field: &str, message: &str| {
+        problems.push(FieldError::new(format!("{path}.{field}"), message));
+    };
+    if name.is_empty() {
+        refuse("name", "Required value");
     }
-
-    fn read_one(path: &str, check: &PolicyCheck, problems: &mut Vec<FieldError>) -> Self {
-        let PolicyCheck { name, query, min, max, endpoint, path: asked, no_data } = check;
-        let has_limit = !min.is_null() || !max.is_null();
-        let [least, most] = [("min", min), ("max", max)].map(|(field, value)| bound(path, field, value, problems));
-        let mut refuse = |field: &str, message: &str| {
-            problems.push(FieldError::new(format!("{path}.{field}"), message));
-        };
-        if name.is_empty() {
-            refuse("name", "Required value");
-        }
-        for (field, _) in [("name", name), ("endpoint", endpoint)].iter().filter(|(_, name)| name.len() > NAME_MAX) {
-            refuse(field, "Too long: names of checks and endpoints have at most 63 characters");
-        }
-        for (field, _) in [("query", query), ("path", asked)].iter().filter(|(_, it)| it.chars().count() > TEXT_MAX) {
-            refuse(field, "Too long: the limit is 2048 characters");
-        }
-        match (query.trim().is_empty(), asked.is_empty()) {
-            (false, false) => refuse("path", "Invalid value: a check has either a query or a path"),
-            (true, true) => refuse("query", "Required value: or an endpoint and a path that must answer 2xx"),
-            (false, true) => {
-                if !has_limit {
-                    refuse("max", "Required value: a query needs min, max or both");
-                }
-                if let Some(mistake) = promql::syntax_error(query) {
-                    refuse("query", &format!("Invalid value: {mistake}"));
-                }
+    for (field, _) in [("name", name), ("endpoint", endpoint)].iter().filter(|(_, name)| name.len() > NAME_MAX) {
+        refuse(field, "Too long: names of checks and endpoints have at most 63 characters");
+    }
+    for (field, _) in [("query", query), ("path", asked)].iter().filter(|(_, it)| it.chars().count() > TEXT_MAX) {
+        refuse(field, "Too long: the limit is 2048 characters");
+    }
+    match (query.trim().is_empty(), asked.is_empty()) {
+        (false, false) => refuse("path", "Invalid value: a check has either a query or a path"),
+        (true, true) => refuse("query", "Required value: or an endpoint and a path that must answer 2xx"),
+        (false, true) => {
+            if !has_limit {
+                refuse("max", "Required value: a query needs min, max or both");
             }
-            (true, false) => {
-                if endpoint.is_empty() {
-                    refuse("endpoint", "Required value: whom to ask for the path");
-                }
-                if !asked.starts_with('/') {
-                    refuse("path", "Invalid value: must begin with /");
-                }
-                if has_limit || no_data.is_some() {
-                    refuse("path", "Invalid value: min, max and noData are for queries; a path must answer 2xx");
-                }
+            if let Some(mistake) = promql::syntax_error(query) {
+                refuse("query", &format!("Invalid value: {mistake}"));
             }
         }
-        if number(least.as_ref()).zip(number(most.as_ref())).is_some_and(|(min, max)| min > max) {
-            refuse("min", "Invalid value: is above max");
-        }
-        let endpoint = if endpoint.is_empty() { PROMETHEUS } else { endpoint };
-        let question = CheckDefinition {
-            name: name.clone(),
-            endpoint: endpoint.to_owned(),
-            query: query.clone(),
-            path: asked.clone(),
-        };
-        Self { question, min: least, max: most, passes_without_data: *no_data == Some(NoData::Pass) }
-    }
-
-    /// Evaluates an agent's result against the check's limits.
-    #[must_use]
-    pub fn evaluate(&self, answer: &CheckResult) -> CheckOutcome {
-        match answer {
-            CheckResult::Values { lowest, highest } => {
-                let Some((lowest, highest)) = number(Some(lowest)).zip(number(Some(highest))) else {
-                    return CheckOutcome::Open;
-                };
-                let is_below = number(self.min.as_ref()).is_some_and(|min| lowest < min);
-                let is_above = number(self.max.as_ref()).is_some_and(|max| highest > max);
-                if is_below || is_above { CheckOutcome::Outside } else { CheckOutcome::Within }
+        (true, false) => {
+            if endpoint.is_empty() {
+                refuse("endpoint", "Required value: whom to ask for the path");
             }
-            CheckResult::Status(200..=299) => CheckOutcome::Within,
-            CheckResult::Status(_) => CheckOutcome::Outside,
-            CheckResult::NoData if self.passes_without_data => CheckOutcome::Within,
-            CheckResult::NoData | CheckResult::Unanswered(_) => CheckOutcome::Open,
+            if !asked.starts_with('/') {
+                refuse("path", "Invalid value: must begin with /");
+            }
+            if has_limit || no_data.is_some() {
+                refuse("path", "Invalid value: min, max and noData are for queries; a path must answer 2xx");
+            }
         }
     }
-
-    /// Describes the passing range for messages, such as `at most 0.01`.
-    #[must_use]
-    pub fn limits(&self) -> String {
-        match (&self.min, &self.max) {
-            (Some(min), Some(max)) => format!("{min} to {max}"),
-            (Some(min), None) => format!("at least {min}"),
-            (None, Some(max)) => format!("at most {max}"),
-            (None, None) => "HTTP 2xx".to_owned(),
-        }
+    if CheckRules::number(least.as_ref()).zip(CheckRules::number(most.as_ref())).is_some_and(|(min, max)| min > max) {
+        refuse("min", "Invalid value: is above max");
     }
+    let endpoint = if endpoint.is_empty() { PROMETHEUS } else { endpoint };
+    let question = CheckDefinition {
+        name: name.clone(),
+        endpoint: endpoint.to_owned(),
+        query: query.clone(),
+        path: asked.clone(),
+    };
+    CheckRules { question, min: least, max: most, passes_without_data: *no_data == Some(NoData::Pass) }
 }
 
 /// Parses a `min` or `max` limit, which may be written as a number or a string.
@@ -150,7 +98,7 @@ fn bound(path: &str, field: &str, value: &Value, problems: &mut Vec<FieldError>)
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
-    if number(Some(&text)).is_none() {
+    if CheckRules::number(Some(&text)).is_none() {
         let message = format!("Invalid value: {text}: must be a number such as 0.01");
         problems.push(FieldError::new(format!("{path}.{field}"), message));
         return None;
@@ -158,21 +106,18 @@ fn bound(path: &str, field: &str, value: &Value, problems: &mut Vec<FieldError>)
     Some(text)
 }
 
-/// Parses a number. Infinity, which a division by zero produces, is accepted; NaN is not.
-fn number(text: Option<&String>) -> Option<f64> {
-    text?.parse().ok().filter(|number: &f64| !number.is_nan())
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+
+    use windlass_protocol::checks::CheckResult;
 
     use super::*;
 
     fn read(checks: Value) -> Result<Vec<CheckRules>, FieldError> {
         let mut problems = Vec::new();
         let checks = serde_json::from_value::<Vec<PolicyCheck>>(checks).unwrap();
-        let read = CheckRules::read("spec", &checks, &mut problems);
+        let read = read_checks("spec", &checks, &mut problems);
         problems.into_iter().next().map_or(Ok(read), Err)
     }
 

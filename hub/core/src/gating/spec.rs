@@ -10,7 +10,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{CheckRules, DEADLINE, FailureAction, Opening, ParsedStep, Policy, STEPS_MAX, StepRules, window};
+use super::{DEADLINE, FailureAction, MIN_READY, Opening, ParsedStep, Policy, STEPS_MAX, StepRules, window};
 use crate::{deletion_safeguard::Budget, windows::Calendar};
 
 /// The maximum number of errors that are reported for one policy.
@@ -104,7 +104,8 @@ impl Policy {
             take: Value::Null,
             ..defaults
         };
-        (ParsedStep::read("spec", 0, defaults, &ParsedStep::plain(), problems), steps)
+        let built_in = ParsedStep { min_ready: MIN_READY, ..ParsedStep::plain() };
+        (ParsedStep::read("spec", 0, defaults, &built_in, problems), steps)
     }
 
     /// Returns an error for each window in `spec` whose schedule or time zone is invalid or that never opens. Such a
@@ -180,13 +181,15 @@ impl ParsedStep {
             },
             blocked_by: String::new(),
             checks: match &step.checks {
-                Some(checks) => CheckRules::read(path, checks, problems),
+                Some(checks) => super::checks::read_checks(path, checks, problems),
                 None => inherited.checks.clone(),
             },
         };
         Self {
             take: share(&format!("{path}.take"), &step.take, problems),
             max_update: share(&format!("{path}.maxUpdate"), &step.max_update, problems).or(defaults.max_update),
+            min_ready: duration(&format!("{path}.minReady"), step.min_ready.as_ref(), problems)
+                .unwrap_or(defaults.min_ready),
             clusters: step.clusters,
             applications: step.applications,
             group_by: step.group_by,
@@ -270,9 +273,9 @@ fn closest_field(path: &str) -> Option<&'static str> {
     let (parent, field) = path.rsplit_once('.')?;
     // The last part of the parent's path, without its list index.
     let fields = match parent.rsplit('.').next()?.split('[').next()? {
-        "spec" => "steps maxUpdate approval window soak maxFailures deadline unreachable onFailure checks",
+        "spec" => "steps maxUpdate approval window soak minReady maxFailures deadline unreachable onFailure checks",
         "steps" => {
-            "name clusters applications groupBy order take maxUpdate approval window soak maxFailures deadline \
+            "name clusters applications groupBy order take maxUpdate approval window soak minReady maxFailures deadline \
              unreachable onFailure checks"
         }
         "window" => "schedule duration timeZone",

@@ -62,6 +62,7 @@ pub(crate) fn explain(common: Explainer<'_>, name: &NamespacedName) -> Option<Ex
     let steps = rollout.spec.steps.iter().enumerate().map(|(number, step)| explainer.step(number, step));
     let (whole, unreadable) = common.with_unreadable(explainer.whole());
     Some(Explanation {
+        pipeline: Vec::new(),
         phase: rollout.phase.as_str(),
         rollout: whole,
         steps: steps.collect(),

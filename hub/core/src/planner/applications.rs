@@ -413,6 +413,9 @@ pub fn with_sources(record: &ObjectRecord, sync: &SyncOperation) -> Option<Objec
 /// cause no Raft entries.
 #[must_use]
 pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: TargetChange) -> Option<PlannedChange> {
+    if state.is_tracked(&change.application) {
+        crate::rollouts::keep_placement(state, &mut change);
+    }
     let was_manual = || state.assignment(&change.application).is_some_and(|known| known.policy.automated.is_none());
     if change.target.is_none()
         && change.policy.automated.is_some()

@@ -15,8 +15,8 @@ use windlass_protocol::{
 
 use crate::{
     gating::{PolicyIndex, Rolling},
-    legacy::GatesRecord,
-    state::{AssignmentRecord, ObjectKey, ObjectRecord, RolloutRecord, State, Wait},
+    rollouts::ScopeId,
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, RolloutRecord, State, Wait},
 };
 
 /// The type of the ApplicationSet condition that reports rollout progress. It is computed on read.
@@ -33,7 +33,8 @@ pub struct RollingView<'a> {
     problem: Option<String>,
     /// The time of the last write to the ApplicationSet or its RolloutPolicy.
     written_at: String,
-    running: Vec<(&'a NamespacedName, &'a GatesRecord, &'a RolloutRecord)>,
+    /// The unfinished rollouts, with the names of their current steps.
+    running: Vec<(&'a NamespacedName, &'a str)>,
     /// The number of Applications that have no manifests or have not been given their newest revision.
     behind: usize,
 }
@@ -90,7 +91,13 @@ impl<'a> RollingView<'a> {
         let is_own = |rollout: &RolloutRecord| {
             rollout.spec.owner == key.name && rollout.spec.owner_kind == Kind::ApplicationSet.info().name
         };
-        let running = state.gated().filter(|(_, _, rollout)| is_own(rollout)).collect();
+        let legacy = state.gated().filter(|(_, _, rollout)| is_own(rollout));
+        let legacy =
+            legacy.map(|(name, gates, it)| (name, gates.rule(it.step).map_or("", |rules| rules.name.as_str())));
+        let scope = state.ledger().scope(&ScopeId::from(&Owner::from(key.clone())));
+        let unfinished = scope.into_iter().flat_map(|scope| scope.rollouts()).filter(|(_, it)| !it.is_finished());
+        let running =
+            legacy.chain(unfinished.filter_map(|(_, it)| Some((it.name.as_ref()?, it.step_name())))).collect();
         Some(Self { state, rolling: rolling.ok().flatten(), problem, written_at, running, behind })
     }
 
@@ -120,8 +127,12 @@ impl<'a> RollingView<'a> {
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
         let (target, released) = (digest(&record.target), digest(&record.released));
         let standing = self.state.status_inputs(name, &record.uid);
-        if target != released {
-            let rollout = self.running.iter().find(|(_, _, rollout)| rollout.has(name));
+        if target != released || self.state.ledger().track(name).is_some_and(|(_, _, track)| track.is_moving()) {
+            let has = |rollout: &NamespacedName| match self.state.ledger().find(rollout) {
+                Some((_, scope, id)) => scope.member(id, name).is_some(),
+                None => self.state.rollout(rollout).is_some_and(|rollout| rollout.has(name)),
+            };
+            let rollout = self.running.iter().rfind(|(rollout, _)| has(rollout));
             let message = match (standing.rolled_back_revision(), &self.problem, rollout) {
                 (Some(commit), ..) => format!("Revision {commit} was rolled back"),
                 _ if self.state.has_held_target(name) => {
@@ -181,8 +192,7 @@ impl<'a> RollingView<'a> {
         let told =
             running.and_then(|(name, ..)| object(name)).map(|rollout| StoredTimes::by(rollout)).unwrap_or_default();
         let mut condition = match (&self.problem, running) {
-            (_, Some((_, gates, rollout))) => {
-                let step = gates.rule(rollout.step).map(|rules| rules.name.as_str()).unwrap_or_default();
+            (_, Some((_, step))) => {
                 let message = format!("ApplicationSet is performing rollout of step {step}: {}", told.status.message);
                 ApplicationSetCondition::new(PROGRESSING, true, "ApplicationSetModified", message)
             }

@@ -12,6 +12,7 @@ use windlass_hub_core::{
         self, PendingRequest, PreparedApplication, RenderableApplication,
         requests::{self, GitWait, RequestedSync, SyncSource},
     },
+    rollouts,
 };
 use windlass_hub_state::{calendar, repositories::Repositories};
 use windlass_protocol::{
@@ -138,7 +139,17 @@ impl Planner {
             // The request was withdrawn in the meantime.
             return RequestOutcome::Done;
         }
+        let render = self.published.borrow().render(&application, &record);
+        if resolved.is_ok() && !rollouts::is_tracked_at(&state, &application, &render) && !patience.is_over() {
+            self.watches.schedule_pass();
+            return RequestOutcome::Later;
+        }
         let command = match resolved {
+            Ok(ResolvedOperation::Begin(operation, _))
+                if let Some(message) = rollouts::sync_rejection(&state, &application, &operation) =>
+            {
+                Command::RefuseOperation { application, uid, message }
+            }
             Ok(ResolvedOperation::Begin(operation, commits)) => {
                 if let Some(commits) = commits {
                     self.record_polled_revision(&application, &uid, &commits).await;

@@ -140,6 +140,11 @@ impl Transaction {
         }
     }
 
+    /// Returns whether a cluster has no room for another Application.
+    pub(in crate::apply) fn is_full(&self, cluster: &str) -> bool {
+        self.state.assignments_of(cluster).count() >= ASSIGNMENTS_PER_CLUSTER_MAX
+    }
+
     /// Stores an assignment and notifies its agent.
     pub(crate) fn put_assignment(&mut self, application: &NamespacedName, mut record: AssignmentRecord) {
         let cluster = record.cluster.clone();

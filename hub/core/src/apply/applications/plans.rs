@@ -9,7 +9,7 @@
 //!
 //! A plan without parts is one `Activate`.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use windlass_protocol::{
     ids::NamespacedName,
@@ -24,6 +24,7 @@ use crate::{
     command::{PlannedChange, Rejection, TargetChange},
     feature::Feature,
     planner::has_rollback_request,
+    rollouts,
     state::{MemberState, ObjectKey, PlanRecord},
 };
 
@@ -90,7 +91,7 @@ impl Transaction {
         for planned in all {
             // A gated Rollout selects its members later, when it begins.
             let cluster = planned.change.cluster.as_deref().unwrap_or_default();
-            if !self.legacy_is_gated(&planned.change.application, cluster) {
+            if !self.is_gated(&planned.change.application, cluster) {
                 members.extend(self.member(planned));
             }
         }
@@ -223,13 +224,20 @@ impl Transaction {
         rollout: Option<&NamespacedName>,
         change: &TargetChange,
     ) -> Result<Option<MemberState>, Rejection> {
+        let cluster = change.cluster.as_deref().unwrap_or_default();
+        let is_gated = !self.state.has_legacy_rollouts() && self.is_gated(&change.application, cluster);
+        let mut change = Cow::Borrowed(change);
+        if is_gated {
+            rollouts::keep_placement(&self.state, change.to_mut());
+        }
+        let change = &*change;
         let Some(mut draft) = self.draft(change)? else { return Ok(Some(MemberState::Superseded)) };
         let mut state = None;
         let is_held =
             |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
         if draft.is_new && change.target.as_ref().is_some_and(is_held) {
             state = Some(MemberState::Superseded);
-        } else if draft.is_new && self.legacy_target(&change.application, &draft.record) {
+        } else if draft.is_new && (is_gated || self.legacy_target(&change.application, &draft.record)) {
             // The Application got a rollout policy after this change was planned.
             state = Some(MemberState::Superseded);
         } else if draft.is_new {

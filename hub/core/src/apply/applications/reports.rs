@@ -60,7 +60,8 @@ impl Transaction {
                 Receipt::EndFailed { application, uid, message } => {
                     self.end_failed(cluster, application, uid, message);
                 }
-                Receipt::Checked { .. } => self.legacy_check(cluster, receipt),
+                Receipt::Checked { .. } if self.state.has_legacy_rollouts() => self.legacy_check(cluster, receipt),
+                Receipt::Checked { .. } => self.observe_check(cluster, receipt),
             }
         }
         Ok(())
@@ -96,7 +97,11 @@ impl Transaction {
             // Clear the request, or an agent that lost its local state would run it again.
             record.operation = None;
         }
-        if !self.legacy_report(&mut record, receipt, release) {
+        if self.state.is_tracked(&receipt.application) {
+            self.observe_report(receipt, release);
+            // A Rollout from before the policy was attached still follows its members.
+            self.progress_rollout(&receipt.application, &record);
+        } else if !self.legacy_report(&mut record, receipt, release) {
             self.advance_last_good(&mut record, receipt);
             self.progress_rollout(&receipt.application, &record);
         }

@@ -275,7 +275,7 @@ impl Transaction {
             json::set(&mut value, &["status", "finishedAt"], json!(finished_at));
         }
         if self.legacy_status(name, &rollout, &mut value) && has_moved {
-            self.show_progress(&rollout.spec);
+            self.touch_rolling_set(&rollout.spec.owner_kind, &rollout.spec.owner);
         }
         self.put(&key, value, None);
     }
@@ -291,9 +291,9 @@ impl Transaction {
 
     /// Sends a watch event for the ApplicationSet that owns a Rollout, if it has steps. Its status is computed from its
     /// Rollouts, so it changes without a write.
-    fn show_progress(&mut self, spec: &RolloutSpec) {
-        let set = ObjectKey { kind: Kind::ApplicationSet, name: spec.owner.clone() };
-        if spec.owner_kind != set.kind.info().name {
+    pub(in crate::apply) fn touch_rolling_set(&mut self, kind: &str, name: &NamespacedName) {
+        let set = ObjectKey { kind: Kind::ApplicationSet, name: name.clone() };
+        if kind != set.kind.info().name {
             return;
         }
         if let Some(record) =

@@ -12,6 +12,7 @@ use crate::{
     apply::Transaction,
     feature::Feature,
     legacy::MemberEvent,
+    rollouts,
     state::{AssignmentRecord, ObjectKey, QuarantineRecord, State},
 };
 
@@ -32,7 +33,8 @@ impl Transaction {
         let is_back = chosen.digest != target.digest;
         let owner = ObjectKey::application(application);
         // A rollout step has updated this Application and is waiting for it to become healthy.
-        let leaves_step = self.legacy_is_in_step(record)
+        let track = self.state.ledger().track(application).map(|(_, _, track)| track.clone());
+        let leaves_step = (self.legacy_is_in_step(record) || track.is_some())
             && record.released.as_ref().is_some_and(|released| released.digest != chosen.digest);
         if is_back && (record.policy.automated.is_some() || leaves_step) {
             let (uid, by) = (record.uid.clone(), operation.initiated_by.clone());
@@ -54,7 +56,7 @@ impl Transaction {
         let was_held = !is_back && self.state.quarantined.remove_mut(&(owner, target.digest));
         let was_held = (!is_back && self.lift_rendering_hold(application)) || was_held;
         // A manual sync deploys a change that was waiting for its step.
-        let was_waiting = self.legacy_is_waiting(application);
+        let was_waiting = self.legacy_is_waiting(application) || track.is_some();
         self.legacy_member(application, MemberEvent::Dequeued);
         // With automated sync, a target is otherwise undeployed only if it arrived while a rollback request was
         // pending.
@@ -62,7 +64,11 @@ impl Transaction {
         if !is_back && !was_held && !was_waiting && !is_behind {
             return;
         }
-        let is_other = record.released.as_ref().is_none_or(|released| released.digest != chosen.digest);
+        // A sync of the target also deploys a new destination that is waiting for its rollout.
+        let version = track.and_then(|track| track.target).filter(|it| !is_back && it.bundle.digest == chosen.digest);
+        let moved = version.filter(|version| version.placement != rollouts::placement(record));
+        let is_moved = moved.is_some_and(|version| self.place(application, record, &version.placement));
+        let is_other = is_moved || record.released.as_ref().is_none_or(|released| released.digest != chosen.digest);
         let rolled_back_by = is_back.then_some(operation.initiated_by.as_str());
         if is_other && !self.legacy_manual_sync(application, record, &chosen, rolled_back_by) {
             self.release_bundle(application, record, chosen, None);
@@ -98,7 +104,8 @@ impl Transaction {
         let Some(target) = record.target.clone().filter(|_| record.policy.automated.is_some()) else { return };
         let is_released = record.released.as_ref().is_some_and(|released| released.digest == target.digest);
         let is_held = self.state.quarantine(&ObjectKey::application(application), &target.digest).is_some();
-        let is_waiting = self.legacy_is_waiting(application);
+        let is_waiting = self.legacy_is_waiting(application)
+            || !self.state.has_legacy_rollouts() && self.is_gated(application, &record.cluster);
         if !is_released && !is_held && !is_waiting && !self.state.has_held_target(application) {
             let mut record = (*record).clone();
             self.release_bundle(application, &mut record, target, None);

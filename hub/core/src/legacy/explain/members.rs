@@ -89,7 +89,8 @@ impl GatedExplainer<'_> {
     fn unreached(&self, member: &RolloutMember, record: &AssignmentRecord, keeps_it: bool) -> Wait {
         let silence = self
             .common
-            .disconnection_message(member)
+            .members
+            .disconnection_message(&member.cluster)
             .unwrap_or_else(|| "the cluster's agent could not be reached".to_owned());
         let has_it = record.receipt.as_ref().is_some_and(|receipt| receipt.applied == Some(member.digest));
         let what = match (keeps_it, self.goes_back()) {
@@ -156,7 +157,13 @@ impl GatedExplainer<'_> {
             format!("; it fails at {} unless it is healthy by then", meta.wall.plus(ends.since(meta.now)).rfc3339())
         });
         let patience = patience.unwrap_or_default();
-        self.common.in_progress_reason(record, member, || self.reported_message(member, record), &patience, &self.exits)
+        self.common.members.in_progress_reason(
+            record,
+            &member.application,
+            || self.reported_message(member, record),
+            &patience,
+            &self.exits,
+        )
     }
 
     /// Returns the sync or health message from a member's last status report.

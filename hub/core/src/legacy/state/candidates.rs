@@ -170,7 +170,7 @@ impl State {
     }
 
     /// Returns whether an Application is owned by a deleted ApplicationSet, and is therefore about to be deleted too.
-    pub(in crate::legacy) fn goes_with_its_set(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
+    pub(crate) fn goes_with_its_set(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
         let is_there = |uid: &String| {
             let mut sets = self.objects(Kind::ApplicationSet, Some(&key.name.namespace));
             sets.any(|(_, set)| set.uid == *uid)

@@ -1,0 +1,330 @@
+//! Stores the transitions that the leader has decided for gated rollouts, and the facts that it decides them from.
+//!
+//! No rollout rule is evaluated here. A transition is accepted if its scope is unchanged since the leader read it. A
+//! large one is staged in parts first, and then stored one part at a time, which any leader can continue.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    ids::{NamespacedName, Ordinal},
+    json,
+    message::{AssignmentReceipt, Cascade, Receipt, ReleaseHealth},
+    resource::{DECISION_ANNOTATION, Kind},
+    status::HealthStatus,
+};
+use windlass_rollout::{Action, CHECK_RESULTS_MAX, Deploy, Placement, Request, Scope, ScopeId, Track, Write};
+
+use crate::{
+    apply::{Transaction, within_limit},
+    command::{self, Command, Rejection},
+    projects::PROJECTS_LABEL,
+    rollouts::{self, Observation, PendingTransition, RolloutObject, TransitionPart},
+    state::{AssignmentRecord, ObjectKey},
+};
+
+/// The maximum number of parts of one transition, which allows several records for each of 100,000 Applications.
+const PARTS_MAX: u32 = 2_000;
+/// The maximum number of users' actions that wait for the leader in one scope.
+const REQUESTS_MAX: usize = 100;
+/// The maximum number of checks whose results are kept for one Application. Two policies can have ten each.
+const CHECKS_MAX: usize = 30;
+
+impl Transaction {
+    pub(in crate::apply) fn transition_command(&mut self, command: &Command) -> Result<(), Rejection> {
+        let stale = |scope: &ScopeId| Rejection::Precondition(format!("the rollouts of {} have changed", scope.name));
+        match command {
+            Command::StageTransition { scope, attempt, index, part } => {
+                self.stage_part(scope, attempt, *index, part)?.then_some(()).ok_or_else(|| stale(scope))
+            }
+            Command::Transition { scope, serial, attempt, staged, part } => {
+                let is_current = self.state.ledger().scope(scope).map_or(0, Scope::serial) == *serial;
+                if !is_current || !self.stage_part(scope, attempt, *staged, part)? {
+                    return Err(stale(scope));
+                }
+                self.store_part(scope, 0);
+                Ok(())
+            }
+            Command::ContinueTransition { scope, index } => {
+                let is_next = self.state.gated_rollouts.pending.get(scope).is_some_and(|it| it.next == Some(*index));
+                is_next.then(|| self.store_part(scope, *index)).ok_or_else(|| stale(scope))
+            }
+            _ => Err(Rejection::Invalid("the command is not a transition".to_owned())),
+        }
+    }
+
+    /// Adds a part to the transition that is being staged. Returns false if it does not follow the previous part.
+    fn stage_part(
+        &mut self,
+        scope: &ScopeId,
+        attempt: &str,
+        index: u32,
+        part: &TransitionPart,
+    ) -> Result<bool, Rejection> {
+        within_limit(part.writes.len() + part.objects.len())?;
+        if index >= PARTS_MAX {
+            return Err(Rejection::Invalid(format!("a transition can have at most {PARTS_MAX} parts")));
+        }
+        let state = &mut self.state.gated_rollouts;
+        match state.pending.get(scope).cloned() {
+            Some(known) if known.next.is_some() => return Ok(false),
+            Some(known) if index == 0 => {
+                for old in 0..known.parts {
+                    state.parts.remove_mut(&(scope.clone(), old));
+                }
+            }
+            known if index > 0 && known.as_ref().is_none_or(|it| it.attempt != attempt || it.parts != index) => {
+                return Ok(false);
+            }
+            _ => {}
+        }
+        let pending = PendingTransition { attempt: attempt.to_owned(), parts: index + 1, next: None };
+        state.pending.insert_mut(scope.clone(), Arc::new(pending));
+        state.parts.insert_mut((scope.clone(), index), Arc::new(part.clone()));
+        Ok(true)
+    }
+
+    fn store_part(&mut self, scope: &ScopeId, index: u32) {
+        let state = &mut self.state.gated_rollouts;
+        let key = (scope.clone(), index);
+        let Some((pending, part)) = state.pending.get(scope).cloned().zip(state.parts.get(&key).cloned()) else {
+            return;
+        };
+        state.parts.remove_mut(&key);
+        let next = Some(index + 1).filter(|next| *next < pending.parts);
+        match next {
+            Some(_) => {
+                state.pending.insert_mut(scope.clone(), Arc::new(PendingTransition { next, ..(*pending).clone() }))
+            }
+            None => drop(state.pending.remove_mut(scope)),
+        }
+        let writes: Vec<Write> = part.writes.iter().map(|write| self.carry_out_write(scope, write)).collect();
+        self.state.gated_rollouts.ledger.store(scope, &writes);
+        part.objects.iter().for_each(|object| self.put_rollout_object(scope, object));
+        part.audit.iter().for_each(|decision| self.append(decision.clone()));
+        if next.is_none() {
+            self.state.gated_rollouts.ledger.remove_if_empty(scope);
+        }
+    }
+
+    /// Makes the changes outside the ledger that belong to a write, and returns the write to store.
+    fn carry_out_write(&mut self, scope: &ScopeId, write: &Write) -> Write {
+        let known = self.state.ledger().scope(scope);
+        match write {
+            Write::Track(name, track, deploy) => {
+                let guard =
+                    known.and_then(|scope| scope.track(name)).map(|track| track.guard.clone()).unwrap_or_default();
+                if guard.checks != track.guard.checks {
+                    self.edit_observation(name, |observation| observation.results.clear());
+                }
+                let is_stored = self.update_assignment(scope, name, track, *deploy);
+                if guard != track.guard {
+                    self.mark_rules_changed(name);
+                }
+                if !is_stored {
+                    // The counter that no release has makes the leader read the assignment again.
+                    return Write::Track(
+                        name.clone(),
+                        Arc::new(Track { ordinal: Ordinal(u64::MAX), ..(**track).clone() }),
+                        None,
+                    );
+                }
+            }
+            Write::RemoveTrack(name) => {
+                self.state.gated_rollouts.observations.remove_mut(name);
+                self.mark_rules_changed(name);
+                self.touch_application(name);
+            }
+            Write::RemoveRollout(id) => {
+                if let Some(name) = known.and_then(|scope| scope.rollout(*id)?.name.clone()) {
+                    self.remove(&ObjectKey { kind: Kind::Rollout, name });
+                }
+            }
+            Write::Header(_) | Write::Consumed(_) | Write::Rollout(..) | Write::Member(..) | Write::Recipe(..) => {}
+        }
+        write.clone()
+    }
+
+    /// Copies a track to its assignment. Returns false if a release was requested and the assignment has changed.
+    fn update_assignment(
+        &mut self,
+        scope: &ScopeId,
+        name: &NamespacedName,
+        track: &Track,
+        deploy: Option<Deploy>,
+    ) -> bool {
+        let Some(known) = self.state.assignment(name).filter(|it| it.uid == track.uid).cloned() else {
+            return deploy.is_none();
+        };
+        let shown = |track: &Track| (track.block, track.pending().is_some(), track.last);
+        if self.state.ledger().track(name).map(|(_, _, known)| shown(known)).unwrap_or_default() != shown(track) {
+            self.touch_application(name);
+        }
+        let mut record = AssignmentRecord { last_good: track.guard.last_good.clone(), ..(*known).clone() };
+        let Some((deploy, running)) = deploy.zip(track.running()) else {
+            if record.last_good != known.last_good {
+                self.state.replaced.remove_mut(name);
+                self.state.insert_assignment(name.clone(), record);
+            }
+            return true;
+        };
+        if known.ordinal != deploy.replaces || !self.place(name, &mut record, &running.version.placement) {
+            return false;
+        }
+        self.release_bundle(name, &mut record, running.version.bundle.clone(), None);
+        record.rollout = None;
+        let syncs = deploy.repeats_sync || deploy.syncs_manual && record.policy.automated.is_none();
+        let released = record.released.clone();
+        self.put_assignment(name, record);
+        if syncs {
+            let rollout = self.state.ledger().scope(scope).and_then(|scope| scope.rollout(track.reached)?.name.clone());
+            self.sync_by_step(&rollout.unwrap_or_else(|| scope.name.clone()), name, &track.uid, released);
+        }
+        true
+    }
+
+    /// Gives an assignment another destination. Returns false if the cluster is gone or full.
+    pub(in crate::apply) fn place(
+        &mut self,
+        name: &NamespacedName,
+        record: &mut AssignmentRecord,
+        to: &Placement,
+    ) -> bool {
+        if record.cluster != to.cluster && rollouts::placement(record).cluster != crate::app_of_apps::CLUSTER {
+            if self.state.cluster(&to.cluster).is_none() || self.is_full(&to.cluster) {
+                return false;
+            }
+            // As in Argo CD, resources on the previous destination are orphaned, not deleted.
+            self.end_assignment(name, Cascade::Orphan);
+            (record.cluster, record.receipt, record.operation) = (to.cluster.clone(), None, None);
+        }
+        record.namespace.clone_from(&to.namespace);
+        record.policy.namespace_labels.clone_from(&to.labels);
+        record.policy.namespace_annotations.clone_from(&to.annotations);
+        true
+    }
+
+    /// Sends a watch event for an Application whose computed conditions have changed.
+    fn touch_application(&mut self, name: &NamespacedName) {
+        self.touched.insert(ObjectKey::application(name));
+        self.dirty_applications.insert(name.clone());
+    }
+
+    fn put_rollout_object(&mut self, scope: &ScopeId, object: &RolloutObject) {
+        let key = ObjectKey { kind: Kind::Rollout, name: object.name.clone() };
+        if let Some((uid, projects)) = &object.new {
+            let metadata = json!({"name": key.name.name, "labels": {PROJECTS_LABEL: projects}});
+            let body =
+                json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Rollout", "metadata": metadata}).to_string();
+            // The watch event waits until the object is complete.
+            self.unfinished.insert(key.clone());
+            // This fails only while the namespace is being deleted. The rollout then has no object.
+            let _ = self.write(&command::Write::Create { key: key.clone(), uid: uid.clone(), body, sealed: None });
+        }
+        let Some(record) = self.state.object(&key).cloned() else { return };
+        let mut value = record.value();
+        let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
+        let place = |value: &Value| ["phase", "step"].map(|field| json::at(value, &["status", field]).cloned());
+        let before = place(&value);
+        json::set(&mut value, &["status"], parse(&object.status));
+        object.spec.iter().for_each(|spec| json::set(&mut value, &["spec"], parse(spec)));
+        if before != place(&value) {
+            self.touch_rolling_set(&scope.kind, &scope.name);
+        }
+        self.put(&key, value, None);
+    }
+
+    /// Queues the action in a Rollout's annotation for the leader, and removes the annotation.
+    pub(in crate::apply) fn queue_action(&mut self, key: &ObjectKey) -> Result<(), Rejection> {
+        let record = self.state.object(key).filter(|record| record.body.contains(DECISION_ANNOTATION));
+        let Some(mut value) = record.map(|record| record.value()) else { return Ok(()) };
+        let Some(text) = json::remove(&mut value, &["metadata", "annotations", DECISION_ANNOTATION]) else {
+            return Ok(());
+        };
+        let (name, text) = (&key.name, text.as_str().unwrap_or_default());
+        let action = Action::parse(text).ok_or_else(|| {
+            Rejection::Invalid(format!("metadata.annotations.{DECISION_ANNOTATION}: {text:?} is not a decision"))
+        })?;
+        let (scope, known, rollout) = self.state.ledger().find(name).ok_or_else(|| {
+            Rejection::Invalid(format!(
+                "cannot {text} rollout {name}: it follows no rollout policy, so it has no gates"
+            ))
+        })?;
+        if known.requests().len() >= REQUESTS_MAX {
+            return Err(Rejection::Precondition(format!(
+                "{REQUESTS_MAX} decisions are waiting for the leader: try again later"
+            )));
+        }
+        let (scope, by) = (scope.clone(), self.subject.strip_prefix("user:").unwrap_or(&self.subject).to_owned());
+        self.state.gated_rollouts.ledger.request(&scope, Request { rollout, action, by });
+        self.put(key, value, None);
+        Ok(())
+    }
+
+    /// Rejects a user's deletion of a gated Rollout that is in progress, because nobody could approve or stop it.
+    pub(in crate::apply) fn check_unfinished(&self, key: &ObjectKey) -> Result<(), Rejection> {
+        let found = self
+            .state
+            .ledger()
+            .find(&key.name)
+            .filter(|_| key.kind == Kind::Rollout && self.subject.starts_with("user:"));
+        match found.and_then(|(_, scope, id)| scope.rollout(id)).filter(|rollout| !rollout.is_finished()) {
+            Some(_) => Err(Rejection::Forbidden(format!(
+                "rollout {0} has not finished: wait for it, or run `windlass rollout abort {0}`",
+                key.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Records the facts of a status report that the next report would overwrite.
+    pub(in crate::apply) fn observe_report(&mut self, receipt: &AssignmentReceipt, release: Option<&ReleaseHealth>) {
+        let (health, worst) = release.map_or((receipt.health, receipt.worst_health), |it| (it.health, it.worst_health));
+        let now = self.state.meta.now;
+        self.edit_observation(&receipt.application, |observation| {
+            if observation.ordinal != receipt.ordinal {
+                *observation = Observation { ordinal: receipt.ordinal, ..Observation::default() };
+            }
+            observation.release = release.cloned();
+            if health != HealthStatus::Healthy || worst == HealthStatus::Degraded {
+                observation.interrupted_at = now;
+            }
+        });
+    }
+
+    /// Records the result of a check that the hub has requested.
+    pub(in crate::apply) fn observe_check(&mut self, cluster: &str, receipt: &Receipt) {
+        let Receipt::Checked { application, uid, ordinal, check, answer } = receipt else { return };
+        let record = self.state.assignment(application);
+        let is_own = record.is_some_and(|it| it.cluster == cluster && it.uid == *uid && it.ordinal == *ordinal);
+        let requested = rollouts::requested_checks(&self.state, application).filter(|_| is_own && answer.is_short());
+        if requested.is_none_or(|(_, checks)| checks.iter().take(CHECKS_MAX).all(|known| known.name != *check)) {
+            return;
+        }
+        let now = self.state.meta.now;
+        self.edit_observation(application, |observation| {
+            observation.ordinal = *ordinal;
+            let results = observation.results.entry(check.clone()).or_default();
+            results.drain(..results.len().saturating_sub(CHECK_RESULTS_MAX - 1));
+            results.push((now, answer.clone()));
+        });
+    }
+
+    fn edit_observation(&mut self, application: &NamespacedName, edit: impl FnOnce(&mut Observation)) {
+        let observations = &mut self.state.gated_rollouts.observations;
+        let mut observation = observations.get(application).map(|known| (**known).clone()).unwrap_or_default();
+        edit(&mut observation);
+        observations.insert_mut(application.clone(), Arc::new(observation));
+    }
+
+    /// Returns whether only a rollout may release an Application's new targets.
+    pub(in crate::apply) fn is_gated(&mut self, application: &NamespacedName, cluster: &str) -> bool {
+        if self.state.has_legacy_rollouts() {
+            return self.legacy_is_gated(application, cluster);
+        }
+        let (policies, key) = (self.governed(), ObjectKey::application(application));
+        // The leader starts to track an Application shortly after its policy is attached.
+        self.state.is_tracked(application)
+            || self.state.object(&key).is_some_and(|record| policies.follows(&key, record, cluster).is_some())
+    }
+}

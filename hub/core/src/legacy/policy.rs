@@ -1,0 +1,29 @@
+//! Reads a RolloutPolicy as state version 6 does. A hub of that version rejects the fields that were added later, so
+//! every hub must reject them until all are upgraded.
+
+use serde_json::Value;
+use windlass_protocol::resource::FieldError;
+
+use crate::State;
+
+const NEW_FIELD: &str = "minReady";
+/// A name that no policy has, and that sorts like [`NEW_FIELD`].
+const UNKNOWN_FIELD: &str = "minReady\u{1}";
+
+/// Returns `spec` with the newer fields made unknown, or `None` if the state version supports them.
+pub(crate) fn without_new_fields(state: &State, spec: &Value) -> Option<Value> {
+    let hide = |step: &mut Value| {
+        if let Some(fields) = step.as_object_mut() {
+            fields.remove(NEW_FIELD).into_iter().for_each(|value| drop(fields.insert(UNKNOWN_FIELD.to_owned(), value)));
+        }
+    };
+    let mut spec = state.has_legacy_rollouts().then(|| spec.clone())?;
+    spec.get_mut("steps").and_then(Value::as_array_mut).into_iter().flatten().for_each(hide);
+    hide(&mut spec);
+    Some(spec)
+}
+
+/// Restores the field name in an error about the result of [`without_new_fields`].
+pub(crate) fn with_field_names(error: FieldError) -> FieldError {
+    FieldError::new(error.path.replace(UNKNOWN_FIELD, NEW_FIELD), error.message)
+}

@@ -1,0 +1,63 @@
+//! Connects the rollout model ([`windlass_rollout`]) to the hub's state.
+//!
+//! On the leader, the [`Controller`] collects the facts about each scope, runs the rules and returns commands.
+//! `State::apply` only stores them. The other modules turn the ledger into statuses and messages when it is read.
+
+mod agents;
+mod applications;
+mod controller;
+mod explain;
+mod fleet;
+mod messages;
+mod objects;
+mod records;
+mod view;
+
+use windlass_protocol::{ids::NamespacedName, resource::Kind};
+pub use windlass_rollout::{Action, Comparison, JoinRender, Ledger, Recipe, Repetition, RolloutId, ScopeId, Version};
+
+pub(crate) use self::{
+    agents::{add_agent_rules, has_no_attributed_failure, requested_checks},
+    applications::{condition, is_rolling_out, keep_placement, placement},
+    explain::explain,
+    records::RolloutState,
+};
+pub use self::{
+    applications::{is_tracked_at, sync_rejection},
+    controller::{Controller, JoinWork, Work},
+    records::{Observation, PendingTransition, RolloutObject, TransitionPart},
+    view::{PendingChange, RequestOutcome, RolloutView},
+};
+use crate::state::{ObjectKey, Owner, State};
+
+impl State {
+    /// Returns the record of all gated rollouts.
+    #[must_use]
+    pub const fn ledger(&self) -> &Ledger {
+        &self.gated_rollouts.ledger
+    }
+
+    /// Returns whether rollouts decide which version an Application runs.
+    #[must_use]
+    pub fn is_tracked(&self, application: &NamespacedName) -> bool {
+        self.ledger().track(application).is_some()
+    }
+}
+
+impl From<&Owner> for ScopeId {
+    fn from(owner: &Owner) -> Self {
+        let kind = owner.key.kind.info().name.to_owned();
+        Self { kind, name: owner.key.name.clone(), repository: owner.repository.clone() }
+    }
+}
+
+impl From<&ScopeId> for Owner {
+    fn from(scope: &ScopeId) -> Self {
+        let kind = [Kind::ApplicationSet, Kind::AppProject].into_iter().find(|kind| kind.info().name == scope.kind);
+        let key = ObjectKey { kind: kind.unwrap_or(Kind::Application), name: scope.name.clone() };
+        Self { key, repository: scope.repository.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

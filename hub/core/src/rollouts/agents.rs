@@ -1,0 +1,60 @@
+//! The rules that an agent gets for an Application whose rollout is not complete.
+
+use windlass_protocol::{
+    checks::{AssignedChecks, CheckDefinition},
+    ids::{Digest, NamespacedName},
+    rules::ApplicationRules,
+    status::HealthStatus,
+};
+
+use crate::{
+    legacy,
+    state::{AssignmentRecord, State},
+};
+
+/// Adds the rules for the agent of `cluster`.
+pub(crate) fn add_agent_rules(
+    state: &State,
+    cluster: &str,
+    application: &NamespacedName,
+    rules: &mut ApplicationRules,
+) {
+    if state.has_legacy_rollouts() {
+        rules.way_back = legacy::rollback_target(state, cluster, application);
+        return;
+    }
+    let runs_it = state.on_agent(application).is_some_and(|record| record.cluster == cluster)
+        || state.assignment(application).is_some_and(|record| record.cluster == cluster);
+    if let Some((_, _, track)) = state.ledger().track(application).filter(|_| runs_it) {
+        let guard = &track.guard;
+        (rules.way_back, rules.keeps_data, rules.min_ready) = (guard.way_back, guard.keeps_data, guard.min_ready);
+    }
+}
+
+/// Returns the checks that an Application's agent must currently run, and an identifier for this set of checks.
+pub(crate) fn requested_checks(
+    state: &State,
+    application: &NamespacedName,
+) -> Option<(AssignedChecks, Vec<CheckDefinition>)> {
+    if state.has_legacy_rollouts() {
+        return state.requested_checks(application);
+    }
+    let (_, scope, track) = state.ledger().track(application)?;
+    let (rollout, step) = track.guard.checks?;
+    let checks = &scope.rollout(rollout)?.rules(step)?.checks;
+    let checks: Vec<CheckDefinition> = checks.iter().map(|check| check.question.clone()).collect();
+    // The checks contain only strings, so serialization cannot fail.
+    let digest = Digest::of(&serde_json::to_vec(&checks).unwrap_or_default());
+    Some((AssignedChecks { questions: digest.short(), ordinal: state.assignment(application)?.ordinal }, checks))
+}
+
+/// Returns whether the agent's last report attributes none of an Application's health problems to its current bundle.
+pub(crate) fn has_no_attributed_failure(
+    state: &State,
+    application: &NamespacedName,
+    record: &AssignmentRecord,
+) -> bool {
+    let release = super::fleet::observation(state, application).and_then(|observation| observation.release.as_ref());
+    release.is_some_and(|release| release.health == HealthStatus::Healthy)
+        || state.has_no_attributed_failure(application, record)
+}

@@ -1,0 +1,190 @@
+//! The effects of gated rollouts on single Applications: their destination, their conditions and their manual syncs.
+
+use windlass_protocol::{
+    ids::NamespacedName,
+    message::Operation,
+    resource::{Decision, OVERRIDE_OPTION},
+    status::{Condition, conditions},
+};
+use windlass_rollout::{Block, BlockCause, Hold, MemberState, Placement, Render, Scope, ScopeId, Track, Version, Wait};
+
+use super::RolloutView;
+use crate::{
+    app_of_apps,
+    command::TargetChange,
+    gating::PolicyIndex,
+    state::{AssignmentRecord, ObjectKey, State},
+};
+
+pub(crate) fn placement(record: &AssignmentRecord) -> Placement {
+    Placement {
+        cluster: record.cluster.clone(),
+        namespace: record.namespace.clone(),
+        labels: record.policy.namespace_labels.clone(),
+        annotations: record.policy.namespace_annotations.clone(),
+    }
+}
+
+/// Keeps the destination of a deployed Application in a planned change, because only its rollout may move it.
+pub(crate) fn keep_placement(state: &State, change: &mut TargetChange) {
+    let record = state.assignment(&change.application).filter(|it| it.uid == change.uid && it.released.is_some());
+    let Some((record, cluster)) = record.zip(change.cluster.as_mut()) else { return };
+    // Whether the hub or the agent of `in-cluster` syncs an Application is not part of its destination.
+    if *cluster != app_of_apps::CLUSTER && record.cluster != app_of_apps::CLUSTER {
+        cluster.clone_from(&record.cluster);
+    }
+    change.namespace.clone_from(&record.namespace);
+    change.policy.namespace_labels.clone_from(&record.policy.namespace_labels);
+    change.policy.namespace_annotations.clone_from(&record.policy.namespace_annotations);
+}
+
+/// Returns whether an Application has a change that is waiting for a rollout or is being verified by one.
+pub(crate) fn is_rolling_out(scope: &Scope, track: &Track) -> bool {
+    track.pending().is_some() && track.block.is_none() || scope.rollout(track.last).is_some_and(|it| !it.is_finished())
+}
+
+/// Returns whether the ledger knows an Application's newest render, or does not need to. A manual sync must wait for
+/// that, because it takes the destination and the quarantine from there.
+#[must_use]
+pub fn is_tracked_at(state: &State, application: &NamespacedName, render: &Render) -> bool {
+    let (Some((_, _, track)), Render::Done(version)) = (state.ledger().track(application), render) else { return true };
+    state.has_held_target(application) || track.target.as_ref().is_some_and(|target| target.is_same(version))
+}
+
+/// Returns the reason to reject a manual sync. It keeps a CI pipeline that syncs after each commit from deploying a
+/// failed change again.
+#[must_use]
+pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &Operation) -> Option<String> {
+    let (id, scope, track) =
+        state.ledger().track(application).filter(|_| !operation.dry_run && !operation.terminate)?;
+    let (record, target) = (state.assignment(application)?, track.target.as_ref()?);
+    let is_target = operation.bundle.as_ref().is_none_or(|bundle| bundle.digest == target.bundle.digest);
+    let is_whole = operation.resources.is_empty();
+    if !(is_whole && is_target) && target.placement.cluster != record.cluster {
+        return Some(format!(
+            "cannot sync: a move to another cluster is waiting for its rollout. Run `windlass app sync {application}` \
+             without a revision or resources to move the Application now"
+        ));
+    }
+    if operation.sync_options.iter().any(|option| option == OVERRIDE_OPTION) {
+        return None;
+    }
+    let (revision, block) = match &operation.bundle {
+        Some(bundle) if !is_target => {
+            let has_failed = |rollout: &windlass_rollout::RolloutId| {
+                let member = scope.member(*rollout, application).filter(|it| matches!(it.hold, Some(Hold::Own { .. })));
+                member.and_then(|member| member.version.as_ref()).is_some_and(|it| it.bundle.digest == bundle.digest)
+            };
+            let is_running = record.released.as_ref().is_some_and(|released| released.digest == bundle.digest);
+            let rollout = scope.rollouts().map(|(rollout, _)| rollout).find(has_failed).filter(|_| !is_running)?;
+            (&bundle.revision, Block { rollout, cause: BlockCause::Same })
+        }
+        _ => (&target.bundle.revision, track.block.filter(|block| block.cause != BlockCause::Aborted)?),
+    };
+    let why = quarantine_reason(&RolloutView::new(state, id, scope, block.rollout)?, revision, block.cause);
+    Some(format!(
+        "cannot sync: {why}. Fix or revert the commit, or run `windlass app sync {application} --override` to deploy it \
+         to this Application anyway"
+    ))
+}
+
+/// Returns the `Quarantined` or `RolloutPending` condition of an Application that does not run its target.
+pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
+    let (id, scope, track) = state.ledger().track(application)?;
+    let target = track.pending()?;
+    let revision = &target.bundle.revision;
+    let Some(block) = track.block else {
+        let why = why_waiting(state, (id, scope, track), application, target);
+        return Some(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {revision} {why}")));
+    };
+    let view = RolloutView::new(state, id, scope, block.rollout)?;
+    let (fix, sync) = match block.cause {
+        BlockCause::Aborted => ("Push a commit that changes the manifests", "sync manually"),
+        BlockCause::Same | BlockCause::Repeats | BlockCause::Dependent => {
+            ("Fix or revert the commit", "sync manually with --override")
+        }
+    };
+    let retry = if view.is_listed() { format!(" or run `{}`", view.command(Decision::Retry)) } else { String::new() };
+    let why = quarantine_reason(&view, revision, block.cause);
+    Some(Condition::new(
+        conditions::QUARANTINED,
+        format!("Not synced automatically: {why}. {fix}. To deploy this revision anyway, {sync}{retry}"),
+    ))
+}
+
+pub(super) fn quarantine_reason(view: &RolloutView<'_>, revision: &str, cause: BlockCause) -> String {
+    let (name, failed) = (view.name, &view.rollout.revision);
+    match cause {
+        BlockCause::Same => format!("revision {revision} failed or was rolled back in rollout {name}"),
+        BlockCause::Repeats => {
+            format!(
+                "revision {revision} still has every change of revision {failed}, which failed or was rolled back in rollout {name}"
+            )
+        }
+        BlockCause::Dependent => {
+            format!("revision {revision} still has a change that failed on another Application in rollout {name}")
+        }
+        BlockCause::Aborted => {
+            format!("rollout {name} was aborted before revision {revision} reached this Application")
+        }
+    }
+}
+
+/// Returns why a target has not been deployed yet. The text continues a sentence that starts with "commit X".
+pub(super) fn why_waiting(
+    state: &State,
+    (id, scope, track): (&ScopeId, &Scope, &Track),
+    application: &NamespacedName,
+    target: &Version,
+) -> String {
+    if let Some((view, pause)) =
+        scope.pause().and_then(|(rollout, it)| Some((RolloutView::new(state, id, scope, rollout)?, it)))
+    {
+        return format!(
+            "is blocked, because {} has paused its rollouts: run `{}`",
+            pause.by,
+            view.command(Decision::Resume)
+        );
+    }
+    let view = RolloutView::new(state, id, scope, track.last);
+    let member = scope.member(track.last, application).filter(|member| member.deploys(target));
+    match view.zip(member) {
+        Some((view, member)) if member.state == MemberState::Deferred && view.rollout.offers(member.step) => {
+            "is deployed when the cluster is reachable and its step has room".to_owned()
+        }
+        Some((_, member)) if member.state == MemberState::Skipped => {
+            format!("was skipped for this Application: run `windlass app sync {application}` to deploy it")
+        }
+        Some((view, member))
+            if view.rollout.is_open() && matches!(member.state, MemberState::Waiting | MemberState::Deferred) =>
+        {
+            let hint = match &view.rollout.wait {
+                Wait::Approval if member.step == view.rollout.step => {
+                    format!(", which waits for an approval: run `{}`", view.command(Decision::Approve))
+                }
+                Wait::ManualSync if member.step == view.rollout.step => format!(
+                    ", which does not update Applications automatically (maxUpdate: 0): run `windlass app sync {application}`"
+                ),
+                _ => format!(": run `windlass rollout explain {}` for details", view.name),
+            };
+            format!("waits for its step in rollout {}{hint}", view.name)
+        }
+        _ => obstacle(state, scope, application),
+    }
+}
+
+/// Returns why no rollout has started for an Application.
+fn obstacle(state: &State, scope: &Scope, application: &NamespacedName) -> String {
+    let labels = state.object(&ObjectKey::application(application)).map(|record| &record.labels);
+    match PolicyIndex::of(state).policy_for(state, application) {
+        Err(why) => format!("is blocked: {why}"),
+        Ok(policy) if labels.is_some_and(|labels| !policy.has_step_for(labels)) => format!(
+            "is not deployed automatically, because no step of spec.strategy.rollingSync matches the Application: run \
+             `windlass app sync {application}` to deploy it"
+        ),
+        Ok(_) if scope.header().gathering_since.is_some() => {
+            "waits until the other Applications of its rollout are rendered".to_owned()
+        }
+        Ok(_) => "waits for its rollout to begin".to_owned(),
+    }
+}

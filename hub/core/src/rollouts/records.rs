@@ -1,0 +1,80 @@
+//! The parts of the replicated state that belong to gated rollouts. They are stored by position, so never add fields.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{
+    audit::Decision,
+    checks::CheckResult,
+    ids::{Digest, NamespacedName, Ordinal},
+    message::ReleaseHealth,
+    time::Millis,
+};
+use windlass_rollout::{Ledger, ScopeId, Write};
+
+use crate::state::Map;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RolloutState {
+    pub(crate) ledger: Ledger,
+    pub(crate) observations: Map<NamespacedName, Observation>,
+    /// The transitions that are too large for one log entry, and are being staged or stored.
+    pub(crate) pending: Map<ScopeId, PendingTransition>,
+    pub(crate) parts: Map<(ScopeId, u32), TransitionPart>,
+}
+
+/// The facts that an agent has reported about one release, in addition to its latest status report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observation {
+    pub ordinal: Ordinal,
+    /// The health without resources that were already unhealthy, if there are any.
+    pub release: Option<ReleaseHealth>,
+    /// `state.now` at the last report that showed a health problem. The leader may not see every report.
+    pub interrupted_at: Millis,
+    /// The latest results of each check with their times, oldest first.
+    pub results: BTreeMap<String, Vec<(Millis, CheckResult)>>,
+}
+
+/// The progress of a transition that is stored in parts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingTransition {
+    /// A random name, which keeps the parts of two leaders apart.
+    pub attempt: String,
+    pub parts: u32,
+    /// The next part to store, or `None` while parts are still being staged.
+    pub next: Option<u32>,
+}
+
+/// The share of a transition that fits into one log entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransitionPart {
+    pub writes: Vec<Write>,
+    pub objects: Vec<RolloutObject>,
+    pub audit: Vec<Decision>,
+}
+
+/// The new content of a Rollout object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolloutObject {
+    pub name: NamespacedName,
+    /// The UID and the value of the projects label, if the object is new. An object that a user has deleted is not
+    /// created again.
+    pub new: Option<(String, String)>,
+    /// The `spec` as JSON, if it has changed.
+    pub spec: Option<String>,
+    /// The `status` as JSON.
+    pub status: String,
+}
+
+impl RolloutState {
+    /// Returns the bundles that garbage collection must keep.
+    pub(crate) fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
+        self.ledger.bundles().chain(self.parts.values().flat_map(|part| part.bundles()))
+    }
+}
+
+impl TransitionPart {
+    pub(crate) fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
+        self.writes.iter().flat_map(Write::bundles)
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests of gated rollouts through the controller and `State::apply`.

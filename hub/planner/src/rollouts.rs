@@ -1,0 +1,126 @@
+//! Runs the rollout controller on the Raft leader. It is separate from the planner, so that a slow render cannot delay
+//! a rollback or a user's decision.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::{StreamExt as _, stream};
+use tokio::{sync::watch::Receiver, task::JoinSet, time::Instant};
+use tokio_util::sync::CancellationToken;
+use windlass_hub_core::{
+    Command, ObjectKey,
+    planner::Renders,
+    rollouts::{Controller, JoinRender, JoinWork, RolloutId, Work},
+};
+use windlass_hub_state::{calendar::CronCalendar, replica::Replica};
+use windlass_protocol::ids::NamespacedName;
+
+use crate::{joins::JoinRenderer, rendering::Renderer};
+
+/// The interval at which the loop looks for changes that have no effect to wake it, such as clock ticks.
+const POLL: Duration = Duration::from_millis(100);
+/// The pause after a pass, as a multiple of its duration. A pass reads every Application, so with thousands of them
+/// this limits the CPU time that status reports can cause.
+const REST: u32 = 10;
+const REST_MIN: Duration = Duration::from_millis(5);
+const REST_MAX: Duration = Duration::from_secs(2);
+/// The maximum number of scopes whose transitions are being proposed at the same time.
+const SCOPES_IN_FLIGHT: usize = 32;
+
+type Joined = (JoinWork, Vec<(NamespacedName, JoinRender)>);
+
+/// The loop that drives gated rollouts.
+pub struct RolloutLoop {
+    pub(crate) replica: Replica,
+    pub(crate) renderer: Renderer,
+    pub(crate) joins: JoinRenderer,
+    pub(crate) renders: Receiver<Renders>,
+}
+
+impl std::fmt::Debug for RolloutLoop {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RolloutLoop").finish_non_exhaustive()
+    }
+}
+
+impl RolloutLoop {
+    /// Drives rollouts while this hub is the leader, until shutdown.
+    pub async fn run(mut self, shutdown: CancellationToken) {
+        let work = async {
+            loop {
+                if self.replica.is_leader() {
+                    self.lead().await;
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        // Cancelling is as safe as a crash: the next leader continues from the committed state.
+        shutdown.run_until_cancelled(work).await;
+    }
+
+    async fn lead(&mut self) {
+        let mut controller = Controller::new(&self.replica.state());
+        let mut effects = self.replica.live().effects();
+        let (mut joining, mut rendering) = (BTreeSet::<(ObjectKey, RolloutId)>::new(), JoinSet::<Joined>::new());
+        let mut seen = None;
+        while self.replica.is_leader() {
+            let (state, renders) = (self.replica.state(), self.renders.borrow_and_update().clone());
+            if seen.replace(state.meta().applied) != Some(state.meta().applied) {
+                let replica = self.replica.clone();
+                let pass = tokio::task::spawn_blocking(move || {
+                    let began = Instant::now();
+                    let work =
+                        controller.pass(&state, &renders, &CronCalendar, &|| replica.new_uid().unwrap_or_default());
+                    (controller, work, began.elapsed())
+                });
+                let Ok((back, Work { commands, comparisons, joins }, took)) = pass.await else {
+                    return tracing::error!("the rollout controller ended abnormally; restarting it");
+                };
+                controller = back;
+                for work in joins.into_iter().filter(|work| joining.insert((work.set.clone(), work.rollout))) {
+                    rendering.spawn(render(self.joins.clone(), work));
+                }
+                stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
+                seen = seen.filter(|_| comparisons.is_empty());
+                for comparison in comparisons {
+                    let found = self.renderer.indexes(Controller::bundles(&comparison)).await;
+                    let contents: Option<Vec<_>> =
+                        found.as_ref().map(|all| all.iter().map(|it| it.as_slice()).collect());
+                    controller.compared(comparison, contents.as_deref());
+                }
+                tokio::time::sleep((took * REST).clamp(REST_MIN, REST_MAX)).await;
+            }
+            effects = effects.resubscribe();
+            let is_idle = seen == Some(self.replica.state().meta().applied);
+            tokio::select! {
+                biased;
+                Some(joined) = rendering.join_next() => {
+                    let Ok((work, results)) = joined else {
+                        return tracing::error!("rendering for a new cluster ended abnormally; restarting the rollout controller");
+                    };
+                    joining.remove(&(work.set.clone(), work.rollout));
+                    controller.joined(&work, results);
+                    seen = None;
+                }
+                Ok(()) = self.renders.changed() => seen = None,
+                () = std::future::ready(()), if !is_idle => {}
+                _ = effects.recv() => {}
+                () = tokio::time::sleep(POLL) => {}
+            }
+        }
+    }
+}
+
+async fn render(joins: JoinRenderer, work: JoinWork) -> Joined {
+    let applications: Vec<NamespacedName> = work.applications.keys().cloned().collect();
+    let results = joins.render(&work.set, &work.recipe, &applications).await;
+    (work, results)
+}
+
+/// Proposes the commands of one scope in order, until one fails.
+async fn propose(replica: &Replica, commands: Vec<Command>) {
+    for command in commands {
+        if let Err(error) = replica.propose("hub", "rollout", Vec::new(), command).await {
+            return tracing::info!(%error, "failed to store the progress of a rollout; it will be evaluated again");
+        }
+    }
+}
