@@ -13,6 +13,7 @@ use tokio::{
     net::TcpListener,
 };
 use windlass_agent::checks::EndpointConfig;
+use windlass_hub_core::rollouts::RolloutView;
 use windlass_protocol::{json, resource::Kind};
 use windlass_tests::{GitServer, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
@@ -58,7 +59,7 @@ fn a_check_value_outside_its_limits_rolls_a_commit_back() -> Result<()> {
         let checks = json!([{"name": "error-rate", "query": "errors / requests", "max": 0.01}]);
         let policy = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "careful"},
-            "spec": {"steps": [{"name": "canary", "take": 1, "checks": checks}, {"name": "fleet"}]},
+            "spec": {"minReady": "0s", "steps": [{"name": "canary", "take": 1, "checks": checks}, {"name": "fleet"}]},
         });
         fleet.create(Kind::RolloutPolicy, &policy).await?;
         let set = json!({
@@ -93,8 +94,7 @@ fn a_check_value_outside_its_limits_rolls_a_commit_back() -> Result<()> {
         runs(["two", "one"]).await?;
         runs(["one", "one"]).await?;
         let state = fleet.node.replica.state();
-        let gates = state.rollouts().filter_map(|(name, _)| state.gates(name));
-        let reasons: Vec<&str> = gates.map(|gates| gates.reason.as_str()).collect();
+        let reasons: Vec<String> = RolloutView::all(&state).map(|view| view.message().why).collect();
         let facts = ["canary", "argocd/east", "error-rate", "0.5", "0.01"];
         ensure!(reasons.iter().any(|reason| facts.iter().all(|fact| reason.contains(fact))), "{reasons:?}");
         fleet.stop().await;

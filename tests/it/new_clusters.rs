@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey,
     command::{Part, Write},
+    rollouts::RolloutView,
 };
 use windlass_protocol::{
     json,
@@ -63,8 +64,8 @@ async fn run(agents: &[Agent], expected: &[&str]) -> Result<()> {
 async fn waiting(fleet: &Fleet) -> Result<ObjectKey> {
     wait_until(WAIT_DEADLINE, "a rollout that is waiting for approval", async || {
         let state = fleet.node.replica.state();
-        let mut waiting = state.rollouts().filter(|(_, rollout)| rollout.phase == RolloutPhase::Paused);
-        let (name, _) = waiting.next().context("no rollout is paused")?;
+        let mut waiting = RolloutView::all(&state).filter(|view| view.phase() == RolloutPhase::Paused);
+        let name = waiting.next().context("no rollout is paused")?.name;
         Ok(Some(ObjectKey { kind: Kind::Rollout, name: name.clone() }))
     })
     .await

@@ -77,7 +77,7 @@ impl Fleet {
         let steps = ["first", "second", "prod"].map(step);
         let policy = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "rings"},
-            "spec": {"steps": steps},
+            "spec": {"minReady": "2s", "steps": steps},
         });
         self.group.request_until_accepted(Method::POST, POLICIES, Some(&policy)).await?;
         let set = json!({

@@ -2,13 +2,12 @@
 //!
 //! Covers a commit that one cluster rejects, a manually synced step, and deletion in reverse order.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use windlass_hub_core::{ObjectKey, command::Write, state::RolloutRecord, status};
+use windlass_hub_core::{ObjectKey, command::Write, rollouts::RolloutView, status};
 use windlass_protocol::{
-    ids::NamespacedName,
     json,
     resource::{AppProjectSpec, Kind, RolloutPhase},
 };
@@ -79,7 +78,7 @@ impl Site {
         let step = |ring: &str| json!({"name": ring, "applications": {"matchLabels": {"ring": ring}}});
         let policy = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "rings"},
-            "spec": {"steps": RINGS.map(step)},
+            "spec": {"minReady": "0s", "steps": RINGS.map(step)},
         });
         self.fleet.create(Kind::RolloutPolicy, &policy).await?;
         let project = json!({
@@ -112,15 +111,17 @@ impl Site {
     async fn has(&self, phase: RolloutPhase, members: usize, runs: [&str; 3]) -> Result<()> {
         wait_until(WAIT_DEADLINE, format!("{phase:?}, {runs:?}"), async || {
             let state = self.fleet.node.replica.state();
-            let own = state.rollouts().filter(|(_, rollout)| rollout.spec.owner_kind == "AppProject");
-            // Two Rollouts can have the same creation time, so the revision breaks ties.
-            let age = |(name, rollout): &(&NamespacedName, &Arc<RolloutRecord>)| {
-                let key = ObjectKey { kind: Kind::Rollout, name: (*name).clone() };
-                (rollout.created_at, state.object(&key).map(|object| object.revision))
-            };
-            let newest = own.max_by_key(age).context("no rollout yet")?.1;
-            let size: usize = newest.spec.steps.iter().map(|step| step.members.len()).sum();
-            ensure!(newest.phase == phase && size == members && self.runs() == runs, "{newest:?}, {:?}", self.runs());
+            let newest = RolloutView::all(&state)
+                .filter(|view| view.scope_id.kind == "AppProject")
+                .last()
+                .context("no rollout yet")?;
+            let found = (newest.phase(), newest.members().count());
+            ensure!(
+                found == (phase, members) && self.runs() == runs,
+                "{found:?}: {}, {:?}",
+                newest.message(),
+                self.runs()
+            );
             Ok(Some(()))
         })
         .await

@@ -37,7 +37,7 @@ pub async fn steps(options: GroupOptions, count: usize) -> Result<String> {
     let step = |number: usize| json!({"clusters": {"matchLabels": {"step": number.to_string()}}});
     let policy = json!({
         "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "load"},
-        "spec": {"steps": (0..STEPS).map(step).collect::<Vec<_>>()},
+        "spec": {"minReady": "0s", "steps": (0..STEPS).map(step).collect::<Vec<_>>()},
     });
     stage.group.request_until_accepted(Method::POST, POLICIES, Some(&policy)).await?;
     let first = stage.commit(&deployment("load:0"))?;

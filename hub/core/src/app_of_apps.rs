@@ -73,7 +73,7 @@ pub fn is_hub_object(object: &Value, namespace: &str) -> bool {
         own => own == CONTROL_NAMESPACE,
     };
     match Kind::of(manifest::api_version(object), manifest::kind(object)) {
-        Some(Kind::Application | Kind::ApplicationSet | Kind::AppProject) => true,
+        Some(Kind::Application | Kind::ApplicationSet | Kind::AppProject | Kind::RolloutPolicy) => true,
         Some(Kind::ConfigMap) => manifest::name(object).starts_with("argocd-") && control(),
         Some(Kind::Secret) => manifest::label(object, SECRET_TYPE_LABEL).is_some() && control(),
         _ => false,
@@ -292,6 +292,28 @@ mod tests {
             (object("v1", "Namespace", json!({"name": "argocd"})), "argocd", false),
         ] {
             assert_eq!(is_hub_object(&manifest, namespace), own, "{manifest} in {namespace}");
+        }
+    }
+
+    #[test]
+    fn a_parent_may_write_only_the_policies_of_its_own_applications() {
+        let policy = |name: &str| json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": name}});
+        let follows = |mut object: Value, policy: &str| {
+            object["metadata"]["annotations"]["windlass.io/rollout-policy"] = json!(policy);
+            object
+        };
+        let state = state(&[
+            follows(project("p", ""), "of-project"),
+            application("top", "p", ""),
+            follows(application("ours", "p", ""), "own"),
+            follows(application("theirs", "other", ""), "foreign"),
+            policy("existing"),
+        ]);
+        assert!(is_hub_object(&policy("own"), "argocd"));
+        for (name, is_allowed) in
+            [("own", true), ("unused", true), ("foreign", false), ("of-project", false), ("existing", false)]
+        {
+            assert_eq!(check(&state, "top", &policy(name)).is_ok(), is_allowed, "{name}");
         }
     }
 

@@ -22,7 +22,7 @@ use windlass_protocol::{
 use self::spec::ALL;
 use crate::deletion_safeguard::Budget;
 
-pub(crate) use self::governed::obstacle_of_set;
+pub(crate) use self::governed::{named_by, obstacle_of_set};
 pub use self::{
     advice::{Advice, Topic},
     checks::{CheckOutcome, CheckRules},

@@ -105,16 +105,17 @@ pub(super) fn sets<'a>(generator: &ClusterGenerator, inputs: &Inputs<'a>) -> Res
     let mut result = ParameterSets::new(budget);
     for cluster in selected.into_values() {
         let mut set = cluster_set(cluster, engine);
-        let element = Fingerprint::of_parameters("cluster", &set);
         engine.append_values(&generator.values, &mut set, budget)?;
-        result.push(set, vec![element])?;
+        // A cluster is not an input that its Applications share. Otherwise a first install would need a canary on each.
+        result.push(set, Vec::new())?;
     }
     if generator.flat_list {
         let mut set = Map::new();
         budget.check_parameter_set(result.iter().map(|set| Size::of_map(&set.parameters)).sum())?;
-        let element = Fingerprint::combined(result.iter().flat_map(|set| &set.elements));
+
         let list = result.into_sets().map(|set| Value::Object(set.parameters)).collect();
         engine.insert(&mut set, &["clusters"], Value::Array(list));
+        let element = Fingerprint::of_parameters("clusters", &set);
         result = ParameterSets::new(budget);
         result.push(set, vec![element])?;
     }

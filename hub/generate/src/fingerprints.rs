@@ -30,11 +30,6 @@ impl Fingerprint {
         Self::of(&[kind.as_bytes(), &serde_json::to_vec(parameters).unwrap_or_default()])
     }
 
-    /// Returns one fingerprint that changes with any of `elements`.
-    pub(super) fn combined<'a>(elements: impl Iterator<Item = &'a Self>) -> Self {
-        Self::of(&[b"elements", &elements.flat_map(|element| element.0.to_le_bytes()).collect::<Vec<u8>>()])
-    }
-
     /// Returns the fingerprint of the template that all Applications of an ApplicationSet share.
     pub(super) fn of_template(spec: &ApplicationSetSpec) -> Self {
         let template = json!([spec.go_template, spec.go_template_options, spec.template, spec.template_patch]);

@@ -4,7 +4,7 @@
 //! Cluster. If the repository has neither, or lacks the labels that the steps select on, the result is given in the
 //! policy's percentages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_generate::ClusterView;
@@ -148,7 +148,18 @@ fn impact_on_applications(
         };
         Some(StepCandidate { cluster, application: &application.labels, is_healthy: true, role: MemberRole::Changes })
     });
-    members.collect::<Option<Vec<_>>>().map(|members| policy.reach_among(&members))
+    let inputs: Vec<_> = applications.iter().map(|application| inputs(application)).collect();
+    members.collect::<Option<Vec<_>>>().map(|members| policy.reach_with_inputs(&members, &inputs))
+}
+
+/// Returns the names of the inputs of an Application: its sources, and the files that were read from this repository.
+fn inputs(application: &Application<'_>) -> BTreeSet<String> {
+    let declared = application
+        .declared_sources()
+        .map(|(_, it)| format!("{} {} {} {}", it.repo_url, it.chart, it.path, it.target_revision));
+    let rendered = application.sources.iter().filter_map(|source| source.outcome.as_ref().ok());
+    let files = rendered.flat_map(|source| &source.read).filter(|(_, id)| id.is_some()).map(|(path, _)| path.clone());
+    declared.chain(files).collect()
 }
 
 /// Returns the impact of each step, assuming one Application per cluster. Returns `None` if there are no clusters or

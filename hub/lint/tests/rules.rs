@@ -177,6 +177,18 @@ fn reached(files: &[(&str, String)]) -> (String, Vec<String>) {
 }
 
 #[test]
+fn policy_impact_counts_a_canary_for_each_shared_source() {
+    let policy = "{apiVersion: windlass.io/v1alpha1, kind: RolloutPolicy, metadata: {name: careful}, spec: {steps: [{take: 1, soak: 1m}]}}";
+    let set = "{apiVersion: argoproj.io/v1alpha1, kind: ApplicationSet, \
+        metadata: {name: addons, annotations: {windlass.io/rollout-policy: careful}}, \
+        spec: {generators: [{matrix: {generators: [{list: {elements: [{addon: dns}, {addon: ingress}]}}, \
+        {list: {elements: [{site: a}, {site: b}, {site: c}]}}]}}], template: {metadata: {name: '{{addon}}-{{site}}'}, \
+        spec: {project: default, source: {repoURL: r, path: '{{addon}}'}, destination: {name: '{{site}}'}}}}}";
+    let (_, steps) = reached(&[("policy.yaml", policy.to_owned()), ("set.yaml", set.to_owned())]);
+    assert_eq!(steps, ["2 2", "4 4"]);
+}
+
+#[test]
 fn policy_impact_counts_the_applications_that_use_it() {
     let object = |kind: &str, metadata: &str, spec: &str| {
         let group = if matches!(kind, "Cluster" | "RolloutPolicy") { "windlass.io" } else { "argoproj.io" };

@@ -27,8 +27,15 @@ use windlass_protocol::{
 use super::part;
 
 /// The kinds that an Application can manage in the hub's API. Namespace is included for `CreateNamespace=true`.
-const SERVED: [Kind; 6] =
-    [Kind::Namespace, Kind::Secret, Kind::ConfigMap, Kind::Application, Kind::ApplicationSet, Kind::AppProject];
+const SERVED: [Kind; 7] = [
+    Kind::Namespace,
+    Kind::Secret,
+    Kind::ConfigMap,
+    Kind::Application,
+    Kind::ApplicationSet,
+    Kind::AppProject,
+    Kind::RolloutPolicy,
+];
 
 /// The adapter through which the sync engine reads and writes objects in the hub's own API. Cheap to clone.
 #[derive(Clone, Debug)]

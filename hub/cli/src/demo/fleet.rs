@@ -127,7 +127,7 @@ impl Fleet {
         let policy: DynamicObject = serde_json::from_value(json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy",
             "metadata": {"name": "canary", "namespace": NAMESPACE},
-            "spec": {"steps": [{"name": "canary", "take": 1}, {"name": "fleet"}]},
+            "spec": {"minReady": "0s", "steps": [{"name": "canary", "take": 1}, {"name": "fleet"}]},
         }))?;
         policies.create(&PostParams::default(), &policy).await?;
         let sets = resource("argoproj.io", "ApplicationSet", "applicationsets");

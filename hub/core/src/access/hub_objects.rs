@@ -13,6 +13,7 @@ use crate::{
     app_of_apps::{
         CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, annotation_patterns, child_projects, patterns, tracker,
     },
+    gating::named_by,
     state::{ObjectKey, State},
 };
 
@@ -117,7 +118,7 @@ pub fn authorize(
         }
     }
     let live = state.object(key).map(|record| record.value());
-    if matches!(key.kind, Kind::ConfigMap | Kind::Secret) {
+    if matches!(key.kind, Kind::ConfigMap | Kind::Secret | Kind::RolloutPolicy) {
         let why = match &live {
             // An object that the parent or its project already manages stays writable, even a hub setting.
             Some(live)
@@ -126,6 +127,7 @@ pub fn authorize(
                 return Ok(());
             }
             Some(_) => "already exists and is not managed by this project",
+            None if key.kind == Kind::RolloutPolicy => return check_followers(state, ours, key),
             None if HUB_SETTINGS.contains(&key.name.name.as_str()) => "contains hub settings",
             None if CREDENTIALS.iter().any(|start| key.name.name.starts_with(start)) => {
                 "is reserved for the hub's sessions and tokens"
@@ -151,6 +153,24 @@ pub fn authorize(
         return lack.map_or(Ok(()), |lack| Err(HubObjectDenied::Reach(key.clone(), lack)));
     }
     if key.kind == Kind::AppProject { check_no_escalation(state, ours, key, wanted) } else { Ok(()) }
+}
+
+/// Checks that a new RolloutPolicy would govern only objects that the parent's project could write itself. Otherwise a
+/// tenant could define the gates that an administrator's annotation refers to.
+fn check_followers(state: &State, ours: String, policy: &ObjectKey) -> Result<(), HubObjectDenied> {
+    let allowed = child_projects(state, &ours);
+    let kinds = [Kind::AppProject, Kind::ApplicationSet, Kind::Application].into_iter();
+    let objects = kinds.flat_map(|kind| state.objects(kind, Some(&policy.name.namespace)));
+    for (key, record) in objects.filter(|(key, record)| named_by(key, record).as_ref() == Some(&policy.name)) {
+        let is_foreign = |theirs: &String| {
+            (*theirs != ours || key.kind == Kind::AppProject)
+                && !allowed.iter().any(|pattern| glob::matches(pattern, theirs, Dialect::Text))
+        };
+        if let Some(theirs) = projects(key, &record.value()).into_iter().find(is_foreign) {
+            return Err(HubObjectDenied::Project { object: policy.clone(), theirs, ours });
+        }
+    }
+    Ok(())
 }
 
 /// Checks that an AppProject gains no privilege, through its annotations, that the parent's project lacks.

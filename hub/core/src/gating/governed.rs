@@ -141,7 +141,7 @@ impl PolicyIndex {
 }
 
 /// Returns the RolloutPolicy in an object's annotation. A substring search avoids parsing objects without one.
-fn named_by(key: &ObjectKey, record: &ObjectRecord) -> Option<NamespacedName> {
+pub(crate) fn named_by(key: &ObjectKey, record: &ObjectRecord) -> Option<NamespacedName> {
     if !record.body.contains(ROLLOUT_POLICY_ANNOTATION) {
         return None;
     }

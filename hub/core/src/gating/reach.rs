@@ -4,7 +4,13 @@
 //! `maxFailures`. If members report healthy once and fail soon after, the commit spreads up to the first step that
 //! soaks, has checks, or is followed by a manually started step.
 
-use std::{fmt, iter::Sum};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    iter::Sum,
+};
+
+use windlass_rollout::Step;
 
 use super::{ParsedStep, Policy, StepCandidate, StepRules};
 use crate::deletion_safeguard::Budget;
@@ -66,26 +72,50 @@ impl Policy {
         reach(sized.collect())
     }
 
-    /// Returns each step's blast radius as exact counts for these members.
+    /// Returns each step's blast radius as exact counts for members that all read the same inputs.
     #[must_use]
     pub fn reach_among(&self, members: &[StepCandidate<'_>]) -> Vec<BlastRadius> {
-        let sized = self.cohorts(members, |_| true).into_iter().filter(|(_, taken)| !taken.is_empty());
-        let sized = sized.map(|(rules, taken)| {
-            let size = taken.len();
-            let reached = match rules.max_update {
+        self.reach_with_inputs(members, &[])
+    }
+
+    /// Returns each step's blast radius as exact counts. `inputs` are the names of the files that each member reads.
+    /// In the worst case a commit changes all of them, so a step with `take` grows until it exercises each shared one.
+    #[must_use]
+    pub fn reach_with_inputs(&self, members: &[StepCandidate<'_>], inputs: &[BTreeSet<String>]) -> Vec<BlastRadius> {
+        let labels: Vec<_> = members.iter().map(|member| (member.cluster, member.application)).collect();
+        let plan = self.plan(&labels, &|_| true);
+        let mut seen = BTreeSet::new();
+        let shared: BTreeSet<&String> = inputs.iter().flatten().filter(|input| !seen.insert(*input)).collect();
+        let (mut left, mut sized) = (plan.selections.iter().enumerate().collect::<Vec<_>>(), Vec::new());
+        let mut drawn: BTreeMap<usize, usize> = BTreeMap::new();
+        for (index, Step { name, origin, take, rules, .. }) in plan.steps.iter().enumerate() {
+            let (drawn, mut covered) = (drawn.entry(*origin).or_default(), BTreeSet::new());
+            let taken = left.extract_if(.., |(member, steps)| {
+                let read = || inputs.get(*member).into_iter().flatten().filter(|input| shared.contains(input));
+                let is_wanted =
+                    take.is_none_or(|take| *drawn < take.of(members.len())) || read().any(|it| !covered.contains(it));
+                let is_taken = steps.contains(&index) && is_wanted;
+                if is_taken {
+                    covered.extend(read());
+                    *drawn += 1;
+                }
+                is_taken
+            });
+            let size = taken.count();
+            let reached = match rules.max_update.map(|most| most.of(size)) {
                 Some(0) => 0,
                 Some(most) => size.min(most.saturating_add(rules.max_failures)),
                 None => size,
             };
-            SizedStep {
+            sized.extend((size > 0).then(|| SizedStep {
+                name: name.clone(),
                 members: FleetShare::members(size),
                 never_healthy: FleetShare::members(reached),
-                holds: rules.detects_late_failures(),
-                is_manual: rules.approval || rules.max_update == Some(0),
-                name: rules.name,
-            }
-        });
-        reach(sized.collect())
+                holds: rules.soak.0 > 0 || !rules.checks.is_empty(),
+                is_manual: rules.approval || rules.is_manual(),
+            }));
+        }
+        reach(sized)
     }
 
     /// Returns whether any step selects or groups by Cluster labels.
