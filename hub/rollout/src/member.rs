@@ -141,12 +141,10 @@ impl Member {
 
     /// Returns the bundles that the hubs must keep, to deploy them or to compare later versions with them.
     pub fn bundles(&self) -> impl Iterator<Item = Digest> {
-        let is_pending = matches!(self.state, MemberState::Waiting | MemberState::Deferred);
         let good = match self.hold {
             Some(Hold::Own { good }) => good.map(|good| good.bundle),
             Some(Hold::Dependent | Hold::Exact) | None => None,
         };
-        let own = self.version.as_ref().filter(|_| is_pending || self.hold.is_some());
-        own.map(|version| version.bundle.digest).into_iter().chain(good)
+        self.version.as_ref().map(|version| version.bundle.digest).into_iter().chain(good)
     }
 }

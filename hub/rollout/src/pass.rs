@@ -262,6 +262,12 @@ impl<'a> Pass<'a> {
     }
 
     fn end(&mut self, id: RolloutId, outcome: Outcome) {
+        // A rollback of a single Application is watched until it has finished.
+        let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RollbackFailed);
+        for (name, _) in self.members(id, is_back) {
+            self.edit_member(id, &name, |member| member.is_late = true);
+            self.edit_rollout(id, |rollout| rollout.has_late_members = true);
+        }
         self.enter(id, Stage::Ended(outcome));
     }
 

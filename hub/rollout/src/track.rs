@@ -9,7 +9,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use crate::{RolloutId, Version};
+use crate::{Input, RolloutId, Version};
 
 /// The number of versions that are kept for each Application, which limits how far `rollback --to` can go.
 pub const HISTORY_MAX: usize = 12;
@@ -127,6 +127,11 @@ impl Track {
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
         self.pending().is_some() || self.running().is_some_and(|entry| !entry.is_settled)
+    }
+
+    /// Returns the inputs of all versions in the history. An input may appear more than once.
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = Input> + '_ {
+        self.history.iter().flat_map(|entry| entry.version.inputs.iter())
     }
 
     /// Returns the bundles that the hubs must keep.

@@ -40,7 +40,10 @@ impl Pass<'_> {
         for (index, (_, member)) in candidates.iter().enumerate() {
             by_cluster.entry(cluster(member)).or_default().push(index);
         }
-        let wanted = take.of(fleet).saturating_sub(size).min(candidates.len());
+        // An Application that an earlier change broke leads the step, even if the step was drawn before it broke.
+        let has_leader = self.scope.members(id).any(|(_, member)| member.step == step && member.is_first);
+        let needs_leader = !has_leader && candidates.first().is_some_and(|(_, member)| member.is_first);
+        let wanted = take.of(fleet).saturating_sub(size).max(usize::from(needs_leader)).min(candidates.len());
         let mut drawn: BTreeSet<usize> = (0..wanted).collect();
         for (_, member) in candidates.iter().take(wanted) {
             covered.extend(member.version.iter().flat_map(|version| version.inputs.iter()));

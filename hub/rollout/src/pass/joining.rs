@@ -11,7 +11,9 @@ use std::{
 use windlass_protocol::ids::NamespacedName;
 
 use super::{JoinRequest, Pass};
-use crate::{Input, JoinRender, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Step, Version, Write};
+use crate::{
+    Input, Inputs, JoinRender, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Step, Version, Write,
+};
 
 /// The inputs of a rollout that decide whether a new Application takes part in it.
 #[derive(Debug, Default)]
@@ -21,6 +23,8 @@ struct RolloutInputs {
     /// The inputs of other changes that are unfinished or have failed. A recipe pins whole commits, so it can contain
     /// them.
     foreign: BTreeSet<Input>,
+    /// For each step that has passed, the changed inputs that it has not verified.
+    unverified: Vec<Inputs>,
 }
 
 impl Pass<'_> {
@@ -43,7 +47,7 @@ impl Pass<'_> {
             };
             let Some(found) = found else { continue };
             let last = found.first().map(|(id, _)| *id).unwrap_or_default();
-            self.edit_track(name, |track| (track.is_joining, track.last) = (false, last));
+            self.edit_track(name, |track| (track.is_joining, track.last) = (false, track.last.max(last)));
             found.into_iter().for_each(|(id, member)| self.put_member(id, name, member));
         }
     }
@@ -71,9 +75,14 @@ impl Pass<'_> {
                     return None;
                 }
             };
-            let RolloutInputs { changed, foreign } = inputs.entry(id).or_insert_with(|| self.rollout_inputs(id));
-            let change: crate::Inputs = version.inputs.iter().filter(|input| changed.contains(input)).collect();
+            let RolloutInputs { changed, foreign, unverified } =
+                inputs.entry(id).or_insert_with(|| self.rollout_inputs(id));
+            let change: Inputs = version.inputs.iter().filter(|input| changed.contains(input)).collect();
+            // An input that no member has is the old value of an Application that could not be rendered.
+            let is_missed =
+                |input: Input| version.inputs.contains(input) || !changed.contains(&input) && !foreign.contains(&input);
             if version.inputs.iter().any(|input| foreign.contains(&input))
+                || unverified.iter().take(step + 1).flat_map(Inputs::iter).any(is_missed)
                 || change.is_empty() && !rollout.has_succeeded()
             {
                 continue;
@@ -102,7 +111,11 @@ impl Pass<'_> {
         for input in cleared.flat_map(|version: &Arc<Version>| version.inputs.iter()) {
             foreign.remove(&input);
         }
-        RolloutInputs { changed: own().flat_map(|member| member.changed_inputs()).collect(), foreign }
+        let passed =
+            self.scope.rollout(id).into_iter().flat_map(|rollout| (0..rollout.step).map(move |step| (rollout, step)));
+        let unverified = passed.map(|(rollout, step)| self.unverified_inputs(id, rollout, step)).collect();
+        let changed = own().filter(|member| member.version.is_some()).flat_map(|member| member.changed_inputs());
+        RolloutInputs { changed: changed.collect(), foreign, unverified }
     }
 
     /// Records what a scope runs when its policy is attached, so that clusters can join before its first rollout.

@@ -40,8 +40,10 @@ impl Pass<'_> {
                         }
                     }
                     MemberState::Unrendered => {
-                        let track = scope.track(name).filter(|_| matches!(facts.render, Render::Done(_)));
-                        if track.is_some_and(|track| !track.is_unsettled()) {
+                        // A render with a replaced input is from before the change, or from after its revert.
+                        let is_current =
+                            matches!(&facts.render, Render::Done(it) if !it.inputs.overlaps(&member.change));
+                        if is_current && scope.track(name).is_some_and(|track| !track.is_unsettled()) {
                             self.set_state(id, name, MemberState::Unchanged);
                         }
                     }
@@ -106,7 +108,11 @@ impl Pass<'_> {
             _ => {
                 let before = self.scope.track(name).and_then(|track| track.history.iter().nth_back(1));
                 let digest = member.version.as_ref().map(|version| version.bundle.digest);
-                let has_new_manifests = before.is_some_and(|entry| Some(entry.version.bundle.digest) != digest);
+                let mut earlier = before
+                    .map(|entry| entry.version.bundle.digest)
+                    .into_iter()
+                    .chain(member.previous.map(|it| it.bundle));
+                let has_new_manifests = earlier.any(|earlier| Some(earlier) != digest);
                 self.set_state(id, name, MemberState::Verified);
                 self.edit_member(id, name, |member| {
                     member.has_unverified_hooks = has_new_manifests && !facts.report.has_synced;

@@ -116,8 +116,9 @@ impl Pass<'_> {
         let is_placed_alike = failed.placement == candidate.placement;
         let good = good.map(|good| good.bundle);
         if good == Some(failed.bundle.digest) {
-            // Only the placement failed, and the manifests may be changed to suit it.
-            return if is_placed_alike { Repetition::Part } else { Repetition::Nothing };
+            // Only the placement changed. New manifests may fix a failure there, but not a user's objection to it.
+            let kept = if member.failure.is_some() { Repetition::Part } else { Repetition::All };
+            return if is_placed_alike { kept } else { Repetition::Nothing };
         }
         let has_sync_failed = member.failure.as_ref().is_some_and(|it| it.reason == FailureReason::SyncFailed);
         let comparison =
@@ -167,8 +168,19 @@ impl Pass<'_> {
                     self.set_state(id, name, MemberState::Superseded);
                 } else if !track.runs(version) && (is_held || self.block(name, version, Some(id)).is_some()) {
                     self.set_state(id, name, MemberState::Quarantined);
+                } else if !member.is_first && self.retries_failure(id, name, version) {
+                    self.edit_member(id, name, |member| member.is_first = true);
                 }
             }
         }
+    }
+
+    /// Returns whether a rollout's version keeps a part of an earlier change that failed on the Application.
+    fn retries_failure(&self, id: RolloutId, application: &NamespacedName, version: &Version) -> bool {
+        let settled = self.scope.track(application).and_then(|track| track.settled()).map(|entry| entry.rollout);
+        let is_recent = |other: RolloutId| other < id && settled <= Some(other);
+        let quarantined = self.scope.rollouts().filter(|(other, it)| it.quarantine.is_some() && is_recent(*other));
+        let mut failed = quarantined.filter_map(|(other, _)| self.scope.member(other, application));
+        failed.any(|member| member.failure.is_some() && self.repetition(member, version) == Repetition::Part)
     }
 }

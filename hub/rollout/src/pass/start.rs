@@ -12,8 +12,7 @@ use windlass_protocol::{ids::NamespacedName, status::HealthStatus, time::Millis}
 
 use super::{EventKind, Pass};
 use crate::{
-    Input, Inputs, Link, Member, MemberState, Outcome, Render, Repetition, Rollout, RolloutId, Stage, Track, Version,
-    Write,
+    Input, Inputs, Link, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Track, Version, Write,
 };
 
 /// The longest time for which a change waits for the other Applications of its scope to be rendered.
@@ -24,7 +23,7 @@ pub const WAITING_MAX: usize = 20;
 /// The change of each Application that has one.
 type Changes = BTreeMap<NamespacedName, Inputs>;
 
-impl Pass<'_> {
+impl<'a> Pass<'a> {
     pub(super) fn start_rollouts(&mut self) {
         let mut seeds = self.seeds();
         // An Application that no step selects is only synced manually.
@@ -36,7 +35,7 @@ impl Pass<'_> {
             return self.record_baseline();
         }
         let since = self.scope.header().gathering_since.unwrap_or(self.now);
-        let is_ready = self.fleet.is_consistent() && !self.scope.tracks().any(|(_, track)| track.is_joining);
+        let is_ready = self.is_gathered();
         let waits = !is_ready && self.now < since.plus(RENDER_WAIT_MAX);
         self.edit_header(|header| header.gathering_since = waits.then_some(since));
         if waits {
@@ -44,17 +43,27 @@ impl Pass<'_> {
         }
         let changes = self.changes();
         // One commit is one rollout. Applications that follow other branches get theirs from the same pass.
-        while let Some(revision) = seeds.first().and_then(|first| self.target_revision(first)) {
-            let own: Vec<_> =
-                seeds.iter().filter(|name| self.target_revision(name).as_ref() == Some(&revision)).cloned().collect();
+        while let Some(revision) = seeds.first().and_then(|first| self.rendered_revision(first)) {
+            let own = seeds.iter().filter(|name| self.rendered_revision(name) == Some(revision)).cloned().collect();
             let members = self.related(own, &changes);
             seeds.retain(|name| !members.contains(name));
             self.start(members.into_iter().collect(), &changes, revision);
+            if !is_ready {
+                // The other renders may belong to another commit of the same branch.
+                break;
+            }
         }
     }
 
-    fn target_revision(&self, application: &NamespacedName) -> Option<String> {
-        Some(self.scope.track(application)?.target.as_ref()?.bundle.revision.clone())
+    fn is_gathered(&self) -> bool {
+        self.fleet.is_consistent() && !self.scope.tracks().any(|(_, track)| track.is_joining)
+    }
+
+    fn rendered_revision(&self, application: &NamespacedName) -> Option<&'a str> {
+        match &self.facts(application)?.render {
+            Render::Done(version) => Some(&version.bundle.revision),
+            Render::Pending | Render::Failed => None,
+        }
     }
 
     /// Returns the Applications that need a new rollout, with those first whose target is new.
@@ -95,19 +104,23 @@ impl Pass<'_> {
     }
 
     fn changes(&self) -> Changes {
-        let settled = || self.scope.tracks().filter_map(|(_, track)| track.settled());
-        let has_new = self.scope.tracks().any(|(_, track)| track.settled().is_none());
-        let known: BTreeSet<Input> = settled().filter(|_| has_new).flat_map(|it| it.version.inputs.iter()).collect();
-        let change = |track: &Track| {
-            let inputs = &track.target.as_ref()?.inputs;
-            Some(match track.settled() {
-                Some(settled) => inputs.difference(&settled.version.inputs),
-                // The change of a new Application is the part of its inputs that the scope does not run yet.
-                None => inputs.iter().filter(|input| !known.contains(input)).collect(),
-            })
-        };
-        let unsettled = self.scope.tracks().filter(|(_, track)| track.is_unsettled() && !track.is_joining);
-        unsettled.filter_map(|(name, track)| Some((name.clone(), change(track)?))).collect()
+        let (mut changes, mut new) = (Changes::new(), Vec::new());
+        for (name, track) in self.scope.tracks().filter(|(_, track)| track.is_unsettled() && !track.is_joining) {
+            let Some(target) = &track.target else { continue };
+            match track.settled() {
+                Some(settled) => drop(changes.insert(name.clone(), target.inputs.difference(&settled.version.inputs))),
+                None => new.push((name, &target.inputs)),
+            }
+        }
+        if !new.is_empty() {
+            // The change of a new Application is the part of its inputs that the scope does not run everywhere yet.
+            let settled = self.scope.tracks().filter_map(|(_, track)| track.settled());
+            let mut known: BTreeSet<Input> = settled.flat_map(|entry| entry.version.inputs.iter()).collect();
+            changes.values().flat_map(Inputs::iter).for_each(|input| _ = known.remove(&input));
+            let change = |inputs: &Inputs| inputs.iter().filter(|input| !known.contains(input)).collect();
+            changes.extend(new.into_iter().map(|(name, inputs)| (name.clone(), change(inputs))));
+        }
+        changes
     }
 
     /// Returns the seeds together with all Applications that share an unfinished rollout or a changed input with them.
@@ -143,24 +156,44 @@ impl Pass<'_> {
         found
     }
 
-    fn start(&mut self, mut names: Vec<NamespacedName>, changes: &Changes, revision: String) {
-        let all: Inputs = names.iter().filter_map(|name| changes.get(name)).flat_map(Inputs::iter).collect();
-        names.extend(self.unrendered(&all));
+    fn start(&mut self, mut names: Vec<NamespacedName>, changes: &Changes, revision: &str) {
+        // After the time limit, a render of another revision may be older or newer, so it is not part of this change.
+        let (is_gathered, is_consistent) = (self.is_gathered(), self.fleet.is_consistent());
+        let is_rendered = |name: &NamespacedName| {
+            self.rendered_revision(name).is_some_and(|own| is_consistent || own == revision)
+                && self.scope.track(name).is_some_and(|track| !track.is_joining)
+        };
+        let replaced = |name: &NamespacedName| {
+            let (change, target) = changes.get(name).zip(self.scope.track(name)?.target.as_ref())?;
+            Some(change.iter().filter(|input| !target.inputs.contains(*input)))
+        };
+        let old: Inputs = names.iter().filter(|name| is_rendered(name)).filter_map(replaced).flatten().collect();
+        let unrendered = self.scope.tracks().filter(|(name, _)| !is_rendered(name));
+        let unrendered: BTreeMap<NamespacedName, Inputs> = unrendered
+            .map(|(name, track)| (name.clone(), track.inputs().filter(|it| old.contains(*it)).collect()))
+            .collect();
+        names
+            .extend(unrendered.iter().filter(|(name, read)| self.may_affect(name, read)).map(|(name, _)| name.clone()));
         names.sort();
         names.dedup();
         names.retain(|name| self.facts(name).is_some_and(|facts| facts.is_governed && facts.link != Link::Paused));
         let Some(plan) = self.fleet.plan(&names) else { return };
         let id = RolloutId(self.scope.header().newest.0 + 1);
         self.edit_header(|header| header.newest = id);
-        let rollout = Rollout::new(Some(self.fleet.rollout_name(id)), revision, plan.steps);
+        let rollout = Rollout::new(Some(self.fleet.rollout_name(id)), revision.to_owned(), plan.steps);
         let (steps, is_plain) = (rollout.steps.len(), rollout.is_plain());
         for (name, selection) in names.iter().zip(plan.selections).filter(|(_, selection)| !selection.is_empty()) {
-            let Some(member) = self.new_member(id, name, selection, (changes, &all)) else { continue };
+            let member = match unrendered.get(name) {
+                Some(read) => Some(Member { change: read.clone(), ..Member::new(None, id, selection) }),
+                None => self.new_member(id, name, selection, changes),
+            };
+            let Some(member) = member else { continue };
             self.put_member(id, name, member);
             self.edit_track(name, |track| track.last = id);
         }
         self.scope.store(&Write::Rollout(id, Arc::new(rollout)));
-        if let Some(recipe) = self.fleet.recipe() {
+        // The recipe has the newest commits, which the members of an incomplete rollout do not verify.
+        if let Some(recipe) = self.fleet.recipe().filter(|_| is_gathered) {
             self.scope.store(&Write::Recipe(id, Arc::new(recipe)));
         }
         self.event(id, EventKind::Started);
@@ -169,17 +202,14 @@ impl Pass<'_> {
         self.limit_waiting(id, is_plain);
     }
 
-    /// Returns the Applications that could not be rendered and that the change may affect. They verify nothing.
-    fn unrendered(&self, changed: &Inputs) -> Vec<NamespacedName> {
-        let is_affected = |name: &NamespacedName, track: &Track| {
-            // An Application that was already broken in its last rollout is known not to be broken by this change.
-            let was_unrendered = self.scope.member(track.last, name).is_some_and(|member| member.version.is_none());
-            !was_unrendered || track.settled().is_none_or(|settled| settled.version.inputs.overlaps(changed))
-        };
-        let is_rendered =
-            |name: &NamespacedName| self.facts(name).is_some_and(|it| matches!(it.render, Render::Done(_)));
-        let unrendered = self.scope.tracks().filter(|(name, track)| !is_rendered(name) && !track.is_joining);
-        unrendered.filter(|(name, track)| is_affected(name, track)).map(|(name, _)| name.clone()).collect()
+    /// Returns whether a change may affect an Application that has no render for it. `read` are the replaced inputs that
+    /// the Application is known to have read.
+    fn may_affect(&self, application: &NamespacedName, read: &Inputs) -> bool {
+        let Some(track) = self.scope.track(application) else { return false };
+        // An Application that was already broken in its last rollout is known not to be broken by this change.
+        let was_unrendered = self.scope.member(track.last, application).is_some_and(|it| it.version.is_none());
+        let is_newly_broken = !was_unrendered && self.rendered_revision(application).is_none();
+        is_newly_broken || !read.is_empty() || track.settled().is_none()
     }
 
     fn new_member(
@@ -187,16 +217,10 @@ impl Pass<'_> {
         id: RolloutId,
         name: &NamespacedName,
         selection: Vec<usize>,
-        (changes, all): (&Changes, &Inputs),
+        changes: &Changes,
     ) -> Option<Member> {
         let (track, facts) = self.scope.track(name).zip(self.facts(name))?;
-        let Some(version) = track.target.clone().filter(|_| matches!(facts.render, Render::Done(_))) else {
-            let known = track.settled().into_iter().flat_map(|entry| entry.version.inputs.iter());
-            return Some(Member {
-                change: known.filter(|it| all.contains(*it)).collect(),
-                ..Member::new(None, id, selection)
-            });
-        };
+        let version = track.target.clone()?;
         let last = self.scope.member(track.last, name);
         let is_carried = self
             .scope
@@ -206,16 +230,10 @@ impl Pass<'_> {
         let previous = self.promised(name, track).or_else(|| track.running().map(|entry| &entry.version));
         let is_unproven = track.is_rolled_back || track.running().is_some_and(|entry| !entry.is_healthy);
         let is_broken = is_unproven && (facts.report.has_sync_failed || facts.report.health == HealthStatus::Degraded);
-        let quarantined = self.scope.rollouts().filter(|(_, rollout)| rollout.quarantine.is_some());
-        let mut failed = quarantined.filter_map(|(id, _)| {
-            self.scope.member(id, name).filter(|_| track.settled().is_none_or(|it| it.rollout <= id))
-        });
         Some(Member {
             previous: previous.map(|version| version.key()),
             change: changes.get(name).cloned().unwrap_or_default(),
-            is_first: is_broken
-                || failed
-                    .any(|member| member.failure.is_some() && self.repetition(member, &version) == Repetition::Part),
+            is_first: is_broken,
             was_unhealthy: facts.report.health != HealthStatus::Healthy,
             ..Member::new(Some(Arc::clone(&version)), origin, selection)
         })

@@ -30,8 +30,16 @@ impl Pass<'_> {
             return false;
         };
         self.draw_canaries(id, rollout.step);
+        if rollout.stage == Stage::Running
+            && !self.has_updated(id, &rollout)
+            && self.gate(id, &rollout, rules).is_some()
+        {
+            // The step started without a change to deploy, or has not used its window.
+            self.edit_rollout(id, |rollout| rollout.stage = Stage::Waiting);
+            return true;
+        }
         let wait = match rollout.stage {
-            Stage::Waiting => self.gate(id, &rollout, rules),
+            Stage::Waiting => self.gate(id, &rollout, rules).or_else(|| self.obstacle(id, &rollout)),
             _ => self.release_step(id, &rollout, rules).or_else(|| self.verify_step(id, &rollout, rules)),
         };
         match wait {
@@ -48,11 +56,19 @@ impl Pass<'_> {
         true
     }
 
+    /// Returns whether the current step has released a version.
+    fn has_updated(&self, id: RolloutId, rollout: &Rollout) -> bool {
+        let mut step = self.scope.members(id).filter(|(_, member)| member.step == rollout.step);
+        step.any(|(name, member)| {
+            let running = self.scope.track(name).and_then(|track| track.running());
+            member.failure.is_some() || running.is_some_and(|entry| entry.rollout == id && !entry.is_manual)
+        })
+    }
+
     /// Returns the gate that keeps the current step from starting.
     fn gate(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
-        let (mut has_change, mut has_unhealthy) = (false, false);
-        for (name, member) in self.scope.members(id) {
-            has_unhealthy |= member.state == MemberState::Updating && !member.is_late;
+        let mut has_change = false;
+        for (name, member) in self.scope.members(id).filter(|_| rules.approval || rules.window.is_some()) {
             // A step that only verifies again what it has already passed needs no second approval.
             let running = self.scope.track(name).and_then(|track| track.running());
             let has_passed = running.is_some_and(|it| member.deploys(&it.version) && it.is_healthy && !it.is_manual);
@@ -64,9 +80,15 @@ impl Pass<'_> {
         if is_gated && rules.approval && !rollout.run.is_approved {
             return Some(Wait::Approval);
         }
-        if is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window)) {
-            return Some(Wait::Window);
-        }
+        (is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window))).then_some(Wait::Window)
+    }
+
+    /// Returns the unfinished work that the current step must not start beside.
+    fn obstacle(&self, id: RolloutId, rollout: &Rollout) -> Option<Wait> {
+        let has_unhealthy = self
+            .scope
+            .members(id)
+            .any(|(_, it)| it.state == MemberState::Updating && !it.is_late && it.step < rollout.step);
         let is_in_way = |(other, running): &(RolloutId, &std::sync::Arc<Rollout>)| {
             *other != id && running.is_active() && self.contends(*other, running, id, rollout)
         };

@@ -19,13 +19,22 @@ impl Pass<'_> {
             match self.scope.track(name) {
                 None if facts.is_governed => self.adopt(name, facts, has_recipe),
                 None => continue,
-                Some(track) if track.ordinal != facts.ordinal => self.note_manual_sync(name, facts),
+                Some(track) if track.ordinal != facts.ordinal || self.has_lost_release(name, track, facts) => {
+                    self.note_manual_sync(name, facts)
+                }
                 Some(_) => {}
             }
             if let Render::Done(version) = &facts.render {
                 self.set_target(name, version);
             }
         }
+    }
+
+    /// Returns whether a manual sync took the release counter that the last automatic release was going to take.
+    fn has_lost_release(&self, application: &NamespacedName, track: &Track, facts: &Facts) -> bool {
+        let is_recent =
+            !facts.report.is_applied || track.is_rolled_back || track.running().is_some_and(|it| !it.is_healthy);
+        is_recent && self.fleet.released(application).is_some_and(|released| !track.runs(&released))
     }
 
     fn remove_track(&mut self, application: &NamespacedName) {
@@ -91,12 +100,16 @@ impl Pass<'_> {
         }
         let known = track.target.iter().chain(track.history.iter().map(|entry| &entry.version));
         let version = known.into_iter().find(|version| version.is_same(&released)).cloned();
-        let is_waiting = |id: &RolloutId| {
-            let member = self.scope.member(*id, application);
-            member.is_some_and(|member| member.deploys(&released) && member.state == MemberState::Waiting)
+        let is_waiting = |(id, rollout): &(RolloutId, &Arc<Rollout>)| {
+            let member = self.scope.member(*id, application).filter(|member| member.deploys(&released));
+            member.is_some_and(|member| match member.state {
+                MemberState::Waiting => rollout.is_open(),
+                MemberState::Deferred => rollout.is_open() || rollout.offers(member.step),
+                _ => false,
+            })
         };
         // The oldest rollout with the version verifies it first.
-        let waiting = self.rollouts(Rollout::is_open).into_iter().find(is_waiting);
+        let waiting = self.scope.rollouts().filter(|(id, _)| *id >= track.reached).find(is_waiting).map(|(id, _)| id);
         let newest = self.scope.header().newest;
         let rollout = waiting.unwrap_or(RolloutId(newest.0 + 1));
         let is_override = track.block.is_some() && track.target.as_ref().is_some_and(|it| it.is_same(&released));

@@ -1,11 +1,13 @@
 //! Decides whether a step whose members all have an outcome is evidence for the change.
 
-use std::collections::BTreeSet;
+use std::{cell::LazyCell, collections::BTreeSet};
 
-use windlass_protocol::time::Millis;
+use windlass_protocol::{ids::NamespacedName, time::Millis};
 
 use super::Pass;
-use crate::{CheckState, Halt, Input, Link, Member, MemberState, Rollout, RolloutId, Rules, Stage, Unverified, Wait};
+use crate::{
+    CheckState, Halt, Input, Inputs, Link, Member, MemberState, Rollout, RolloutId, Rules, Stage, Unverified, Wait,
+};
 
 /// The time that reconnected agents get to report their status before a soak can end.
 const RECONNECT_GRACE: Millis = Millis::from_secs(10);
@@ -54,7 +56,11 @@ impl Pass<'_> {
                 _ => silent += usize::from(member.failure.is_some()),
             }
         }
-        let draws = rollout.steps.get(rollout.step).and_then(|step| step.take).is_some_and(|take| take.of(1) > 0);
+        let origin = |step: usize| rollout.steps.get(step).map(|step| step.origin);
+        // The steps of one `groupBy` share their canaries.
+        let is_canary = |member: &Member| member.step < rollout.step && origin(member.step) == origin(rollout.step);
+        let draws = rollout.steps.get(rollout.step).and_then(|step| step.take).is_some_and(|take| take.of(1) > 0)
+            && !self.scope.members(id).any(|(_, member)| is_canary(member));
         let is_unverified = verified == 0 && (silent > 0 || draws && candidates > 0);
         let is_minority = unrendered > verified + silent || rollout.is_plain() && silent > verified;
         let of = (verified + silent + unrendered).max(usize::from(draws));
@@ -62,27 +68,45 @@ impl Pass<'_> {
     }
 
     /// Returns the members of later steps with a changed input that this step reads too, but has not verified.
-    fn uncovered(&self, id: RolloutId, rollout: &Rollout) -> Vec<windlass_protocol::ids::NamespacedName> {
-        let (mut needed, mut verified) = (BTreeSet::<Input>::new(), BTreeSet::<Input>::new());
-        let is_drawing = rollout.steps.get(rollout.step).is_some_and(|step| step.take.is_some());
-        let shared = if is_drawing { self.shared_inputs(id) } else { BTreeSet::new() };
-        for (_, member) in self.scope.members(id) {
-            if member.step == rollout.step && member.state == MemberState::Verified {
-                verified.extend(member.change.iter().chain(member.version.iter().flat_map(|it| it.inputs.iter())));
-            } else if member.step == rollout.step && !matches!(member.state, MemberState::Unchanged | MemberState::Gone)
-            {
-                needed.extend(member.changed_inputs());
-            } else if member.step > rollout.step
-                && member.state == MemberState::Waiting
-                && member.selection.contains(&rollout.step)
-            {
-                needed.extend(member.changed_inputs().filter(|input| shared.contains(input)));
+    fn uncovered(&self, id: RolloutId, rollout: &Rollout) -> Vec<NamespacedName> {
+        let missing = self.unverified_inputs(id, rollout, rollout.step);
+        let later = self.scope.members(id).filter(|(_, it)| it.step > rollout.step && it.state == MemberState::Waiting);
+        let uncovered = later.filter(|(name, it)| it.change.overlaps(&missing) && !self.is_unchanged(name, it));
+        uncovered.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the changed inputs that a step reads and has not verified. An Application that could not be rendered
+    /// contributes their old values.
+    pub(super) fn unverified_inputs(&self, id: RolloutId, rollout: &Rollout, step: usize) -> Inputs {
+        let is_drawing = rollout.steps.get(step).is_some_and(|step| step.take.is_some());
+        let (mut needed, mut witnesses, mut has_unknown) = (BTreeSet::<Input>::new(), Vec::new(), false);
+        let shared = LazyCell::new(|| self.shared_inputs(id));
+        for (name, member) in self.scope.members(id).filter(|(_, member)| member.state != MemberState::Gone) {
+            let is_candidate = is_drawing && member.step > step && member.selection.contains(&step);
+            if member.step != step && !is_candidate {
+                continue;
+            }
+            let is_verified = member.step == step && member.state == MemberState::Verified;
+            if is_verified || member.state == MemberState::Unchanged || self.is_unchanged(name, member) {
+                witnesses.push((name, member));
+            } else {
+                needed.extend(member.changed_inputs().filter(|input| !is_candidate || shared.contains(input)));
+                has_unknown |=
+                    member.version.is_none() && self.scope.track(name).is_some_and(|it| it.settled().is_none());
             }
         }
-        let missing: BTreeSet<&Input> = needed.difference(&verified).collect();
-        let later = self.scope.members(id).filter(|(_, it)| it.step > rollout.step && it.state == MemberState::Waiting);
-        let uncovered = later.filter(|(_, member)| member.change.iter().any(|input| missing.contains(&input)));
-        uncovered.map(|(name, _)| name.clone()).collect()
+        // A new Application without a render may read whatever the other new Applications bring along.
+        let is_new = |name: &NamespacedName| self.scope.track(name).is_some_and(|track| track.settled().is_none());
+        for (_, member) in self.scope.members(id).filter(|(name, _)| has_unknown && is_new(name)) {
+            needed.extend(member.changed_inputs());
+        }
+        for (name, member) in witnesses {
+            let Some(version) = member.version.as_ref().filter(|_| !needed.is_empty()) else { continue };
+            // An Application that once read an old value has verified the value that replaces it.
+            let earlier = self.scope.track(name).into_iter().flat_map(|track| track.inputs());
+            version.inputs.iter().chain(earlier).for_each(|input| _ = needed.remove(&input));
+        }
+        needed.into_iter().collect()
     }
 
     /// Runs the soak, `minReady` and the checks. Returns a wait until all of them are complete.
