@@ -133,15 +133,7 @@ impl RolloutView<'_> {
                 }
                 None => Wait::new(format!("{step} is updating its Applications")),
             },
-            Reason::ManualSync => {
-                let next =
-                    self.members().find(|(_, it)| it.step == self.rollout.step && it.state == MemberState::Waiting);
-                let wait = Wait::new(format!("{step} does not update Applications automatically (maxUpdate: 0)"));
-                let wait = next.into_iter().fold(wait, |wait, (name, _)| {
-                    wait.or(format!("windlass app sync {name}"), "updates one Application")
-                });
-                self.offer(wait, Decision::Skip, "continues without the remaining Applications of the step")
-            }
+            Reason::ManualSync => self.manual_sync(&step),
             Reason::Soak(end) => {
                 let until = self.wall_at(*end);
                 let soaks = self.rollout.rules(self.rollout.step).is_some_and(|rules| rules.soak > Millis(0));
@@ -172,6 +164,15 @@ impl RolloutView<'_> {
                 self.unverified_hint()
             )),
         }
+    }
+
+    fn manual_sync(&self, step: &str) -> Wait {
+        let next = self.members().find(|(_, it)| it.step == self.rollout.step && it.state == MemberState::Waiting);
+        let wait = Wait::new(format!("{step} does not update Applications automatically (maxUpdate: 0)"));
+        let wait = next
+            .into_iter()
+            .fold(wait, |wait, (name, _)| wait.or(format!("windlass app sync {name}"), "updates one Application"));
+        self.offer(wait, Decision::Skip, "continues without the remaining Applications of the step")
     }
 
     fn halt(&self, halt: Halt) -> Wait {

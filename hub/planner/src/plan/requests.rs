@@ -140,7 +140,7 @@ impl Planner {
             return RequestOutcome::Done;
         }
         let render = self.published.borrow().render(&application, &record);
-        if resolved.is_ok() && !rollouts::is_tracked_at(&state, &application, &render) && !patience.is_over() {
+        if resolved.is_ok() && !rollouts::is_tracked_at(&state, &application, &render) && !self.waiting.is_over(since) {
             self.watches.schedule_pass();
             return RequestOutcome::Later;
         }
