@@ -169,7 +169,8 @@ impl<'a> StatusInputs<'a> {
                 .push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
         }
         if let Some(held @ QuarantineRecord { revision, by, at, .. }) = self.quarantine {
-            let message = held.legacy_message(self.may_retry).unwrap_or_else(|| {
+            let is_legacy = self.stored.is_some_and(|(state, _)| state.has_legacy_rollouts());
+            let message = held.legacy_message(self.may_retry).filter(|_| is_legacy).unwrap_or_else(|| {
                 format!(
                     "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
                      that changes the manifests. To deploy this revision anyway, sync manually"
