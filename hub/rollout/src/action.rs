@@ -84,6 +84,7 @@ pub fn refusal(scope: &Scope, id: RolloutId, action: Action) -> Option<Refusal> 
             unless(rollout.stage == Stage::Waiting && rollout.wait == Wait::Approval, Refusal::NoApprovalPending)
         }
         _ if is_paused => Some(Refusal::Paused),
+        Decision::Promote if rollout.run.is_promoted => Some(Refusal::NoApprovalPending),
         Decision::Promote | Decision::Emergency => {
             let is_running = matches!(rollout.stage, Stage::Waiting | Stage::Running) && !rollout.wait.is_blocked();
             unless(is_running, Refusal::NotRunning)
@@ -133,23 +134,27 @@ fn refusal_to_return(scope: &Scope, id: RolloutId, rollout: &Rollout) -> Option<
     if rollout.rollback_cause().is_some() {
         return Some(Refusal::Undone);
     }
-    let is_ahead = |track: &crate::Track| track.running().is_some_and(|entry| entry.rollout > id && !entry.is_manual);
-    let mut ahead = scope.tracks().map(|(_, track)| track).filter(|track| is_ahead(track));
-    let is_cut = |track: &crate::Track| {
+    let mut has_work = scope.rollouts().any(|(later, rollout)| later > id && rollout.is_open());
+    for (_, track) in scope.tracks() {
+        let Some(running) = track.running().filter(|entry| entry.rollout > id && !entry.is_manual) else { continue };
         let has_earlier = track.history.iter().any(|entry| entry.is_healthy && entry.rollout <= id);
-        track.history.len() >= crate::HISTORY_MAX && !has_earlier
-    };
-    let has_later = scope.rollouts().any(|(later, rollout)| later > id && rollout.is_open());
-    if !has_later && !scope.tracks().any(|(_, track)| is_ahead(track)) {
-        return Some(Refusal::NoLaterRollout);
+        let is_cut = track.history.len() >= crate::HISTORY_MAX && !has_earlier;
+        if is_cut || has_earlier && scope.rollout(running.rollout).is_none() {
+            return Some(Refusal::HistoryTooShort);
+        }
+        has_work |= has_earlier;
     }
-    ahead.any(|track| is_cut(track)).then_some(Refusal::HistoryTooShort)
+    (!has_work).then_some(Refusal::NoLaterRollout)
 }
 
 fn refusal_to_retry(scope: &Scope, id: RolloutId, rollout: &Rollout) -> Option<Refusal> {
     let is_stopped = matches!(rollout.stage, Stage::Halted(_) | Stage::Ended(Outcome::Aborted(_)))
         || rollout.is_open() && rollout.wait.is_blocked();
-    if rollout.quarantine.is_none() && !is_stopped {
+    // If another rollout's quarantine blocks this one, only a retry of that rollout helps.
+    let is_withheld = scope.members(id).any(|(name, member)| {
+        member.state == MemberState::Quarantined && scope.track(name).is_some_and(|track| track.block.is_some())
+    });
+    if rollout.quarantine.is_none() && (!is_stopped || is_withheld) {
         return Some(Refusal::NothingFailed);
     }
     if scope.members(id).any(|(_, member)| member.state == MemberState::RollingBack) {

@@ -134,6 +134,7 @@ impl<'a> Pass<'a> {
         if self.scope.pause().is_none() {
             self.undo_reverted();
             self.handle_failures();
+            self.finish_late_members();
             self.withhold_members();
             self.enrol_joiners();
             self.start_rollouts();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_protocol::ids::NamespacedName;
 
 use super::{Members, Pass};
-use crate::{Input, Link, Member, MemberState, RolloutId};
+use crate::{Input, Inputs, Link, Member, MemberState, RolloutId};
 
 impl Pass<'_> {
     /// Replaces canaries that cannot get the change, and draws more until the step has its size and exercises every
@@ -30,12 +30,18 @@ impl Pass<'_> {
             fleet += usize::from(counts || member.state == MemberState::Deferred);
             size += usize::from(counts && rollout.steps.get(member.step).is_some_and(|it| it.origin == origin));
             if let Some(version) = member.version.as_ref().filter(|_| is_live && member.step == step) {
-                covered.extend(version.inputs.iter());
+                covered.extend(exercised(member));
                 clusters.insert(version.placement.cluster.clone());
             }
         }
         let candidates = self.candidates(id, step);
+        if candidates.is_empty() {
+            return;
+        }
         let shared = self.shared_inputs(id);
+        // Only the old values of an Application without a render are known.
+        let broken = self.scope.members(id).filter(|(_, member)| member.state == MemberState::Unrendered);
+        let old: Inputs = broken.flat_map(|(_, member)| member.change.iter()).collect();
         let mut by_cluster: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, (_, member)) in candidates.iter().enumerate() {
             by_cluster.entry(cluster(member)).or_default().push(index);
@@ -46,7 +52,7 @@ impl Pass<'_> {
         let wanted = take.of(fleet).saturating_sub(size).max(usize::from(needs_leader)).min(candidates.len());
         let mut drawn: BTreeSet<usize> = (0..wanted).collect();
         for (_, member) in candidates.iter().take(wanted) {
-            covered.extend(member.version.iter().flat_map(|version| version.inputs.iter()));
+            covered.extend(exercised(member));
             clusters.insert(cluster(member).to_owned());
         }
         // Candidates on the clusters that the step already has are tried first.
@@ -54,9 +60,13 @@ impl Pass<'_> {
         queue.extend(clusters.iter().filter_map(|it| by_cluster.remove(it.as_str())).flatten().rev());
         while let Some(index) = queue.pop() {
             let Some((_, member)) = candidates.get(index) else { continue };
-            if member.changed_inputs().any(|input| shared.contains(&input) && !covered.contains(&input)) {
+            if member
+                .changed_inputs()
+                .chain(member.change.iter().filter(|it| old.contains(*it)))
+                .any(|it| shared.contains(&it) && !covered.contains(&it))
+            {
                 drawn.insert(index);
-                covered.extend(member.version.iter().flat_map(|version| version.inputs.iter()));
+                covered.extend(exercised(member));
                 queue.extend(by_cluster.remove(cluster(member)).into_iter().flatten().rev());
             }
         }
@@ -79,6 +89,11 @@ impl Pass<'_> {
             self.facts(application).is_some_and(|facts| facts.link == Link::Connected && !facts.is_denied);
         member.state == MemberState::Waiting && is_reachable && !self.is_unchanged(application, member)
     }
+}
+
+/// Returns the inputs that a canary verifies, with the old values that they replace.
+fn exercised(member: &Member) -> impl Iterator<Item = Input> {
+    member.version.iter().flat_map(|version| version.inputs.iter()).chain(member.change.iter())
 }
 
 fn cluster(member: &Member) -> &str {

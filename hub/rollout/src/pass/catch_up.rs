@@ -1,16 +1,16 @@
 //! Gives a cluster that joins or returns the newest rollout that its step has passed, without a new approval.
 
-use std::collections::BTreeMap;
+use std::{cell::LazyCell, collections::BTreeMap};
 
 use windlass_protocol::ids::NamespacedName;
 
 use super::Pass;
-use crate::{Link, Member, MemberState, RolloutId, Track};
+use crate::{Link, Member, MemberState, RolloutId, Scope, Track};
 
 impl Pass<'_> {
     pub(super) fn catch_up(&mut self) {
-        let mut updating = self.finish_late_members();
         let scope = self.scope.clone();
+        let mut updating = LazyCell::new(|| updating_by_step(&scope));
         let mut sizes: BTreeMap<(RolloutId, usize), usize> = BTreeMap::new();
         for (name, track) in scope.tracks().filter(|(_, track)| track.is_deferred) {
             if self.deferring(name, track).next().is_none() {
@@ -59,34 +59,38 @@ impl Pass<'_> {
         self.deferring(application, track).find(is_offered).map(|(id, _)| id)
     }
 
-    /// Ends the observation of late members that have an outcome. Returns how many are still being updated in each
-    /// step.
-    fn finish_late_members(&mut self) -> BTreeMap<String, usize> {
-        let mut updating: BTreeMap<String, usize> = BTreeMap::new();
+    /// Ends the observation of late members that have an outcome.
+    pub(super) fn finish_late_members(&mut self) {
+        use MemberState::{RollbackFailed, RollingBack, Updating, Verified};
         for id in self.rollouts(|rollout| rollout.has_late_members) {
             let Some(rollout) = self.rollout(id) else { continue };
             let mut has_late_members = false;
             for (name, member) in self.members(id, |member| member.is_late) {
-                let is_verified = member.state == MemberState::Verified && self.is_ready(&rollout, &member);
-                let is_updating = member.state == MemberState::Updating;
-                let is_busy = matches!(
-                    member.state,
-                    MemberState::Verified | MemberState::RollingBack | MemberState::RollbackFailed
-                );
+                let is_verified = member.state == Verified && self.is_ready(&rollout, &member);
                 if is_verified {
                     self.confirm(&name, &member, rollout.has_succeeded());
                 }
-                if is_verified || !is_updating && !is_busy {
+                if is_verified || !matches!(member.state, Updating | Verified | RollingBack | RollbackFailed) {
                     self.edit_member(id, &name, |member| member.is_late = false);
-                    continue;
-                }
-                has_late_members = true;
-                if let Some(step) = rollout.steps.get(member.step).filter(|_| is_updating) {
-                    *updating.entry(step.name.clone()).or_default() += 1;
+                } else {
+                    has_late_members = true;
                 }
             }
             self.edit_rollout(id, |rollout| rollout.has_late_members = has_late_members);
         }
-        updating
     }
+}
+
+/// Returns how many Applications are being updated in each step, by the step's name.
+fn updating_by_step(scope: &Scope) -> BTreeMap<String, usize> {
+    let mut updating: BTreeMap<String, usize> = BTreeMap::new();
+    for (id, rollout) in scope.rollouts().filter(|(_, it)| !it.is_finished() || it.has_late_members) {
+        let members = scope.members(id).filter(|(_, member)| member.is_late || !rollout.is_finished());
+        for (_, member) in members.filter(|(_, member)| member.state == MemberState::Updating) {
+            *updating
+                .entry(rollout.steps.get(member.step).map(|it| it.name.clone()).unwrap_or_default())
+                .or_default() += 1;
+        }
+    }
+    updating
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_protocol::{ids::NamespacedName, status::HealthStatus};
 
 use super::{EventKind, Members, Pass};
-use crate::{Cause, Halt, Hold, Input, Inputs, Member, MemberState, OnFailure, Rollout, RolloutId, Stage};
+use crate::{Cause, Entry, Halt, Hold, Input, Inputs, Member, MemberState, OnFailure, Rollout, RolloutId, Stage};
 
 impl Pass<'_> {
     pub(super) fn handle_failures(&mut self) {
@@ -56,8 +56,9 @@ impl Pass<'_> {
             }
             return;
         }
-        let is_affected = |member: &Member| is_counted(member) || member.change.overlaps(&culprits);
-        for (name, member) in self.members(id, is_affected) {
+        let mut affected = self.members(id, |_| true);
+        affected.retain(|(name, member)| is_counted(member) || self.has_received(name, &culprits));
+        for (name, member) in affected {
             self.undo_member(id, &name, &member, |entry| entry.is_settled || !entry.version.inputs.overlaps(&culprits));
         }
         let is_rolled_back = |(name, member): (&NamespacedName, &std::sync::Arc<Member>)| {
@@ -71,6 +72,13 @@ impl Pass<'_> {
             let cause = if culprits.is_empty() { Cause::PrivateFailure } else { Cause::SharedFailure };
             self.enter(id, Stage::Undoing(cause));
         }
+    }
+
+    /// Returns whether an Application runs one of these inputs, and did not after its last completed rollout.
+    fn has_received(&self, application: &NamespacedName, inputs: &Inputs) -> bool {
+        let Some(track) = self.scope.track(application) else { return false };
+        let reads = |entry: Option<&Entry>, input| entry.is_some_and(|entry| entry.version.inputs.contains(input));
+        inputs.iter().any(|input| reads(track.running(), input) && !reads(track.settled(), input))
     }
 
     fn roll_back_alone(&mut self, id: RolloutId, application: &NamespacedName, member: &Member) {

@@ -69,6 +69,9 @@ impl Pass<'_> {
             self.set_state(id, name, MemberState::Deferred);
         } else if facts.report.is_healthy() && (facts.link != Link::Lost || is_decided) {
             self.observe_healthy(it);
+        } else if !member.is_late && self.is_unchanged(name, member) {
+            // An older rollout has completed the version since, so this one is not responsible for it.
+            self.set_state(id, name, MemberState::Unchanged);
         } else if member.state != MemberState::Failed {
             self.observe_unhealthy(it);
         }
@@ -112,7 +115,7 @@ impl Pass<'_> {
                     .map(|entry| entry.version.bundle.digest)
                     .into_iter()
                     .chain(member.previous.map(|it| it.bundle));
-                let has_new_manifests = earlier.any(|earlier| Some(earlier) != digest);
+                let has_new_manifests = before.is_none() || earlier.any(|earlier| Some(earlier) != digest);
                 self.set_state(id, name, MemberState::Verified);
                 self.edit_member(id, name, |member| {
                     member.has_unverified_hooks = has_new_manifests && !facts.report.has_synced;

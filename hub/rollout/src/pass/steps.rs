@@ -10,8 +10,9 @@ impl Pass<'_> {
         // Running steps finish first, so that the newest rollout that is waiting can take a step that becomes free.
         for id in self.rollouts(Rollout::is_open) {
             self.end_if_overtaken(id);
-            if self.scope.rollout(id).is_some_and(|rollout| rollout.stage == Stage::Running) {
-                self.advance(id);
+            let has_passed = self.scope.rollout(id).is_some_and(|it| it.stage == Stage::Running) && self.advance(id);
+            if has_passed && self.scope.rollout(id).is_some_and(|rollout| rollout.step == rollout.steps.len()) {
+                self.succeed(id);
             }
         }
         for id in self.rollouts(|rollout| rollout.stage == Stage::Waiting).into_iter().rev() {

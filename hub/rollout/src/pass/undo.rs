@@ -40,6 +40,13 @@ impl Pass<'_> {
         });
         self.deploy(application, false);
         self.set_state(id, application, MemberState::RollingBack);
+        // Another rollout must not pass a step with a version that has been taken away.
+        for other in self.rollouts(Rollout::is_open).into_iter().filter(|other| *other > id) {
+            let is_released = |it: &Member| matches!(it.state, MemberState::Updating | MemberState::Verified);
+            if self.scope.member(other, application).is_some_and(|member| is_released(member)) {
+                self.set_state(other, application, MemberState::Quarantined);
+            }
+        }
         true
     }
 
