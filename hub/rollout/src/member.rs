@@ -127,6 +127,11 @@ impl Member {
         self.version.as_ref().is_some_and(|own| own.is_same(version))
     }
 
+    /// Returns whether the Application's failure counts against `maxFailures`.
+    pub(crate) fn has_counted_failure(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.counted_in.is_some())
+    }
+
     /// Returns whether a step with `take` has drawn the Application from a later step.
     #[must_use]
     pub fn is_canary(&self) -> bool {

@@ -87,6 +87,10 @@ impl Pass<'_> {
             {
                 continue;
             }
+            // It may read what a member without a render reads, of which only the old values are known.
+            let unrendered = scope.members(id).filter(|(_, member)| member.state == MemberState::Unrendered);
+            let old = unrendered.flat_map(|(_, member)| member.change.iter()).filter(|_| !change.is_empty());
+            let change = change.iter().chain(old).collect();
             let state = if step < rollout.step { MemberState::Deferred } else { MemberState::Waiting };
             found.push((id, Member { state, change, ..Member::new(Some(version), id, vec![step]) }));
             if rollout.is_finished() {
@@ -104,9 +108,18 @@ impl Pass<'_> {
             let members = self.scope.members(other).filter(|(_, member)| member.version.is_some());
             foreign.extend(members.flat_map(|(_, member)| member.changed_inputs()));
         }
-        let established = || self.scope.tracks().map(|(_, track)| track).filter(|track| !track.is_joining);
-        foreign.extend(established().filter_map(|track| track.pending()).flat_map(|target| target.inputs.iter()));
-        let settled = established().filter_map(|track| track.settled()).map(|entry| &entry.version);
+        let established = || self.scope.tracks().filter(|(_, track)| !track.is_joining);
+        for (name, track) in established() {
+            // The inputs of a cluster that has just joined are no change, although no rollout has completed them.
+            let last = self.scope.member(track.last, name);
+            let is_known = |input: &Input| {
+                last.is_some_and(|it| {
+                    !it.change.contains(*input) && it.version.iter().any(|it| it.inputs.contains(*input))
+                })
+            };
+            foreign.extend(track.pending().into_iter().flat_map(|it| it.inputs.iter()).filter(|it| !is_known(it)));
+        }
+        let settled = established().filter_map(|(_, track)| track.settled()).map(|entry| &entry.version);
         let cleared = own().filter_map(|member| member.version.as_ref()).chain(settled);
         for input in cleared.flat_map(|version: &Arc<Version>| version.inputs.iter()) {
             foreign.remove(&input);

@@ -23,6 +23,8 @@ pub(super) struct Fix {
     is_repeated: bool,
     /// Whether one of them was deleted, so that only the inputs can show a fix.
     is_unknown: bool,
+    /// Whether none has failed. The Applications that a user rolled back then take their place.
+    is_by_user: bool,
     /// The changed inputs of those that would get the failed objects again.
     inputs: Inputs,
 }
@@ -77,6 +79,9 @@ impl Pass<'_> {
             return None;
         }
         let fix = self.fix(id, as_of);
+        if fix.is_by_user && member.is_some_and(|member| has_own_hold(member)) {
+            return None;
+        }
         let is_unfixed = fix.is_repeated && (is_dependent || reads_culprit || fix.inputs.overlaps(&version.inputs));
         (is_unfixed || fix.is_unknown && reads_culprit).then_some(BlockCause::Dependent)
     }
@@ -86,10 +91,11 @@ impl Pass<'_> {
             return Arc::clone(known);
         }
         let (mut fix, mut inputs) = (Fix::default(), Vec::new());
-        let is_counted = |member: &Member| member.failure.as_ref().is_some_and(|it| it.counted_in.is_some());
-        for (name, failed) in self.scope.members(id).filter(|(_, member)| is_counted(member)) {
+        let is_by_user = !self.scope.members(id).any(|(_, member)| member.has_counted_failure());
+        let is_cause = |member: &Member| member.has_counted_failure() || is_by_user && has_own_hold(member);
+        for (name, failed) in self.scope.members(id).filter(|(_, member)| is_cause(member)) {
             let Some(track) = self.scope.track(name).filter(|_| failed.state != MemberState::Gone) else {
-                fix.is_unknown = true;
+                fix.is_unknown = !is_by_user;
                 continue;
             };
             let own = as_of.and_then(|as_of| self.scope.member(as_of, name)?.version.as_ref());
@@ -100,7 +106,7 @@ impl Pass<'_> {
                 inputs.extend(version.inputs.iter().filter(|input| settled.is_none_or(|it| !it.contains(*input))));
             }
         }
-        let fix = Arc::new(Fix { inputs: inputs.into_iter().collect(), ..fix });
+        let fix = Arc::new(Fix { inputs: inputs.into_iter().collect(), is_by_user, ..fix });
         self.quarantines.borrow_mut().insert((id, as_of), Arc::clone(&fix));
         fix
     }
@@ -183,4 +189,8 @@ impl Pass<'_> {
         let mut failed = quarantined.filter_map(|(other, _)| self.scope.member(other, application));
         failed.any(|member| member.failure.is_some() && self.repetition(member, version) == Repetition::Part)
     }
+}
+
+const fn has_own_hold(member: &Member) -> bool {
+    matches!(member.hold, Some(Hold::Own { .. }))
 }

@@ -31,11 +31,7 @@ impl Pass<'_> {
             return false;
         };
         self.draw_canaries(id, rollout.step);
-        if rollout.stage == Stage::Running
-            && !self.has_updated(id, &rollout)
-            && self.gate(id, &rollout, rules).is_some()
-        {
-            // The step started without a change to deploy, or has not used its window.
+        if rollout.stage == Stage::Running && self.must_start_again(id, &rollout, rules) {
             self.edit_rollout(id, |rollout| rollout.stage = Stage::Waiting);
             return true;
         }
@@ -57,13 +53,16 @@ impl Pass<'_> {
         true
     }
 
-    /// Returns whether the current step has released a version.
-    fn has_updated(&self, id: RolloutId, rollout: &Rollout) -> bool {
+    /// Returns whether a running step has released nothing, and could not start now. It may have started without a
+    /// change to deploy, or have been blocked while its window closed or another rollout took the step.
+    fn must_start_again(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> bool {
         let mut step = self.scope.members(id).filter(|(_, member)| member.step == rollout.step);
-        step.any(|(name, member)| {
+        let has_updated = step.any(|(name, member)| {
             let running = self.scope.track(name).and_then(|track| track.running());
             member.failure.is_some() || running.is_some_and(|entry| entry.rollout == id && !entry.is_manual)
-        })
+        });
+        let is_taken = || !rollout.is_active() && matches!(self.obstacle(id, rollout), Some(Wait::Busy(_)));
+        !has_updated && (self.gate(id, rollout, rules).is_some() || is_taken())
     }
 
     /// Returns the gate that keeps the current step from starting.
@@ -152,7 +151,9 @@ impl Pass<'_> {
             let is_away = facts.link == Link::Paused || facts.link == Link::Lost && rules.skips_unreachable;
             let has_it = self.scope.track(&name).is_some_and(|track| track.runs(version));
             let is_its_turn = member.is_first || has_led || !is_leading;
-            if self.is_unchanged(&name, &member) {
+            if self.scope.track(&name).is_some_and(|track| track.reached > id) {
+                self.set_state(id, &name, MemberState::Superseded);
+            } else if self.is_unchanged(&name, &member) {
                 self.edit_track(&name, |track| track.reached = id);
                 self.set_state(id, &name, MemberState::Unchanged);
             } else if is_away {

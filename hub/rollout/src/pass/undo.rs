@@ -32,7 +32,14 @@ impl Pass<'_> {
     /// Returns an Application to the newest version that it ran healthy and that `is_wanted` accepts.
     fn restore(&mut self, id: RolloutId, application: &NamespacedName, is_wanted: impl Fn(&Entry) -> bool) -> bool {
         let earlier = self.scope.track(application).and_then(|track| track.history.split_last());
-        let place = earlier.and_then(|(_, earlier)| earlier.iter().rposition(|it| it.is_healthy && is_wanted(it)));
+        let is_undone = |entry: &Entry| {
+            let is_held = self.scope.member(entry.rollout, application).is_some_and(|member| member.hold.is_some());
+            !entry.is_settled
+                && is_held
+                && self.scope.rollout(entry.rollout).is_some_and(|it| it.rollback_cause().is_some())
+        };
+        let is_good = |entry: &Entry| entry.is_healthy && is_wanted(entry) && !is_undone(entry);
+        let place = earlier.and_then(|(_, earlier)| earlier.iter().rposition(is_good));
         let Some(place) = place else { return false };
         self.edit_track(application, |track| {
             track.history.truncate(place + 1);
@@ -64,6 +71,10 @@ impl Pass<'_> {
             has_received || !has_owner && !had_it
         });
         own.iter().for_each(|(name, member)| self.hold_own(id, name, member));
+        if !own.is_empty() && !self.scope.members(id).any(|(_, member)| member.has_counted_failure()) {
+            // The inputs keep the change from clusters that join later.
+            self.open_quarantine(id, &own.iter().flat_map(|(_, member)| member.changed_inputs()).collect());
+        }
         let mut has_undone = false;
         for (name, member) in &own {
             let running = self.scope.track(name).and_then(|track| track.running());
