@@ -28,7 +28,9 @@ impl Pass<'_> {
             let is_live = matches!(member.state, MemberState::Waiting | MemberState::Updating | MemberState::Verified);
             let counts = is_live || member.failure.is_some();
             fleet += usize::from(counts || member.state == MemberState::Deferred);
-            size += usize::from(counts && rollout.steps.get(member.step).is_some_and(|it| it.origin == origin));
+            size += usize::from(
+                counts && member.step <= step && rollout.steps.get(member.step).is_some_and(|it| it.origin == origin),
+            );
             if let Some(version) = member.version.as_ref().filter(|_| is_live && member.step == step) {
                 covered.extend(exercised(member));
                 clusters.insert(version.placement.cluster.clone());

@@ -99,13 +99,16 @@ impl Pass<'_> {
         shared
     }
 
-    /// Returns the shared inputs that a failed member has not run healthy before. They are empty if its change is
-    /// private.
-    fn culprits(&self, application: &NamespacedName, member: &Member, shared: &BTreeSet<Input>) -> Vec<Input> {
+    /// Returns the changed inputs that a failed member has not run healthy before.
+    fn suspects(&self, application: &NamespacedName, member: &Member) -> Vec<Input> {
         let good =
             self.scope.track(application).zip(member.version.as_ref()).and_then(|(track, it)| track.healthy_before(it));
-        let is_new = |input: &Input| good.is_none_or(|good| !good.version.inputs.contains(*input));
-        member.changed_inputs().filter(|input| shared.contains(input) && is_new(input)).collect()
+        member.changed_inputs().filter(|input| good.is_none_or(|good| !good.version.inputs.contains(*input))).collect()
+    }
+
+    /// Returns the shared suspects of a failed member. They are empty if its change is private.
+    fn culprits(&self, application: &NamespacedName, member: &Member, shared: &BTreeSet<Input>) -> Vec<Input> {
+        self.suspects(application, member).into_iter().filter(|input| shared.contains(input)).collect()
     }
 
     /// Quarantines the change for the failed members, for all that read a culprit, and for all that are still waiting
@@ -129,7 +132,9 @@ impl Pass<'_> {
         for (name, _) in self.members(id, is_dependent) {
             self.edit_member(id, &name, |member| member.hold = Some(Hold::Dependent));
         }
-        self.open_quarantine(id, culprits);
+        // An Application that is added or rendered later can read an input that is private so far.
+        let suspects = failed.iter().flat_map(|(name, member)| self.suspects(name, member)).collect();
+        self.open_quarantine(id, &suspects);
     }
 
     /// Returns a halt if Applications without the change have started to fail in the same way, at least as often as

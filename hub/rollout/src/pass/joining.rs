@@ -25,6 +25,8 @@ struct RolloutInputs {
     foreign: BTreeSet<Input>,
     /// For each step that has passed, the changed inputs that it has not verified.
     unverified: Vec<Inputs>,
+    /// The steps and changed inputs of deferred members, which get them without further verification.
+    deferred: BTreeSet<(usize, Input)>,
 }
 
 impl Pass<'_> {
@@ -75,14 +77,16 @@ impl Pass<'_> {
                     return None;
                 }
             };
-            let RolloutInputs { changed, foreign, unverified } =
+            let RolloutInputs { changed, foreign, unverified, deferred } =
                 inputs.entry(id).or_insert_with(|| self.rollout_inputs(id));
             let change: Inputs = version.inputs.iter().filter(|input| changed.contains(input)).collect();
             // An input that no member has is the old value of an Application that could not be rendered.
             let is_missed =
                 |input: Input| version.inputs.contains(input) || !changed.contains(&input) && !foreign.contains(&input);
             if version.inputs.iter().any(|input| foreign.contains(&input))
-                || unverified.iter().take(step + 1).flat_map(Inputs::iter).any(is_missed)
+                || (0..=step).zip(unverified.iter()).any(|(at, inputs)| {
+                    inputs.iter().any(|input| is_missed(input) && (at < step || !deferred.contains(&(at, input))))
+                })
                 || change.is_empty() && !rollout.has_succeeded()
             {
                 continue;
@@ -128,7 +132,9 @@ impl Pass<'_> {
             self.scope.rollout(id).into_iter().flat_map(|rollout| (0..rollout.step).map(move |step| (rollout, step)));
         let unverified = passed.map(|(rollout, step)| self.unverified_inputs(id, rollout, step)).collect();
         let changed = own().filter(|member| member.version.is_some()).flat_map(|member| member.changed_inputs());
-        RolloutInputs { changed: changed.collect(), foreign, unverified }
+        let deferred = own().filter(|member| member.state == MemberState::Deferred);
+        let deferred = deferred.flat_map(|member| member.changed_inputs().map(|input| (member.step, input))).collect();
+        RolloutInputs { changed: changed.collect(), foreign, unverified, deferred }
     }
 
     /// Records what a scope runs when its policy is attached, so that clusters can join before its first rollout.

@@ -9,8 +9,8 @@ use windlass_protocol::ids::NamespacedName;
 
 use super::Pass;
 use crate::{
-    Block, BlockCause, Comparison, FailureReason, Hold, Inputs, Member, MemberState, Repetition, Rollout, RolloutId,
-    Version,
+    Block, BlockCause, Comparison, FailureReason, Hold, Inputs, Member, MemberState, Render, Repetition, Rollout,
+    RolloutId, Version,
 };
 
 /// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
@@ -25,7 +25,7 @@ pub(super) struct Fix {
     is_unknown: bool,
     /// Whether none has failed. The Applications that a user rolled back then take their place.
     is_by_user: bool,
-    /// The changed inputs of those that would get the failed objects again.
+    /// The changed inputs of those that would get the failed objects again, if the failed change was shared.
     inputs: Inputs,
 }
 
@@ -98,13 +98,23 @@ impl Pass<'_> {
                 fix.is_unknown = !is_by_user;
                 continue;
             };
-            let own = as_of.and_then(|as_of| self.scope.member(as_of, name)?.version.as_ref());
+            let later = as_of.and_then(|as_of| self.scope.member(as_of, name));
+            let own = later.and_then(|member| member.version.as_ref());
+            // Without a render, nothing shows that the Application is fixed.
+            let is_broken = || self.facts(name).is_some_and(|facts| facts.render == Render::Failed);
+            let is_unrendered = later.map_or_else(is_broken, |member| member.state == MemberState::Unrendered);
+            fix.is_repeated |= is_unrendered && track.settled().is_none_or(|entry| entry.rollout <= id);
             let Some(version) = own.or(track.target.as_ref()) else { continue };
             if self.repetition(failed, version) == Repetition::All {
                 fix.is_repeated = true;
                 let settled = track.settled().map(|entry| &entry.version.inputs);
                 inputs.extend(version.inputs.iter().filter(|input| settled.is_none_or(|it| !it.contains(*input))));
             }
+        }
+        let culprits = self.scope.rollout(id).and_then(|rollout| rollout.quarantine.as_ref());
+        if !inputs.is_empty() && !self.shared_inputs(id).iter().any(|it| culprits.is_some_and(|all| all.contains(*it)))
+        {
+            inputs.clear();
         }
         let fix = Arc::new(Fix { inputs: inputs.into_iter().collect(), is_by_user, ..fix });
         self.quarantines.borrow_mut().insert((id, as_of), Arc::clone(&fix));

@@ -12,7 +12,7 @@ use windlass_protocol::{ids::NamespacedName, status::HealthStatus, time::Millis}
 
 use super::{EventKind, Pass};
 use crate::{
-    Input, Inputs, Link, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Track, Version, Write,
+    Cause, Input, Inputs, Link, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Track, Version, Write,
 };
 
 /// The longest time for which a change waits for the other Applications of its scope to be rendered.
@@ -74,7 +74,14 @@ impl<'a> Pass<'a> {
             let is_eligible = facts.is_governed && !facts.is_held && matches!(facts.render, Render::Done(_));
             let last = self.scope.member(track.last, name);
             let is_new = last.is_none_or(|member| !member.deploys(target));
-            if !is_eligible || facts.link == Link::Paused || track.runs(target) && !is_new {
+            if !is_eligible || facts.link == Link::Paused {
+                continue;
+            }
+            if track.runs(target) && self.is_abandoned(name, track) || self.is_awaited(name, track) {
+                seeds.push((true, name.clone()));
+                continue;
+            }
+            if track.runs(target) && !is_new {
                 continue;
             }
             let promised = self.promised(name, track).or_else(|| track.running().map(|entry| &entry.version));
@@ -87,6 +94,31 @@ impl<'a> Pass<'a> {
         }
         seeds.sort();
         seeds.into_iter().map(|(_, name)| name).collect()
+    }
+
+    /// Returns whether an Application's newest rollout is blocked and lacks the render that has arrived since.
+    fn is_awaited(&self, application: &NamespacedName, track: &Track) -> bool {
+        let is_unrendered =
+            self.scope.member(track.last, application).is_some_and(|it| it.state == MemberState::Unrendered);
+        let is_blocked = |rollout: &Arc<Rollout>| rollout.stage == Stage::Running && rollout.wait.is_blocked();
+        is_unrendered && self.scope.rollout(track.last).is_some_and(is_blocked) && self.fleet.is_consistent()
+    }
+
+    /// Returns whether an Application runs a version whose rollout was replaced by one that did not complete it.
+    fn is_abandoned(&self, application: &NamespacedName, track: &Track) -> bool {
+        let was_replaced = |id: RolloutId| {
+            self.scope.rollout(id).is_some_and(|rollout| {
+                matches!(rollout.stage, Stage::Ended(Outcome::Superseded | Outcome::RolledBack(Cause::Revert(_))))
+            })
+        };
+        let was_unrendered = || self.scope.member(track.last, application).is_some_and(|it| it.version.is_none());
+        let is_in_progress = |(id, rollout): (RolloutId, &Arc<Rollout>)| {
+            !rollout.is_finished() && self.scope.member(id, application).is_some()
+        };
+        track.is_unsettled()
+            && was_replaced(track.reached)
+            && (was_replaced(track.last) || was_unrendered())
+            && !self.scope.rollouts().any(is_in_progress)
     }
 
     /// Returns the newest version that an existing rollout has yet to deploy to an Application.
@@ -202,14 +234,16 @@ impl<'a> Pass<'a> {
         self.limit_waiting(id, is_plain);
     }
 
-    /// Returns whether a change may affect an Application that has no render for it. `read` are the replaced inputs that
-    /// the Application is known to have read.
+    /// Returns whether a change may affect an Application that has no render for it. `read` are the replaced inputs
+    /// that the Application is known to have read.
     fn may_affect(&self, application: &NamespacedName, read: &Inputs) -> bool {
         let Some(track) = self.scope.track(application) else { return false };
-        // An Application that was already broken in its last rollout is known not to be broken by this change.
         let was_unrendered = self.scope.member(track.last, application).is_some_and(|it| it.version.is_none());
-        let is_newly_broken = !was_unrendered && self.rendered_revision(application).is_none();
-        is_newly_broken || !read.is_empty() || track.settled().is_none()
+        let was_left_out = was_unrendered && self.scope.rollout(track.last).is_some_and(|it| it.has_succeeded());
+        let is_broken = self.facts(application).is_some_and(|facts| facts.render == Render::Failed);
+        // An Application that was already broken in its last rollout is known not to be broken by this change.
+        let is_known = is_broken && (was_left_out || was_unrendered && track.settled().is_some());
+        !read.is_empty() || !is_known
     }
 
     fn new_member(

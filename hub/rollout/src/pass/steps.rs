@@ -1,5 +1,7 @@
 //! Moves rollouts through the pipeline of steps. A step finishes its rollout, then takes the newest eligible one.
 
+use std::sync::Arc;
+
 use windlass_protocol::ids::NamespacedName;
 
 use super::{EventKind, Pass};
@@ -44,7 +46,9 @@ impl Pass<'_> {
                 if wait != rollout.wait && (wait == Wait::Approval || wait.is_blocked() && !rollout.wait.is_blocked()) {
                     self.event(id, if wait == Wait::Approval { EventKind::AwaitsApproval } else { EventKind::Blocked });
                 }
-                self.edit_rollout(id, |rollout| rollout.wait = wait);
+                if wait != rollout.wait {
+                    self.edit_rollout(id, |rollout| rollout.wait = wait);
+                }
                 return false;
             }
             None if rollout.stage == Stage::Waiting => self.start_step(id, &rollout),
@@ -89,7 +93,7 @@ impl Pass<'_> {
             .scope
             .members(id)
             .any(|(_, it)| it.state == MemberState::Updating && !it.is_late && it.step < rollout.step);
-        let is_in_way = |(other, running): &(RolloutId, &std::sync::Arc<Rollout>)| {
+        let is_in_way = |(other, running): &(RolloutId, &Arc<Rollout>)| {
             *other != id && running.is_active() && self.contends(*other, running, id, rollout)
         };
         let busy = self.scope.rollouts().find(is_in_way).map(|(other, _)| Wait::Busy(other));
@@ -184,6 +188,12 @@ impl Pass<'_> {
         for (name, member) in self.members(id, |it| it.step == rollout.step && it.state == MemberState::Verified) {
             self.confirm(&name, &member, false);
         }
+        // A canary that could not verify the change returns to its own step, which must account for it.
+        for (name, _) in
+            self.members(id, |it| it.step == rollout.step && it.state == MemberState::Deferred && it.is_canary())
+        {
+            self.edit_member(id, &name, |member| member.step = member.selection.last().copied().unwrap_or(member.step));
+        }
         let has_members = self.scope.members(id).any(|(_, member)| member.step == rollout.step);
         if has_members && self.scope.members(id).any(|(_, member)| member.step > rollout.step) {
             self.event(id, EventKind::StepPassed);
@@ -223,9 +233,16 @@ impl Pass<'_> {
         };
         let is_over = members().all(|member| matches!(member.state, Superseded | Gone | Quarantined | Unchanged))
             && !members().all(|member| member.state == Unchanged);
+        let is_taken = |(name, member): (&NamespacedName, &Arc<Member>)| {
+            let is_reached = self.scope.track(name).is_some_and(|track| track.reached > id);
+            is_reached || matches!(member.state, Gone | Unchanged | MemberState::Unrendered)
+        };
+        let is_replaced = !rollout.is_active()
+            && self.scope.members(id).all(is_taken)
+            && members().any(|member| !matches!(member.state, Gone | Unchanged | MemberState::Unrendered));
         if is_over && members().any(|member| member.state == Quarantined) {
             self.end(id, Outcome::RolledBack(Cause::Quarantined));
-        } else if is_over || step().any(|state| state == Superseded) && !step().any(is_alive) {
+        } else if is_over || is_replaced || step().any(|state| state == Superseded) && !step().any(is_alive) {
             self.end(id, Outcome::Superseded);
         }
     }

@@ -6,7 +6,8 @@ use windlass_protocol::{ids::NamespacedName, time::Millis};
 
 use super::Pass;
 use crate::{
-    CheckState, Halt, Input, Inputs, Link, Member, MemberState, Rollout, RolloutId, Rules, Stage, Unverified, Wait,
+    CheckState, Halt, Input, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules, Stage, Unverified,
+    Wait,
 };
 
 /// The time that reconnected agents get to report their status before a soak can end.
@@ -47,6 +48,10 @@ impl Pass<'_> {
                 MemberState::Waiting if member.step > rollout.step && member.selection.contains(&rollout.step) => {
                     candidates += usize::from(!self.is_unchanged(name, member));
                 }
+                MemberState::Unrendered if member.step > rollout.step && member.selection.contains(&rollout.step) => {
+                    candidates +=
+                        usize::from(has_later && self.scope.track(name).is_some_and(|it| it.settled().is_none()));
+                }
                 _ if member.step != rollout.step => {}
                 MemberState::Verified => verified += 1,
                 MemberState::Unrendered => unrendered += usize::from(has_later),
@@ -80,6 +85,7 @@ impl Pass<'_> {
     pub(super) fn unverified_inputs(&self, id: RolloutId, rollout: &Rollout, step: usize) -> Inputs {
         let is_drawing = rollout.steps.get(step).is_some_and(|step| step.take.is_some());
         let (mut needed, mut witnesses, mut has_unknown) = (BTreeSet::<Input>::new(), Vec::new(), false);
+        let mut has_late = false;
         let shared = LazyCell::new(|| self.shared_inputs(id));
         for (name, member) in self.scope.members(id).filter(|(_, member)| member.state != MemberState::Gone) {
             let is_candidate = is_drawing && member.step > step && member.selection.contains(&step);
@@ -91,14 +97,15 @@ impl Pass<'_> {
                 witnesses.push((name, member));
             } else {
                 needed.extend(member.changed_inputs().filter(|input| !is_candidate || shared.contains(input)));
-                has_unknown |=
-                    member.version.is_none() && self.scope.track(name).is_some_and(|it| it.settled().is_none());
+                has_unknown |= member.version.is_none();
+                has_late |= member.version.is_none() && self.facts(name).is_some_and(|it| it.render != Render::Failed);
             }
         }
-        // A new Application without a render may read whatever the other new Applications bring along.
+        // An Application whose render is late may read any input. One whose render has failed is known by its old
+        // values, which new Applications do not have.
         let is_new = |name: &NamespacedName| self.scope.track(name).is_some_and(|track| track.settled().is_none());
-        for (_, member) in self.scope.members(id).filter(|(name, _)| has_unknown && is_new(name)) {
-            needed.extend(member.changed_inputs());
+        for (_, member) in self.scope.members(id).filter(|(name, _)| has_late || has_unknown && is_new(name)) {
+            needed.extend(member.changed_inputs().filter(|_| member.version.is_some() && member.step > step));
         }
         for (name, member) in witnesses {
             let Some(version) = member.version.as_ref().filter(|_| !needed.is_empty()) else { continue };
@@ -140,7 +147,9 @@ impl Pass<'_> {
         let is_overdue =
             run.stalled_since.is_some_and(|since| since.max(rollout.resumed_at).plus(rules.deadline) <= now);
         let end = run.calm_since.plus(rules.soak).max(healthy_since.plus(rules.min_ready));
-        self.edit_rollout(id, |rollout| rollout.run = run);
+        if run != rollout.run {
+            self.edit_rollout(id, |rollout| rollout.run = run);
+        }
         if is_overdue && checks == CheckState::Waiting {
             self.enter(id, Stage::Halted(Halt::ChecksStalled));
         }

@@ -1,0 +1,175 @@
+//! Bad changes: which Applications are rolled back, and what the quarantine blocks.
+
+use windlass_protocol::{resource::Decision, time::Millis};
+use windlass_rollout::{Cause, Halt, OnFailure, Outcome, Rules, Stage};
+
+use super::{BASE, fleet, staged, tenant};
+use crate::{
+    git::{Fault, Kind},
+    policy::{Policy, ScopeKind, check, defaults},
+};
+
+const BAD: Option<Fault> = Some(Fault::Degraded);
+
+#[test]
+fn a_shared_failure_rolls_back_earlier_steps_too() {
+    let mut hub = staged(defaults(), defaults());
+    let value = hub.push(&[(BASE, Some(Fault::DegradedOn(2)))]);
+    hub.wait(120);
+    hub.expect(value, "");
+    assert_eq!(hub.newest().stage, Stage::Ended(Outcome::RolledBack(Cause::SharedFailure)));
+}
+
+#[test]
+fn a_tenant_rolls_back_alone_and_its_fix_is_released() {
+    let mut hub = staged(defaults(), defaults());
+    let first = hub.push(&[(tenant(0), None), (tenant(1), None), (tenant(2), BAD)]);
+    hub.wait(120);
+    hub.expect(first + 1, "c1e0");
+    hub.expect(first + 2, "");
+    assert_eq!(hub.newest().stage, Stage::Ended(Outcome::RolledBack(Cause::PrivateFailure)));
+    let fix = hub.push(&[(tenant(2), None)]);
+    hub.wait(60);
+    hub.expect(fix, "c2e0");
+    assert!(hub.newest().has_succeeded());
+}
+
+#[test]
+fn a_private_failure_holds_the_later_steps_of_its_commit_until_it_is_fixed() {
+    let mut hub = staged(defaults(), defaults());
+    let first = hub.push(&[(tenant(0), BAD), (tenant(1), None)]);
+    hub.wait(120);
+    hub.expect(first + 1, "");
+    hub.push(&[(tenant(0), None)]);
+    hub.wait(60);
+    hub.expect(first + 1, "c1e0");
+}
+
+#[test]
+fn a_quarantined_application_blocks_no_unrelated_change() {
+    let policy = Policy::new(ScopeKind::Project).step(Some(0), None, defaults()).step(None, None, defaults());
+    let mut hub = fleet(policy, &[0, 1], 2);
+    let bad = hub.push(&[((Kind::Chart, 0), BAD)]);
+    hub.wait(120);
+    let other = hub.push(&[((Kind::Chart, 1), None)]);
+    hub.wait(60);
+    hub.expect(other, "c0e1 c1e1");
+    hub.expect(bad, "");
+}
+
+#[test]
+fn a_commit_that_keeps_the_failed_objects_stays_blocked() {
+    let mut hub = staged(defaults(), defaults());
+    hub.push(&[(BASE, BAD)]);
+    hub.wait(120);
+    let later = hub.push(&[((Kind::Template, 0), None)]);
+    hub.wait(60);
+    hub.expect(later, "");
+    hub.push(&[(BASE, None)]);
+    hub.wait(60);
+    hub.expect(later, "c0e0 c1e0 c2e0");
+}
+
+#[test]
+fn a_partial_fix_goes_to_the_failed_application_first() {
+    let mut hub = fleet(Policy::new(ScopeKind::ApplicationSet).step(None, None, defaults()), &[0, 0, 0], 1);
+    hub.push(&[(BASE, Some(Fault::DegradedOn(1))), ((Kind::Template, 0), None)]);
+    hub.wait(120);
+    let fix = hub.push(&[(BASE, None)]);
+    hub.expect(fix, "c1e0");
+    hub.wait(60);
+    hub.expect(fix, "c0e0 c1e0 c2e0");
+}
+
+#[test]
+fn a_crash_within_min_ready_fails_the_step() {
+    let mut hub = staged(defaults(), defaults());
+    let value = hub.push(&[(BASE, Some(Fault::After(3)))]);
+    hub.wait(30);
+    hub.expect(value, "c0e0");
+    hub.wait(60);
+    hub.expect(value, "");
+}
+
+#[test]
+fn a_failed_check_rolls_back() {
+    let mut hub = staged(Rules { checks: vec![check()], ..defaults() }, defaults());
+    let value = hub.push(&[(BASE, Some(Fault::Check))]);
+    hub.wait(60);
+    hub.expect(value, "");
+}
+
+#[test]
+fn a_check_without_a_result_halts_at_the_deadline_until_a_user_skips() {
+    let mut hub = staged(Rules { checks: vec![check()], ..defaults() }, defaults());
+    hub.world.has_metrics = false;
+    let value = hub.push(&[(BASE, None)]);
+    hub.wait(150);
+    assert_eq!(hub.newest().stage, Stage::Halted(Halt::ChecksStalled));
+    hub.expect(value, "c0e0");
+    hub.command(Decision::Skip);
+    hub.expect(value, "c0e0 c1e0 c2e0");
+}
+
+#[test]
+fn a_failure_that_also_hits_other_applications_halts_without_a_rollback() {
+    let mut hub = staged(Rules { soak: Millis::from_secs(300), ..defaults() }, defaults());
+    let value = hub.push(&[(BASE, None)]);
+    hub.wait(10);
+    let now = hub.world.now;
+    hub.world.clusters.iter_mut().for_each(|cluster| cluster.outage_since = Some(now));
+    hub.wait(60);
+    assert_eq!(hub.newest().stage, Stage::Halted(Halt::Unrelated { failing: 2, of: 2 }));
+    hub.expect(value, "c0e0");
+}
+
+#[test]
+fn a_resource_that_was_already_unhealthy_blocks_no_step() {
+    let mut hub = staged(defaults(), defaults());
+    hub.world.clusters[0].outage_since = Some(hub.world.now);
+    hub.wait(60);
+    hub.push(&[(BASE, None)]);
+    hub.wait(60);
+    assert!(hub.newest().has_succeeded());
+}
+
+#[test]
+fn a_shared_failure_within_max_failures_is_tolerated() {
+    let mut hub = staged(defaults(), Rules { max_failures: 1, ..defaults() });
+    let value = hub.push(&[(BASE, Some(Fault::DegradedOn(2)))]);
+    hub.wait(120);
+    hub.expect(value, "c0e0 c1e0 c2e0");
+    assert_eq!((hub.newest().has_succeeded(), hub.state(2)), (true, Some(windlass_rollout::MemberState::Failed)));
+}
+
+#[test]
+fn a_failed_first_install_halts() {
+    let mut hub = staged(defaults(), defaults());
+    let value = hub.push(&[((Kind::Element, 1), BAD)]);
+    hub.wait(120);
+    hub.expect(value, "c0e1");
+    assert_eq!(hub.newest().stage, Stage::Halted(Halt::NothingToRestore));
+}
+
+#[test]
+fn a_returning_cluster_that_fails_rolls_back_alone() {
+    let mut hub = staged(defaults(), defaults());
+    hub.disconnect(2);
+    let value = hub.push(&[(BASE, Some(Fault::DegradedOn(2)))]);
+    hub.wait(200);
+    hub.reconnect(2);
+    hub.wait(120);
+    hub.expect(value, "c0e0 c1e0");
+}
+
+#[test]
+fn a_revert_frees_a_halted_step_without_a_quarantine() {
+    let mut hub = staged(Rules { on_failure: OnFailure::Pause, ..defaults() }, defaults());
+    let value = hub.push(&[(BASE, BAD)]);
+    hub.wait(60);
+    assert_eq!(hub.newest().stage, Stage::Halted(Halt::Failed));
+    hub.revert(1);
+    hub.render_all();
+    hub.settle();
+    hub.expect(value, "");
+}
