@@ -36,6 +36,7 @@ mod released;
 mod replicas;
 mod repositories;
 mod rings;
+mod rollbacks;
 mod rollouts;
 mod sets;
 mod sign_in;

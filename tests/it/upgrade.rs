@@ -2,6 +2,7 @@
 //! with the new hub.
 
 mod rendering;
+mod rollouts;
 
 use std::{path::PathBuf, time::Duration};
 

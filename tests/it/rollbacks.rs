@@ -1,0 +1,101 @@
+//! Tests rollbacks against a real API server, which refuses changes to immutable fields and keeps claims Pending.
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use windlass_protocol::json;
+use windlass_tests::{GitRepo, WAIT_DEADLINE, scenario, wait_until};
+
+use crate::fleet::{Fleet, automated, same};
+
+/// Creates the Application `shop` with a RolloutPolicy that has this spec, and returns the Application.
+pub(crate) async fn create_gated(fleet: &Fleet, repository: &GitRepo, spec: Value) -> Result<Value> {
+    let metadata = json!({"name": "careful", "namespace": "argocd"});
+    let policy =
+        json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": metadata, "spec": spec});
+    fleet.hub.apply(&policy).await?;
+    let mut application = fleet.application("shop", repository, ".", automated(true, false))?;
+    application["metadata"]["annotations"] = json!({"windlass.io/rollout-policy": "careful"});
+    application["spec"]["syncPolicy"]["retry"] = json!({"limit": 1, "backoff": {"duration": "100ms"}});
+    fleet.hub.apply(&application).await?;
+    Ok(application)
+}
+
+/// Waits until exactly `count` Rollouts are in `phase`.
+pub(crate) async fn until_phase(fleet: &Fleet, phase: &str, count: usize) -> Result<()> {
+    wait_until(WAIT_DEADLINE, format!("{count} Rollouts that are {phase}"), async || {
+        let rollouts = fleet.hub.look.list("rollouts", "argocd").await?;
+        let statuses: Vec<&Value> = rollouts.iter().map(|rollout| &rollout["status"]).collect();
+        ensure!(statuses.iter().filter(|status| status["phase"] == phase).count() == count, "{statuses:?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+pub(crate) async fn decide(fleet: &Fleet, decision: &str) -> Result<()> {
+    let (code, printed) = fleet.hub.windlass(&["rollout", decision, "shop"]).await?;
+    ensure!(code == 0, "{printed}");
+    Ok(())
+}
+
+pub(crate) fn write_settings(repository: &GitRepo, content: &str) -> Result<()> {
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"content": content}});
+    repository.write("settings.json", &map.to_string())
+}
+
+fn deployment(label: &str) -> String {
+    let labels = json!({"app": label});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "web:1"}]}});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+    json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec}).to_string()
+}
+
+fn claim() -> String {
+    let spec = json!({"storageClassName": "late", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec}).to_string()
+}
+
+#[test]
+fn a_rollback_completes_over_an_immutable_field_and_a_pending_claim() -> Result<()> {
+    scenario(async {
+        let fleet = Fleet::start(["east"]).await?;
+        let (site, repository) = (fleet.first()?, fleet.repository("shop")?);
+        let class = json!({
+            "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "late"},
+            "provisioner": "example.com/none", "volumeBindingMode": "WaitForFirstConsumer",
+        });
+        repository.write("class.json", &class.to_string())?;
+        repository.write("web.json", &deployment("web"))?;
+        write_settings(&repository, "one")?;
+        repository.commit_and_push("one")?;
+        let mut application = create_gated(&fleet, &repository, json!({"minReady": "0s"})).await?;
+        until_phase(&fleet, "Succeeded", 1).await?;
+
+        // The API server accepts the claim and the ConfigMap, and refuses the new selector.
+        repository.write("web.json", &deployment("other"))?;
+        repository.write("claim.json", &claim())?;
+        write_settings(&repository, "two")?;
+        repository.commit_and_push("two")?;
+        until_phase(&fleet, "RolledBack", 1).await?;
+        same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "one")?;
+        same(&site.look.get("deployments", "shop", "web").await?, "/spec/selector/matchLabels/app", "web")?;
+        let kept = site.look.get("persistentvolumeclaims", "shop", "data").await?;
+        same(&kept, "/status/phase", "Pending")?;
+        ensure!(kept.pointer("/metadata/deletionTimestamp").is_none(), "{kept}");
+        let (_, explained) = fleet.hub.windlass(&["rollout", "explain", "shop"]).await?;
+        ensure!(explained.contains("immutable"), "{explained}");
+
+        // A new namespace is a change too. Rolling it back after its success restores the old one.
+        repository.write("web.json", &deployment("web"))?;
+        repository.remove("claim.json")?;
+        repository.commit_and_push("fix")?;
+        until_phase(&fleet, "Succeeded", 2).await?;
+        json::set(&mut application, &["spec", "destination", "namespace"], json!("moved"));
+        fleet.hub.apply(&application).await?;
+        until_phase(&fleet, "Succeeded", 3).await?;
+        site.look.find("configmaps", "moved", "settings").await?.context("the rollout succeeded before the move")?;
+        decide(&fleet, "rollback").await?;
+        until_phase(&fleet, "RolledBack", 2).await?;
+        same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "two")?;
+        site.look.until_gone("configmaps", "moved", "settings").await
+    })
+}

@@ -1,0 +1,63 @@
+//! Tests that an upgrade keeps the quarantine and the pending approval that the released hub has stored.
+
+use std::{fs, os::unix::fs::symlink};
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+use windlass_tests::{Binaries, Workdir, scenario};
+
+use super::released_hub;
+use crate::{
+    fleet::{Fleet, Hub, same},
+    rollbacks::{create_gated, decide, until_phase, write_settings},
+};
+
+#[test]
+fn an_upgrade_releases_nothing_that_was_blocked() -> Result<()> {
+    let Some(released) = released_hub() else { return Ok(()) };
+    let current = Binaries::locate()?.path("windlass-hub")?;
+    scenario(async {
+        let directory = Workdir::new("programs")?;
+        let program = directory.join("windlass-hub");
+        symlink(fs::canonicalize(&released)?, &program)?;
+        let mut fleet = Fleet::start_around(Hub::start_program(program.clone()), ["east"], Default::default()).await?;
+        let repository = fleet.repository("shop")?;
+        let commit =
+            |content: &str| write_settings(&repository, content).and_then(|()| repository.commit_and_push(content));
+        commit("one")?;
+        create_gated(&fleet, &repository, json!({"approval": true})).await?;
+        until_phase(&fleet, "Paused", 1).await?;
+        decide(&fleet, "approve").await?;
+        until_phase(&fleet, "Succeeded", 1).await?;
+        commit("bad")?;
+        until_phase(&fleet, "Paused", 1).await?;
+        decide(&fleet, "rollback").await?;
+        until_phase(&fleet, "RolledBack", 1).await?;
+        commit("two")?;
+        until_phase(&fleet, "Paused", 1).await?;
+
+        fs::remove_file(&program)?;
+        symlink(fs::canonicalize(&current)?, &program)?;
+        fleet.hub.restart().await?;
+        // Only the new model sets this field, so the rollout has been converted and evaluated.
+        windlass_tests::wait_until(windlass_tests::WAIT_DEADLINE, "the converted Rollout", async || {
+            let rollouts = fleet.hub.look.list("rollouts", "argocd").await?;
+            ensure!(rollouts.len() == 3, "{rollouts:?}");
+            Ok(rollouts.iter().any(|rollout| rollout["status"]["waitingFor"] == "Approval").then_some(()))
+        })
+        .await?;
+        let site = fleet.first()?;
+        same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "one")?;
+        decide(&fleet, "approve").await?;
+        until_phase(&fleet, "Succeeded", 2).await?;
+        same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "two")?;
+
+        commit("bad")?;
+        let is_quarantined = |application: &serde_json::Value| {
+            let conditions = &application["status"]["conditions"];
+            ensure!(conditions.as_array().into_iter().flatten().any(|it| it["type"] == "Quarantined"), "{conditions}");
+            Ok(())
+        };
+        fleet.hub.until("shop", is_quarantined).await.map(drop)
+    })
+}
