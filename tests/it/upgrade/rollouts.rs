@@ -36,6 +36,7 @@ fn an_upgrade_releases_nothing_that_was_blocked() -> Result<()> {
         commit("two")?;
         until_phase(&fleet, "Paused", 1).await?;
 
+        fleet.hub.process.kill()?;
         fs::remove_file(&program)?;
         symlink(fs::canonicalize(&current)?, &program)?;
         fleet.hub.restart().await?;
