@@ -25,8 +25,8 @@ struct RolloutInputs {
     foreign: BTreeSet<Input>,
     /// For each step that has passed, the changed inputs that it has not verified.
     unverified: Vec<Inputs>,
-    /// The steps and changed inputs of deferred members, which get them without further verification.
-    deferred: BTreeSet<(usize, Input)>,
+    /// The changed inputs that each step's own members may get, even if none has verified them yet.
+    allowed: BTreeSet<(usize, Input)>,
 }
 
 impl Pass<'_> {
@@ -77,7 +77,7 @@ impl Pass<'_> {
                     return None;
                 }
             };
-            let RolloutInputs { changed, foreign, unverified, deferred } =
+            let RolloutInputs { changed, foreign, unverified, allowed } =
                 inputs.entry(id).or_insert_with(|| self.rollout_inputs(id));
             let change: Inputs = version.inputs.iter().filter(|input| changed.contains(input)).collect();
             // An input that no member has is the old value of an Application that could not be rendered.
@@ -85,7 +85,7 @@ impl Pass<'_> {
                 |input: Input| version.inputs.contains(input) || !changed.contains(&input) && !foreign.contains(&input);
             if version.inputs.iter().any(|input| foreign.contains(&input))
                 || (0..=step).zip(unverified.iter()).any(|(at, inputs)| {
-                    inputs.iter().any(|input| is_missed(input) && (at < step || !deferred.contains(&(at, input))))
+                    inputs.iter().any(|input| is_missed(input) && (at < step || !allowed.contains(&(at, input))))
                 })
                 || change.is_empty() && !rollout.has_succeeded()
             {
@@ -130,11 +130,21 @@ impl Pass<'_> {
         }
         let passed =
             self.scope.rollout(id).into_iter().flat_map(|rollout| (0..rollout.step).map(move |step| (rollout, step)));
-        let unverified = passed.map(|(rollout, step)| self.unverified_inputs(id, rollout, step)).collect();
+        let has = |step: usize, state: MemberState| {
+            self.scope.members(id).any(|(_, it)| it.step == step && it.state == state)
+        };
+        let unverified = passed.map(|(rollout, step)| {
+            // A step that had no render to verify has not asked for its approval either.
+            if has(step, MemberState::Unrendered) && !has(step, MemberState::Verified) {
+                return own().flat_map(|member| member.changed_inputs()).collect();
+            }
+            self.unverified_inputs(id, rollout, step)
+        });
+        let unverified = unverified.collect();
         let changed = own().filter(|member| member.version.is_some()).flat_map(|member| member.changed_inputs());
-        let deferred = own().filter(|member| member.state == MemberState::Deferred);
-        let deferred = deferred.flat_map(|member| member.changed_inputs().map(|input| (member.step, input))).collect();
-        RolloutInputs { changed: changed.collect(), foreign, unverified, deferred }
+        let allowed = own().filter(|member| member.version.is_some() && member.state != MemberState::Excluded);
+        let allowed = allowed.flat_map(|member| member.changed_inputs().map(|input| (member.step, input))).collect();
+        RolloutInputs { changed: changed.collect(), foreign, unverified, allowed }
     }
 
     /// Records what a scope runs when its policy is attached, so that clusters can join before its first rollout.

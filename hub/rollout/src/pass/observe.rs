@@ -85,8 +85,9 @@ impl Pass<'_> {
         if running.is_some_and(|entry| member.deploys(&entry.version)) {
             return false;
         }
-        let is_users_rollback =
-            running.is_some_and(|entry| entry.is_manual) && track.pending().is_some_and(|it| member.deploys(it));
+        let is_users_rollback = running.is_some_and(|entry| {
+            entry.is_manual && track.history.iter().rev().skip(1).any(|it| it.version.is_same(&entry.version))
+        }) && track.pending().is_some_and(|it| member.deploys(it));
         let is_newer = running.is_some_and(|entry| entry.rollout > id);
         match member.state {
             MemberState::Failed if is_users_rollback => {}
@@ -136,8 +137,9 @@ impl Pass<'_> {
             facts.is_waiting || facts.is_denied && !report.is_applied || !is_connected && !rules.skips_unreachable;
         let started = member.since.filter(|_| member.state == MemberState::Updating);
         let since = (!is_suspended).then(|| started.unwrap_or(self.now));
-        // An Application that was already unhealthy shows nothing about a version that it has not applied.
-        let is_degraded = report.new_health == HealthStatus::Degraded && (report.is_applied || !member.was_unhealthy);
+        // An Application that was already unhealthy, or may not sync, shows nothing about an unapplied version.
+        let is_degraded = report.new_health == HealthStatus::Degraded
+            && (report.is_applied || !member.was_unhealthy && !facts.is_denied);
         let degraded_since = is_degraded.then(|| member.degraded_since.unwrap_or(self.now));
         let is_overdue = self.is_overdue(it, since);
         if is_overdue && !is_connected {

@@ -151,7 +151,10 @@ impl Pass<'_> {
         let history = self.scope.track(application).map(|track| track.history.as_slice()).unwrap_or_default();
         let good = history.iter().rfind(|it| it.is_healthy && it.rollout <= id && !member.deploys(&it.version));
         let good = good.map(|entry| entry.version.key());
-        self.edit_member(id, application, |member| member.hold = Some(Hold::Own { good }));
+        // A second rollback must not change which objects count as the failed change.
+        if !has_own_hold(member) {
+            self.edit_member(id, application, |member| member.hold = Some(Hold::Own { good }));
+        }
         self.open_quarantine(id, &Inputs::default());
     }
 

@@ -6,8 +6,9 @@ use super::Pass;
 use crate::{Cause, Entry, Member, MemberState, Outcome, Rollout, RolloutId, Stage};
 
 impl Pass<'_> {
-    /// Rolls a member back if it runs the rollout's version, or a newer one that the rollout's quarantine blocks. It
-    /// returns to the newest earlier version that it ran healthy and that `is_clean` accepts. Returns whether it does.
+    /// Rolls a member back if it runs the rollout's version, a newer one that the rollout's quarantine blocks, or an
+    /// older one that `is_clean` rejects. It returns to the newest earlier version that it ran healthy and that
+    /// `is_clean` accepts. Returns whether it does.
     pub(super) fn undo_member(
         &mut self,
         id: RolloutId,
@@ -20,7 +21,9 @@ impl Pass<'_> {
             true => !running.is_settled || running.rollout >= id,
             false => {
                 let is_newer = running.rollout > id && !running.is_manual;
-                is_newer && self.block_by(id, application, &running.version, Some(running.rollout)).is_some()
+                let is_carried = running.rollout < id && !running.is_manual && !is_clean(running);
+                is_carried
+                    || is_newer && self.block_by(id, application, &running.version, Some(running.rollout)).is_some()
             }
         };
         has_it

@@ -146,7 +146,10 @@ impl Pass<'_> {
         run.stalled_since = stall.as_ref().map(|_| run.stalled_since.unwrap_or(now).max(healthy_since));
         let is_overdue =
             run.stalled_since.is_some_and(|since| since.max(rollout.resumed_at).plus(rules.deadline) <= now);
-        let end = run.calm_since.plus(rules.soak).max(healthy_since.plus(rules.min_ready));
+        // A member of an earlier step that has recovered must stay healthy for its own `minReady` too.
+        let verified = self.scope.members(id).filter(|(_, it)| it.state == MemberState::Verified && !it.is_late);
+        let ready = verified.filter_map(|(_, it)| Some(it.since?.plus(rollout.rules(it.step)?.min_ready))).max();
+        let end = run.calm_since.plus(rules.soak).max(ready.unwrap_or_default());
         if run != rollout.run {
             self.edit_rollout(id, |rollout| rollout.run = run);
         }

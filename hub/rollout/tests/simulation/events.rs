@@ -82,6 +82,7 @@ impl Hub {
         self.log(|_| format!("c{cluster} joins environment {environment}"));
         self.world.clusters.resize(self.world.clusters.len().max(cluster + 1), Cluster::default());
         self.world.clusters[cluster] = Cluster { environment, ..Cluster::default() };
+        self.world.first_clusters = self.world.first_clusters.min(cluster);
         self.world.generate();
     }
 
@@ -103,7 +104,7 @@ impl Hub {
         self.log(|_| format!("user: roll back {name} to {previous:?}"));
         let application = self.world.application(name).0;
         application.held = application.released;
-        let is_override = self.world.target(name) == Some(previous);
+        let is_override = self.scope().track(name).is_some_and(|track| track.block.is_some());
         self.oracle.note_manual(&self.world, name, previous, is_override);
         self.world.release(name, previous);
     }

@@ -70,7 +70,7 @@ pub(crate) struct World {
     pub(crate) bug: Option<Bug>,
     /// The number of Applications that were ever created.
     pub(crate) created: usize,
-    /// The number of clusters in the first commit.
+    /// The clusters below this index have existed since the first commit.
     pub(crate) first_clusters: usize,
 }
 

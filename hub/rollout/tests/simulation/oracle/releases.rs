@@ -106,14 +106,20 @@ impl Oracle {
     fn check_order(&self, world: &World, after: &Scope, claim: Claim<'_>) -> Checked {
         let Claim { name, step, .. } = claim;
         let policy = &world.policy;
-        for value in self.new_values(world, claim) {
+        // A value that a rollout has completed is no change for a new Application.
+        let is_first = !claim.is_late && self.history(world, name).succeeded.is_empty();
+        let is_completed = |value| self.histories.values().any(|it| it.succeeded.iter().any(|it| it.has(value)));
+        for value in self.new_values(world, claim).filter(|value| !(is_first && is_completed(*value))) {
             for earlier in 0..step {
                 let selects = |environment| policy.selection(environment).any(|it| it == earlier);
                 // A canary step verifies a value for its Application's later step too.
                 let is_verified = self.histories.values().any(|history| {
                     selects(history.environment) && history.healthy.keys().any(|content| content.has(value))
                 });
-                let is_rendered = |name| after.member(claim.id, name).is_none_or(|member| member.version.is_some());
+                let is_rendered = |name| {
+                    let member = after.member(claim.id, name);
+                    member.map_or_else(|| self.history(world, name).unrendered_in.is_none(), |it| it.version.is_some())
+                };
                 let lacks_it = |name| !self.history(world, name).succeeded.iter().any(|content| content.has(value));
                 let is_shared =
                     readers(world, value).filter(|(name, _)| is_rendered(name) && lacks_it(name)).count() > 1;

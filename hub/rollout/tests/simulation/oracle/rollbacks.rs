@@ -52,10 +52,13 @@ impl Oracle {
         if let Some((id, rollout)) = undoing.filter(|_| !is_revert) {
             let member = after.member(id, name).filter(|it| it.version.as_deref().map(Content::of) == Some(failed));
             let has_failed = member.is_some_and(|member| member.failure.is_some());
-            let is_shared = has_failed && rollout.stage == Stage::Undoing(Cause::SharedFailure);
+            let is_counted =
+                member.and_then(|it| it.failure.as_ref()).is_some_and(|it| it.counted_in == Some(rollout.step));
+            let is_commanded = is_commanded && matches!(rollout.stage, Stage::Undoing(Cause::User(_)));
+            let is_shared = is_counted && rollout.stage == Stage::Undoing(Cause::SharedFailure);
             let is_by_user = is_commanded && after.members(id).all(|(_, member)| member.failure.is_none());
             let is_last_healthy = self.previous(world, name) == Some(good);
-            if member.is_some() && (has_failed || is_commanded) {
+            if member.is_some() && (is_counted || has_failed && member.is_some_and(|it| it.is_late) || is_commanded) {
                 let (uid, place, head) =
                     (world.facts[name].uid.clone(), world.applications[name].place, world.git.head());
                 // After a longer way back, only the failed version itself is known to be bad.
@@ -88,7 +91,14 @@ impl Oracle {
                     });
                     let can_return = !history.succeeded.iter().any(|it| it.has(value))
                         && history.releases.first().is_some_and(|it| it.by.is_none() && !it.is_manual);
-                    ensure!(!(has_it && can_return), Rule::Rollback, "{name} keeps the failed shared value {value}");
+                    // A rollout with a fix for the failed Application can release the same version again at once.
+                    let is_taken = after.track(name).is_some_and(|track| track.reached > id)
+                        && !repeats(world, undone, world.git.content(world.git.head(), undone.place));
+                    ensure!(
+                        !(has_it && can_return) || is_taken,
+                        Rule::Rollback,
+                        "{name} keeps the failed shared value {value}"
+                    );
                 }
             }
         }

@@ -33,7 +33,8 @@ impl Oracle {
             }
             let is_own = matches!(history.releases.as_slice(), [.., before, last] if last.by == Some((id, member.step)) && before.content.differs_only_in_hook(content))
                 && history.releases.iter().all(|it| !it.is_manual)
-                && !self.needs_help;
+                && !self.needs_help
+                && after.rollouts().all(|(_, it)| it.rollback_cause().is_none());
             let report = world.facts[name].report;
             let is_unsynced =
                 is_own && report.is_applied && !report.has_synced && world.applications[name].released == Some(content);
@@ -57,7 +58,8 @@ impl Oracle {
             for (name, application) in world.applications.iter().filter(|(name, _)| after.member(id, name).is_none()) {
                 // The inputs of an Application that has long had no render are unknown, and an earlier rollout names it.
                 let is_unknown = self.history(world, name).unrendered_in.is_some_and(|first| first < id);
-                let is_old = !self.is_newer_than(world, name, id) && !is_unknown;
+                let is_quarantined = after.track(name).is_some_and(|track| track.block.is_some());
+                let is_old = !self.is_newer_than(world, name, id) && !is_unknown && !is_quarantined;
                 let releases = &self.history(world, name).releases;
                 let is_missed = world.git.content(commit, application.place).has(value)
                     && releases.first().is_some_and(|first| first.by.is_none() && !first.is_manual)
