@@ -170,8 +170,13 @@ impl Backend for NodeBackend {
                 ))
             })?;
             let Some(target) = assignment.target.clone() else { return Ok(Vec::new()) };
-            let read = self.bundles.manifests(&target.digest).await;
-            read.map_err(|error| BackendError::Unavailable(error.to_string()))
+            self.bundle(&target.digest).await
+        })
+    }
+
+    fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
+        Box::pin(async move {
+            self.bundles.manifests(digest).await.map_err(|error| BackendError::Unavailable(error.to_string()))
         })
     }
 

@@ -34,6 +34,8 @@ pub enum ConditionCause {
     UnfinishedSync,
     /// The hub cannot read the source and keeps trying. The manifests in it may be valid.
     UnreachableSource,
+    /// The deletion of a resource waits for a user's confirmation (`Delete=confirm`).
+    DeleteConfirmation,
 }
 
 impl ConditionCause {
@@ -41,6 +43,9 @@ impl ConditionCause {
     pub(crate) fn from_message(message: &str) -> Option<Self> {
         if message.starts_with(UNFINISHED) {
             return Some(Self::UnfinishedSync);
+        }
+        if message.contains(" needs confirmation") {
+            return Some(Self::DeleteConfirmation);
         }
         message.contains(UNREAD).then_some(Self::UnreachableSource)
     }

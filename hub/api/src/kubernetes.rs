@@ -5,6 +5,7 @@ pub(crate) mod app_of_apps;
 pub(crate) mod apply;
 pub(crate) mod columns;
 pub(crate) mod commit;
+pub(crate) mod decisions;
 pub(crate) mod delete;
 pub(crate) mod detail;
 pub(crate) mod discovery;

@@ -10,6 +10,7 @@ mod hub_problems;
 mod live;
 mod objects;
 mod reading;
+mod rollouts;
 mod serving;
 mod settings;
 mod sign_in;

@@ -132,8 +132,15 @@ fn operation(old: &Value, new: &Value) -> Option<EventContent> {
 
 fn rollout(old: &Value, new: &Value) -> Vec<EventContent> {
     let mut notes = phase(old, new, |phase| (format!("Rollout{phase}"), phase == "Degraded"));
-    let [before, after] = [old, new].map(|value| json::text(value, &["status", "stepName"]));
-    if !before.is_empty() && old.pointer("/status/step") != new.pointer("/status/step") {
+    let texts = |field| [old, new].map(|value| json::text(value, &["status", field]));
+    let ([before, after], [waited_for, waits_for]) = (texts("stepName"), texts("waitingFor"));
+    // A rollout can start to need a user without changing its phase.
+    let needs_user = matches!(waits_for, "Approval" | "ManualSync" | "Decision");
+    if notes.is_empty() && needs_user && (waited_for != waits_for || before != after) {
+        notes.push(EventContent::normal("RolloutWaiting", json::text(new, &["status", "message"])));
+    }
+    // The position of a step is no evidence, because it changes when a cluster joins a step that was empty.
+    if !before.is_empty() && !after.is_empty() && before != after {
         notes.push(EventContent::normal("RolloutStep", format!("Updated step: {before} -> {after}")));
     }
     notes
@@ -220,6 +227,16 @@ mod tests {
         let at = |step: u8, name: &str| json!({"status": {"phase": "Progressing", "step": step, "stepName": name}});
         check(Kind::Rollout, at(1, "canary"), at(2, "fleet"), &["RolloutStep Updated step: canary -> fleet"]);
         check(Kind::Rollout, at(2, "fleet"), at(2, "fleet"), &[]);
+        check(Kind::Rollout, at(2, "fleet"), at(3, "fleet"), &[]);
+    }
+
+    #[test]
+    fn a_rollout_that_starts_to_need_a_user_produces_one_event() {
+        let at = |phase: &str, wait: &str| json!({"status": {"phase": phase, "waitingFor": wait, "message": "m"}});
+        check(Kind::Rollout, at("Progressing", "Soak"), at("Progressing", "ManualSync"), &["RolloutWaiting m"]);
+        check(Kind::Rollout, at("Progressing", "Health"), at("Progressing", "Soak"), &[]);
+        let paused = "RolloutPaused Updated phase: Pending -> Paused: m";
+        check(Kind::Rollout, at("Pending", "Rollout"), at("Paused", "Approval"), &[paused]);
     }
 
     #[test]

@@ -6,10 +6,12 @@
 mod agents;
 mod applications;
 mod controller;
+mod diff;
 mod explain;
 mod fleet;
 mod messages;
 mod objects;
+mod outlook;
 mod records;
 mod view;
 
@@ -25,6 +27,8 @@ pub(crate) use self::{
 pub use self::{
     applications::{is_tracked_at, sync_rejection},
     controller::{Controller, JoinWork, Work},
+    diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources},
+    outlook::Outlook,
     records::{Observation, PendingTransition, RolloutObject, TransitionPart},
     view::{PendingChange, RequestOutcome, RolloutView},
 };

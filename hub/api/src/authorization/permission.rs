@@ -59,6 +59,7 @@ impl Route {
             Self::RolloutDecisions => whole_audit().or(some_application()),
             Self::Resource(target) => resource(target, input.method, objects),
             Self::JoinToken { cluster } => objects.on_join_token(cluster),
+            Self::Confirmation { namespace, name } => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } => {
                 objects.on_preview(&ObjectKey::new(Kind::Application, namespace, name), input.body)
@@ -72,7 +73,9 @@ impl Route {
                 sets::MARKS.iter().for_each(|mark| json::set(&mut set, mark, "true".into()));
                 objects.on_preview(&ObjectKey::new(Kind::ApplicationSet, namespace, manifest::name(&set)), &set)
             }
-            Self::Explanation { namespace, name } => named(Verb::Get, Kind::Rollout, namespace, name),
+            Self::Explanation { namespace, name } | Self::RolloutDiff { namespace, name } => {
+                named(Verb::Get, Kind::Rollout, namespace, name)
+            }
             Self::Undelete { namespace, name } => {
                 named(if is_read { Verb::Get } else { Verb::Update }, Kind::ApplicationSet, namespace, name)
             }
@@ -98,10 +101,12 @@ impl Route {
                 ObjectKey::new(*kind, namespace.as_deref().unwrap_or_default(), name.as_ref()?)
             }
             Self::JoinToken { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
-            Self::Manifests { namespace, name } | Self::Live { namespace, name, .. } => {
-                ObjectKey::new(Kind::Application, namespace, name)
+            Self::Confirmation { namespace, name }
+            | Self::Manifests { namespace, name }
+            | Self::Live { namespace, name, .. } => ObjectKey::new(Kind::Application, namespace, name),
+            Self::Explanation { namespace, name } | Self::RolloutDiff { namespace, name } => {
+                ObjectKey::new(Kind::Rollout, namespace, name)
             }
-            Self::Explanation { namespace, name } => ObjectKey::new(Kind::Rollout, namespace, name),
             Self::Undelete { namespace, name } => ObjectKey::new(Kind::ApplicationSet, namespace, name),
             _ => return None,
         })

@@ -102,6 +102,9 @@ impl ApiServer {
     ) -> Result<Reply, CommandError> {
         let replica = &self.context.replica;
         self.authorize_writes(request, &writes, mode, &mut preconditions)?;
+        for write in &writes {
+            self.check_decision(write).await?;
+        }
         let keys: Vec<ObjectKey> = writes.iter().map(|write| write.key().clone()).collect();
         let command = Command::Write { writes };
         if mode == WriteMode::Commit {
@@ -144,7 +147,8 @@ impl ApiServer {
     ) -> Result<Response<Body>, ApiError> {
         let body = reply.bodies.last().filter(|body| !body.is_empty());
         let Some(body) = body else {
-            // The reply has no body if the write removed the last finalizer, or if the object was too large to include.
+            // The reply has no body if the write removed the last finalizer, if the object was too large to include, or
+            // if a decision has changed the object since.
             return match self.context.replica.state().object(key).cloned() {
                 Some(record) => self.object_response(request, code, key, &record, warnings).await,
                 None => Ok(response::json(code, &deleted(key, ""))),

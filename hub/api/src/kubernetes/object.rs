@@ -14,6 +14,7 @@ use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
     access::{Authorizer, Rights, without_password},
     legacy::{BlockedCommit, GatesRecord},
+    rollouts::RolloutView,
     rules::{access::masked_annotations, is_skipped, pause::PausedCluster, redaction::Corrections},
     settings, status, wording,
 };
@@ -162,7 +163,14 @@ impl View {
                 );
             }
             Kind::ApplicationSet => status::application_set(&mut value, &self.state, key, record),
-            Kind::Rollout => status::rollout(&mut value, &self.state, &key.name, self.held(&key.name)),
+            Kind::Rollout => {
+                status::rollout(&mut value, &self.state, &key.name, self.held(&key.name));
+                // A watch event can describe an earlier moment, to which the current reason does not apply.
+                let is_current = self.state.object(key).is_some_and(|current| current.revision == record.revision);
+                if let Some(view) = RolloutView::find(&self.state, &key.name).filter(|_| is_current) {
+                    json::set(&mut value, &["status", "why"], json!(view.message().why));
+                }
+            }
             Kind::Cluster if self.is_stale => json::set(&mut value, &["status", "stale"], json!(true)),
             Kind::Namespace => {
                 let phase = if record.deleting { "Terminating" } else { "Active" };

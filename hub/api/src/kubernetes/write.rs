@@ -20,6 +20,7 @@ use super::{
     admission::{check, check_type_and_namespace, given_revision, set_defaults, unchanged_identity},
     apply::record_field_manager,
     commit::replacement,
+    decisions::decision_in,
     patch::Patch,
 };
 use crate::server::{
@@ -134,8 +135,10 @@ impl ApiServer {
         };
         let sealed = prepared.sealed.clone().or_else(|| record.sealed.clone());
         let write = replacement(key, part, prepared);
-        let reply = self.commit(request, preconditions, vec![write], request.query.mode()?).await;
+        let (decision, mode) = (decision_in(&write), request.query.mode()?);
+        let reply = self.commit(request, preconditions, vec![write], mode).await;
         let reply = reply.map_err(|error| ApiError::of_command(error, key))?;
+        let reply = self.await_decision(key, decision.as_deref(), mode, reply).await?;
         self.write_response(request, StatusCode::OK, key, &reply, sealed, &warnings).await
     }
 
@@ -224,8 +227,12 @@ impl ApiServer {
         let precondition =
             Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) };
         let write = replacement(key, part, prepared);
-        match self.commit(request, vec![precondition], vec![write], request.query.mode()?).await {
-            Ok(reply) => Ok(self.write_response(request, StatusCode::OK, key, &reply, sealed, warnings).await?),
+        let (decision, mode) = (decision_in(&write), request.query.mode()?);
+        match self.commit(request, vec![precondition], vec![write], mode).await {
+            Ok(reply) => {
+                let reply = self.await_decision(key, decision.as_deref(), mode, reply).await?;
+                Ok(self.write_response(request, StatusCode::OK, key, &reply, sealed, warnings).await?)
+            }
             Err(error @ CommandError::Rejected(Rejection::Conflict { .. })) => {
                 Err(AttemptError::Conflict(ApiError::of_command(error, key)))
             }

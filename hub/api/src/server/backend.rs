@@ -38,6 +38,9 @@ pub trait Backend: Send + Sync {
     /// Returns an Application's rendered target manifests. Secret values are not masked: the API masks them.
     fn manifests<'a>(&'a self, application: &'a NamespacedName) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
 
+    /// Returns the manifests of a stored bundle. Secret values are not masked: the API masks them.
+    fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
+
     /// Renders an Application's manifests at `revision`, or at its own target revision if `revision` is empty. Nothing
     /// is stored, and Secret values are not masked.
     fn preview<'a>(

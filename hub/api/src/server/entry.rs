@@ -260,6 +260,8 @@ impl ApiServer {
             Route::Manifests { namespace, name } => self.manifests(&request, namespace, name, body).await,
             Route::Live { namespace, name, part } => self.handle_live(&request, namespace, name, *part, body).await,
             Route::Generate { namespace } => self.generate(&request, namespace, body).await,
+            Route::Confirmation { namespace, name } => self.confirmation(&request, namespace, name).await,
+            Route::RolloutDiff { namespace, name } => self.rollout_diff(&request, namespace, name).await,
             Route::Explanation { namespace, name } => self.explanation(&request, namespace, name).await,
             Route::Undelete { namespace, name } => self.undelete(&request, namespace, name, body).await,
             _ if request.method != Method::GET => Err(ApiError::method_not_allowed()),

@@ -55,8 +55,18 @@ pub(crate) enum Route {
     Generate {
         namespace: String,
     },
+    /// The prune or deletion of an Application that waits for a confirmation.
+    Confirmation {
+        namespace: String,
+        name: String,
+    },
     /// The explanation of why a Rollout is not progressing.
     Explanation {
+        namespace: String,
+        name: String,
+    },
+    /// The changes that an approval of a Rollout would deploy.
+    RolloutDiff {
         namespace: String,
         name: String,
     },
@@ -209,29 +219,28 @@ impl Route {
             ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "token"] => {
                 Some(Self::JoinToken { cluster: (*cluster).to_owned() })
             }
-            ["apis", "argoproj.io", "v1alpha1", "namespaces", namespace, "applications", name, "manifests"] => {
-                Some(Self::Manifests { namespace: (*namespace).to_owned(), name: (*name).to_owned() })
-            }
-            ["apis", "argoproj.io", "v1alpha1", "namespaces", namespace, "applications", name, part]
-                if LiveSubresource::of(part).is_some() =>
-            {
-                let (namespace, name) = ((*namespace).to_owned(), (*name).to_owned());
-                LiveSubresource::of(part).map(|part| Self::Live { namespace, name, part })
-            }
-            ["apis", "argoproj.io", "v1alpha1", "namespaces", namespace, "applicationsets", "generate"] => {
-                Some(Self::Generate { namespace: (*namespace).to_owned() })
-            }
-            ["apis", "argoproj.io", "v1alpha1", "namespaces", namespace, "applicationsets", name, "undelete"] => {
-                Some(Self::Undelete { namespace: (*namespace).to_owned(), name: (*name).to_owned() })
-            }
-            ["apis", "windlass.io", "v1alpha1", "namespaces", namespace, "rollouts", name, "explanation"] => {
-                Some(Self::Explanation { namespace: (*namespace).to_owned(), name: (*name).to_owned() })
-            }
+            path if let Some(route) = Self::subresource(path) => Some(route),
             path if let Some(route) = CredentialRoute::of(path) => Some(Self::Credential(route)),
             ["api", "v1", rest @ ..] => resource(CORE.0, CORE.1, rest).map(Self::Resource),
             ["apis", group, version, rest @ ..] => resource(group, version, rest).map(Self::Resource),
             _ => None,
         }
+    }
+
+    /// Parses the path of one of Windlass's own subresources of a namespaced kind.
+    fn subresource(path: &[&str]) -> Option<Self> {
+        let ["apis", group, "v1alpha1", "namespaces", namespace, plural, name, rest @ ..] = path else { return None };
+        let (namespace, name) = ((*namespace).to_owned(), (*name).to_owned());
+        Some(match (*group, *plural, rest) {
+            ("argoproj.io", "applications", ["confirmation"]) => Self::Confirmation { namespace, name },
+            ("argoproj.io", "applications", ["manifests"]) => Self::Manifests { namespace, name },
+            ("argoproj.io", "applications", [part]) => Self::Live { namespace, name, part: LiveSubresource::of(part)? },
+            ("argoproj.io", "applicationsets", []) if name == "generate" => Self::Generate { namespace },
+            ("argoproj.io", "applicationsets", ["undelete"]) => Self::Undelete { namespace, name },
+            ("windlass.io", "rollouts", ["explanation"]) => Self::Explanation { namespace, name },
+            ("windlass.io", "rollouts", ["diff"]) => Self::RolloutDiff { namespace, name },
+            _ => return None,
+        })
     }
 
     fn group_version(group: &str, version: &str) -> Self {

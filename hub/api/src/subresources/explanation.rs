@@ -3,8 +3,13 @@
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
+use serde::Serialize;
 use serde_json::json;
-use windlass_hub_core::{ObjectKey, explain::explain};
+use windlass_hub_core::{
+    ObjectKey,
+    explain::{Explanation, explain},
+    rollouts::{Outlook, RolloutView},
+};
 use windlass_hub_state::calendar;
 use windlass_protocol::resource::Kind;
 
@@ -16,6 +21,15 @@ use crate::{
         response,
     },
 };
+
+#[derive(Serialize)]
+struct ExplanationStatus {
+    #[serde(flatten)]
+    explanation: Explanation,
+    /// Set for a gated rollout.
+    #[serde(flatten)]
+    outlook: Option<Outlook>,
+}
 
 impl ApiServer {
     pub(crate) async fn explanation(
@@ -30,10 +44,12 @@ impl ApiServer {
         let found = off_thread(move || {
             let explanation =
                 explain(&state, &key.name, calendar::moment(&state)).ok_or_else(|| ApiError::not_found(&key))?;
+            let outlook = RolloutView::find(&state, &key.name).map(|view| view.outlook());
+            let status = ExplanationStatus { explanation: explanation.translated(), outlook };
             let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
             Ok(json!({
                 "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutExplanation", "metadata": metadata,
-                "status": explanation.translated(),
+                "status": status,
             }))
         });
         let mut response = response::json(StatusCode::OK, &found.await?);

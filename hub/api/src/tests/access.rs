@@ -63,6 +63,7 @@ routes! {
     ],
     Route::JoinToken { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/token"],
     Route::Manifests { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/manifests"],
+    Route::Confirmation { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/confirmation"],
     Route::Live { .. } => Admin [
         "/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/logs",
         "/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/events",
@@ -74,6 +75,7 @@ routes! {
     Route::Undelete { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applicationsets/b/undelete"],
     Route::RepositoryCheck => Admin ["/apis/windlass.io/v1alpha1/repositorychecks"],
     Route::Explanation { .. } => Admin ["/apis/windlass.io/v1alpha1/namespaces/a/rollouts/b/explanation"],
+    Route::RolloutDiff { .. } => Admin ["/apis/windlass.io/v1alpha1/namespaces/a/rollouts/b/diff"],
     Route::AuditRecords => Admin ["/apis/windlass.io/v1alpha1/auditrecords"],
     Route::RolloutDecisions => Admin ["/apis/windlass.io/v1alpha1/rolloutdecisions"],
     Route::Credential(_) => Admin [

@@ -198,6 +198,13 @@ impl Backend for Stub {
         Box::pin(async { Ok(vec![secret]) })
     }
 
+    fn bundle<'a>(&'a self, digest: &'a Digest) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
+        let data = json!({"a": digest.to_string()});
+        Box::pin(async move {
+            Ok(vec![json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "data": data})])
+        })
+    }
+
     fn authorship<'a>(
         &'a self,
         _: &'a str,

@@ -1,0 +1,104 @@
+//! Makes a decision about a gated rollout synchronous for the client.
+//!
+//! `State::apply` only queues the decision annotation for the leader. The API rejects a decision that would have no
+//! effect before proposing it, and responds only after the leader has evaluated it.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use windlass_hub_core::{
+    ObjectKey, Rejection, Reply, State,
+    command::{Part, Write},
+    rollouts::{Action, RequestOutcome, RolloutView},
+};
+use windlass_hub_state::replica::CommandError;
+use windlass_protocol::{
+    json,
+    resource::{DECISION_ANNOTATION, Kind},
+};
+
+use super::query::WriteMode;
+use crate::server::{entry::ApiServer, error::ApiError};
+
+/// The maximum time to wait for the leader to evaluate a decision.
+const DECISION_TIME_MAX: Duration = Duration::from_secs(10);
+/// The interval at which the outcome is read. A transition that changes no object signals no new revision.
+const OUTCOME_POLL: Duration = Duration::from_millis(100);
+
+/// Returns the text of the decision annotation that a write sets on a Rollout.
+pub(crate) fn decision_in(write: &Write) -> Option<String> {
+    let Write::Replace { key, part: Part::Main, body, .. } = write else { return None };
+    let value: Value = (key.kind == Kind::Rollout).then(|| serde_json::from_str(body).ok()).flatten()?;
+    let decision = json::at(&value, &["metadata", "annotations", DECISION_ANNOTATION])?;
+    Some(decision.as_str().unwrap_or_default().to_owned())
+}
+
+/// Returns why a gated rollout does not accept a decision. `State::apply` checks the decisions about other Rollouts.
+fn refusal(state: &State, key: &ObjectKey, decision: &str) -> Option<String> {
+    let view = RolloutView::find(state, &key.name)?;
+    let Some(action) = Action::parse(decision) else {
+        let valid = Action::all().map(Action::as_str).collect::<Vec<_>>().join(", ");
+        return Some(format!("metadata.annotations.{DECISION_ANNOTATION}: {decision:?}: must be one of {valid}"));
+    };
+    view.refusal(action)
+}
+
+impl ApiServer {
+    /// Rejects a write whose decision the rollout does not accept now.
+    pub(crate) async fn check_decision(&self, write: &Write) -> Result<(), Rejection> {
+        let Some(decision) = decision_in(write) else { return Ok(()) };
+        let Some(known) = refusal(&self.context.replica.state(), write.key(), &decision) else { return Ok(()) };
+        // The user may have seen a newer state on another hub.
+        let newest = self.newest_state().await.map_or(Some(known), |state| refusal(&state, write.key(), &decision));
+        newest.map_or(Ok(()), |why| Err(Rejection::Invalid(why)))
+    }
+
+    /// Waits until the leader has evaluated the decision of a committed write, if it had one. The returned reply then
+    /// has no body, so that the response contains the Rollout as it is after the decision.
+    pub(crate) async fn await_decision(
+        &self,
+        key: &ObjectKey,
+        decision: Option<&str>,
+        mode: WriteMode,
+        mut reply: Reply,
+    ) -> Result<Reply, ApiError> {
+        let replica = &self.context.replica;
+        let action = decision.and_then(Action::parse).filter(|_| mode == WriteMode::Commit);
+        let Some(action) = action.filter(|_| RolloutView::find(&replica.state(), &key.name).is_some()) else {
+            return Ok(reply);
+        };
+        let (mut changes, committed) = (replica.live().changes_of(Kind::Rollout), reply.revision);
+        let evaluated = async {
+            loop {
+                let state = replica.state();
+                let outcome = RolloutView::find(&state, &key.name).map(|view| view.outcome(action));
+                match outcome {
+                    // This hub has not applied the write yet, so the outcome is that of an earlier request.
+                    _ if state.meta().revision < committed => {}
+                    Some(RequestOutcome::Pending) => {}
+                    Some(RequestOutcome::Refused(why)) => return Err(Rejection::Invalid(why)),
+                    Some(RequestOutcome::Done) | None => return Ok(()),
+                }
+                drop(state);
+                drop(tokio::time::timeout(OUTCOME_POLL, changes.changed()).await);
+            }
+        };
+        let outcome =
+            tokio::time::timeout(DECISION_TIME_MAX, evaluated).await.map_err(|_| still_queued(key, action))?;
+        outcome.map_err(|rejection| ApiError::of_command(CommandError::Rejected(rejection), key))?;
+        reply.bodies.clear();
+        Ok(reply)
+    }
+}
+
+/// Returns the error for a decision that is stored and not evaluated. Clients must not repeat the write automatically,
+/// because a second approval could apply to the next step.
+fn still_queued(key: &ObjectKey, action: Action) -> ApiError {
+    let (name, seconds) = (&key.name, DECISION_TIME_MAX.as_secs());
+    ApiError::timeout(format!(
+        "the decision {} is queued for rollout {name}, but the leader has not evaluated it within {seconds} s. It can \
+         still take effect: run `windlass rollout get {name}` before you send it again",
+        action.as_str()
+    ))
+    .without_retry()
+}

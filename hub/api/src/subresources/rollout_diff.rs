@@ -1,0 +1,100 @@
+//! The `.../rollouts/NAME/diff` endpoint. It reports the changes that an approval of the Rollout would deploy.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::json;
+use windlass_hub_core::{
+    ObjectKey, State,
+    access::Verb,
+    rollouts::{DiffBuilder, PendingChange, RolloutDiff, RolloutView, changed_resources},
+    rules::access::masked_annotations,
+};
+use windlass_protocol::{ids::Digest, resource::Kind};
+
+use crate::{
+    kubernetes::read::off_thread,
+    server::{
+        entry::{ApiRequest, ApiServer, require_method},
+        error::ApiError,
+        response,
+    },
+};
+
+/// The maximum number of pairs of bundles that one request reads and compares.
+const COMPARISONS_MAX: usize = 2_000;
+
+impl ApiServer {
+    pub(crate) async fn rollout_diff(
+        &self,
+        request: &ApiRequest,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
+        let key = ObjectKey::new(Kind::Rollout, namespace, name);
+        let (state, freshness) = self.read_state(None).await?;
+        state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
+        if state.has_legacy_rollouts() {
+            return Err(ApiError::conflict(&key, "the diff of a rollout is available once all hubs are upgraded"));
+        }
+        // A Rollout without gates releases all its changes at once, so none of them is waiting.
+        let changes = RolloutView::find(&state, &key.name).map(|view| view.pending_changes()).unwrap_or_default();
+        self.authorize_manifests(request, &state, &changes)?;
+        let diff = self.compare(state, changes).await?;
+        let metadata = json!({"namespace": namespace, "name": name});
+        let body =
+            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutDiff", "metadata": metadata, "status": diff});
+        let mut response = response::json(StatusCode::OK, &body);
+        freshness.label(&mut response);
+        Ok(response)
+    }
+
+    /// Requires the permission that the `manifests` endpoint requires, for every Application in the diff.
+    fn authorize_manifests(
+        &self,
+        request: &ApiRequest,
+        state: &Arc<State>,
+        changes: &[PendingChange],
+    ) -> Result<(), ApiError> {
+        let is_allowed = self.view_of(request, Arc::clone(state)).guarded(|objects| {
+            let mut keys = changes.iter().map(|change| ObjectKey::application(&change.application));
+            keys.all(|key| request.has_permission(&objects.on_name(Verb::Get, &key)))
+        });
+        is_allowed.then_some(()).ok_or_else(|| {
+            let (path, user) = (&request.path, &request.account);
+            let why = "the diff requires `applications, get` for every Application that changes";
+            let message = format!("{path} is forbidden: User {user:?}: permission denied: {why}");
+            ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message)
+        })
+    }
+
+    /// Compares one pair of bundles at a time, so that a large fleet needs no more memory than one Application.
+    async fn compare(&self, state: Arc<State>, mut changes: Vec<PendingChange>) -> Result<RolloutDiff, ApiError> {
+        let backend = &self.context.backend;
+        let mut builder = DiffBuilder::default();
+        changes.sort_by_key(bundles);
+        let pairs: Vec<&[PendingChange]> = changes.chunk_by(|one, other| bundles(one) == bundles(other)).collect();
+        builder.omit(pairs.iter().skip(COMPARISONS_MAX).map(|same| same.len()).sum());
+        for same in pairs.into_iter().take(COMPARISONS_MAX) {
+            let Some((from, to)) = same.first().map(bundles) else { continue };
+            let before = match from {
+                Some(from) => backend.bundle(&from).await?,
+                None => Vec::new(),
+            };
+            let (after, same, state) = (backend.bundle(&to).await?, same.to_vec(), Arc::clone(&state));
+            builder = off_thread(move || {
+                let resources = changed_resources(before, after, &masked_annotations(&state));
+                same.iter().for_each(|change| builder.add(&state, change, &resources));
+                Ok(builder)
+            })
+            .await?;
+        }
+        Ok(builder.finish())
+    }
+}
+
+fn bundles(change: &PendingChange) -> (Option<Digest>, Digest) {
+    (change.from.as_ref().map(|from| from.bundle.digest), change.to.bundle.digest)
+}
