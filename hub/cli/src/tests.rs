@@ -7,6 +7,7 @@ mod helm;
 mod nouns;
 mod offline;
 mod operations;
+mod pipelines;
 mod render;
 mod rollouts;
 

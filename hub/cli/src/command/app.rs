@@ -6,7 +6,7 @@ mod change;
 mod connection;
 mod create;
 mod delete;
-mod diff;
+pub(super) mod diff;
 mod get;
 mod history;
 mod local;

@@ -34,7 +34,7 @@ pub(crate) enum Appset {
     /// List ApplicationSets
     #[command(visible_alias = "ls")]
     List(ListApplicationSets),
-    /// Show an ApplicationSet with its conditions and its latest rollout
+    /// Show an ApplicationSet with its conditions and its latest and unfinished rollouts
     Get(GetOptions),
     /// Create ApplicationSets from files
     Create(Create),
@@ -192,8 +192,8 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     output.field("Sync Policy", Policy::of(spec).long())?;
     output.field("Applications Sync", applications_sync(&set))?;
     output.field("Applications", &view::items(&set, &["status", "resources"]).count().to_string())?;
-    if let Some(newest) = rollout::newest_of(client, &namespace, &name).await? {
-        output.field("Rollout", &newest)?;
+    for summary in rollout::summaries_of(client, &namespace, &name).await? {
+        output.field("Rollout", &summary)?;
     }
     let mut table = Table::new(&["CONDITION", "STATUS", "MESSAGE", "LAST TRANSITION"]);
     for condition in view::items(&set, &["status", "conditions"]) {

@@ -1,5 +1,8 @@
 //! `windlass rollout`: inspects rollouts and sends decisions such as approve, pause and rollback.
 
+mod choice;
+mod decide;
+mod diff;
 mod explain;
 mod history;
 mod show;
@@ -7,15 +10,16 @@ mod watch;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_protocol::{
     application,
     application_status::{ApplicationStatus, ConditionView},
     json,
-    resource::{CONTROL_NAMESPACE, DECISION_ANNOTATION, Decision, Kind},
+    resource::{CONTROL_NAMESPACE, Decision, Kind},
     status::conditions,
 };
 
+use self::choice::Candidates;
 #[cfg(feature = "demo")]
 pub(crate) use self::explain::lines as explained;
 use crate::{
@@ -33,21 +37,31 @@ pub(crate) enum Rollout {
     /// List rollouts
     #[command(visible_alias = "ls")]
     List(show::ListRollouts),
-    /// Show a rollout with its steps and Applications
+    /// Show a rollout with its Applications, and the revisions that run and wait in each step
     Get(show::Get),
     /// Explain what a rollout is waiting for and how to continue it
     ///
-    /// The output shows why each Application is waiting or has failed, and the commands that resolve it.
+    /// The output starts with the cause and one recommended action. It then shows why each Application is waiting or
+    /// has failed.
     Explain(explain::Explain),
     /// Follow the progress of a rollout until it finishes
     ///
     /// Exits with 0 if the rollout succeeds. Exits with 1 if it is rolled back, aborted or superseded, or if a newer
-    /// commit is blocked until a user acts.
+    /// commit is blocked until a user acts. Prints a warning if the rollout succeeds with no Application verified.
     Watch(watch::Watch),
     /// List the finished rollouts and the decisions about them, newest first
     History(history::History),
+    /// Show the changes that an approval would deploy
+    ///
+    /// Compares the manifests, destination and namespace metadata that each Application runs with those of the rollout,
+    /// up to the next step that needs another approval. Equal diffs are shown once, and Secret values are masked. Exits
+    /// with 0 if nothing would change, 1 if something would, and 20 on errors.
+    Diff(diff::Diff),
     /// Approve the rollout step that is waiting for approval
-    Approve(RolloutName),
+    ///
+    /// For an owner, approves the newest rollout that waits for an approval. The approval stays with that rollout, and
+    /// does not apply to newer commits.
+    Approve(decide::Approve),
     /// Bypass the approval, window and soak time of a rollout's current step
     ///
     /// The Applications in the step must still become healthy.
@@ -65,9 +79,12 @@ pub(crate) enum Rollout {
     Resume(RolloutName),
     /// Roll back every Application that a rollout has updated
     ///
-    /// The rolled-back revision is quarantined: it is not deployed again until you run `windlass rollout retry` or push
-    /// a commit that changes the manifests.
-    Rollback(RolloutName),
+    /// For an owner, undoes the newest rollout that was released and is not undone yet, even if it has succeeded. Each
+    /// Application returns to the revision that it last ran healthy, without a soak or an approval.
+    ///
+    /// The rolled-back change is quarantined: it is not deployed again until you run `windlass rollout retry` or push
+    /// a commit that changes the same resources.
+    Rollback(decide::Rollback),
     /// Stop a rollout without rolling back
     ///
     /// Applications that already have the new revision keep it. No further Applications are updated.
@@ -78,8 +95,8 @@ pub(crate) enum Rollout {
 
 #[derive(Debug, Args)]
 pub(crate) struct RolloutName {
-    /// Name of the rollout, or of an ApplicationSet, Application or AppProject to select its latest rollout; may be
-    /// NAMESPACE/NAME
+    /// Name of the rollout, or of an ApplicationSet, Application or AppProject to select its newest rollout that the
+    /// command applies to; may be NAMESPACE/NAME
     name: String,
 }
 
@@ -99,65 +116,71 @@ pub(crate) async fn run(client: &Client, command: Rollout, output: &mut Output) 
         Rollout::Explain(options) => explain::run(client, options, output).await,
         Rollout::Watch(options) => watch::run(client, options, output).await,
         Rollout::History(options) => history::run(client, options, output).await,
-        Rollout::Approve(of) => decide(client, &of, Decision::Approve, output).await,
-        Rollout::Promote(Promote { of, emergency: false }) => decide(client, &of, Decision::Promote, output).await,
-        Rollout::Promote(Promote { of, emergency: true }) => decide(client, &of, Decision::Emergency, output).await,
-        Rollout::Skip(of) => decide(client, &of, Decision::Skip, output).await,
-        Rollout::Pause(of) => decide(client, &of, Decision::Pause, output).await,
-        Rollout::Resume(of) => decide(client, &of, Decision::Resume, output).await,
-        Rollout::Rollback(of) => decide(client, &of, Decision::Rollback, output).await,
-        Rollout::Abort(of) => decide(client, &of, Decision::Abort, output).await,
-        Rollout::Retry(of) => decide(client, &of, Decision::Retry, output).await,
+        Rollout::Diff(options) => diff::run(client, options, output).await,
+        Rollout::Approve(options) => decide::approve(client, options, output).await,
+        Rollout::Promote(Promote { of, emergency: false }) => decide::run(client, &of, Decision::Promote, output).await,
+        Rollout::Promote(Promote { of, emergency: true }) => {
+            decide::run(client, &of, Decision::Emergency, output).await
+        }
+        Rollout::Skip(of) => decide::run(client, &of, Decision::Skip, output).await,
+        Rollout::Pause(of) => decide::run(client, &of, Decision::Pause, output).await,
+        Rollout::Resume(of) => decide::run(client, &of, Decision::Resume, output).await,
+        Rollout::Rollback(options) => decide::rollback(client, options, output).await,
+        Rollout::Abort(of) => decide::run(client, &of, Decision::Abort, output).await,
+        Rollout::Retry(of) => decide::run(client, &of, Decision::Retry, output).await,
     }
 }
 
-async fn decide(client: &Client, of: &RolloutName, decision: Decision, output: &mut Output) -> Result<()> {
-    let rollout = find_or_fail(client, &of.name).await?;
-    let (namespace, name) =
-        (json::text(&rollout, &["metadata", "namespace"]), json::text(&rollout, &["metadata", "name"]));
-    let patch = json!({"metadata": {"annotations": {DECISION_ANNOTATION: decision.as_str()}}});
-    let decided = client.patch(&path(Kind::Rollout, Some(namespace), Some(name)), &patch).await?;
-    if decision == Decision::Retry {
-        // A retry creates a new Rollout, so the phase of this one is of no interest.
-        return output.line(format!("rollout {} is being retried", view::qualified(&decided)));
-    }
-    let (phase, message) = (json::text(&decided, &["status", "phase"]), json::text(&decided, &["status", "message"]));
-    let message = if message.is_empty() { String::new() } else { format!(": {}", clean(message)) };
-    output.line(format!("rollout {} is {phase}{message}", view::qualified(&decided)))?;
-    if matches!(decision, Decision::Skip | Decision::Approve) {
-        // The decision has been accepted, so a failure to fetch the explanation must not fail the command.
-        let explanation = explain::fetch(client, &rollout).await.unwrap_or_default();
-        explain::warn_unverified_steps(&explanation, output);
-    }
-    Ok(())
-}
-
-/// Returns the Rollout with this name or, if there is none, the latest Rollout of the ApplicationSet, Application or
-/// project with this name.
-async fn find(client: &Client, named: &str) -> Result<Option<Value>, ApiError> {
+/// Returns the Rollout with this name or, if there is none, the Rollouts of the ApplicationSet, Application or project
+/// with this name.
+async fn candidates(client: &Client, named: &str) -> Result<Candidates, ApiError> {
     let (namespace, name) = client.qualified(named);
-    if let Some(rollout) = client.find(&path(Kind::Rollout, Some(&namespace), Some(&name))).await? {
-        return Ok(Some(rollout));
-    }
-    let own = of_name(client, &namespace, &name).await?.into_iter();
-    Ok(own.max_by_key(rank))
+    Ok(Candidates::new(match client.find(&path(Kind::Rollout, Some(&namespace), Some(&name))).await? {
+        Some(rollout) => vec![rollout],
+        None => of_name(client, &namespace, &name).await?,
+    }))
 }
 
-/// Like [`find`], but fails if there is no Rollout. If an Application is waiting for its first Rollout, the error
+/// Like [`candidates`], but fails if there is no Rollout. If an Application is waiting for its first Rollout, the error
 /// includes the reason.
-async fn find_or_fail(client: &Client, named: &str) -> Result<Value> {
-    if let Some(rollout) = find(client, named).await? {
-        return Ok(rollout);
+async fn candidates_or_fail(client: &Client, named: &str) -> Result<Candidates> {
+    let candidates = candidates(client, named).await?;
+    if candidates.latest().is_some() {
+        return Ok(candidates);
     }
     let (namespace, name) = client.qualified(named);
     let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
-    let message = match explain::waiting(&applications, &explain::PENDING).first() {
-        Some((application, why)) => format!("{namespace}/{name} has no rollout yet: {application}: {}", clean(why)),
-        None => {
-            format!("no rollout found with the name or owner {namespace}/{name}: see `windlass rollout list`")
+    let failure = match explain::waiting(&applications, &explain::PENDING).first() {
+        Some((application, why)) => {
+            Failure::new(format!("{namespace}/{name} has no rollout yet: {application}: {}", clean(why)))
         }
+        None => no_rollout(client, named),
     };
-    Err(Failure::new(message).into())
+    Err(failure.into())
+}
+
+fn no_rollout(client: &Client, named: &str) -> Failure {
+    let (namespace, name) = client.qualified(named);
+    Failure::new(format!("no rollout found with the name or owner {namespace}/{name}: see `windlass rollout list`"))
+}
+
+/// Names the unfinished rollouts other than the one that a command shows.
+fn mention_others(candidates: &Candidates, shown: &Value, output: &mut Output) {
+    for other in candidates.unfinished().filter(|other| view::qualified(other) != view::qualified(shown)) {
+        output.print_message(clean(&format!("Also unfinished: rollout {}", summary(other))));
+    }
+}
+
+/// Returns a Rollout's name, phase and message.
+fn summary(rollout: &Value) -> String {
+    let (phase, message) = (json::text(rollout, &["status", "phase"]), json::text(rollout, &["status", "message"]));
+    format!("{} is {phase}{}{message}", view::qualified(rollout), if message.is_empty() { "" } else { ": " })
+}
+
+/// Returns the API path of a Rollout.
+fn address(rollout: &Value) -> String {
+    let [namespace, name] = ["namespace", "name"].map(|field| json::text(rollout, &["metadata", field]));
+    path(Kind::Rollout, Some(namespace), Some(name))
 }
 
 /// Resolves a name to an owner object and its Applications.
@@ -262,34 +285,23 @@ fn includes_application(rollout: &Value, application: &Value) -> bool {
     !is_whole && (has_its_commit || status.conditions().any(names_it))
 }
 
-/// Returns a one-line summary of an ApplicationSet's latest Rollout. Before the first Rollout, returns the reason why
-/// an Application is waiting, if any.
-pub(crate) async fn newest_of(client: &Client, namespace: &str, name: &str) -> Result<Option<String>, ApiError> {
-    let is_its = |rollout: &Value| json::text(rollout, &["spec", "ownerKind"]) == Kind::ApplicationSet.info().name;
-    let own = of_owner(client, namespace, name).await?.into_iter().filter(is_its);
-    let Some(rollout) = own.max_by_key(rank) else {
+/// Returns one line for an ApplicationSet's latest Rollout, and one for each other that is unfinished. Before the first
+/// Rollout, returns the reason why an Application is waiting, if any.
+pub(crate) async fn summaries_of(client: &Client, namespace: &str, name: &str) -> Result<Vec<String>, ApiError> {
+    let mut own = of_owner(client, namespace, name).await?;
+    own.retain(|rollout| json::text(rollout, &["spec", "ownerKind"]) == Kind::ApplicationSet.info().name);
+    let own = Candidates::new(own);
+    let Some(latest) = own.latest() else {
         let (_, applications) = owner_and_applications(client, namespace, name).await?;
         let waiting = explain::waiting(&applications, &[conditions::ROLLOUT_PENDING]);
-        return Ok(waiting.first().map(|(application, why)| format!("none yet: {application}: {why}")));
+        return Ok(waiting
+            .iter()
+            .take(1)
+            .map(|(application, why)| format!("none yet: {application}: {why}"))
+            .collect());
     };
-    let (phase, message) = (json::text(&rollout, &["status", "phase"]), json::text(&rollout, &["status", "message"]));
-    let message = if message.is_empty() { String::new() } else { format!(": {message}") };
-    Ok(Some(format!("{} is {phase}{message}", view::qualified(&rollout))))
-}
-
-/// Returns the sort key that selects an owner's current Rollout: the newest with steps remaining, or otherwise the
-/// newest.
-///
-/// An unfinished Rollout without steps gets no priority, because it may never finish.
-fn rank(rollout: &Value) -> (bool, (String, u64)) {
-    (!is_finished(rollout) && json::at(rollout, &["status", "stepName"]).is_some(), age(rollout))
-}
-
-/// Returns a sort key for the age of a Rollout: its creation time, then its `resourceVersion` to break ties within a
-/// second.
-fn age(rollout: &Value) -> (String, u64) {
-    let text = |field: &str| json::text(rollout, &["metadata", field]).to_owned();
-    (text("creationTimestamp"), text("resourceVersion").parse().unwrap_or_default())
+    let others = own.unfinished().filter(|other| view::qualified(other) != view::qualified(latest));
+    Ok([latest].into_iter().chain(others).map(summary).collect())
 }
 
 /// Returns whether the Rollout is in a terminal phase.

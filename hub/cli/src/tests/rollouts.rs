@@ -68,8 +68,8 @@ async fn an_explanation_includes_the_command_that_unblocks_the_rollout() {
     let hub = hub().await;
     let ended = run(&hub, "rollout explain shop").await;
     assert_eq!(ended.code, 0, "{ended:?}");
-    let start = "argocd/r2 of ApplicationSet/argocd/shop (commit 0123456789ab) is Paused\nstep fleet waits for an approval\n    \
-                 windlass rollout approve argocd/r2\n";
+    let start = "argocd/r2 of ApplicationSet/argocd/shop (commit 0123456789ab) is Paused\nstep fleet waits for an approval\n\
+                 Recommended: windlass rollout approve argocd/r2\n";
     assert!(ended.stdout.starts_with(start), "{}", ended.stdout);
     let failed =
         "\nFailed, step fleet: argocd/z on east\n    Degraded: no image\n        windlass rollout approve argocd/r2\n";

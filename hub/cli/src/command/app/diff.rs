@@ -33,15 +33,8 @@ pub(crate) struct Diff {
     hard_refresh: bool,
     #[command(flatten)]
     elsewhere: SourceOverride,
-    /// Exit with --diff-exit-code if there are differences; set to false to exit with 0
-    #[arg(
-        long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true,
-        action = clap::ArgAction::Set, value_name = "BOOL"
-    )]
-    exit_code: bool,
-    /// Exit code to use if there are differences (errors exit with 20)
-    #[arg(long, value_name = "CODE", default_value_t = 1)]
-    diff_exit_code: u8,
+    #[command(flatten)]
+    exit: ExitCodes,
     /// Ignored, accepted for Argo CD compatibility: the agent uses server-side diff whenever it is needed
     #[arg(
         long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, hide = true,
@@ -56,29 +49,57 @@ pub(crate) struct Diff {
     ignore_normalizer_jq_execution_timeout: Option<String>,
 }
 
+// The flags that set the exit code of a diff. A doc comment would replace the help of the commands that include them.
+#[derive(Args, Debug, Default)]
+pub(crate) struct ExitCodes {
+    /// Exit with --diff-exit-code if there are differences; set to false to exit with 0
+    #[arg(
+        long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true,
+        action = clap::ArgAction::Set, value_name = "BOOL"
+    )]
+    exit_code: bool,
+    /// Exit code to use if there are differences (errors exit with 20)
+    #[arg(long, value_name = "CODE", default_value_t = 1)]
+    diff_exit_code: u8,
+}
+
+impl ExitCodes {
+    /// Returns the failure for an error. As in Argo CD, exit code 1 means "differences found", so errors need another.
+    pub(crate) fn failure(error: &anyhow::Error) -> Failure {
+        Failure::with_code(ERROR_EXIT_CODE, format!("{error:#}"))
+    }
+
+    /// Ends a diff that was printed.
+    pub(crate) fn finish(&self, differs: bool, output: &mut Output) -> Result<()> {
+        if !differs || !self.exit_code {
+            return Ok(());
+        }
+        output.flush()?;
+        Err(Failure::quiet(self.diff_exit_code).into())
+    }
+}
+
 /// The live and desired versions of a resource that differs. A version is `null` if the resource does not exist on that
 /// side.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Change {
+pub(crate) struct Change {
     /// The resource's group, kind, namespace and name.
     key: [String; 4],
     live: Value,
     target: Value,
 }
 
-pub(super) async fn run(client: &Client, options: Diff, output: &mut Output) -> Result<()> {
-    match compare(client, &options, output).await {
-        // As in Argo CD, exit code 1 means "differences found", so errors need another code.
-        Err(error) => Err(Failure::with_code(ERROR_EXIT_CODE, format!("{error:#}")).into()),
-        Ok(changes) => {
-            show(&changes, output)?;
-            if changes.is_empty() || !options.exit_code {
-                return Ok(());
-            }
-            output.flush()?;
-            Err(Failure::quiet(options.diff_exit_code).into())
-        }
+impl Change {
+    /// Returns the change of the resource whose group, kind, namespace and name are fields of `item`.
+    pub(crate) fn between(item: &Value, live: Value, target: Value) -> Self {
+        Self { key: key(item), live, target }
     }
+}
+
+pub(super) async fn run(client: &Client, options: Diff, output: &mut Output) -> Result<()> {
+    let changes = compare(client, &options, output).await.map_err(|error| ExitCodes::failure(&error))?;
+    show(&changes, output)?;
+    options.exit.finish(!changes.is_empty(), output)
 }
 
 async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result<Vec<Change>> {
@@ -243,7 +264,7 @@ fn without_tracking_metadata(mut object: Value) -> Value {
 }
 
 /// Prints each change as a unified diff, or with the command in `KUBECTL_EXTERNAL_DIFF` if that is set.
-pub(super) fn show(changes: &[Change], output: &mut Output) -> Result<()> {
+pub(crate) fn show(changes: &[Change], output: &mut Output) -> Result<()> {
     let program = env::var("KUBECTL_EXTERNAL_DIFF").ok().filter(|text| !text.trim().is_empty());
     for change in changes {
         let [group, kind, namespace, name] = &change.key;

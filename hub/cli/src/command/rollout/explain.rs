@@ -13,7 +13,7 @@ use windlass_protocol::{
     status::conditions,
 };
 
-use super::{find, owner_and_applications, owner_text};
+use super::{address, candidates, mention_others, owner_and_applications, owner_text};
 use crate::{
     client::{ApiError, Client, path},
     failure::Failure,
@@ -47,23 +47,29 @@ pub(crate) struct Explain {
 }
 
 pub(super) async fn run(client: &Client, options: Explain, output: &mut Output) -> Result<()> {
-    let Some(rollout) = find(client, &options.name).await? else {
+    let candidates = candidates(client, &options.name).await?;
+    let Some(rollout) = candidates.current() else {
         return without_rollout(client, &options, output).await;
     };
-    let explanation = fetch(client, &rollout).await?;
+    let explanation = fetch(client, rollout).await?;
     warn_unverified_steps(&explanation, output);
     if let Some(format) = options.output {
         return output.document(format, &explanation);
     }
     let most = if options.all { usize::MAX } else { SAME_MAX };
-    lines(&rollout, &explanation, most).iter().try_for_each(|line| output.line(line))
+    lines(rollout, &explanation, most).iter().try_for_each(|line| output.line(line))?;
+    mention_others(&candidates, rollout, output);
+    Ok(())
 }
 
 /// Fetches the `explanation` subresource of a Rollout from the hub.
 pub(super) async fn fetch(client: &Client, rollout: &Value) -> Result<Value, ApiError> {
-    let (namespace, name) =
-        (json::text(rollout, &["metadata", "namespace"]), json::text(rollout, &["metadata", "name"]));
-    client.get(&format!("{}/explanation", path(Kind::Rollout, Some(namespace), Some(name)))).await
+    client.get(&format!("{}/explanation", address(rollout))).await
+}
+
+/// Like [`fetch`], but returns `None` if the Rollout has been deleted.
+pub(super) async fn find(client: &Client, rollout: &Value) -> Result<Option<Value>, ApiError> {
+    client.find(&format!("{}/explanation", address(rollout))).await
 }
 
 /// Prints a warning for each step of a running rollout that was skipped with no verified Application.
@@ -102,7 +108,7 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
     if !json::text(whole, &["why"]).is_empty() {
         lines.push(clean(json::text(whole, &["why"])));
     }
-    lines.extend(suggested_commands(whole).map(|way| format!("    {way}")));
+    lines.extend(actions(status));
     lines.push(String::new());
     lines.extend(steps(status).render(false).lines().map(str::to_owned));
     let (checks, left) = checks(status, most);
@@ -120,6 +126,25 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
     if more > 0 {
         lines.push(format!("and {more} more"));
     }
+    lines
+}
+
+/// Returns one recommended action, followed by the other commands that the hub suggests.
+fn actions(status: &Value) -> Vec<String> {
+    let (phase, waiting_for) = (json::text(status, &["phase"]), json::text(status, &["waitingFor"]));
+    // An older hub does not report `needsFix`.
+    let needs_fix = status.get("needsFix").and_then(Value::as_bool).unwrap_or(phase == "RolledBack");
+    let fix = needs_fix.then(|| "fix or revert the commit".to_owned());
+    let mut actions = fix.into_iter().chain(suggested_commands(status.get("rollout").unwrap_or(&Value::Null)));
+    let Some(first) = actions.next() else { return Vec::new() };
+    // The commands for a rollout that continues automatically only cut it short, so they are no recommendation.
+    let continues = matches!((phase, waiting_for), ("Progressing", "Health" | "Soak") | ("Pending", "Rollout"));
+    let is_optional = continues && status.get("held").is_none();
+    let mut lines =
+        vec![format!("{}: {first}", if is_optional { "No action is needed. Optional" } else { "Recommended" })];
+    let others: Vec<String> = actions.map(|action| format!("    {action}")).collect();
+    lines.extend((!others.is_empty()).then(|| "Other options:".to_owned()));
+    lines.extend(others);
     lines
 }
 

@@ -7,7 +7,10 @@ use clap::Args;
 use serde_json::{Value, json};
 use windlass_protocol::json;
 
-use super::{is_finished, name_of, of_name, owner_and_applications};
+use super::{
+    choice::{is_numbered, number_of},
+    is_finished, name_of, of_name, owner_and_applications,
+};
 use crate::{
     client::Client,
     command::audit,
@@ -40,7 +43,7 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
     let own = format!("{namespace}/{name}");
     owners.remove(&own);
     finished.retain(is_finished);
-    finished.sort_by_cached_key(|rollout| std::cmp::Reverse(ended(rollout)));
+    finished.sort_by_cached_key(|rollout| std::cmp::Reverse((ended(rollout), number_of(rollout))));
     if let Some(format) = options.output {
         return output.document(format, &json!(finished));
     }
@@ -73,7 +76,7 @@ pub(super) async fn run(client: &Client, options: History, output: &mut Output) 
             view::brief(json::text(rollout, &["spec", "revision"])),
             json::text(rollout, &["status", "phase"]).to_owned(),
             deciders(rollout),
-            without_commands(json::text(rollout, &["status", "message"])).to_owned(),
+            reason(rollout).to_owned(),
         ]);
     }
     if !finished.is_empty() {
@@ -106,8 +109,16 @@ fn deciders(rollout: &Value) -> String {
     decisions.collect::<Vec<_>>().join(", ")
 }
 
-/// Returns a rollout's message without the suggested commands at its end, which no longer apply. Older hubs do not put
-/// the commands in backticks.
+/// Returns a rollout's message without the suggested commands, which no longer apply.
+fn reason(rollout: &Value) -> &str {
+    if is_numbered(rollout) {
+        return json::text(rollout, &["status", "why"]);
+    }
+    without_commands(json::text(rollout, &["status", "message"]))
+}
+
+/// Removes the suggested commands from the message of an older hub, which has no `status.why`. The oldest hubs do not
+/// put the commands in backticks.
 fn without_commands(message: &str) -> &str {
     let starts =
         [": windlass ", ": `windlass ", ": run `windlass "].into_iter().filter_map(|start| message.find(start));
@@ -119,6 +130,12 @@ mod tests {
     use windlass_hub_core::wording::translate;
 
     use super::*;
+
+    #[test]
+    fn a_typed_reason_is_shown_whole() {
+        let why = "the hook failed: windlass is not installed";
+        assert_eq!(reason(&json!({"status": {"number": 1, "why": why, "message": "other"}})), why);
+    }
 
     #[test]
     fn suggested_commands_are_omitted_from_stored_and_translated_messages() {

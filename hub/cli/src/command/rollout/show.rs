@@ -9,7 +9,7 @@ use kube::api::{WatchEvent, WatchParams};
 use serde_json::Value;
 use windlass_protocol::{json, resource::Kind};
 
-use super::{explain, find_or_fail, name_of, number, owner_text};
+use super::{candidates_or_fail, explain, mention_others, name_of, no_rollout, number, owner_text};
 use crate::{
     client::{Client, Query},
     command::list::{self, Columns, GetOptions, ListOptions},
@@ -59,7 +59,9 @@ pub(super) async fn list(
 }
 
 pub(super) async fn get(client: &Client, Get { options, watch }: Get, output: &mut Output) -> Result<()> {
-    let rollout = find_or_fail(client, &options.name).await?;
+    let candidates = candidates_or_fail(client, &options.name).await?;
+    let rollout = candidates.current().cloned().ok_or_else(|| no_rollout(client, &options.name))?;
+    mention_others(&candidates, &rollout, output);
     if watch {
         let format = match options.output {
             None => ListFormat::Table,
@@ -198,16 +200,54 @@ async fn page(client: &Client, rollout: &Value, output: &mut Output) -> Result<(
     for name in &failed {
         output.line(format!("- {}", clean(name)))?;
     }
+    let exceptions: Vec<&str> = view::items(rollout, &["status", "exceptions"]).filter_map(Value::as_str).collect();
+    if !exceptions.is_empty() {
+        output.field("Not verified", "")?;
+        exceptions.iter().try_for_each(|name| output.line(format!("- {}", clean(name))))?;
+    }
+    // An older hub has no explanation endpoint, so the STATE column stays empty.
+    let explanation = explain::fetch(client, rollout).await.unwrap_or_default();
+    explain::warn_unverified_steps(&explanation, output);
+    if let Some(pipeline) = pipeline(&explanation) {
+        output.line("")?;
+        output.table(&pipeline)?;
+    }
+    members(client, rollout, &explanation, output).await
+}
+
+/// Returns a table of the revisions that run in each step, that are being rolled out to it, and that wait for it.
+fn pipeline(explanation: &Value) -> Option<Table> {
+    let mut table = Table::new(&["STEP", "RUNNING", "IN PROGRESS", "WAITING"]);
+    let revision = |of: &Value| view::brief(json::text(of, &["revision"]));
+    let cell = |parts: Vec<String>| if parts.is_empty() { "-".to_owned() } else { parts.join(", ") };
+    let steps: Vec<&Value> = view::items(explanation, &["status", "pipeline"]).collect();
+    for step in &steps {
+        let running = view::items(step, &["running"]).map(|one| {
+            format!("{} ({})", revision(one), one.get("applications").and_then(Value::as_u64).unwrap_or_default())
+        });
+        let rollouts = |started: bool| {
+            let found =
+                view::items(step, &["rollouts"]).filter(|one| one.get("started") == Some(&Value::Bool(started)));
+            let describe = |one: &Value| {
+                let [name, wait] = ["rollout", "waitingFor"].map(|field| json::text(one, &[field]));
+                format!("{} ({name}, waits for {wait})", revision(one))
+            };
+            cell(found.map(describe).collect())
+        };
+        table.row([json::text(step, &["name"]).to_owned(), cell(running.collect()), rollouts(true), rollouts(false)]);
+    }
+    (!steps.is_empty()).then_some(table)
+}
+
+/// Prints the Applications of a Rollout, and the checks of its current step.
+async fn members(client: &Client, rollout: &Value, explanation: &Value, output: &mut Output) -> Result<()> {
     let clusters = super::empty_if_forbidden(client.list(Kind::Cluster, None, &Query::default()).await)?;
     let cluster = |uid: &str| {
         let known = clusters.iter().find(|cluster| json::text(cluster, &["metadata", "uid"]) == uid);
         known.map_or_else(|| uid.to_owned(), list::plain_name)
     };
     let names: Vec<&str> = view::items(rollout, &["status", "stepNames"]).filter_map(Value::as_str).collect();
-    // An older hub has no explanation endpoint, so the STATE column stays empty.
-    let explanation = explain::fetch(client, rollout).await.unwrap_or_default();
-    explain::warn_unverified_steps(&explanation, output);
-    let states: BTreeMap<&str, &str> = view::items(&explanation, &["status", "members"])
+    let states: BTreeMap<&str, &str> = view::items(explanation, &["status", "members"])
         .map(|member| (json::text(member, &["application"]), json::text(member, &["state"])))
         .collect();
     let mut table = Table::new(&["STEP", "APPLICATION", "CLUSTER", "STATE", "DIGEST", "PREVIOUS"]);

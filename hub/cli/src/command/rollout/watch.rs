@@ -14,7 +14,10 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{TERMINAL_PHASES, explain, find, find_or_fail, is_finished, owner_and_applications};
+use super::{
+    TERMINAL_PHASES, candidates, candidates_or_fail, choice::is_numbered, explain, is_finished, no_rollout,
+    owner_and_applications,
+};
 use crate::{
     client::{ApiError, Client, path},
     command::now,
@@ -68,7 +71,11 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
         let looked = match explain::fetch(client, &rollout).await {
             Ok(explanation) => {
                 screen.show(&rollout, &explanation, output)?;
-                end(client, (&rollout, owner), &explanation, &mut over).await
+                let ended = end(client, (&rollout, owner), &explanation, &mut over).await;
+                if matches!(ended, Ok(Some(Ok(())))) {
+                    warn_nothing_verified(&rollout, &explanation, output);
+                }
+                ended
             }
             Err(error) => Err(error),
         };
@@ -88,6 +95,20 @@ pub(super) async fn run(client: &Client, options: Watch, output: &mut Output) ->
             return Err(Failure::new(message).into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Prints a warning if a rollout has succeeded although no Application is known to be healthy with its change.
+fn warn_nothing_verified(rollout: &Value, explanation: &Value, output: &mut Output) {
+    let sum = |field: &str| {
+        view::items(explanation, &["status", "steps"]).filter_map(|step| step.get(field)?.as_u64()).sum::<u64>()
+    };
+    if sum("proven") == 0 && sum("members") > 0 {
+        output.print_message(format!(
+            "Warning: rollout {} succeeded, but none of its {} Applications was verified as healthy at the new revision",
+            view::qualified(rollout),
+            sum("members")
+        ));
     }
 }
 
@@ -164,8 +185,8 @@ async fn end(
     }
     let Some(owner) = owner else { return Ok(Some(Ok(()))) };
     let is_newer = |other: &Value| view::qualified(other) != view::qualified(rollout) && !is_finished(other);
-    if let Some(newer) = find(client, owner).await?.filter(is_newer) {
-        let explanation = explain::fetch(client, &newer).await?;
+    if let Some(newer) = candidates(client, owner).await?.latest().filter(|latest| is_newer(latest)) {
+        let explanation = explain::fetch(client, newer).await?;
         let status = explanation.get("status").unwrap_or(&Value::Null);
         // A pause with an end time is a closed window, which opens without user action.
         let is_waiting =
@@ -175,7 +196,7 @@ async fn end(
     let (namespace, name) = client.qualified(owner);
     let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
     // A newer commit that was waiting for this Rollout to finish is about to start its own.
-    let is_due = applications.iter().any(is_rollout_due)
+    let is_due = is_newer_starting(explanation, &applications)
         && over.get_or_insert_with(Instant::now).elapsed() < ROLLOUT_START_TIMEOUT;
     Ok((!is_due).then_some(Ok(())))
 }
@@ -185,8 +206,14 @@ fn is_newer_commit_blocked(explanation: &Value) -> bool {
     json::at(explanation, &["status", "held"]).is_some()
 }
 
-/// Returns whether a rollout is about to start for an Application. This excludes unreachable Applications and those
-/// that need a manual sync.
+/// Returns whether a newer commit is about to start a rollout.
+fn is_newer_starting(explanation: &Value, applications: &[Value]) -> bool {
+    let reported = json::at(explanation, &["status", "newerStarting"]).and_then(Value::as_bool);
+    reported.unwrap_or_else(|| applications.iter().any(is_rollout_due))
+}
+
+/// Returns whether an older hub, which does not report `newerStarting`, is about to start a rollout for an Application.
+/// This excludes unreachable Applications and those that need a manual sync, which only the message reveals.
 fn is_rollout_due(app: &Value) -> bool {
     let is_due = |condition: ConditionView<'_>| {
         condition.kind() == conditions::ROLLOUT_PENDING && !condition.message().contains("windlass app sync")
@@ -199,7 +226,7 @@ fn is_rollout_due(app: &Value) -> bool {
 async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Value> {
     let (namespace, name) = client.qualified(named);
     let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
-    let Some(first) = applications.first() else { return find_or_fail(client, named).await };
+    let Some(first) = applications.first() else { return latest_or_fail(client, named).await };
     let begun = Instant::now();
     let address = path(Kind::Application, Some(&namespace), Some(json::text(first, &["metadata", "name"])));
     let patch = json!({"metadata": {"annotations": {REFRESH_ANNOTATION: "normal"}}});
@@ -214,8 +241,10 @@ async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Val
         // After the hub has read a commit, its rollout takes a moment to start.
         let (_, applications) = owner_and_applications(client, &namespace, &name).await?;
         let is_read = |app: &Value| json::at(app, &["metadata", "annotations", REFRESH_ANNOTATION]).is_none();
-        let found = find(client, named).await?;
+        let found = candidates(client, named).await?.latest().cloned();
         let is_begun = match &found {
+            // An unfinished rollout can be that of an earlier commit, because several run at once.
+            Some(rollout) if is_numbered(rollout) => is_latest(client, named, rollout).await?,
             Some(rollout) if is_finished(rollout) && applications.iter().any(is_rollout_due) => {
                 explain::fetch(client, rollout).await.is_ok_and(|explanation| is_newer_commit_blocked(&explanation))
             }
@@ -224,11 +253,24 @@ async fn newest(client: &Client, named: &str, output: &mut Output) -> Result<Val
         if applications.iter().all(is_read) && is_begun || begun.elapsed() > ROLLOUT_START_TIMEOUT {
             return match found {
                 Some(rollout) => Ok(rollout),
-                None => find_or_fail(client, named).await,
+                None => latest_or_fail(client, named).await,
             };
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns whether no newer rollout is about to start, or has started since `rollout` was listed.
+async fn is_latest(client: &Client, named: &str, rollout: &Value) -> Result<bool, ApiError> {
+    let explanation = explain::find(client, rollout).await?;
+    if explanation.is_none_or(|explanation| is_newer_starting(&explanation, &[])) {
+        return Ok(false);
+    }
+    Ok(candidates(client, named).await?.latest().map(view::qualified) == Some(view::qualified(rollout)))
+}
+
+async fn latest_or_fail(client: &Client, named: &str) -> Result<Value> {
+    Ok(candidates_or_fail(client, named).await?.latest().cloned().ok_or_else(|| no_rollout(client, named))?)
 }
 
 /// Returns the lines to draw on a terminal: the explanation and a countdown for the current wait.
@@ -316,6 +358,8 @@ mod tests {
         assert!(is_rollout_due(&app("Healthy", "commit 1 waits for its rollout to begin")));
         assert!(!is_rollout_due(&app("Unknown", "commit 1 waits for its rollout to begin")));
         assert!(!is_rollout_due(&app("Healthy", "commit 1 waits for a sync by hand: `windlass app sync a`")));
+        let (due, typed) = (app("Healthy", "commit 1 waits"), |it: bool| json!({"status": {"newerStarting": it}}));
+        assert!(!is_newer_starting(&typed(false), &[due]) && is_newer_starting(&typed(true), &[]));
     }
 
     #[test]
