@@ -79,6 +79,8 @@ declare namespace Api {
   interface Subresources {
     GET: {
       actions: { actions?: ResourceAction[] };
+      confirmation: { pending: { message: string; since: string } | null };
+      diff: { status: RolloutDiff };
       events: List<Event>;
       explanation: { status: Explanation };
       managedresources: List<ResourceDiff>;
@@ -338,6 +340,17 @@ declare namespace Api {
   interface RolloutStatus {
     phase?: string;
     message?: string;
+    /** The message without its suggested commands. Only a rollout with a number has it. */
+    why?: string;
+    /** The position among the rollouts of one owner and repository. Absent without steps, and until all hubs are upgraded. */
+    number?: number;
+    repository?: string;
+    /** The reason why the current step has not completed, such as `Approval`. Absent during a rollback. */
+    waitingFor?: string;
+    /** The number of members that were rolled back. */
+    returned?: number;
+    /** The Applications that a successful rollout did not verify, as `NAMESPACE/NAME`. */
+    exceptions?: string[];
     members?: number;
     /** The number of members that are synced and healthy at the new revision. */
     proven?: number;
@@ -365,6 +378,36 @@ declare namespace Api {
     checks: CheckReport[];
     /** The decisions that are currently available, such as `approve`. */
     decisions: string[];
+    /** Whether the next step is to fix or revert the commit. */
+    needsFix?: boolean;
+    pipeline?: PipelineStep[];
+  }
+
+  /** The revisions that run in one step, and the unfinished rollouts whose current step it is. */
+  interface PipelineStep {
+    name: string;
+    running: { revision: string; applications: number }[];
+    /** `rollout` is `NAMESPACE/NAME`. */
+    rollouts: { rollout: string; revision: string; started: boolean; waitingFor: string }[];
+  }
+
+  /** The changes that an approval would deploy. */
+  interface RolloutDiff {
+    groups: DiffGroup[];
+    /** The number of Applications that change and are in no group, because of a size limit. */
+    omitted: number;
+  }
+
+  /** One diff, and the Applications that get it. */
+  interface DiffGroup {
+    applications: { application: string }[];
+    /** The number of Applications that are not listed. */
+    more: number;
+    /** The Application whose manifests are shown, as `NAMESPACE/NAME`. */
+    example: string;
+    destination?: { before: Destination | null; after: Destination };
+    resources: { kind: string; name: string; before: Manifest | null; after: Manifest | null }[];
+    omittedResources: number;
   }
 
   interface WaitReason {

@@ -206,11 +206,16 @@ sequentialTest("a rollout soaks, and each decision button takes effect", async (
   await decide("Pause", "Paused");
   await decide("Resume", "Progressing");
   await decide("Promote", "Paused");
-  await admin.waitForText(/^Preview of the changes to shop-/);
-  await admin.waitForText("+ is the desired state");
+  for (const text of ["Revisions in each step", "waits for an approval", "Changes that an approval deploys", "2 Applications:"])
+    await admin.waitForText(text);
+  await admin.waitForText("+ is this rollout");
   await admin.checkAccessibility("approval");
   await decide("Approve", "Progressing");
   await decide("Roll back", "RolledBack");
+  await admin.waitForText("Next step: fix or revert the commit.");
+  await admin.follow("Fleet");
+  await admin.waitForText("Rollbacks");
+  await admin.follow("shop", admin.row(commit).filter({ hasText: "RolledBack" }));
   await decide("Retry");
   await openRollout();
   await decide("Abort", "Aborted");

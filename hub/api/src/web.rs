@@ -53,6 +53,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/operations.js",
     "views/repositories.js",
     "views/resource.js",
+    "views/rollout-changes.js",
     "views/rollout.js",
     "views/rollouts.js",
     "views/sets.js",

@@ -13,13 +13,13 @@ const TAGS = { " ": "span", "-": "del", "+": "ins", "…": "span.dim" };
 
 /**
  * Returns the YAML lines of an object, without `managedFields` and the last-applied-configuration annotation.
- * @param {Api.Manifest | null} [object]
+ * @param {Partial<Api.Manifest> | null} [object]
  */
 function linesOf(object) {
   if (!object) return [];
   const { "kubectl.kubernetes.io/last-applied-configuration": _, ...rest } = object.metadata?.annotations ?? {};
   const annotations = Object.keys(rest).length > 0 ? rest : undefined;
-  return yamlLines({ ...object, metadata: { ...object.metadata, managedFields: undefined, annotations } });
+  return yamlLines({ ...object, metadata: object.metadata && { ...object.metadata, managedFields: undefined, annotations } });
 }
 
 /** @param {Api.Manifest | null} object */
@@ -34,7 +34,7 @@ export function manifest(object) {
 
 /**
  * Renders the diffs of the resources that changed.
- * @param {{title: string, before?: Api.Manifest | null, after?: Api.Manifest | null}[]} versions
+ * @param {{title: string, before?: Partial<Api.Manifest> | null, after?: Partial<Api.Manifest> | null}[]} versions
  * @param {string} legend
  * @param {string} unchangedMessage the message shown if nothing changed
  * @returns {Content}

@@ -6,7 +6,7 @@ import { number } from "./words.js";
 const STATUSES = {
   bad: ["Degraded", "Failed", "Error", "SyncFailed", "SyncError", "InvalidSpecError", "Stopped", "Outside", "denied"],
   unknown: ["Unknown", "Disconnected", "Unreachable", "Revoked", "ComparisonError"],
-  warn: ["OutOfSync", "Missing", "Paused", "RolledBack", "Returned", "Aborted", "Warning", "Held", "PruneSkipped"],
+  warn: ["OutOfSync", "Missing", "Paused", "Rolling back", "RolledBack", "Returned", "Aborted", "Warning", "Held", "PruneSkipped"],
   busy: ["Progressing", "Running", "Syncing", "Terminating", "Deleting", "Current"],
   good: ["Healthy", "Synced", "Succeeded", "Connected", "Proven", "Done", "Within", "Pruned", "allowed"],
   idle: [],
@@ -162,6 +162,12 @@ export const isFinished = (rollout) => ["Succeeded", "RolledBack", "Superseded",
 export const isOpen = (rollout) => !isFinished(rollout) || Boolean(rollout.object.status?.pausedBy);
 
 /**
+ * Returns whether a rollout is being undone. Every other unfinished rollout with a number reports what it is waiting for.
+ * @param {RolloutRow} rollout
+ */
+const isRollingBack = ({ object: { status } }) => status?.phase === "Degraded" && status.number !== undefined && !status.waitingFor;
+
+/**
  * Returns the phase to display for a rollout. It is `Manual sync` if no member was synced automatically, because `Succeeded` would be
  * misleading.
  * @param {RolloutRow} rollout @returns {string | undefined}
@@ -169,6 +175,8 @@ export const isOpen = (rollout) => !isFinished(rollout) || Boolean(rollout.objec
 export function displayPhaseOf(rollout) {
   const { status } = rollout.object;
   if (status?.pausedBy && isFinished(rollout)) return `${status.phase}, paused`;
+  // A rollback that is stuck on failed Applications keeps the more severe phase.
+  if (isRollingBack(rollout) && asArray(status?.failed).length === 0) return "Rolling back";
   return status?.phase === "Succeeded" && (status.manual ?? 0) > 0 && !status.proven ? "Manual sync" : status?.phase;
 }
 

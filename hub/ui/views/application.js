@@ -49,7 +49,7 @@ const CONDITIONS = {
   InvalidSpecError: ["The spec is invalid or not permitted by the project", "Edit the Application, or edit its project under Settings."],
   SyncError: ["A sync failed", "The Operation tab shows which resource failed. Push a fix, or sync again."],
   DeletionError: ["The deletion is blocked", ""],
-  Quarantined: ["The latest revision was rolled back", "It will not be synced automatically. Push a commit that fixes the problem."],
+  Quarantined: ["The latest revision was rolled back", "It will not be synced automatically. Fix or revert the commit."],
   RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the diff, then sync."],
   RolloutPending: ["A change is waiting to be rolled out", ""],
   SyncPending: ["A sync is waiting to start", ""],
@@ -74,7 +74,14 @@ class Application extends View {
       heading(app.name, [status(app.health), status(app.sync), status(app.activity)], buttons),
       renderResult(result, (fullApp) => [
         overview(app, fullApp),
-        h("div.stack", {}, disconnectedNotice(app), syncNotice(app, fullApp), deletionConfirmation(app, fullApp), conditions(fullApp)),
+        h(
+          "div.stack",
+          {},
+          disconnectedNotice(app),
+          syncNotice(app, fullApp),
+          deletionConfirmation(this, app, fullApp),
+          conditions(fullApp),
+        ),
         tabs("tab", {
           Resources: () => tree({ app, fullApp }),
           Diff: () =>
@@ -190,21 +197,19 @@ function syncNotice(app, fullApp) {
 
 /**
  * Renders a Confirm button if `Prune=confirm` or `Delete=confirm` is blocking the deletion of resources.
- * @param {ApplicationRow} app @param {Api.Application} fullApp
+ * @param {View<ObjectName>} view @param {ApplicationRow} app @param {Api.Application} fullApp
  */
-function deletionConfirmation(app, { metadata, status: appStatus }) {
-  /** @type {({message?: string, startedAt?: string} | undefined)[]} */
-  const candidates = [app.activity === "Syncing" ? appStatus?.operationState : undefined, ...asArray(appStatus?.conditions)];
-  const pending = candidates.find((one) => /(pruning|needs) confirmation/.test(one?.message ?? ""));
-  if (!pending || !mayApp("update", app)) return false;
+function deletionConfirmation(view, app, { metadata }) {
+  const load = async () => (await api.subresource("GET", "applications", app, "confirmation")).pending;
+  const mayWait = app.activity === "Syncing" || metadata.deletionTimestamp;
+  const pending = mayWait && mayApp("update", app) && view.request("confirmation", load, [app.version]).value;
+  if (!pending) return false;
   const approve = async () => {
-    const { status: now } = await api.get("applications", app);
-    /** @type {typeof candidates} */
-    const current = [now?.operationState, ...asArray(now?.conditions)];
-    const isSame = current.some((one) => one?.message === pending.message && one?.startedAt === pending.startedAt);
+    const now = await load();
+    const isSame = now?.message === pending.message && now.since === pending.since;
     if (!isSame) throw new Error("The pending deletions changed after this dialog was opened. Nothing was confirmed. Review them again.");
     // The approval must not be older than the operation or deletion that needs it, and the browser's clock may be behind.
-    const requestedAt = Date.parse(metadata.deletionTimestamp ?? pending.startedAt ?? "") || 0;
+    const requestedAt = Date.parse(pending.since) || 0;
     const at = new Date(Math.max(Date.now(), requestedAt)).toISOString().replace(/\.\d+/, "");
     return api.annotate("applications", app, { "argocd.argoproj.io/deletion-approved": at });
   };

@@ -1,4 +1,4 @@
-// The fleet view: one cell per cluster, coloured by its worst status, followed by active rollouts and Applications that need attention.
+// The fleet view: one cell per cluster, coloured by its worst status, followed by rollouts, rollbacks and unhealthy Applications.
 
 import { pageOf, param, urlWith } from "../lib/address.js";
 import { cellsOf } from "../lib/cells.js";
@@ -10,7 +10,7 @@ import { memo } from "../lib/view.js";
 import { count, filterBySearch, labelPairs, number } from "../lib/words.js";
 import { appTable } from "./application-table.js";
 import { addClusterButton } from "./join.js";
-import { rolloutTable } from "./rollouts.js";
+import { recentRollbacks, rolloutTable } from "./rollouts.js";
 
 /** The maximum number of label values that get their own group. The remaining values share one group. */
 const GROUPS_MAX = 48;
@@ -112,6 +112,7 @@ function overview() {
     );
   const defaultLabel = DEFAULT_GROUP_LABELS.find((key) => keys.includes(key)) ?? UNGROUPED;
   const activeRollouts = live.rollouts.all.filter(isOpen);
+  const rollbacks = recentRollbacks(live.rollouts.all);
   const totals = TONES.map((tone) => {
     const isChosen = param("tone") === tone;
     const total = [status(TITLES[tone], counts[tone] ? tone : "idle"), h(counts[tone] ? "strong" : "strong.dim", {}, number(counts[tone]))];
@@ -133,6 +134,7 @@ function overview() {
     groups(cells, param("group") || defaultLabel, param("search"), param("tone")),
     activeRollouts.length > 0 &&
       section("Rollouts", rolloutTable(activeRollouts.slice(0, TABLE_ROWS_MAX)), more(activeRollouts, "/rollouts")),
+    rollbacks.length > 0 && section("Rollbacks", rolloutTable(rollbacks.slice(0, TABLE_ROWS_MAX)), more(rollbacks, "/rollouts")),
     needAttention.length > 0 &&
       section(
         "Applications that need attention",

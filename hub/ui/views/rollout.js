@@ -6,7 +6,6 @@ import { cellsOf } from "../lib/cells.js";
 import { confirm } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
-import { syncDiff } from "../lib/manifest.js";
 import {
   actions,
   bar,
@@ -16,7 +15,6 @@ import {
   link,
   notFound,
   notice,
-  renderContent,
   renderResult,
   revisions,
   row,
@@ -29,8 +27,9 @@ import {
 import { may } from "../lib/rights.js";
 import { asArray, displayPhaseOf, isFinished, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { count, countdown, formatMessage, number } from "../lib/words.js";
+import { count, countdown, formatMessage, number, shortenShas } from "../lib/words.js";
 import { commits } from "./commit.js";
+import { pendingChanges, pipeline } from "./rollout-changes.js";
 
 /** The maximum number of members that are listed by name for one waiting reason. */
 const NAMES_PER_REASON_MAX = 3;
@@ -45,7 +44,12 @@ const STATE_LABELS = { Proven: "Verified", Returned: "RolledBack", Within: "With
  * @type {Record<string, [label: string, permission: string, effect: string, look?: "primary" | "danger"]>}
  */
 const DECISIONS = {
-  approve: ["Approve", "override", "The step that is waiting for approval will be allowed to start.", "primary"],
+  approve: [
+    "Approve",
+    "override",
+    "The step that is waiting for approval will be allowed to start. The approval does not apply to newer commits.",
+    "primary",
+  ],
   resume: ["Resume", "override", "The rollout will continue from where it was paused.", "primary"],
   retry: ["Retry", "override", "A new rollout will deploy the same revision again, starting from the first step."],
   promote: [
@@ -78,7 +82,7 @@ const DECISIONS = {
   rollback: [
     "Roll back",
     "rollback",
-    "All updated Applications will return immediately to the revision of the last completed rollout. The new revision will not be rolled out again until you retry it.",
+    "Each Application that runs this change will return immediately to the revision that it last ran healthy. The change will not be rolled out again until you fix it or retry it.",
     "danger",
   ],
 };
@@ -106,6 +110,7 @@ class Rollout extends View {
         ["Message", result.value && commitMessages(result.value.status, spec)],
         [spec.ownerKind ?? "", owner && spec.owner ? link(owner, spec.owner) : spec.owner?.name],
         ["Verified", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
+        ["Not verified", tags(asArray(stored.exceptions))],
         ["Cause", spec.cause],
         ["Started", time(metadata.creationTimestamp)],
         ["Finished", time(stored.finishedAt)],
@@ -113,10 +118,11 @@ class Rollout extends View {
       ]),
       renderResult(result, ({ status: explanation }) => [
         waitNotice(explanation),
+        pipeline(found, asArray(explanation.pipeline)),
         steps(explanation),
         checks(asArray(explanation.checks)),
         waitingMembers(explanation),
-        preview(this, spec, explanation),
+        asArray(explanation.decisions).includes("approve") && pendingChanges(this, found),
       ]),
       asArray(stored.decisions).length > 0 &&
         section(
@@ -169,6 +175,7 @@ function leftOut(explanation) {
 /** @param {RolloutRow} found @param {Api.Explanation} explanation */
 function decisions(found, explanation) {
   const step = currentStep(explanation);
+  const commit = shortenShas(found.object.spec?.revision ?? "");
   const stepText = step ? `The rollout is at step ${step.name}, which has ${count(step.members, "Application")}. ` : "";
   return Object.entries(DECISIONS).map(([decision, [label, permission, effect, look]]) => {
     const decide = async () => {
@@ -181,7 +188,7 @@ function decisions(found, explanation) {
       await api.annotate("rollouts", found, { "windlass.io/decision": decision });
       if (decision === "retry") navigate("/rollouts");
     };
-    const text = stepText + effect + (decision === "skip" ? leftOut(explanation) : "");
+    const text = (commit && `This applies to revision ${commit}. `) + stepText + effect + (decision === "skip" ? leftOut(explanation) : "");
     const openDialog = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, text, decide, look === "danger");
     return asArray(explanation.decisions).includes(decision) && may(permission, "rollouts", found) && button(label, openDialog, look);
   });
@@ -195,7 +202,15 @@ function waitNotice(explanation) {
   const text = formatMessage(
     until ? why.replace(until, new Date(until).toLocaleString([], { dateStyle: "medium", timeStyle: "short" })) : why,
   );
-  return why && notice(toneOf(explanation.phase), text, nextStep, until && h("span.clock", { role: "timer" }, countdown(until)));
+  return (
+    why &&
+    notice(
+      toneOf(explanation.phase),
+      text,
+      explanation.needsFix ? "Next step: fix or revert the commit." : nextStep,
+      until && h("span.clock", { role: "timer" }, countdown(until)),
+    )
+  );
 }
 
 /** @param {Api.Explanation} explanation */
@@ -241,26 +256,6 @@ function steps(explanation) {
         `Counted but not shown: ${count(explanation.more, "more Application")}. Applications that need attention are shown first.`,
       ),
   ];
-}
-
-/**
- * Renders the diff of one member of the step that is waiting for approval, as an example of the change.
- * @param {View<ObjectName>} view @param {Api.RolloutSpec} spec @param {Api.Explanation} explanation
- */
-function preview(view, spec, explanation) {
-  const members = asArray(explanation.decisions).includes("approve")
-    ? asArray(explanation.members).filter(({ step }) => step === currentStep(explanation)?.name)
-    : [];
-  // Choose a member that still targets the rollout's revision. A member with a newer revision would show a different diff.
-  const app = members
-    .map((member) => live.applications.find(applicationOf(member)))
-    .find((app) => app?.sync === "OutOfSync" && app.revisions.includes(spec.revision ?? ""));
-  if (!app) return false;
-  const loadDiff = async () => syncDiff((await api.subresource("GET", "applications", app, "managedresources")).items);
-  return section(
-    `Preview of the changes to ${app.name}`,
-    renderContent(view.request("diff", loadDiff, [app.name, app.version, every(10)])),
-  );
 }
 
 /** @param {Api.CheckReport[]} all */

@@ -8,13 +8,31 @@ import { asArray, displayPhaseOf, isFinished, isOpen, revisionsOf } from "../lib
 import { memo } from "../lib/view.js";
 import { filterBySearch, formatMessage, number } from "../lib/words.js";
 
-const PHASES = ["Progressing", "Paused", "Degraded", "Succeeded", "RolledBack", "Aborted", "Superseded"];
+const PHASES = ["Pending", "Progressing", "Paused", "Degraded", "Succeeded", "RolledBack", "Aborted", "Superseded"];
 
 /** @param {RolloutRow} rollout */
 const startTime = (rollout) => Date.parse(rollout.object.metadata.creationTimestamp);
+/** @param {RolloutRow} a @param {RolloutRow} b */
+const newestFirst = (a, b) =>
+  startTime(b) - startTime(a) || (b.object.status?.number ?? 0) - (a.object.status?.number ?? 0) || Number(b.version) - Number(a.version);
 const ordered = memo((/** @type {RolloutRow[]} */ all) =>
-  all.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)) || startTime(b) - startTime(a) || Number(b.version) - Number(a.version)),
+  all.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)) || newestFirst(a, b)),
 );
+
+/** Returns the finished rollouts that rolled Applications back, unless a newer rollout of the same owner has succeeded since. */
+export const recentRollbacks = memo((/** @type {RolloutRow[]} */ all) => {
+  const owners = Map.groupBy(all.toSorted(newestFirst), ({ object: { spec, status } }) =>
+    [spec?.ownerKind, spec?.owner?.namespace, spec?.owner?.name, status?.repository].join(" "),
+  );
+  const sinceSuccess = [...owners.values()].flatMap((own) => {
+    const success = own.findIndex(({ object }) => object.status?.phase === "Succeeded");
+    // A successful rollout can itself have rolled back single Applications.
+    return success < 0 ? own : own.slice(0, success + 1);
+  });
+  return sinceSuccess
+    .filter((one) => !isOpen(one) && (one.object.status?.phase === "RolledBack" || (one.object.status?.returned ?? 0) > 0))
+    .sort(newestFirst);
+});
 
 /**
  * Returns the rollouts of an ApplicationSet, Application or AppProject, in the order of the rollout list.
@@ -38,11 +56,10 @@ function progress({ object }) {
  * @param {RolloutRow} rollout
  */
 function message({ object }) {
-  const { message: text = "", manual = 0 } = object.status ?? {};
-  return (
-    formatMessage(text.replace(/[:;,] (run )?`?windlass .*/, "")) ||
-    (manual > 0 && "Automated sync is off. See the status of each Application.")
-  );
+  const { message: text = "", why, number: position, manual = 0 } = object.status ?? {};
+  // Until all hubs are upgraded, a rollout has no number and no `why`, and only its message shows where the commands start.
+  const reason = position === undefined ? text.replace(/[:;,] (run )?`?windlass .*/, "") : (why ?? text);
+  return formatMessage(reason) || (manual > 0 && "Automated sync is off. See the status of each Application.");
 }
 
 /** @param {RolloutRow[]} rows @param {string} [none] */

@@ -157,9 +157,7 @@ export const set = define("wl-set", ApplicationSet);
 function problem(fullSet, { type, message }) {
   const [held, objectName] = [pendingApprovalId(fullSet), fullSet.metadata];
   if (!held || type !== "ErrorOccurred") return notice("bad", "The ApplicationSet has an error", message);
-  const text = formatMessage(
-    message.replace("ApprovalRequired: ", "").replace(/ (Nothing of the set|No Application of this \w+) changes until .*/, ""),
-  );
+  const text = formatMessage(message);
   // Approve only the changes that were shown. If the generators produce different changes, those have a different ID.
   const approve = () =>
     confirm("Approve", `the changes of ${objectName.name}`, text, async () => {

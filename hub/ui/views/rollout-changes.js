@@ -1,0 +1,120 @@
+// Two sections of the rollout view: the revisions in each step, and the changes that an approval would deploy.
+
+import * as api from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { manifestDiffs } from "../lib/manifest.js";
+import { link, notice, renderContent, revisions, row, section, table } from "../lib/parts.js";
+import { asArray } from "../lib/status.js";
+import { count, number } from "../lib/words.js";
+
+/** @import { View } from "../lib/view.js" */
+
+/** The maximum number of Applications that are listed by name for one diff. */
+const NAMES_MAX = 12;
+/** The maximum number of different diffs that are shown. */
+const GROUPS_MAX = 10;
+/** The description of each value of `waitingFor`. @type {Record<string, string | undefined>} */
+const WAITS = {
+  Approval: "an approval",
+  Window: "its window",
+  Rollout: "another rollout",
+  Health: "healthy Applications",
+  ManualSync: "a manual sync",
+  Soak: "its soak",
+  Checks: "its checks",
+  Verification: "verification",
+  Decision: "a decision",
+};
+
+/** @param {string} qualified a name in the form `NAMESPACE/NAME` @returns {ObjectName} */
+function nameOf(qualified) {
+  const [namespace, name] = qualified.split("/");
+  return { namespace, name };
+}
+
+/**
+ * Renders the revisions that run in each step, that are being rolled out to it, and that wait for it.
+ * @param {ObjectName} shown @param {Api.PipelineStep[]} steps
+ */
+export function pipeline(shown, steps) {
+  /** @param {Api.PipelineStep} step */
+  const running = (step) => step.running.map((one) => row(revisions([one.revision]), count(one.applications, "Application")));
+  /** @param {Api.PipelineStep} step @param {boolean} started */
+  const rollouts = (step, started) =>
+    step.rollouts
+      .filter((one) => one.started === started)
+      .map(({ rollout, revision, waitingFor }) => {
+        const name = nameOf(rollout);
+        const which = name.name === shown.name ? "This rollout" : link("rollouts", name);
+        return row(revisions([revision]), h("span", {}, which, ` waits for ${WAITS[waitingFor] ?? waitingFor}`));
+      });
+  return (
+    steps.length > 0 &&
+    section(
+      "Revisions in each step",
+      table(steps, [
+        ["Step", (step) => step.name],
+        ["Running", running, "prose"],
+        ["In progress", (step) => rollouts(step, true), "prose"],
+        ["Waiting", (step) => rollouts(step, false), "prose"],
+      ]),
+    )
+  );
+}
+
+/**
+ * Renders the changes that an approval of the rollout would deploy. They are requested only when the rollout changes, because the hub
+ * reads the manifests of every Application.
+ * @param {View<ObjectName>} view @param {RolloutRow} found
+ */
+export function pendingChanges(view, found) {
+  const load = async () => groups((await api.subresource("GET", "rollouts", found, "diff")).status);
+  return (
+    found.object.status?.number !== undefined &&
+    section("Changes that an approval deploys", renderContent(view.request("diff", load, [found.name, found.version])))
+  );
+}
+
+/** @param {Api.DiffGroup} group */
+const sizeOf = (group) => group.applications.length + group.more;
+
+/** @param {Api.RolloutDiff} diff @returns {Content} */
+function groups(diff) {
+  const all = asArray(diff.groups);
+  const hidden = all.slice(GROUPS_MAX).reduce((sum, group) => sum + sizeOf(group), diff.omitted);
+  if (all.length === 0 && hidden === 0) return h("p.quiet", {}, "No Application has a change left to deploy.");
+  return [
+    hidden > 0 && notice("warn", `The changes to ${count(hidden, "more Application")} are not shown`, "An approval deploys them too."),
+    all.slice(0, GROUPS_MAX).map(oneGroup),
+  ];
+}
+
+/** @param {Api.DiffGroup} group */
+function oneGroup(group) {
+  const { applications, example, destination, resources, omittedResources } = group;
+  const size = sizeOf(group);
+  const versions = [
+    ...(destination
+      ? [
+          {
+            title: "Destination",
+            before: destination.before && { spec: { destination: destination.before } },
+            after: { spec: { destination: destination.after } },
+          },
+        ]
+      : []),
+    ...resources.map(({ kind, name, before, after }) => ({ title: `${kind} ${name}`, before, after })),
+  ];
+  const whose = size > 1 ? ` Names and unchanged lines are those of ${nameOf(example).name}.` : "";
+  return h(
+    "div.stack",
+    { key: example },
+    row(
+      h("strong", {}, `${count(size, "Application")}:`),
+      applications.slice(0, NAMES_MAX).map((one) => link("applications", nameOf(one.application))),
+      size > NAMES_MAX && `and ${number(size - NAMES_MAX)} more`,
+    ),
+    omittedResources > 0 && notice("warn", `${count(omittedResources, "changed resource")} not shown`, "The diff is too large."),
+    manifestDiffs(versions, `− is running now, + is this rollout.${whose}`, "There is no difference to show."),
+  );
+}
