@@ -6,7 +6,9 @@ use windlass_protocol::{
     resource::{Decision, OVERRIDE_OPTION},
     status::{Condition, conditions},
 };
-use windlass_rollout::{Block, BlockCause, Hold, MemberState, Placement, Render, Scope, ScopeId, Track, Version, Wait};
+use windlass_rollout::{
+    Block, BlockCause, Hold, MemberState, Placement, Render, Scope, ScopeId, Stage, Track, Version, Wait,
+};
 
 use super::RolloutView;
 use crate::{
@@ -104,7 +106,12 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
             ("Fix or revert the commit", "sync manually with --override")
         }
     };
-    let retry = if view.is_listed() { format!(" or run `{}`", view.command(Decision::Retry)) } else { String::new() };
+    // `refusal` reads every member, which is too slow for a list of Applications.
+    let is_rolling_back = matches!(view.rollout.stage, Stage::Undoing(_))
+        || view.rollout.has_late_members
+        || scope.member(block.rollout, application).is_some_and(|member| member.state == MemberState::RollingBack);
+    let may_retry = view.is_listed() && scope.pause().is_none() && !is_rolling_back;
+    let retry = if may_retry { format!(" or run `{}`", view.command(Decision::Retry)) } else { String::new() };
     let why = quarantine_reason(&view, revision, block.cause);
     Some(Condition::new(
         conditions::QUARANTINED,
