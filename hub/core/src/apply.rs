@@ -363,6 +363,7 @@ impl Transaction {
             let ours = crate::STATE_VERSION;
             return Err(Rejection::Precondition(format!("state version {version} is newer than this build's {ours}")));
         }
+        self.legacy_raise(version);
         let previous = self.state.meta.version;
         self.state.meta.version = previous.max(version);
         self.mark_targets_outdated(previous);

@@ -9,6 +9,7 @@ mod apply;
 mod explain;
 mod hooks;
 mod lead;
+mod migrate;
 mod planner;
 mod policy;
 mod rules;

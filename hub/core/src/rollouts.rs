@@ -22,7 +22,7 @@ pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, requested_checks},
     applications::{condition, is_rolling_out, keep_placement, placement},
     explain::explain,
-    records::RolloutState,
+    records::{MIGRATED_INPUTS_END, NOT_COMPARED, RolloutState, needed_bundles},
 };
 pub use self::{
     applications::{is_tracked_at, sync_rejection},
@@ -64,4 +64,4 @@ impl From<&ScopeId> for Owner {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -360,7 +360,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         Record::Staged(_, changes) => {
             Ok(changes.iter().filter_map(|planned| Some(planned.change.target.as_ref()?.digest)).collect())
         }
-        Record::Ledger(_, windlass_rollout::Record::Write(write)) => Ok(write.bundles()),
+        Record::Ledger(_, windlass_rollout::Record::Write(write)) => Ok(crate::rollouts::needed_bundles(&write)),
         Record::TransitionPart(_, part) => Ok(part.bundles().collect()),
         Record::Ledger(..)
         | Record::Observation(..)

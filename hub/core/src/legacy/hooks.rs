@@ -50,6 +50,13 @@ impl Transaction {
         }
     }
 
+    /// Converts all gated Rollouts if the state version is about to be raised to one that replaces this module.
+    pub(crate) fn legacy_raise(&mut self, version: u32) {
+        if self.state.has_legacy_rollouts() && version >= super::REPLACED_IN_VERSION {
+            self.migrate();
+        }
+    }
+
     /// Processes deadlines, rollback retries and soaks.
     pub(crate) fn legacy_tick(&mut self, elapsed: Millis) {
         if self.state.has_legacy_rollouts() {

@@ -122,6 +122,9 @@ impl Hub {
     }
 
     fn go_on(&mut self) {
+        if !self.state.has_legacy_rollouts() {
+            return crate::rollouts::tests::run_new_leader(self);
+        }
         for round in 0..100 {
             let name = format!("r{}", self.requests);
             let begin = || planner::begin(&self.state, &BTreeSet::new(), |_| (app(&name), name.clone()));

@@ -11,7 +11,7 @@ use windlass_protocol::{
 };
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Facts, Fleet, Inputs, JoinRender, Link, Plan, Recipe, Render,
-    Repetition, Report, RolloutId, ScopeId, Version,
+    Repetition, Report, RolloutId, ScopeId, Track, Version,
 };
 
 use super::{
@@ -82,7 +82,7 @@ impl Surroundings<'_> {
         let (state, object) = (self.state, &*entry.object);
         let record = state.assignment(name).filter(|record| record.uid == object.uid);
         let track = state.ledger().track(name).map(|(_, _, track)| track);
-        let mut render = self.renders.render(name, object);
+        let mut render = with_migrated_inputs(self.renders.render(name, object), track);
         if let Some(record) = record.filter(|_| state.has_held_target(name)) {
             // Manifests that only an upgrade has changed are not a change.
             let released = || {
@@ -147,6 +147,18 @@ impl Surroundings<'_> {
                 !table.problem.is_empty() || table.at(now).is_some()
             })
     }
+}
+
+/// Adds the stand-in inputs of a migrated rollout to a render of the same version, until that rollout has succeeded. The
+/// render replaces the stored inputs, and they identify the Applications that a failure must roll back.
+fn with_migrated_inputs(render: Render, track: Option<&Track>) -> Render {
+    let running = track.and_then(Track::running).filter(|entry| !entry.is_settled);
+    let (Render::Done(version), Some(running)) = (&render, running) else { return render };
+    let migrated = || running.version.inputs.iter().take_while(|input| *input < super::MIGRATED_INPUTS_END);
+    if migrated().next().is_none() || !running.version.is_same(version) {
+        return render;
+    }
+    Render::Done(Arc::new(Version { inputs: version.inputs.iter().chain(migrated()).collect(), ..(**version).clone() }))
 }
 
 /// Returns the facts that the agent has reported about an Application's current release.
@@ -283,6 +295,9 @@ impl Fleet for HubFleet<'_> {
     }
 
     fn repetition(&self, comparison: &Comparison) -> Option<Repetition> {
+        if comparison.good == Some(super::NOT_COMPARED) {
+            return Some(Repetition::Nothing);
+        }
         self.hub.memory.repetitions.get(comparison).copied()
     }
 

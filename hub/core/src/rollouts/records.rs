@@ -10,9 +10,16 @@ use windlass_protocol::{
     message::ReleaseHealth,
     time::Millis,
 };
-use windlass_rollout::{Ledger, ScopeId, Write};
+use windlass_rollout::{Hold, Input, Ledger, Record, ScopeId, Write};
 
 use crate::state::Map;
+
+/// The good bundle of a hold that blocks only its own version, because the hubs may no longer have the failed bundle to
+/// compare others with. Only the migration from state version 6 creates such holds.
+pub(crate) const NOT_COMPARED: Digest = Digest([0; 32]);
+
+/// The inputs below this value stand for the unknown inputs of a migrated rollout. Real inputs are 64-bit hashes.
+pub(crate) const MIGRATED_INPUTS_END: Input = Input(1 << 20);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RolloutState {
@@ -69,12 +76,25 @@ pub struct RolloutObject {
 impl RolloutState {
     /// Returns the bundles that garbage collection must keep.
     pub(crate) fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
-        self.ledger.bundles().chain(self.parts.values().flat_map(|part| part.bundles()))
+        let stored = self.ledger.records().flat_map(|(_, record)| match record {
+            Record::Write(write) => needed_bundles(&write),
+            Record::Scope { .. } => Vec::new(),
+        });
+        stored.chain(self.parts.values().flat_map(|part| part.bundles()))
     }
 }
 
 impl TransitionPart {
     pub(crate) fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
-        self.writes.iter().flat_map(Write::bundles)
+        self.writes.iter().flat_map(needed_bundles)
+    }
+}
+
+/// Returns the bundles that the hubs must keep for a record.
+pub(crate) fn needed_bundles(write: &Write) -> Vec<Digest> {
+    let is_uncompared = |hold| matches!(hold, Some(Hold::Own { good: Some(good) }) if good.bundle == NOT_COMPARED);
+    match write {
+        Write::Member(_, _, member) if is_uncompared(member.hold) => Vec::new(),
+        _ => write.bundles(),
     }
 }

@@ -67,7 +67,8 @@ fn a_rollback_renders_with_the_rules_of_its_deployment() {
 #[test]
 fn an_upgrade_alone_releases_nothing() {
     for mut hub in [without_policy(true), fleet(CANARY)] {
-        let rollouts = hub.state.rollouts().count();
+        let rollouts = |hub: &Hub| hub.state.objects(Kind::Rollout, None).count();
+        let before = rollouts(&hub);
         hub.upgrade_to("corrected");
         hub.state = plans::reread(&hub);
         let (application, uid) = (app("a"), "a".to_owned());
@@ -77,7 +78,7 @@ fn an_upgrade_alone_releases_nothing() {
         hub.report_rerendered(None);
         hub.wait(100);
         assert_eq!((hub.runs().as_str(), hub.held_applications().as_str()), ("v1 v1 v1 v1", "abcd"));
-        assert_eq!((hub.condition("a", ROLLOUT_PENDING), hub.state.rollouts().count()), (None, rollouts));
+        assert_eq!((hub.condition("a", ROLLOUT_PENDING), rollouts(&hub)), (None, before));
     }
 }
 

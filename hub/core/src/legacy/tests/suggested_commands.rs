@@ -8,7 +8,7 @@ impl Hub {
     /// Runs every currently suggested command, each on its own copy of the state.
     pub(super) fn try_offers(&mut self) {
         // The suggestions cannot change unless an object has changed.
-        if self.state.meta.revision == self.seen {
+        if self.state.meta.revision == self.seen || !self.state.has_legacy_rollouts() {
             return;
         }
         self.seen = self.state.meta.revision;
