@@ -43,7 +43,10 @@ impl Pass<'_> {
                         // A render with a replaced input is from before the change, or from after its revert.
                         let is_current =
                             matches!(&facts.render, Render::Done(it) if !it.inputs.overlaps(&member.change));
-                        if is_current && scope.track(name).is_some_and(|track| !track.is_unsettled()) {
+                        if is_current
+                            && scope.track(name).is_some_and(|track| !track.is_unsettled())
+                            && self.fleet.is_consistent()
+                        {
                             self.set_state(id, name, MemberState::Unchanged);
                         }
                     }

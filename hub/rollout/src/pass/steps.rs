@@ -188,10 +188,9 @@ impl Pass<'_> {
         for (name, member) in self.members(id, |it| it.step == rollout.step && it.state == MemberState::Verified) {
             self.confirm(&name, &member, false);
         }
-        // A canary that could not verify the change returns to its own step, which must account for it.
-        for (name, _) in
-            self.members(id, |it| it.step == rollout.step && it.state == MemberState::Deferred && it.is_canary())
-        {
+        // A canary that did not verify the change returns to its own step, which must account for it.
+        let is_unverified = |member: &Member| matches!(member.state, MemberState::Deferred | MemberState::Failed);
+        for (name, _) in self.members(id, |it| it.step == rollout.step && it.is_canary() && is_unverified(it)) {
             self.edit_member(id, &name, |member| member.step = member.selection.last().copied().unwrap_or(member.step));
         }
         let has_members = self.scope.members(id).any(|(_, member)| member.step == rollout.step);

@@ -31,7 +31,9 @@ impl Oracle {
                 let fails_check = world.git.faults(content).any(|fault| fault == Fault::Check);
                 ensure!(rules.checks.is_empty() || !fails_check, Rule::Success, "{name} fails its check");
             }
-            let is_own = matches!(history.releases.as_slice(), [.., before, last] if last.by == Some((id, member.step)) && before.content.differs_only_in_hook(content))
+            let [.., before, last] = history.releases.as_slice() else { continue };
+            let is_own = last.by == Some((id, member.step))
+                && before.content.differs_only_in_hook(content)
                 && history.releases.iter().all(|it| !it.is_manual)
                 && !self.needs_help
                 && after.rollouts().all(|(_, it)| it.rollback_cause().is_none());
@@ -56,7 +58,7 @@ impl Oracle {
         });
         for value in own {
             for (name, application) in world.applications.iter().filter(|(name, _)| after.member(id, name).is_none()) {
-                // The inputs of an Application that has long had no render are unknown, and an earlier rollout names it.
+                // An earlier rollout names an Application that has long had no render, so its inputs are unknown.
                 let is_unknown = self.history(world, name).unrendered_in.is_some_and(|first| first < id);
                 let is_quarantined = after.track(name).is_some_and(|track| track.block.is_some());
                 let is_old = !self.is_newer_than(world, name, id) && !is_unknown && !is_quarantined;
