@@ -2,8 +2,8 @@
 //!
 //! | module | models |
 //! |---|---|
-//! | `timeline`, `random`, `profile`, `event` | virtual time, randomness, run parameters, event types |
-//! | `hub`, `planner`, `gateway`, `outbox` | replicas, the leader's planner, the hub side of sessions, report batching |
+//! | `timeline`, `random`, `profile`, `event`, `describe` | virtual time, randomness, run parameters, event types, the trace |
+//! | `hub`, `planner`, `rollouts`, `gateway`, `outbox` | replicas, the leader's planner and rollout controller, the hub side of sessions, report batching |
 //! | `agent`, `kubernetes` | the agent's process, disk and sessions; its API server |
 //! | `client`, `git`, `fault` | users, commits, injected faults |
 //! | `bad_agent`, `clocks`, `gated_rollouts`, `checks` | a misbehaving agent; a wrong clock; gated rollouts and their checks |
@@ -14,6 +14,7 @@ mod bad_agent;
 mod checks;
 mod client;
 mod clocks;
+mod describe;
 pub(crate) mod event;
 mod fault;
 mod gated_rollouts;
@@ -29,6 +30,7 @@ mod profile;
 mod random;
 mod recording;
 mod report;
+mod rollouts;
 mod timeline;
 
 use std::{
@@ -193,6 +195,7 @@ impl World {
             Event::Apply(hub) => self.apply(hub),
             Event::GiveUp { hub, request } => self.give_up(hub, request),
             Event::Plan(hub) => self.plan(hub),
+            Event::Control(hub) => self.control(hub),
             Event::Review(hub) => self.review_sessions(hub),
             Event::Flush(hub) => self.flush(hub),
             Event::Tick => {

@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use windlass_chaos::{Options, Plant, Trouble, cli, recording, simulate};
+use windlass_chaos::{Coverage, Options, Plant, Trouble, cli, recording, simulate};
 
 /// The number of events with faults per run. It is low enough to finish in a minute in a debug build, and high enough
 /// to inject every kind of fault.
@@ -59,10 +59,11 @@ fn seeds_of_old_bugs_hold() {
     }
 }
 
-fn holds(options: &Options) {
+fn holds(options: &Options) -> Coverage {
     let outcome = simulate(options);
     println!("{}", cli::describe(options, &outcome));
     assert!(outcome.failure.is_none(), "{}", cli::describe(options, &outcome));
+    outcome.coverage
 }
 
 #[test]
@@ -81,20 +82,15 @@ fn a_clock_that_is_a_year_ahead_has_no_effect() {
 #[test]
 fn a_crashing_commit_stays_in_the_first_step() {
     for seed in sample(1..=3) {
-        holds(&Options { trouble: Some(Trouble::BadCommits), ..Options::new(seed) });
+        let coverage = holds(&Options { trouble: Some(Trouble::BadCommits), ..Options::new(seed) });
+        assert!(coverage.succeeded > 0 && coverage.releases > 0, "seed {seed} does not test rollouts: {coverage}");
     }
 }
 
 #[test]
 fn new_clusters_get_the_verified_revision() {
-    let mut joins = 0;
-    for seed in 1..=4 {
-        let options = Options { trouble: Some(Trouble::Newcomers), ..Options::new(seed) };
-        let outcome = simulate(&options);
-        println!("{}", cli::describe(&options, &outcome));
-        assert!(outcome.failure.is_none(), "{}", cli::describe(&options, &outcome));
-        joins += outcome.coverage.joins;
-    }
+    let run = |seed| holds(&Options { trouble: Some(Trouble::Newcomers), ..Options::new(seed) });
+    let joins: u64 = sample(1..=4).map(|seed| run(seed).joins).sum();
     assert!(joins > 0, "no cluster joined while a rollout was in progress");
 }
 
@@ -149,9 +145,8 @@ fn planted_bugs_of_gateways_are_found() {
 fn planted_bugs_of_misplaced_trust_are_found() {
     is_found_with(Some(Trouble::BadAgent), Plant::BelievesReceipts, 1..=2);
     is_found_with(Some(Trouble::BadCommits), Plant::CountsOldHealth, 1..=3);
-    // This needs a check result to be lost at the decisive moment, which few seeds do.
-    is_found_with(Some(Trouble::BadCommits), Plant::TakesSilenceForGood, 20..=26);
-    is_found_with(Some(Trouble::BadCommits), Plant::ForgetsBadAnswers, 8..=18);
+    is_found_with(Some(Trouble::BadCommits), Plant::TakesSilenceForGood, 1..=3);
+    is_found_with(Some(Trouble::BadCommits), Plant::ForgetsBadAnswers, 1..=6);
     for plant in [Plant::TrustsAnyClock, Plant::IssuesByOwnClock] {
         is_found_with(Some(Trouble::WrongClock), plant, 1..=3);
     }

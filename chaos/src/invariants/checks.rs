@@ -1,15 +1,19 @@
 //! Invariant: a rollout step completes only when its checks pass, and three consecutive failed results fail an
 //! Application.
+//!
+//! The leader decides from its own replica, which may be behind the log. Each decision is therefore compared with the
+//! results in the entries that the replica had applied.
 
 use std::collections::BTreeMap;
 
-use windlass_hub_core::{Command, Envelope, State, command::ReceiptBatch, legacy::Stage, state::MemberState};
+use windlass_hub_core::{Command, Envelope, State, command::ReceiptBatch, rollouts::RolloutView};
 use windlass_protocol::{
     ids::{NamespacedName, Ordinal},
     message::{AssignmentReceipt, Receipt},
-    resource::RolloutMember,
+    resource::Decision,
     status::HealthStatus,
 };
+use windlass_rollout::{Action, MemberState, RolloutId, Scope, Stage};
 
 use super::InvariantViolation;
 use crate::sim::is_good;
@@ -23,7 +27,8 @@ type CheckKey = (NamespacedName, Ordinal, String);
 /// The check results in the log, tracked independently of the hub state.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    heard: BTreeMap<CheckKey, CheckResults>,
+    /// The state of each check after every log entry that changed it, by the entry's index.
+    heard: BTreeMap<CheckKey, BTreeMap<usize, CheckResults>>,
 }
 
 /// The latest result of one check and its number of consecutive failures.
@@ -34,106 +39,116 @@ struct CheckResults {
 }
 
 impl Checks {
-    pub(crate) fn applied(
-        &mut self,
-        envelope: &Envelope,
-        before: &State,
-        state: &State,
-    ) -> Result<(), InvariantViolation> {
+    /// Records the results in the log entry at `index`.
+    pub(crate) fn record(&mut self, index: usize, envelope: &Envelope, before: &State, state: &State) {
         let batches = match &envelope.command {
             Command::Batch { receipts, .. } => receipts.as_slice(),
             _ => &[],
         };
         for batch in batches.iter().filter(|batch| was_accepted(batch, before, state)) {
-            for receipt in &batch.receipts {
-                self.check_report(&batch.cluster, receipt, before, state)?;
-            }
+            batch.receipts.iter().for_each(|receipt| self.record_report(index, &batch.cluster, receipt, before));
         }
-        // A write may be a user's decision to promote the step without waiting.
-        match &envelope.command {
-            Command::Write { .. } => Ok(()),
-            _ => self.check_completed_steps(before, state),
+        // Results do not carry over to another step or rollout.
+        for (name, _) in state.assignments().filter(|(name, _)| checked_for(before, name) != checked_for(state, name)) {
+            self.restart(index, name);
         }
     }
 
-    fn check_report(
-        &mut self,
-        cluster: &str,
-        receipt: &Receipt,
-        before: &State,
-        state: &State,
-    ) -> Result<(), InvariantViolation> {
+    fn record_report(&mut self, index: usize, cluster: &str, receipt: &Receipt, before: &State) {
         match receipt {
-            Receipt::V1(receipt) => self.record_health(receipt, receipt.health, before),
-            Receipt::V2(receipt, release) => self.record_health(receipt, release.health, before),
+            Receipt::V1(receipt) => self.record_health(index, receipt, receipt.health, before),
+            Receipt::V2(receipt, release) => self.record_health(index, receipt, release.health, before),
             Receipt::Checked { application, uid, ordinal, check, answer } => {
-                let record = before.assignment(application);
+                let record = before.assignment(application).filter(|_| checked_for(before, application).is_some());
                 if record.is_none_or(|it| it.cluster != cluster || it.uid != *uid || it.ordinal != *ordinal) {
-                    return Ok(());
+                    return;
                 }
                 let heard = self.heard.entry((application.clone(), *ordinal, check.clone())).or_default();
-                heard.is_good = is_good(answer) == Some(true);
-                match is_good(answer) {
-                    Some(true) => heard.bad = 0,
-                    Some(false) => heard.bad += 1,
-                    None => {}
-                }
-                if heard.bad >= BAD_MAX && is_verified_in_current_step(application, state) {
-                    let bad = heard.bad;
-                    return Err(finding(format!(
-                        "{application} is treated as verified after {bad} consecutive failures of check {check}"
-                    )));
-                }
+                let earlier = heard.last_key_value().map_or(0, |(_, results)| results.bad);
+                let bad = is_good(answer).map_or(earlier, |is_good| if is_good { 0 } else { earlier + 1 });
+                heard.insert(index, CheckResults { is_good: is_good(answer) == Some(true), bad });
             }
             Receipt::Ended { .. } | Receipt::Orphaned { .. } | Receipt::EndFailed { .. } => {}
         }
+    }
+
+    /// Discards an Application's results when it reports that it is unhealthy, because its checks then start again.
+    fn record_health(&mut self, index: usize, receipt: &AssignmentReceipt, health: HealthStatus, before: &State) {
+        let is_current = before.assignment(&receipt.application).is_some_and(|it| it.ordinal == receipt.ordinal);
+        if is_current && health != HealthStatus::Healthy {
+            self.restart(index, &receipt.application);
+        }
+    }
+
+    fn restart(&mut self, index: usize, application: &NamespacedName) {
+        for (_, heard) in self.heard.iter_mut().filter(|((own, ..), _)| own == application) {
+            heard.insert(index, CheckResults::default());
+        }
+    }
+
+    /// Checks the commands of one complete pass of the rollout controller. It has read `state`, which contains the first
+    /// `applied` log entries.
+    pub(crate) fn decided<'a>(
+        &self,
+        state: &State,
+        applied: usize,
+        commands: impl Iterator<Item = &'a Command>,
+    ) -> Result<(), InvariantViolation> {
+        let mut ledger = state.ledger().clone();
+        for command in commands {
+            if let Command::StageTransition { scope, part, .. } | Command::Transition { scope, part, .. } = command {
+                ledger.store(scope, &part.writes);
+            }
+        }
+        let results = |application: &NamespacedName, check: &str| {
+            let ordinal = state.assignment(application).map(|record| record.ordinal).unwrap_or_default();
+            let heard = self.heard.get(&(application.clone(), ordinal, check.to_owned()));
+            heard.and_then(|heard| heard.range(..applied).next_back()).map(|(_, it)| *it).unwrap_or_default()
+        };
+        for view in RolloutView::all(state).filter(|view| view.rollout.is_open()) {
+            ledger.scope(view.scope_id).map_or(Ok(()), |after| check_rollout(&view, after, results))?;
+        }
         Ok(())
     }
+}
 
-    /// Resets an Application's failure counts when it reports its health, and discards passing results if it is
-    /// unhealthy. The hub may restart the checks after such a report.
-    fn record_health(&mut self, receipt: &AssignmentReceipt, health: HealthStatus, before: &State) {
-        let record = before.assignment(&receipt.application).filter(|record| record.ordinal == receipt.ordinal);
-        if record.is_none_or(|record| record.rollout.is_none()) {
-            return;
-        }
-        let is_well = health == HealthStatus::Healthy;
-        let own = self.heard.iter_mut().filter(|((application, ..), _)| *application == receipt.application);
-        for (_, heard) in own {
-            *heard = CheckResults { is_good: heard.is_good && is_well, bad: 0 };
-        }
-    }
-
-    fn check_completed_steps(&self, before: &State, state: &State) -> Result<(), InvariantViolation> {
-        for (name, gates, rollout) in before.gated().filter(|(_, gates, _)| gates.stage == Stage::Releasing) {
-            let Some(rules) = gates.rule(rollout.step).filter(|rules| !rules.checks.is_empty() && !gates.is_promoted)
-            else {
-                continue;
-            };
-            let has_succeeded = state.gates(name).is_some_and(|gates| gates.stage == Stage::Succeeded);
-            let Some(now) = state.rollout(name).filter(|now| has_succeeded || now.step > rollout.step) else {
-                continue;
-            };
-            let members = rollout.spec.steps.get(rollout.step).map(|step| step.members.as_slice()).unwrap_or_default();
-            let lacks = |member: &&RolloutMember| {
-                let Some(record) = state.assignment(&member.application) else { return false };
-                let is_good = |check: &str| {
-                    let subject = (member.application.clone(), record.ordinal, check.to_owned());
-                    self.heard.get(&subject).is_some_and(|heard| heard.is_good)
-                };
-                record.cluster == member.cluster
-                    && now.done.get(&member.application) == Some(MemberState::Proven)
-                    && !rules.checks.iter().all(|check| is_good(&check.question.name))
-            };
-            if let Some(member) = members.iter().find(lacks) {
-                let (step, application) = (&rules.name, &member.application);
+/// Checks the verified members of the steps that a decision completes or leaves running. `after` is its result.
+fn check_rollout(
+    before: &RolloutView<'_>,
+    after: &Scope,
+    results: impl Fn(&NamespacedName, &str) -> CheckResults,
+) -> Result<(), InvariantViolation> {
+    let (name, current) = (before.name, before.rollout.step);
+    let Some(rollout) = after.rollout(before.id) else { return Ok(()) };
+    let mut requests = before.scope.requests().iter().filter(|request| request.rollout == before.id);
+    let is_promoted =
+        before.rollout.run.is_promoted || requests.any(|it| it.action == Action::Decide(Decision::Promote));
+    let verified = after.members(before.id).filter(|(_, it)| it.state == MemberState::Verified && !it.is_late);
+    for (application, member) in verified {
+        let has_passed = (current..rollout.step).contains(&member.step) && !(is_promoted && member.step == current);
+        let was_verified = before.scope.member(before.id, application).is_some_and(|it| it.state == member.state);
+        let is_running = was_verified && member.step == rollout.step && rollout.stage == Stage::Running;
+        for check in rollout.rules(member.step).into_iter().flat_map(|rules| &rules.checks) {
+            let (step, check) = (member.step, &check.question.name);
+            let CheckResults { is_good, bad } = results(application, check);
+            if has_passed && !is_good {
                 return Err(finding(format!(
-                    "rollout {name}: step {step} completed although {application} has not passed all checks"
+                    "rollout {name}: step {step} completed although {application} has not passed check {check}"
+                )));
+            }
+            if is_running && bad >= BAD_MAX {
+                return Err(finding(format!(
+                    "{application} is treated as verified after {bad} consecutive failures of check {check}"
                 )));
             }
         }
-        Ok(())
     }
+    Ok(())
+}
+
+/// Returns the rollout and step whose checks an Application's agent is asked to run.
+fn checked_for(state: &State, application: &NamespacedName) -> Option<(RolloutId, usize)> {
+    state.ledger().track(application).and_then(|(_, _, track)| track.guard.checks)
 }
 
 /// Returns whether the hub accepted a batch of status reports. It ignores duplicates and batches from an earlier agent
@@ -141,16 +156,6 @@ impl Checks {
 fn was_accepted(batch: &ReceiptBatch, before: &State, state: &State) -> bool {
     let known = |state: &State| state.cluster(&batch.cluster).map(|record| (record.incarnation, record.receipts));
     known(state) == Some((batch.incarnation, batch.up_to)) && known(before) != known(state)
-}
-
-/// Returns whether an Application is marked as verified in the rollout step that is in progress.
-fn is_verified_in_current_step(application: &NamespacedName, state: &State) -> bool {
-    let name = state.assignment(application).and_then(|record| record.rollout.as_ref());
-    name.and_then(|name| state.gates(name).zip(state.rollout(name))).is_some_and(|(gates, rollout)| {
-        gates.stage == Stage::Releasing
-            && rollout.step_of(application) == Some(rollout.step)
-            && rollout.done.get(application) == Some(MemberState::Proven)
-    })
 }
 
 const fn finding(message: String) -> InvariantViolation {

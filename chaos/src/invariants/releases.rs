@@ -14,8 +14,9 @@ use crate::sim::History;
 pub(crate) struct Releases {
     state: BTreeMap<(String, String), Ordinal>,
     disks: BTreeMap<(String, String), Ordinal>,
-    /// The bundles that new Applications received because other Applications had verified them, by Application UID.
-    joined: BTreeSet<(String, Digest)>,
+    /// The bundles that have been an Application's last good one. A new Application may receive one of them although a
+    /// newer rollout has already reached the Applications that verified it.
+    verified: BTreeSet<Digest>,
 }
 
 impl Releases {
@@ -26,6 +27,9 @@ impl Releases {
         history: &History,
         crashing: &BTreeSet<Digest>,
     ) -> Result<(), InvariantViolation> {
+        let good = state.assignments().filter_map(|(_, record)| Some((&record.uid, record.last_good.as_ref()?.digest)));
+        let good = good.filter(|(uid, digest)| history.was_target(uid, *digest) && !crashing.contains(digest));
+        self.verified.extend(good.map(|(_, digest)| digest));
         let mut now = BTreeMap::new();
         for (name, record) in state.assignments() {
             let key = (record.uid.clone(), record.cluster.clone());
@@ -37,15 +41,7 @@ impl Releases {
             }
             now.insert(key, record.ordinal);
             let Some(released) = &record.released else { continue };
-            let proven = (record.uid.clone(), released.digest);
-            if !history.was_target(&record.uid, released.digest) && !self.joined.contains(&proven) {
-                let by_others = state.assignments().any(|(other, record)| {
-                    other != name && record.last_good.as_ref().is_some_and(|good| good.digest == released.digest)
-                });
-                if by_others && !crashing.contains(&released.digest) {
-                    self.joined.insert(proven);
-                    continue;
-                }
+            if !history.was_target(&record.uid, released.digest) && !self.verified.contains(&released.digest) {
                 let digest = released.digest.short();
                 return Err(finding(format!(
                     "Application {name}: bundle {digest} was released but was never its target"

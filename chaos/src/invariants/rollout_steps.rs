@@ -3,8 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use windlass_hub_core::{State, state::MemberState};
-use windlass_protocol::{ids::Digest, resource::RolloutMember, status::HealthStatus};
+use windlass_hub_core::{Command, Envelope, State, rollouts::RolloutView};
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    status::HealthStatus,
+};
+use windlass_rollout::{Member, MemberState, RolloutId, Scope};
 
 use super::InvariantViolation;
 
@@ -17,77 +21,86 @@ impl RolloutSteps {
     /// lists the bundles that never become healthy.
     pub(crate) fn applied(
         crashing: &BTreeSet<Digest>,
+        envelope: &Envelope,
         before: &State,
         state: &State,
     ) -> Result<(), InvariantViolation> {
-        if before.meta().revision == state.meta().revision {
+        Self::verified(crashing, state)?;
+        // Gates do not block a user's sync.
+        if state.has_legacy_rollouts() || matches!(envelope.command, Command::Operate { .. }) {
             return Ok(());
         }
-        for (name, gates, rollout) in state.gated() {
-            let members = rollout.spec.steps.iter().flat_map(|step| &step.members);
-            // An Application that was rolled back is verified at its previous bundle, not at the crashing one.
-            let has_it = |member: &RolloutMember| {
-                let record = state.assignment(&member.application);
-                record.and_then(|it| it.released.as_ref()).is_some_and(|released| released.digest == member.digest)
-            };
-            let is_proven = |application| rollout.done.get(application) == Some(MemberState::Proven);
-            let mut proven = members
-                .filter(|member| crashing.contains(&member.digest) && is_proven(&member.application) && has_it(member));
-            if let Some(member) = proven.find(|member| !gates.excused.contains_key(&member.application)) {
-                return Err(finding(format!(
-                    "Application {} is marked as verified with a crashing bundle in rollout {name}",
-                    member.application
-                )));
+        for (name, _) in state.assignments() {
+            let Some(digest) = released(state, name).filter(|it| released(before, name) != Some(*it)) else { continue };
+            let tracked = state.ledger().track(name);
+            let running = tracked.and_then(|(_, _, track)| track.running());
+            // The rollout numbered zero stands for whatever ran before the policy, which a rollback may restore.
+            if running.is_some_and(|it| it.rollout == RolloutId::default() && it.version.bundle.digest == digest) {
+                continue;
             }
-            let Some(earlier) = before.rollout(name).filter(|_| rollout.step > 0) else { continue };
-            let mut released = rollout.spec.steps.iter().skip(1).flat_map(|step| &step.members).filter(|member| {
-                let digest = |state: &State| {
-                    let record = state.assignment(&member.application).filter(|it| it.cluster == member.cluster)?;
-                    Some(record.released.as_ref()?.digest)
-                };
-                let was = digest(before);
-                was != digest(state)
-                    && digest(state) == Some(member.digest)
-                    && crashing.contains(&member.digest)
-                    && was.is_some_and(|was| !crashing.contains(&was))
+            let found = tracked.zip(running).and_then(|((_, scope, track), entry)| {
+                Some((scope, track, entry.rollout, scope.member(entry.rollout, name)?))
             });
-            if let Some(member) = released.next() {
-                let (step, application) = (earlier.step, &member.application);
-                return Err(finding(format!(
-                    "rollout {name} rolled out a crashing bundle to {application} after step {step}"
-                )));
+            let step = found.filter(|(.., member)| digest_of(member) == Some(digest)).map(|(.., member)| member.step);
+            if crashing.contains(&digest) && step != Some(0) {
+                let place = step.map_or("outside any rollout".to_owned(), |step| format!("in step {step}"));
+                return Err(finding(format!("a crashing bundle was rolled out to {name} {place}")));
             }
-        }
-        Self::in_flight(before, state)
-    }
-
-    /// Checks that a step updates no further Application while `maxUpdate` Applications are in progress. An updated
-    /// Application is in progress whenever it is not reported healthy, for example again after an agent restart.
-    fn in_flight(before: &State, state: &State) -> Result<(), InvariantViolation> {
-        for (name, gates, rollout) in state.gated() {
-            let most = gates.rule(rollout.step).and_then(|rules| rules.max_update);
-            let (Some(most), Some(step)) = (most, rollout.spec.steps.get(rollout.step)) else { continue };
-            let has_it = |state: &State, member: &RolloutMember| {
-                let released = state.assignment(&member.application).and_then(|record| record.released.as_ref());
-                released.is_some_and(|bundle| bundle.digest == member.digest)
-            };
-            let is_fine = |member: &RolloutMember| {
-                let receipt = state.assignment(&member.application).and_then(|record| record.receipt.as_ref());
-                receipt.is_some_and(|it| it.applied == Some(member.digest) && it.health == HealthStatus::Healthy)
-            };
-            let on_its_way = step.members.iter().filter(|member| {
-                has_it(state, member) && !is_fine(member) && rollout.done.get(&member.application).is_none()
-            });
-            let now = on_its_way.count();
-            let releases = step.members.iter().any(|member| has_it(state, member) && !has_it(before, member));
-            if releases && now > most {
-                return Err(finding(format!(
-                    "rollout {name}: {now} Applications are updating, but maxUpdate is {most}"
-                )));
+            if let Some((scope, _, id, member)) = found.filter(|(_, track, ..)| !track.is_rolled_back) {
+                Self::in_flight(state, scope, id, member)?;
             }
         }
         Ok(())
     }
+
+    fn verified(crashing: &BTreeSet<Digest>, state: &State) -> Result<(), InvariantViolation> {
+        for view in RolloutView::all(state) {
+            let mut verified = view.members().filter(|(_, member)| member.state == MemberState::Verified);
+            if let Some((name, _)) = verified.find(|(_, it)| digest_of(it).is_some_and(|it| crashing.contains(&it))) {
+                let rollout = view.name;
+                return Err(finding(format!(
+                    "Application {name} is marked as verified with a crashing bundle in rollout {rollout}"
+                )));
+            }
+        }
+        for (name, track) in state.ledger().scopes().flat_map(|(_, scope)| scope.tracks()) {
+            let mut healthy = track.history.iter().filter(|it| it.is_healthy && it.rollout != RolloutId::default());
+            if healthy.any(|entry| crashing.contains(&entry.version.bundle.digest)) {
+                return Err(finding(format!("Application {name} has a crashing bundle as a version to roll back to")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the step of `updated` has at most `maxUpdate` Applications in progress. An updated Application is in
+    /// progress whenever it is not reported healthy, for example again after an agent restart.
+    fn in_flight(state: &State, scope: &Scope, id: RolloutId, updated: &Member) -> Result<(), InvariantViolation> {
+        let Some(share) = scope.rollout(id).and_then(|rollout| rollout.rules(updated.step)?.max_update) else {
+            return Ok(());
+        };
+        let step = || scope.members(id).filter(|(_, member)| member.step == updated.step);
+        let is_in_progress = |name: &NamespacedName, member: &Member| {
+            let receipt = state.assignment(name).and_then(|record| record.receipt.as_ref());
+            let is_fine =
+                receipt.is_some_and(|it| it.applied == digest_of(member) && it.health == HealthStatus::Healthy);
+            let is_manual = scope.track(name).and_then(|track| track.running()).is_some_and(|entry| entry.is_manual);
+            let is_open = matches!(member.state, MemberState::Waiting | MemberState::Updating);
+            released(state, name) == digest_of(member) && is_open && !is_fine && !is_manual
+        };
+        let (now, most) = (step().filter(|(name, it)| is_in_progress(name, it)).count(), share.of(step().count()));
+        if now > most {
+            return Err(finding(format!("rollout {}: {now} Applications are updating, but maxUpdate is {most}", id.0)));
+        }
+        Ok(())
+    }
+}
+
+fn released(state: &State, application: &NamespacedName) -> Option<Digest> {
+    Some(state.assignment(application)?.released.as_ref()?.digest)
+}
+
+fn digest_of(member: &Member) -> Option<Digest> {
+    member.version.as_ref().map(|version| version.bundle.digest)
 }
 
 const fn finding(message: String) -> InvariantViolation {

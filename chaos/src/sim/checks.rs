@@ -1,13 +1,13 @@
 //! Simulated rollout checks. Hubs send the queries to agents, which report results based on the deployed resources.
 //! Some results are missing or late.
 
-use windlass_hub_core::{Command, Envelope, rules::CommonRules, windows::Moment};
+use windlass_hub_core::{Command, Envelope, State, rules::CommonRules, windows::Moment};
 use windlass_protocol::{
     checks::CheckResult,
     ids::{Incarnation, NamespacedName, Ordinal},
     json,
     message::Receipt,
-    rules::RulesDocument,
+    rules::{ApplicationRules, RulesDocument},
     time::Millis,
 };
 
@@ -31,6 +31,12 @@ pub(crate) struct CheckRunner {
 }
 
 impl CheckRunner {
+    /// Returns the hub's record of an Application's last report, as the rules for a new reconciler.
+    pub(super) fn last_report(&self, application: &NamespacedName, uid: &str) -> ApplicationRules {
+        let last = self.rules.rules().ok().and_then(|rules| rules.of(application, uid).last);
+        ApplicationRules { last, ..ApplicationRules::default() }
+    }
+
     fn follow(&mut self, document: RulesDocument) {
         let rules = document.rules().unwrap_or_default();
         let asked = rules.applications.iter().filter_map(|(name, said)| {
@@ -48,12 +54,26 @@ impl World {
     /// Sends the rules document, which lists the rollout checks, to the agent on link `id`. Only runs with gated
     /// rollouts need it.
     pub(super) fn send_rules(&mut self, id: u64) {
+        self.send_document(id, CommonRules::document);
+    }
+
+    /// Sends the rules with each Application's last report, for an agent that has no local state. Without them, it
+    /// would take the failures of its current release for older ones, which rollouts ignore.
+    pub(super) fn send_last_reports(&mut self, id: u64) {
+        self.send_document(id, CommonRules::document_with_last_reports);
+    }
+
+    fn send_document<E>(
+        &mut self,
+        id: u64,
+        document: impl Fn(&CommonRules, &State, &str, Moment<'_>) -> Result<RulesDocument, E>,
+    ) {
         let Some(link) = self.links.get_mut(&id).filter(|_| self.trouble.is_some_and(Trouble::is_in_rings)) else {
             return;
         };
         let Some(node) = self.hubs.get(&link.hub) else { return };
         let moment = Moment { calendar: &NoCalendar, now: node.state.meta().wall };
-        if let Ok(document) = CommonRules::new(&node.state).document(&node.state, &link.cluster, moment) {
+        if let Ok(document) = document(&CommonRules::new(&node.state), &node.state, &link.cluster, moment) {
             link.session.handle_rules(&document);
         }
     }
@@ -94,7 +114,7 @@ impl World {
 
     /// Returns the simulated Prometheus result for an Application on the cluster `name`.
     fn check_answer(&mut self, name: &str, application: &NamespacedName) -> CheckResult {
-        if self.time.fault(120) {
+        if self.time.fault(self.time.profile.unanswered) {
             return CheckResult::unanswered("connection refused");
         }
         if self.time.fault(60) {

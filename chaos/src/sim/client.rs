@@ -15,7 +15,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{World, event::Event, hub::Waiter};
+use super::{World, event::Event, gated_rollouts::FLEET_LABEL, hub::Waiter};
 use crate::Trouble;
 
 const SUBJECT: &str = "user:admin";
@@ -152,11 +152,15 @@ impl World {
     fn sync_application(&mut self, hub: u64) {
         let prune = self.time.random.chance(500);
         let Some((key, record)) = self.some(hub, Kind::Application) else { return };
+        self.request_sync(hub, key, &record, prune);
+    }
+
+    pub(super) fn request_sync(&mut self, hub: u64, key: ObjectKey, record: &ObjectRecord, prune: bool) {
         let mut value = record.value();
         let operation = json!({"initiatedBy": {"username": "admin"}, "sync": {"prune": prune}});
         json::set(&mut value, &["operation"], operation);
         self.coverage.operations_asked += 1;
-        self.replace(hub, key, &record, &value);
+        self.replace(hub, key, record, &value);
     }
 
     /// Creates, changes or deletes the simulation's only ApplicationSet.
@@ -248,8 +252,11 @@ impl World {
 
     pub(crate) fn add_cluster(&mut self, hub: u64, name: &str) {
         let key = ObjectKey::new(Kind::Cluster, "", name);
-        let body =
+        let mut body =
             json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}, "spec": {}});
+        if self.is_in_first_fleet(name) {
+            json::set(&mut body, &["metadata", "labels", FLEET_LABEL], json!("true"));
+        }
         self.create(hub, key, &body);
     }
 

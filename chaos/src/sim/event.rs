@@ -25,6 +25,8 @@ pub(crate) enum Event {
     },
     /// This hub's planner runs one pass.
     Plan(u64),
+    /// This hub's rollout controller runs one pass.
+    Control(u64),
     /// This hub reconciles its open sessions with the replicated state.
     Review(u64),
     /// This hub proposes its batched session changes and status reports.

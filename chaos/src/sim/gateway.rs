@@ -215,6 +215,9 @@ impl World {
                     self.session_change(hub, SessionChange::Acknowledged { cluster, epoch, generation });
                 }
                 HubAction::Delta { epoch, generation } => {
+                    if generation == Generation::ZERO {
+                        self.send_last_reports(id);
+                    }
                     let Some(node) = self.hubs.get(&hub) else { return };
                     let state = node.older.as_ref().unwrap_or(&node.state);
                     let mut parts = desired::delta(state, &cluster, epoch, generation);

@@ -7,14 +7,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_hub_core::{
-    Command, Envelope, ObjectKey, Precondition, Rejection, Reply, State,
-    apply::Applied,
-    command::{ENVELOPE_BYTES_MAX, PlannedChange, ReceiptBatch},
+    Command, Envelope, ObjectKey, Precondition, Rejection, Reply, State, apply::Applied, command::ENVELOPE_BYTES_MAX,
     snapshot,
 };
-use windlass_protocol::{codec, ids::RequestId, message::Receipt, time::Millis};
+use windlass_protocol::{codec, ids::RequestId, time::Millis};
 
-use super::{World, checks::with_altered_results, event::Event, outbox::Part};
+use super::{
+    World, checks::with_altered_results, describe::describe, event::Event, outbox::Part, rollouts::RolloutLoop,
+};
 use crate::{
     Plant, Trouble,
     invariants::{AgentIsolation, HubTime, Plans, RolloutSteps, Rollouts},
@@ -39,6 +39,7 @@ pub(crate) struct Hub {
     pub(crate) commit: usize,
     /// The planner's caches and results. They are empty unless the hub considers itself the leader.
     pub(crate) planner: super::planner::PlannerMemory,
+    pub(crate) rollouts: RolloutLoop,
     pub(crate) waiters: BTreeMap<RequestId, Waiter>,
     /// An outdated copy of the state, used by [`Plant::OlderGeneration`].
     pub(crate) older: Option<State>,
@@ -58,8 +59,13 @@ struct Snapshot {
 pub(crate) enum Waiter {
     Client,
     Planner,
+    /// The rollout controller, with the commands that follow this one.
+    Rollout(Vec<Command>),
     Gateway,
-    Enrol { agent: String, serial: [u8; 16] },
+    Enrol {
+        agent: String,
+        serial: [u8; 16],
+    },
     Batch(Vec<Part>),
 }
 
@@ -67,6 +73,7 @@ impl Hub {
     fn stop_leading(&mut self) {
         self.leading = false;
         self.planner = super::planner::PlannerMemory::default();
+        self.rollouts = RolloutLoop::default();
     }
 
     pub(crate) fn new(clock_skew: u64) -> Self {
@@ -77,6 +84,7 @@ impl Hub {
             leading: false,
             commit: 0,
             planner: super::planner::PlannerMemory::default(),
+            rollouts: RolloutLoop::default(),
             waiters: BTreeMap::new(),
             older: None,
             clock_skew,
@@ -214,6 +222,7 @@ impl World {
         for effect in applied.effects {
             self.effect(hub, effect);
         }
+        self.control_soon(hub);
         true
     }
 
@@ -238,9 +247,10 @@ impl World {
             self.history.observe(state);
             findings.push(invariants.generations.in_state(state));
             findings.push(invariants.releases.in_state(state, &self.history, &self.crashing));
-            findings.push(Rollouts::in_state(state));
-            findings.push(RolloutSteps::applied(&self.crashing, before, state));
-            findings.push(invariants.checks.applied(envelope, before, state));
+            findings.push(Rollouts::applied(before, state));
+            findings.push(RolloutSteps::applied(&self.crashing, envelope, before, state));
+            invariants.checks.record(index, envelope, before, state);
+            self.coverage.count_rollouts(before, state);
             findings.push(invariants.brake.applied(envelope, &applied.effects, state));
             let news = applied.result.is_ok() && !applied.effects.is_empty();
             if news {
@@ -271,9 +281,10 @@ impl World {
                     self.invariants.acknowledged.acknowledge(request, index);
                 }
             }
-            Waiter::Planner | Waiter::Gateway => {}
+            Waiter::Rollout(rest) if matches!(result, Some(Ok(_))) => self.propose_in_order(hub, rest),
             Waiter::Enrol { agent, serial } => self.enrolled(&agent, (hub, serial), result),
             Waiter::Batch(parts) => self.batch_answered(hub, parts, result.as_ref()),
+            Waiter::Planner | Waiter::Rollout(_) | Waiter::Gateway => {}
         }
     }
 
@@ -408,53 +419,4 @@ fn without_preconditions(envelope: &Envelope, state: &State) -> Envelope {
         }
     }
     envelope
-}
-
-fn describe(envelope: &Envelope) -> String {
-    let text = match &envelope.command {
-        Command::Stage { plan, part, changes } => format!("stage {plan}/{part}: {}", describe_changes(changes)),
-        Command::Activate { rollout, owner, parts, changes, .. } => {
-            let changes = describe_changes(changes);
-            format!("activate {rollout} of {owner}: {parts} parts and {changes}")
-        }
-        Command::Write { writes } => {
-            let names = writes.iter().map(|write| match write {
-                windlass_hub_core::command::Write::Create { key, .. } => format!("create {key}"),
-                windlass_hub_core::command::Write::Replace { key, part, .. } => format!("replace {key} {part:?}"),
-                windlass_hub_core::command::Write::Delete { key } => format!("delete {key}"),
-            });
-            names.collect::<Vec<_>>().join(", ")
-        }
-        Command::Batch { hub, sessions, receipts } => {
-            let parts: Vec<String> = receipts.iter().map(describe_receipts).collect();
-            format!("batch of hub {hub}: {sessions:?} {}", parts.join("; "))
-        }
-        other => {
-            let text = format!("{other:?}");
-            text.chars().take(120).collect()
-        }
-    };
-    format!("{:?} by {}: {text}", envelope.request, envelope.source)
-}
-
-fn describe_changes(changes: &[PlannedChange]) -> String {
-    changes.iter().map(|planned| planned.change.application.name.as_str()).collect::<Vec<_>>().join(" ")
-}
-
-fn describe_receipts(batch: &ReceiptBatch) -> String {
-    let ReceiptBatch { cluster, incarnation, up_to, receipts } = batch;
-    let names = receipts.iter().map(|receipt| match receipt {
-        Receipt::V1(receipt) => format!("{} {:?} {:?}", receipt.application.name, receipt.sync, receipt.health),
-        Receipt::V2(receipt, release) => {
-            format!("{} {:?} {:?} by its release", receipt.application.name, receipt.sync, release.health)
-        }
-        Receipt::Ended { application, uid } => {
-            format!("{}/{} deleted", application.name, uid.get(..4).unwrap_or_default())
-        }
-        Receipt::Orphaned { application, .. } => format!("{} orphaned", application.name),
-        Receipt::EndFailed { application, .. } => format!("{} deletion failed", application.name),
-        Receipt::Checked { application, check, answer, .. } => format!("{} {check}: {answer}", application.name),
-    });
-    let names = names.collect::<Vec<_>>().join(", ");
-    format!("status reports from {cluster}/{incarnation} up to {up_to}: {names}")
 }

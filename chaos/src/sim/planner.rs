@@ -12,13 +12,14 @@ use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State,
     command::{InitialBundle, Write},
     planner::{
-        self, Applications, PendingRequest, PlanLimits, Plans, PreparedApplication, RenderedSources, SetOutcome,
-        SetRender, SourceResolution, inputs,
+        self, Applications, PendingRequest, PlanLimits, Plans, PreparedApplication, RenderedSources, Renders,
+        SetOutcome, SetRender, SourceResolution, inputs,
         references::RefSnapshot,
         regeneration::SharedInputs,
         requests,
         tracker::{PlanOutcome, RenderAttempt},
     },
+    rollouts,
     windows::{Calendar, Moment},
 };
 use windlass_protocol::{
@@ -26,6 +27,7 @@ use windlass_protocol::{
     resource::{ApplicationSetSpec, GitItem, Kind, RolloutCause, SyncWindow, parse},
     time::Millis,
 };
+use windlass_rollout::Input;
 
 pub(crate) use self::memory::PlannerMemory;
 use self::memory::{CREDENTIALS, Simulated};
@@ -50,7 +52,7 @@ impl Calendar for NoCalendar {
 }
 
 /// A stub for Git access, because the simulation uses no Git generators.
-struct NoSources;
+pub(super) struct NoSources;
 
 /// Returns the path of the first source. Simulated Applications have only one.
 fn path(render: &planner::RenderableApplication) -> &str {
@@ -92,7 +94,7 @@ impl World {
             .into_iter()
             .map(|step| (Command::Write { writes: step.writes }, step.preconditions));
         plans.extend(garbage);
-        plans.extend(plan_operations(&state, self.wall_of(hub)));
+        plans.extend(plan_operations(&state, &memory.tracker.renders, self.wall_of(hub)));
         let uid = uuid_v4(self.time.random.bytes16());
         let name = |owner: &ObjectKey| {
             let suffix: String = uid.chars().take(8).collect();
@@ -113,6 +115,7 @@ impl World {
         for (command, preconditions) in plans {
             self.propose(hub, (subject, command), preconditions, Waiter::Planner);
         }
+        self.control_soon(hub);
     }
 
     fn compare(&self, state: &State) -> Option<Command> {
@@ -190,27 +193,34 @@ impl World {
         let (directory, revision) = (path(&render).to_owned(), format!("{commit:040x}"));
         let keys = render.sources.iter().map(|source| (source.repo_url.clone(), source.target_revision.clone()));
         let sources = keys.map(|key| memory.tracker.source(key, RefSnapshot::at(revision.clone()))).collect();
-        let mut files = Vec::new();
-        let attempt = match self.git.render(commit, &directory) {
+        let files;
+        let attempt = match self.render(commit, &directory) {
             Err(error) => RenderAttempt::Failed { problems: vec![error], is_transient: false },
-            Ok(rendered) => {
-                let manifests = rendered.blobs.iter().filter(|(digest, _)| *digest != rendered.bundle.digest);
-                files.extend(manifests.map(|(digest, _)| inputs::file("", &directory, Some(&digest.to_string()))));
-                self.blobs.extend(rendered.blobs);
-                self.crashing.extend(rendered.crashes.then_some(rendered.bundle.digest));
-                let observed = RenderedSources {
-                    bundle: rendered.bundle,
-                    source_type: "Directory".to_owned(),
-                    images: Vec::new(),
-                    kinds: rendered.kinds,
-                    shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
-                    warnings: Vec::new(),
-                };
+            Ok((observed, read)) => {
+                files = read;
                 memory.directories.insert(directory.clone());
                 RenderAttempt::Rendered { observed, read: Some(vec![&directory]), files: &files }
             }
         };
         PlanOutcome::of_attempt(Arc::clone(record), *render, (sources, revision), Vec::new(), attempt)
+    }
+
+    /// Renders a directory and stores its blobs. Returns the result with the files that were read.
+    pub(super) fn render(&mut self, commit: usize, directory: &str) -> Result<(RenderedSources, Vec<Input>), String> {
+        let rendered = self.git.render(commit, directory)?;
+        let manifests = rendered.blobs.iter().filter(|(digest, _)| *digest != rendered.bundle.digest);
+        let files = manifests.map(|(digest, _)| inputs::file("", directory, Some(&digest.to_string()))).collect();
+        self.blobs.extend(rendered.blobs);
+        self.crashing.extend(rendered.crashes.then_some(rendered.bundle.digest));
+        let observed = RenderedSources {
+            bundle: rendered.bundle,
+            source_type: "Directory".to_owned(),
+            images: Vec::new(),
+            kinds: rendered.kinds,
+            shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
+            warnings: Vec::new(),
+        };
+        Ok((observed, files))
     }
 
     fn plan_targets(
@@ -248,7 +258,7 @@ impl World {
 
 impl World {
     /// Returns the command that gives new Applications the revision that the rest of their ApplicationSet has already
-    /// rolled out.
+    /// rolled out. Only legacy rollouts need it.
     fn catch_up(&mut self, state: &State) -> Option<Command> {
         let applications = Applications::new(state);
         let newcomers = state.newcomers(state.assignments().map(|(name, _)| name));
@@ -263,7 +273,6 @@ impl World {
             Some(InitialBundle { application: newcomer.application, uid: record.uid.clone(), bundle: rendered.bundle })
         });
         let joined: Vec<InitialBundle> = joined.collect();
-        self.coverage.joins += u64::try_from(joined.len()).unwrap_or_default();
         (!joined.is_empty()).then_some(Command::Join { joined })
     }
 }
@@ -284,8 +293,15 @@ fn lost<'a>(
     lost.map(|(app, _)| Command::Write { writes: vec![Write::Delete { key: app.clone() }] })
 }
 
-fn plan_operations(state: &State, now: Millis) -> Vec<(Command, Vec<Precondition>)> {
-    let plans = planner::pending_requests(state).into_iter().map(|asked| match asked {
+fn plan_operations(state: &State, renders: &Renders, now: Millis) -> Vec<(Command, Vec<Precondition>)> {
+    // A manual sync waits until the ledger has the Application's newest render.
+    let is_due = |asked: &PendingRequest| match asked {
+        PendingRequest::Operation { application, record, .. } => {
+            rollouts::is_tracked_at(state, application, &renders.render(application, record))
+        }
+        PendingRequest::Terminate { .. } | PendingRequest::Refresh { .. } => true,
+    };
+    let plans = planner::pending_requests(state).into_iter().filter(is_due).map(|asked| match asked {
         PendingRequest::Operation { application, record, operation } => {
             let preconditions = vec![unchanged(&ObjectKey::application(&application), &record)];
             let uid = record.uid.clone();
@@ -293,7 +309,10 @@ fn plan_operations(state: &State, now: Millis) -> Vec<(Command, Vec<Precondition
             let command = match requests::admit(state, (&application, &record), operation, moment) {
                 Ok(asked) => {
                     let operation = planner::operation(&asked, None);
-                    Command::Operate { application, uid, operation }
+                    match rollouts::sync_rejection(state, &application, &operation) {
+                        Some(message) => Command::RefuseOperation { application, uid, message },
+                        None => Command::Operate { application, uid, operation },
+                    }
                 }
                 Err(message) => Command::RefuseOperation { application, uid, message },
             };

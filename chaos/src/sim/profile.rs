@@ -23,6 +23,8 @@ pub(crate) struct Profile {
     pub(crate) behind: u64,
     pub(crate) api_error: u64,
     pub(crate) api_reply_lost: u64,
+    /// The probability that a rollout check has no result.
+    pub(crate) unanswered: u64,
     /// Longest delay of a delayed proposal or frame.
     pub(crate) delay_max: Millis,
 }
@@ -45,6 +47,7 @@ impl Profile {
             behind: 30,
             api_error,
             api_reply_lost,
+            unanswered: 120,
             delay_max: Millis(random.between(500, 6_000)),
         }
     }
@@ -64,6 +67,7 @@ impl Profile {
         match plant {
             Plant::PipelinesReceipts => (self.lost, self.delayed) = (300, 100),
             Plant::RefusesFromMemory => self.behind = 300,
+            Plant::TakesSilenceForGood => self.unanswered = 600,
             _ => {}
         }
     }

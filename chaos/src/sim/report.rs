@@ -2,8 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
-use windlass_hub_core::Envelope;
-use windlass_protocol::time::Millis;
+use windlass_hub_core::{Envelope, State, rollouts::RolloutView};
+use windlass_protocol::{resource::RolloutPhase, time::Millis};
 
 use crate::{Plant, Trouble};
 
@@ -102,6 +102,29 @@ pub struct Coverage {
     pub answers: u64,
     pub decisions: u64,
     pub joins: u64,
+    pub succeeded: u64,
+    pub rolled_back: u64,
+}
+
+impl Coverage {
+    /// Counts the gated rollouts that a log entry ends, and the new Applications that it gives an earlier revision.
+    pub(crate) fn count_rollouts(&mut self, before: &State, state: &State) {
+        for view in RolloutView::all(state).filter(|view| view.rollout.is_finished()) {
+            if RolloutView::find(before, view.name).is_none_or(|earlier| !earlier.rollout.is_finished()) {
+                self.succeeded += u64::from(view.phase() == RolloutPhase::Succeeded);
+                self.rolled_back += u64::from(view.phase() == RolloutPhase::RolledBack);
+            }
+        }
+        for (name, record) in state.assignments().filter(|(name, _)| state.is_tracked(name)) {
+            let is_new = before.assignment(name).is_some_and(|earlier| earlier.released.is_none());
+            let is_behind =
+                record.released.as_ref().zip(record.target.as_ref()).is_some_and(|(a, b)| a.digest != b.digest);
+            let has_joined = state.ledger().track(name).is_some_and(|(_, scope, track)| {
+                scope.member(track.reached, name).is_some_and(|member| member.is_late)
+            });
+            self.joins += u64::from(is_new && is_behind && has_joined);
+        }
+    }
 }
 
 impl fmt::Display for Coverage {
@@ -111,7 +134,8 @@ impl fmt::Display for Coverage {
             "{} events, {} entries ({} rejected, {} acknowledged), proposals lost {} duplicated {} delayed {}, commits {}, \
              restarts hub {} agent {}, elections {}, drops {}, drift {}, API errors {}, disks lost {}, sets {} (approvals {}, undeletes {}), policies {}, \
              moves {}, deletes {}, clusters removed {}, operations {} of {}, checkpoints {}, orphaned {}, objects applied {} \
-             deleted {}, ended {}, batches of several agents {}, parts refused {}, bad frames {}, restores {}, releases {} (crashing {}, erring {}, answers of checks {}, decisions {}, joins {})",
+             deleted {}, ended {}, batches of several agents {}, parts refused {}, bad frames {}, restores {}, releases {} (crashing {}, erring {}, answers of checks {}, decisions {}, joins {}), \
+             rollouts succeeded {} rolled back {}",
             self.events,
             self.entries,
             self.rejected,
@@ -151,6 +175,8 @@ impl fmt::Display for Coverage {
             self.answers,
             self.decisions,
             self.joins,
+            self.succeeded,
+            self.rolled_back,
         )
     }
 }

@@ -140,6 +140,7 @@ impl Process {
         let key = (assignment.application.clone(), assignment.uid.clone());
         let mut machine = Reconciler::new(assignment, resume, Arc::clone(&self.environment));
         machine.handle_kinds(kubernetes::kinds());
+        machine.handle_rules(self.check_runner.last_report(&key.0, &key.1));
         let slot = Slot { machine, ending: false, failed: BTreeSet::new(), observing: BTreeMap::new() };
         self.slots.insert(key.clone(), slot);
         self.dirty.insert(key);
