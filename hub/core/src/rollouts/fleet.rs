@@ -234,7 +234,10 @@ impl Fleet for HubFleet<'_> {
     fn plan(&self, applications: &[NamespacedName]) -> Option<Plan> {
         let Surroundings { state, policies, .. } = self.hub;
         let governed = self.applications.iter().find(|(_, facts)| facts.is_governed).map(|(name, _)| name);
-        let policy = policies.policy_for(state, applications.first().or(governed)?).ok()?;
+        let first = applications.first().or(governed)?;
+        // An Application whose project or ApplicationSet was deleted has no policy, and must not get one without gates.
+        policies.of_application(state, first)?;
+        let policy = policies.policy_for(state, first).ok()?;
         let added = policies.added(state, applications).ok()?;
         let nothing = BTreeMap::new();
         let labels = |key: &ObjectKey| state.object(key).map(|record| &record.labels);
