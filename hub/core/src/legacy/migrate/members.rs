@@ -47,7 +47,7 @@ pub(super) fn convert(
         let gone = if is_proven { MemberState::Verified } else { MemberState::Gone };
         let member_state = assignment.map_or(gone, |assignment| member_state(old, (step, known), assignment));
         let message = gates.failed.get(name).map(String::as_str);
-        let mut failure = message.or((member_state == MemberState::Failed).then_some("")).map(failure);
+        let mut failure = message.or_else(|| (member_state == MemberState::Failed).then_some("")).map(failure);
         let counts = counted > 0 && (old.is_undone() || record.done.get(name) == Some(OldState::Failed));
         if let Some(failure) = failure.as_mut().filter(|_| counts) {
             (failure.counted_in, counted) = (Some(record.step), counted - 1);

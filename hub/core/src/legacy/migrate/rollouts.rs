@@ -132,7 +132,7 @@ fn cause(old: OldRollout<'_>) -> Cause {
     let user = decided_by(old, Decision::Rollback).filter(|by| old.gates.reason.ends_with(&format!("{by} said so")));
     reverted
         .map(|revision| Cause::Revert(revision.to_owned()))
-        .or(user.map(Cause::User))
+        .or_else(|| user.map(Cause::User))
         .unwrap_or(Cause::SharedFailure)
 }
 
