@@ -269,7 +269,7 @@ impl Site {
         let compared: Vec<_> = planner::comparisons(self.state()).into_iter().map(answer).collect();
         let name = format!("r{:06}", self.hub.requests);
         planner::proceed(self.state(), &Hours)
-            .or((!compared.is_empty()).then_some(Command::Compared { compared }))
+            .or_else(|| (!compared.is_empty()).then_some(Command::Compared { compared }))
             .or_else(|| planner::begin(self.state(), &Default::default(), |_| (app(&name), name.clone())))
     }
 

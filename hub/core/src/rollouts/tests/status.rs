@@ -1,0 +1,107 @@
+//! Tests of what users see and can do: statuses, messages, conditions, decisions and audit records.
+
+use windlass_protocol::message::Operation;
+
+use super::*;
+use crate::{
+    command::Write,
+    explain::MemberProgress,
+    rollouts::{Action, RequestOutcome, RolloutView},
+};
+
+#[test]
+fn every_situation_has_a_message_whose_commands_are_accepted() {
+    let pausing = CANARY.replace(r#""soak": "60s""#, r#""onFailure": "pause""#);
+    let window = r#"{"window": {"schedule": "9", "duration": "1h"}}"#;
+    for (policy, content, seconds, decision, phase, message) in [
+        (CANARY, "v2", 0, None, "Progressing", "step canary waits for argocd/a to be healthy"),
+        (CANARY, "v2", 10, None, "Progressing", "step canary is healthy and soaks until"),
+        (CANARY, "v2", 10, Some("pause"), "Paused", "paused by test: windlass rollout resume NAME"),
+        (CANARY, "v2", 10, Some("abort"), "Aborted", "test aborted the rollout"),
+        (CANARY, "v2", 10, Some("rollback"), "Degraded", "test requested a rollback"),
+        (CANARY, "bad", 30, None, "Degraded", "step canary failed on argocd/a"),
+        (CANARY, "bad", 50, None, "RolledBack", "fix or revert the commit"),
+        (CANARY, "bad", 50, Some("pause"), "RolledBack", "no new rollout starts"),
+        (&pausing, "bad", 50, None, "Degraded", "onFailure: pause"),
+        (APPROVAL, "v2", 20, None, "Paused", "step fleet waits for an approval: windlass rollout approve NAME"),
+        (window, "v2", 0, None, "Paused", "which opens at 1970-01-01T09:00:00Z"),
+        (r#"{"maxUpdate": 0}"#, "v2", 0, None, "Progressing", "windlass app sync argocd/a"),
+    ] {
+        let mut site = site(policy);
+        site.commit(content);
+        site.work(seconds);
+        decision.into_iter().for_each(|decision| site.decide(decision));
+        assert!(site.message().contains(message), "{message}: {}", site.message());
+        assert_eq!((site.phase().as_str(), site.explain(&site.newest()).phase), (phase, phase), "{message}");
+        site.try_suggestions();
+    }
+}
+
+#[test]
+fn the_status_and_the_explanation_follow_the_members() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.work(20);
+    let (object, explanation) = (site.object(&site.newest()), site.explain(&site.newest()));
+    let fields = ["step", "steps", "stepName", "members", "proven", "waitingFor"].map(|it| &object["status"][it]);
+    assert_eq!(json!(fields), json!([2, 2, "fleet", 4, 1, "Approval"]));
+    assert_eq!(object["spec"]["revision"], "commit-of-v2");
+    let waiting = explanation.members.iter().filter(|member| member.state == MemberProgress::Waiting);
+    assert_eq!((waiting.count(), explanation.pipeline[1].running[0].revision.as_str()), (3, "commit-of-v1"));
+    site.decide("approve");
+    site.work(60);
+    assert!(site.object(&site.newest())["status"]["finishedAt"].is_string());
+    let records = site.state().decisions_after(0).filter(|link| link.decision.rollout == site.newest());
+    let records: Vec<String> = records.map(|link| format!("{} {}", link.decision.verdict, link.decision.by)).collect();
+    assert_eq!(records, ["Started hub", "StepDone hub", "Waiting hub", "approve test", "Succeeded hub"]);
+}
+
+#[test]
+fn a_decision_is_validated_queued_and_removed_from_the_object() {
+    let mut site = site(CANARY);
+    site.commit("v2");
+    let name = site.newest();
+    assert!(matches!(site.annotate(&name, "go on"), Err(Rejection::Invalid(_))));
+    let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
+    assert!(matches!(
+        site.hub.apply(Command::Write { writes: vec![Write::Delete { key }] }),
+        Err(Rejection::Forbidden(_))
+    ));
+    site.annotate(&name, "approve").unwrap();
+    let outcome =
+        |site: &Site| RolloutView::find(site.state(), &name).unwrap().outcome(Action::parse("approve").unwrap());
+    assert_eq!(outcome(&site), RequestOutcome::Pending);
+    assert!(!site.object(&name).to_string().contains("windlass.io/decision"));
+    site.run();
+    assert!(matches!(outcome(&site), RequestOutcome::Refused(why) if why.contains("not waiting for an approval")));
+}
+
+#[test]
+fn a_manual_sync_of_a_failed_change_needs_an_override() {
+    let mut site = after_a_failure();
+    for name in ["a", "b"] {
+        assert!(site.condition(name, "Quarantined").contains("Fix or revert the commit"));
+        assert!(site.sync(name).unwrap().contains("--override"));
+        assert_eq!(site.operate(name, Operation { dry_run: true, ..Site::operation(None, false) }), None);
+    }
+    site.commit("bad+more");
+    assert!(site.operate("a", Site::operation(Some("bad"), false)).is_some());
+    assert_eq!(site.operate("b", Site::operation(None, true)), None);
+    site.run();
+    assert_eq!((site.runs().as_str(), site.condition("b", "Quarantined").as_str()), ("v1 bad+more v1 v1", ""));
+}
+
+#[test]
+fn the_name_of_a_user_does_not_turn_a_manual_rollback_into_a_rollouts() {
+    let outcome = |user: &str| {
+        let mut site = site(CANARY);
+        site.commit("v2");
+        site.work(100);
+        site.operate("b", Operation { initiated_by: user.to_owned(), ..Site::operation(Some("v1"), false) });
+        site.work(20);
+        (site.condition("b", "Quarantined").replace(user, "USER"), site.runs(), site.sync("b"), site.runs())
+    };
+    assert!(outcome("alice").0.contains("USER"));
+    assert_eq!(outcome("rollout bot"), outcome("alice"));
+    assert_eq!(outcome("rollout team/bot"), outcome("alice"));
+}
