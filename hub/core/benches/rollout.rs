@@ -6,8 +6,9 @@
 //! ```
 //!
 //! Each cluster has one Application. A tenth of them have the newest commit, and the others are waiting. Each event
-//! concerns one member, except for rolling out a batch. The output shows median times, each with its ratio to the
-//! smallest fleet.
+//! concerns one member, except for starting a step. The output shows median times, each with its ratio to the smallest
+//! fleet. A status report costs one `apply`, and a share of the controller's next pass, which evaluates all reports that
+//! have arrived since the previous one. The budget is 0.5 ms per report with 10,000 members.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,16 +17,15 @@
     reason = "a benchmark prints, and stops where it fails"
 )]
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use windlass_generate::GeneratorRun;
 use windlass_hub_core::{
     Command, Envelope, ObjectKey, STATE_VERSION, State,
-    command::{PlannedChange, ReceiptBatch, SessionChange, TargetChange, Write},
-    planner::{self, PlanLimits, Plans},
+    command::{ReceiptBatch, SessionChange, TargetChange, Write},
+    planner::{self, ApplicationRender, PlanLimits, Plans, Renders, SetOutcome, SetRender},
+    rollouts::Controller,
     windows::Calendar,
 };
 use windlass_protocol::{
@@ -35,6 +35,7 @@ use windlass_protocol::{
     status::{HealthStatus, SyncStatus},
     time::Millis,
 };
+use windlass_rollout::Input;
 
 /// The default fleet sizes. The last is the maximum number of members in a Rollout.
 const SIZES: [usize; 3] = [100, 1_000, 10_000];
@@ -53,7 +54,7 @@ fn main() {
         }
         println!("{size} members");
         for ((what, time), least) in figures.into_iter().zip(&smallest) {
-            println!("  {what:<44}{time:>12.1?}{:>8.1}", time.as_secs_f64() / least.as_secs_f64());
+            println!("  {what:<56}{time:>12.1?}{:>8.1}", time.as_secs_f64() / least.as_secs_f64());
         }
     }
 }
@@ -72,6 +73,8 @@ impl Calendar for NoCalendar {
 
 struct Fleet {
     state: State,
+    renders: Renders,
+    controller: Controller,
     requests: u64,
     size: usize,
 }
@@ -87,7 +90,9 @@ fn uid(member: usize) -> String {
 impl Fleet {
     /// Creates a fleet that is healthy at the first commit, with a second commit rolled out to a tenth of it.
     fn new(size: usize) -> Self {
-        let mut fleet = Self { state: State::default(), requests: 0, size };
+        let state = State::default();
+        let controller = Controller::new(&state);
+        let mut fleet = Self { state, renders: Renders::default(), controller, requests: 0, size };
         let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
         fleet.apply(Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "t".to_owned(), uids });
         fleet.apply(Command::RaiseVersion { version: STATE_VERSION });
@@ -103,9 +108,14 @@ impl Fleet {
         });
         fleet.create(ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet"), SET, &set);
         (0..size).for_each(|member| fleet.join(member));
+        let key = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
+        let run =
+            SetRender::of(&key, fleet.state.object(&key).unwrap(), &GeneratorRun::from(Ok(Vec::new())), Vec::new());
+        fleet.renders.record_set(&fleet.state, run, SetOutcome::Applied);
         fleet.commit(0..size, "v1");
         for _ in 0..3 {
             fleet.report(0..size, HealthStatus::Healthy);
+            fleet.proceed();
             (0..361).for_each(|_| _ = fleet.tick());
             fleet.proceed();
         }
@@ -150,24 +160,7 @@ impl Fleet {
         self.create(ObjectKey::new(Kind::Application, "argocd", name.as_str()), &name, &body);
     }
 
-    fn change(&self, member: usize, content: &str) -> Option<PlannedChange> {
-        let record = self.state.object(&ObjectKey::application(&name(member)))?;
-        let change = TargetChange {
-            application: name(member),
-            uid: record.uid.clone(),
-            cluster: Some(uid(member)),
-            tracking_name: name(member).name,
-            namespace: "shop".to_owned(),
-            target: Some(BundleRef { digest: Digest::of(content.as_bytes()), revision: content.to_owned() }),
-            policy: AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() },
-            conditions: Vec::new(),
-            source_type: "Directory".to_owned(),
-            images: Vec::new(),
-        };
-        planner::change_to_propose(&self.state, record, change)
-    }
-
-    /// Plans a commit for these members and starts its Rollout. Returns the total time for planning and applying.
+    /// Plans a commit for these members and starts its rollout. Returns the total time for planning and applying.
     fn commit(&mut self, members: impl Iterator<Item = usize>, content: &str) -> Duration {
         let begun = Instant::now();
         let mut plans = Plans::new(&self.state, RolloutCause::Commit, PlanLimits::default());
@@ -175,29 +168,50 @@ impl Fleet {
         let mut commands = Vec::new();
         for member in members {
             let record = self.state.object(&ObjectKey::application(&name(member))).unwrap();
-            let planned = self.change(member, content).unwrap();
+            let change = TargetChange {
+                application: name(member),
+                uid: record.uid.clone(),
+                cluster: Some(uid(member)),
+                tracking_name: name(member).name,
+                namespace: "shop".to_owned(),
+                target: Some(BundleRef { digest: Digest::of(content.as_bytes()), revision: content.to_owned() }),
+                policy: AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() },
+                conditions: Vec::new(),
+                source_type: "Directory".to_owned(),
+                images: Vec::new(),
+            };
+            let render = ApplicationRender::of(record, &change, &[], &[Input::of(&[content])]);
+            self.renders.record(&name(member), record, render);
+            let planned = planner::change_to_propose(&self.state, record, change).unwrap();
             commands
                 .extend(plans.add(record, planned, |_| (NamespacedName::new("argocd", plan.clone()), plan.clone())));
         }
         commands.extend(plans.finish());
         commands.into_iter().for_each(|command| _ = self.apply(command));
+        while let Some(command) = planner::proceed(&self.state, &NoCalendar) {
+            self.apply(command);
+        }
         self.proceed();
         begun.elapsed()
     }
 
-    /// Returns the planner's next command, if any.
-    fn look(&self) -> Option<Command> {
-        let rollout = format!("r-{}", self.requests);
-        let name = |_: &ObjectKey| (NamespacedName::new("argocd", rollout.clone()), rollout.clone());
-        planner::proceed(&self.state, &NoCalendar).or_else(|| planner::begin(&self.state, &BTreeSet::new(), name))
+    /// Runs one pass of the controller, and returns its commands and the time taken.
+    fn pass(&mut self) -> (Vec<Command>, Duration) {
+        let (uid, begun) = (format!("uid-{}", self.requests), Instant::now());
+        let work = self.controller.pass(&self.state, &self.renders, &NoCalendar, &|| uid.clone());
+        (work.commands.into_iter().flatten().collect(), begun.elapsed())
     }
 
+    /// Applies the controller's commands until it has no more, and returns the time for each.
     fn proceed(&mut self) -> Vec<Duration> {
         let mut times = Vec::new();
-        while let Some(command) = self.look() {
-            times.push(self.apply(command));
+        loop {
+            let (commands, _) = self.pass();
+            if commands.is_empty() {
+                return times;
+            }
+            times.extend(commands.into_iter().map(|command| self.apply(command)));
         }
-        times
     }
 
     fn tick(&mut self) -> Duration {
@@ -238,33 +252,34 @@ impl Fleet {
     fn measure(mut self) -> Vec<(&'static str, Duration)> {
         let canaries: Vec<usize> = (0..self.size).filter(|member| self.has(*member, "v2")).collect();
         assert_eq!(canaries.len(), self.size / 10, "the canary step has a tenth of the fleet");
-        let word = |fleet: &mut Self, health| {
-            let members = canaries.iter().take(EVENTS);
-            median(members.map(|member| fleet.report(std::iter::once(*member), health)).collect())
-        };
-        let healthy = word(&mut self, HealthStatus::Healthy);
-        let unhealthy = word(&mut self, HealthStatus::Progressing);
+        let (mut reports, mut passes, mut stores) = (Vec::new(), Vec::new(), Vec::new());
+        for member in canaries.iter().take(EVENTS) {
+            reports.push(self.report(std::iter::once(*member), HealthStatus::Healthy));
+            let (commands, time) = self.pass();
+            assert!(!commands.is_empty(), "the report verifies a member");
+            passes.push(time);
+            stores.push(commands.into_iter().map(|command| self.apply(command)).sum());
+        }
         let tick = median((0..EVENTS).map(|_| self.tick()).collect());
-        let looks = (0..EVENTS).map(|_| {
-            let begun = Instant::now();
-            assert!(self.look().is_none());
-            begun.elapsed()
-        });
-        let look = median(looks.collect());
+        let idle = median((0..EVENTS).map(|_| self.pass().1).collect());
+        let (count, begun) = (u32::try_from(canaries.len()).unwrap(), Instant::now());
+        self.report(canaries.into_iter(), HealthStatus::Healthy);
+        self.proceed();
+        let in_burst = begun.elapsed() / count.max(1);
+        (0..361).for_each(|_| _ = self.tick());
+        let parts = self.proceed();
         let last = self.size - 1;
         let commit =
             median((0..EVENTS).map(|number| self.commit(std::iter::once(last), &format!("w{number}"))).collect());
-        // Roll out to the remaining members in batches.
-        self.report(canaries.into_iter(), HealthStatus::Healthy);
-        (0..361).for_each(|_| _ = self.tick());
-        let parts = self.proceed();
         vec![
-            ("a member is healthy", healthy),
-            ("a member is not healthy any more", unhealthy),
-            ("ten seconds pass", tick),
-            ("the planner looks, and nothing is to be done", look),
+            ("one status report: apply", median(reports)),
+            ("one status report: the controller's next pass", median(passes)),
+            ("one status report: storing the transition", median(stores)),
+            ("all canaries report at once: total per report", in_burst),
+            ("ten seconds pass: apply", tick),
+            ("a pass of the controller with nothing to do", idle),
+            ("a step starts: the slowest part of its transition", parts.into_iter().max().unwrap_or_default()),
             ("a commit for one member", commit),
-            ("up to 200 members are released", median(parts)),
         ]
     }
 
