@@ -183,7 +183,11 @@ pub(super) fn why_waiting(
 /// Returns why no rollout has started for an Application.
 fn obstacle(state: &State, scope: &Scope, application: &NamespacedName) -> String {
     let labels = state.object(&ObjectKey::application(application)).map(|record| &record.labels);
-    match PolicyIndex::of(state).policy_for(state, application) {
+    let policies = PolicyIndex::of(state);
+    match policies.policy_for(state, application) {
+        Ok(_) if policies.of_application(state, application).is_none() => {
+            "is blocked, because the AppProject or ApplicationSet with its policy no longer exists".to_owned()
+        }
         Err(why) => format!("is blocked: {why}"),
         Ok(policy) if labels.is_some_and(|labels| !policy.has_step_for(labels)) => format!(
             "is not deployed automatically, because no step of spec.strategy.rollingSync matches the Application: run \

@@ -288,6 +288,8 @@ impl Transaction {
             observation.release = release.cloned();
             if health != HealthStatus::Healthy || worst == HealthStatus::Degraded {
                 observation.interrupted_at = now;
+                // The checks must pass again once the Application has recovered.
+                observation.results.clear();
             }
         });
     }

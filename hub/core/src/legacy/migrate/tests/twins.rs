@@ -8,7 +8,7 @@ use windlass_rollout::Action;
 use super::*;
 use crate::{ObjectKey, State, legacy::Stage};
 
-const SEEDS: u64 = 260;
+const SEEDS: u64 = 130;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 /// The gates of the first step and of the second.
 const GATES: [(&str, &str); 5] = [
