@@ -119,7 +119,8 @@ fn refusal_to_roll_back(scope: &Scope, id: RolloutId, rollout: &Rollout) -> Opti
     let can_return = scope.members(id).any(|(name, member)| {
         let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { return false };
         let has_received = track.runs(version) && track.running().is_some_and(|entry| entry.rollout == id);
-        has_received && track.healthy_before(version).is_some()
+        let mut earlier = track.history.iter().filter(|entry| entry.rollout <= id && !entry.version.is_same(version));
+        has_received && earlier.any(|entry| scope.can_restore(name, entry))
     });
     match rollout.stage {
         _ if can_return => None,

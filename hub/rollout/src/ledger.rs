@@ -9,7 +9,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use crate::{Member, Pause, Recipe, Request, Rollout, RolloutId, Track};
+use crate::{Entry, Member, Pause, Recipe, Request, Rollout, RolloutId, Track};
 
 /// The identity of the Applications that share their rollouts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -152,6 +152,14 @@ impl Scope {
     #[must_use]
     pub fn pause(&self) -> Option<(RolloutId, &Pause)> {
         self.rollouts().find_map(|(id, rollout)| Some((id, rollout.pause.as_ref()?)))
+    }
+
+    /// Returns whether a rollback may return an Application to a version: it ran healthy, and has not been undone.
+    pub(crate) fn can_restore(&self, application: &NamespacedName, entry: &Entry) -> bool {
+        let is_undone = !entry.is_settled
+            && self.member(entry.rollout, application).is_some_and(|member| member.hold.is_some())
+            && self.rollout(entry.rollout).is_some_and(|rollout| rollout.rollback_cause().is_some());
+        entry.is_healthy && !is_undone
     }
 
     pub(crate) fn store(&mut self, write: &Write) {

@@ -20,6 +20,8 @@ use crate::{
 struct RolloutInputs {
     /// The new values of the inputs that the rollout changes.
     changed: BTreeSet<Input>,
+    /// The inputs that waiting members would get in place of those of an older rollout that has succeeded since.
+    restored: BTreeSet<Input>,
     /// The inputs of other changes that are unfinished or have failed. A recipe pins whole commits, so it can contain
     /// them.
     foreign: BTreeSet<Input>,
@@ -77,9 +79,10 @@ impl Pass<'_> {
                     return None;
                 }
             };
-            let RolloutInputs { changed, foreign, unverified, allowed } =
+            let RolloutInputs { changed, restored, foreign, unverified, allowed } =
                 inputs.entry(id).or_insert_with(|| self.rollout_inputs(id));
             let change: Inputs = version.inputs.iter().filter(|input| changed.contains(input)).collect();
+            let is_affected = !change.is_empty() || version.inputs.iter().any(|input| restored.contains(&input));
             // An input that no member has is the old value of an Application that could not be rendered.
             let is_missed =
                 |input: Input| version.inputs.contains(input) || !changed.contains(&input) && !foreign.contains(&input);
@@ -87,7 +90,7 @@ impl Pass<'_> {
                 || (0..=step).zip(unverified.iter()).any(|(at, inputs)| {
                     inputs.iter().any(|input| is_missed(input) && (at < step || !allowed.contains(&(at, input))))
                 })
-                || change.is_empty() && !rollout.has_succeeded()
+                || !is_affected && !rollout.has_succeeded()
             {
                 continue;
             }
@@ -138,13 +141,29 @@ impl Pass<'_> {
             if has(step, MemberState::Unrendered) && !has(step, MemberState::Verified) {
                 return own().flat_map(|member| member.changed_inputs()).collect();
             }
-            self.unverified_inputs(id, rollout, step)
+            // An input that a later step runs has passed this one, even if a cluster that joined since lacks it.
+            let later = own().filter(|member| member.step > step && member.state == MemberState::Verified);
+            let passed: Inputs = later.flat_map(|member| &member.version).flat_map(|it| it.inputs.iter()).collect();
+            self.unverified_inputs(id, rollout, step).iter().filter(|input| !passed.contains(*input)).collect()
         });
         let unverified = unverified.collect();
         let changed = own().filter(|member| member.version.is_some()).flat_map(|member| member.changed_inputs());
         let allowed = own().filter(|member| member.version.is_some() && member.state != MemberState::Excluded);
         let allowed = allowed.flat_map(|member| member.changed_inputs().map(|input| (member.step, input))).collect();
-        RolloutInputs { changed: changed.collect(), foreign, unverified, allowed }
+        RolloutInputs { changed: changed.collect(), restored: self.restored_inputs(id), foreign, unverified, allowed }
+    }
+
+    /// A member's change is fixed when its rollout starts, so it lacks an input that reverts an unfinished rollout.
+    fn restored_inputs(&self, id: RolloutId) -> BTreeSet<Input> {
+        let mut restored = BTreeSet::new();
+        for (name, member) in self.scope.members(id).filter(|(_, it)| it.state == MemberState::Waiting) {
+            let settled = self.scope.track(name).and_then(|track| track.settled()).filter(|entry| entry.rollout < id);
+            let Some((settled, version)) = settled.zip(member.version.as_ref()) else { continue };
+            let is_restored =
+                |input: &Input| !settled.version.inputs.contains(*input) && !member.change.contains(*input);
+            restored.extend(version.inputs.iter().filter(is_restored).filter(|_| member.hold.is_none()));
+        }
+        restored
     }
 
     /// Records what a scope runs when its policy is attached, so that clusters can join before its first rollout.

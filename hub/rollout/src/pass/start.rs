@@ -115,9 +115,16 @@ impl<'a> Pass<'a> {
         let is_in_progress = |(id, rollout): (RolloutId, &Arc<Rollout>)| {
             !rollout.is_finished() && self.scope.member(id, application).is_some()
         };
+        // The rollout after another Application's private failure takes this one along, unless its render is missing.
+        let was_bystander = || {
+            let cause = self.scope.rollout(track.reached).and_then(|rollout| rollout.rollback_cause());
+            let member = self.scope.member(track.reached, application);
+            cause == Some(&Cause::PrivateFailure)
+                && member.is_some_and(|it| it.state == MemberState::Verified && it.hold.is_none())
+        };
         track.is_unsettled()
-            && was_replaced(track.reached)
-            && (was_replaced(track.last) || was_unrendered())
+            && (was_replaced(track.reached) && was_replaced(track.last)
+                || was_unrendered() && (was_replaced(track.reached) || was_bystander()))
             && !self.scope.rollouts().any(is_in_progress)
     }
 

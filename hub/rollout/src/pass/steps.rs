@@ -5,7 +5,7 @@ use std::sync::Arc;
 use windlass_protocol::ids::NamespacedName;
 
 use super::{EventKind, Pass};
-use crate::{Cause, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
+use crate::{Cause, Inputs, Link, Member, MemberState, Outcome, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
 
 impl Pass<'_> {
     pub(super) fn advance_steps(&mut self) {
@@ -81,10 +81,29 @@ impl Pass<'_> {
             has_change |= is_due && matches!(member.state, MemberState::Waiting | MemberState::Deferred) && !has_passed;
         }
         let is_gated = has_change && !rollout.run.is_promoted;
-        if is_gated && rules.approval && !rollout.run.is_approved {
+        let is_unapproved = rules.approval && !rollout.run.is_approved && !rollout.run.is_promoted;
+        if is_unapproved && (has_change || self.leaves_reader_behind(id, rollout)) {
             return Some(Wait::Approval);
         }
         (is_gated && rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window))).then_some(Wait::Window)
+    }
+
+    /// Returns whether a member of the current step reads a change that an earlier step runs, and cannot receive it.
+    /// The step then needs its approval although it deploys nothing, because a cluster that joins it gets the change.
+    fn leaves_reader_behind(&self, id: RolloutId, rollout: &Rollout) -> bool {
+        use MemberState::{Excluded, Quarantined, Superseded, Unrendered, Verified};
+        let behind = self.members(id, |member| {
+            member.step == rollout.step && matches!(member.state, Unrendered | Quarantined | Superseded | Excluded)
+        });
+        if behind.is_empty() || !self.scope.rollouts().any(|(id, _)| self.scope.recipe(id).is_some()) {
+            return false;
+        }
+        let read: Inputs = behind.iter().flat_map(|(_, member)| member.change.iter()).collect();
+        // An Application without a render is known by its old inputs, which a new Application does not have.
+        let has_unknown = behind.iter().any(|(_, member)| member.version.is_none());
+        let is_new = |name| self.scope.track(name).is_some_and(|track| track.settled().is_none());
+        let mut earlier = self.scope.members(id).filter(|(_, it)| it.step < rollout.step && it.state == Verified);
+        earlier.any(|(name, member)| member.change.overlaps(&read) || has_unknown && is_new(name))
     }
 
     /// Returns the unfinished work that the current step must not start beside.

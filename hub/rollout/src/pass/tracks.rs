@@ -112,12 +112,13 @@ impl Pass<'_> {
         let waiting = self.scope.rollouts().filter(|(id, _)| *id >= track.reached).find(is_waiting).map(|(id, _)| id);
         let newest = self.scope.header().newest;
         let rollout = waiting.unwrap_or(RolloutId(newest.0 + 1));
-        let is_override = track.block.is_some() && track.target.as_ref().is_some_and(|it| it.is_same(&released));
+        // An override does not extend to a newer rollout that has yet to fail.
+        let overridden = track.block.filter(|_| track.target.as_ref().is_some_and(|it| it.is_same(&released)));
         let version = version.unwrap_or_else(|| Arc::new(released));
         self.edit_track(application, |track| {
             track.push(Entry { version, rollout, is_healthy: false, is_settled: false, is_manual: true });
             (track.reached, track.is_joining) = (track.reached.max(rollout), false);
-            track.overridden = if is_override { newest } else { track.overridden };
+            track.overridden = overridden.map_or(track.overridden, |block| block.rollout);
         });
         if let Some(id) = waiting {
             self.event(id, EventKind::Synced(application.clone()));

@@ -35,13 +35,7 @@ impl Pass<'_> {
     /// Returns an Application to the newest version that it ran healthy and that `is_wanted` accepts.
     fn restore(&mut self, id: RolloutId, application: &NamespacedName, is_wanted: impl Fn(&Entry) -> bool) -> bool {
         let earlier = self.scope.track(application).and_then(|track| track.history.split_last());
-        let is_undone = |entry: &Entry| {
-            let is_held = self.scope.member(entry.rollout, application).is_some_and(|member| member.hold.is_some());
-            !entry.is_settled
-                && is_held
-                && self.scope.rollout(entry.rollout).is_some_and(|it| it.rollback_cause().is_some())
-        };
-        let is_good = |entry: &Entry| entry.is_healthy && is_wanted(entry) && !is_undone(entry);
+        let is_good = |entry: &Entry| is_wanted(entry) && self.scope.can_restore(application, entry);
         let place = earlier.and_then(|(_, earlier)| earlier.iter().rposition(is_good));
         let Some(place) = place else { return false };
         self.edit_track(application, |track| {

@@ -1,7 +1,7 @@
 //! A seeded simulation of a fleet under the rollout rules. An oracle checks every invariant after every event.
 //!
-//! `SIM_FIRST` and `SIM_SEEDS` select the first seed and the number of seeds. A failure prints the trace of the
-//! shortest run for each broken invariant.
+//! `SIM_FIRST` and `SIM_SEEDS` select the first seed and the number of seeds. Every failing seed is printed, followed
+//! by the trace of the shortest run for each broken invariant.
 #![cfg(test)]
 
 mod events;
@@ -69,19 +69,20 @@ fn setting(name: &str, default: u64) -> u64 {
 fn invariants_hold_for_every_seed() {
     let (first, seeds) = (setting("SIM_FIRST", 0), setting("SIM_SEEDS", SEEDS_DEFAULT));
     let mut counters = Counters::new();
-    let mut failures: BTreeMap<Rule, Vec<(u64, u64, String)>> = BTreeMap::new();
+    let mut failures: BTreeMap<Rule, Vec<(u64, u64)>> = BTreeMap::new();
     for seed in first..first + seeds {
         let hub = run(seed, None, false);
         hub.counters.iter().for_each(|(name, count)| *counters.entry(name).or_default() += count);
         if let Some(violation) = &hub.violation {
-            failures.entry(violation.rule).or_default().push((hub.scope().serial(), seed, violation.message.clone()));
+            println!("seed {seed} breaks {:?}: {}", violation.rule, violation.message);
+            failures.entry(violation.rule).or_default().push((hub.scope().serial(), seed));
         }
     }
     println!("{seeds} seeds: {counters:?}");
     for (rule, runs) in &mut failures {
         runs.sort();
         println!("\n== {rule:?} is broken in {} runs", runs.len());
-        runs.iter().take(5).for_each(|(_, seed, message)| println!("== seed {seed}: {message}"));
+        println!("== seed {}", runs[0].1);
         println!("{}", run(runs[0].1, None, true).trace.unwrap_or_default());
     }
     assert!(failures.is_empty(), "broken invariants: {:?}", failures.keys());

@@ -108,6 +108,8 @@ pub(crate) struct Oracle {
     histories: BTreeMap<String, History>,
     /// The values that users have approved for each step.
     approved: BTreeSet<(usize, usize)>,
+    /// The values that an approved rollout has for members without a render. A cluster that joins may get them.
+    approved_unrendered: BTreeSet<(usize, usize)>,
     /// The rollouts and steps that a user has promoted, or that were eligible in an open window.
     promoted: BTreeSet<(RolloutId, usize)>,
     opened: BTreeSet<(RolloutId, usize)>,
@@ -215,6 +217,9 @@ impl Oracle {
                 EventKind::Requested(action, _) => {
                     is_commanded |= matches!(action, Action::RollBackTo | Action::Decide(Decision::Rollback));
                     self.note_action(before, event, *action);
+                    if matches!(action, Action::Decide(Decision::Approve | Decision::Promote)) {
+                        self.note_unrendered_approval(world, before, event);
+                    }
                     Self::check_effect(world, (before, after), event.rollout, *action, deploys)?;
                 }
                 EventKind::Started => self.check_start(world, after, event.rollout)?,
@@ -290,6 +295,14 @@ impl Oracle {
         }
     }
 
+    fn note_unrendered_approval(&mut self, world: &World, before: &Scope, event: &Event) {
+        let Some((commit, _)) = self.started.get(&event.rollout).copied() else { return };
+        let unrendered = before.members(event.rollout).filter(|(_, member)| member.version.is_none());
+        let places = unrendered.filter_map(|(name, _)| world.applications.get(name)).map(|it| it.place);
+        let values = places.flat_map(|place| world.git.content(commit, place).values());
+        self.approved_unrendered.extend(values.map(|value| (event.step, value)));
+    }
+
     /// Checks that a rollout has a reason to start. A cluster that joins or returns is none.
     fn check_start(&mut self, world: &World, after: &Scope, id: RolloutId) -> Checked {
         let head = world.git.head();
@@ -305,7 +318,9 @@ impl Oracle {
             && world.policy.kind != crate::policy::ScopeKind::Project
             && self.histories.values().all(|history| history.releases.iter().all(|it| !it.is_manual))
             && after.rollouts().all(|(other, rollout)| {
+                // A retry starts its rollout only when a member is reachable.
                 rollout.rollback_cause().is_none()
+                    && rollout.stage != Stage::Ended(Outcome::Retried)
                     && after.members(other).all(|(_, it)| it.state != windlass_rollout::MemberState::Excluded)
             });
         let is_repeat = self.complete_at == Some(head) && !is_same_pass;

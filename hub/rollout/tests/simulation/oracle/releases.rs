@@ -90,7 +90,8 @@ impl Oracle {
             // A step that the change did not affect passes without an approval, and a cluster can join it afterwards.
             let is_joiner = self.is_newer_than(world, name, id);
             let needs_approval = !is_joiner || readers(world, value).any(|it| self.was_due(world, it, step, value));
-            let is_approved = self.approved.contains(&(step, value));
+            let is_approved = self.approved.contains(&(step, value))
+                || is_joiner && self.approved_unrendered.contains(&(step, value));
             ensure!(is_approved || !needs_approval, claim.rule(Rule::Order), "{name} gets {value} without approval");
         }
         Ok(())

@@ -54,7 +54,12 @@ impl Oracle {
             let has_failed = member.is_some_and(|member| member.failure.is_some());
             let is_counted =
                 member.and_then(|it| it.failure.as_ref()).is_some_and(|it| it.counted_in == Some(rollout.step));
-            let is_commanded = is_commanded && matches!(rollout.stage, Stage::Undoing(Cause::User(_)));
+            // `rollback-to` keeps the versions up to its rollout, but a failure in the same pass can undo them.
+            let by = history.releases.last().and_then(|it| it.by).map(|(by, _)| by);
+            let is_kept = events.iter().any(|it| {
+                matches!(it.kind, EventKind::Requested(Action::RollBackTo, _)) && by.is_some_and(|by| by <= it.rollout)
+            });
+            let is_commanded = is_commanded && !is_kept && matches!(rollout.stage, Stage::Undoing(Cause::User(_)));
             let is_shared = is_counted && rollout.stage == Stage::Undoing(Cause::SharedFailure);
             let is_by_user = is_commanded && after.members(id).all(|(_, member)| member.failure.is_none());
             let is_last_healthy = self.previous(world, name) == Some(good);

@@ -61,7 +61,13 @@ impl Oracle {
                 // An earlier rollout names an Application that has long had no render, so its inputs are unknown.
                 let is_unknown = self.history(world, name).unrendered_in.is_some_and(|first| first < id);
                 let is_quarantined = after.track(name).is_some_and(|track| track.block.is_some());
-                let is_old = !self.is_newer_than(world, name, id) && !is_unknown && !is_quarantined;
+                // The rollout that first had the value names an Application that has yet to catch up with it.
+                let is_deferred =
+                    after.rollouts().filter(|(older, it)| *older < id && it.has_succeeded()).any(|(older, _)| {
+                        let member = after.member(older, name).filter(|it| it.state == MemberState::Deferred);
+                        member.and_then(|it| it.version.as_deref()).is_some_and(|it| Content::of(it).has(value))
+                    });
+                let is_old = !self.is_newer_than(world, name, id) && !is_unknown && !is_quarantined && !is_deferred;
                 let releases = &self.history(world, name).releases;
                 let is_missed = world.git.content(commit, application.place).has(value)
                     && releases.first().is_some_and(|first| first.by.is_none() && !first.is_manual)

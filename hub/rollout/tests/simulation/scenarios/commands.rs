@@ -158,3 +158,17 @@ fn a_manual_rollback_fails_the_application() {
     hub.expect(value, "");
     assert!(hub.newest().rollback_cause().is_some());
 }
+
+#[test]
+fn a_rollback_is_refused_if_the_only_earlier_version_was_undone() {
+    let mut hub = staged(defaults(), approval());
+    let baseline = hub.newest_id();
+    hub.push(&[((Kind::Element, 1), None)]);
+    hub.wait(30);
+    let value = hub.push(&[(BASE, None)]);
+    hub.wait(30);
+    assert!(hub.request(baseline, Action::RollBackTo));
+    hub.wait(60);
+    hub.expect(value, "c0e1");
+    assert!(!hub.accepts(Decision::Rollback));
+}

@@ -3,10 +3,11 @@
 use windlass_protocol::{resource::Decision, time::Millis};
 use windlass_rollout::{Cause, Halt, OnFailure, Outcome, Rules, Stage};
 
-use super::{BASE, fleet, staged, tenant};
+use super::{BASE, canary, fleet, staged, tenant};
 use crate::{
     git::{Fault, Kind},
     policy::{Policy, ScopeKind, check, defaults},
+    world::name,
 };
 
 const BAD: Option<Fault> = Some(Fault::Degraded);
@@ -172,4 +173,32 @@ fn a_revert_frees_a_halted_step_without_a_quarantine() {
     hub.render_all();
     hub.settle();
     hub.expect(value, "");
+}
+
+#[test]
+fn a_healthy_tenant_is_completed_although_the_fix_of_another_started_without_its_render() {
+    let mut hub = staged(defaults(), defaults());
+    hub.push(&[(tenant(1), None), (tenant(2), BAD)]);
+    hub.wait(120);
+    hub.commit(&[(tenant(2), None)]);
+    [0, 2].into_iter().for_each(|cluster| hub.world.render(&name(cluster, 0)));
+    hub.wait(200);
+    hub.render_all();
+    hub.wait(60);
+    assert_eq!(hub.scope().track(&name(1, 0)).map(|track| track.guard.keeps_data), Some(false));
+}
+
+#[test]
+fn an_override_does_not_lift_the_quarantine_of_a_later_failure() {
+    let mut hub = canary(1);
+    hub.push(&[(tenant(1), BAD)]);
+    hub.wait(120);
+    let value = hub.push(&[(BASE, Some(Fault::NeverReady))]);
+    let failing = hub.newest_id();
+    hub.sync(&name(1, 0));
+    hub.wait(5);
+    hub.push(&[(tenant(1), None)]);
+    hub.wait(150);
+    hub.expect(value, "");
+    assert_eq!(hub.scope().track(&name(1, 0)).and_then(|track| track.block).map(|it| it.rollout), Some(failing));
 }

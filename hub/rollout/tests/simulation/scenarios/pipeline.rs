@@ -235,3 +235,74 @@ fn a_removed_policy_lets_its_rollout_finish_and_gates_nothing_more() {
     hub.expect(second, "c0e0 c1e0 c2e0");
     assert_eq!(hub.scope().tracks().count(), 0);
 }
+
+#[test]
+fn a_step_whose_readers_have_no_render_is_approved_before_a_new_cluster_gets_the_change() {
+    let policy = Policy::new(ScopeKind::ApplicationSet).step(Some(0), None, defaults()).step(None, None, approval());
+    let mut hub = fleet(policy, &[0, 1], 1);
+    let value = hub.push(&[(BASE, Some(Fault::RenderOn(1)))]);
+    hub.wait(60);
+    assert_eq!(hub.newest().wait, Wait::Approval);
+    hub.join(2, 1);
+    hub.render_all();
+    hub.wait(60);
+    hub.expect(value, "c0e0");
+    hub.command(Decision::Approve);
+    hub.expect(value, "c0e0 c2e0");
+}
+
+#[test]
+fn a_step_whose_readers_are_quarantined_is_approved_before_a_new_cluster_gets_the_change() {
+    let policy = Policy::new(ScopeKind::ApplicationSet).step(Some(0), None, defaults()).step(None, None, approval());
+    let mut hub = fleet(policy, &[0, 1], 1);
+    hub.push(&[(tenant(1), Some(Fault::Degraded))]);
+    hub.command(Decision::Approve);
+    hub.wait(120);
+    let value = hub.push(&[(BASE, None)]);
+    hub.wait(60);
+    assert_eq!((hub.state(1), &hub.newest().wait), (Some(MemberState::Quarantined), &Wait::Approval));
+    hub.join(2, 1);
+    hub.render_all();
+    hub.wait(60);
+    hub.expect(value, "c0e0");
+    hub.command(Decision::Approve);
+    hub.expect(value, "c0e0 c2e0");
+}
+
+#[test]
+fn a_new_cluster_joins_a_revert_that_started_before_the_reverted_rollout_succeeded() {
+    let mut hub = staged(approval(), Rules { soak: Millis::from_secs(60), ..defaults() });
+    let value = hub.push(&[(BASE, None)]);
+    hub.command(Decision::Approve);
+    hub.wait(20);
+    // A cluster without an earlier version turns the revert into an ordinary rollout.
+    hub.join(3, 1);
+    hub.render_all();
+    hub.wait(10);
+    hub.revert(1);
+    hub.render_all();
+    hub.wait(120);
+    hub.join(4, 1);
+    hub.render_all();
+    hub.wait(30);
+    assert_eq!(hub.named_rollouts().len(), 2);
+    hub.command(Decision::Approve);
+    hub.wait(120);
+    hub.expect(value, "");
+}
+
+#[test]
+fn a_cluster_that_is_catching_up_does_not_delay_a_new_cluster_of_a_later_step() {
+    let policy = Policy::new(ScopeKind::ApplicationSet).step(Some(0), None, defaults()).step(None, None, approval());
+    let mut hub = fleet(policy, &[1], 1);
+    let value = hub.push(&[(BASE, None)]);
+    hub.command(Decision::Approve);
+    hub.wait(30);
+    for (cluster, environment) in [(1, 0), (2, 1)] {
+        hub.join(cluster, environment);
+        hub.render_all();
+        hub.settle();
+    }
+    hub.expect(value, "c0e0 c1e0 c2e0");
+    assert_eq!(hub.named_rollouts().len(), 1);
+}
