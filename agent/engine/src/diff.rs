@@ -12,6 +12,7 @@ mod ignore;
 mod lists;
 mod replicas;
 mod respect;
+mod verbatim;
 
 use std::collections::BTreeMap;
 
@@ -138,6 +139,8 @@ struct DiffWalker<'a> {
     secret: bool,
     /// Whether the object is a NetworkPolicy.
     is_policy: bool,
+    /// Whether the object's `spec` is stored exactly as it is applied.
+    has_verbatim_spec: bool,
     defaults: Defaults,
 }
 
@@ -149,6 +152,7 @@ impl<'a> DiffWalker<'a> {
             max: max.max(1),
             secret: manifest::is_secret(live),
             is_policy: manifest::kind(live) == "NetworkPolicy",
+            has_verbatim_spec: verbatim::has_verbatim_spec(live),
             defaults: Defaults::of(live),
         }
     }
@@ -208,7 +212,7 @@ impl<'a> DiffWalker<'a> {
         match (desired, live) {
             (_, None | Some(Value::Null)) => {
                 let text_map = STRING_MAPS.contains(&self.parent_key(1));
-                if text_map || !is_unset(key, desired) || is_significant_when_empty(key, desired) {
+                if text_map || !self.is_absent(key, desired) || is_significant_when_empty(key, desired) {
                     self.note(live);
                 }
             }
@@ -241,7 +245,11 @@ impl<'a> DiffWalker<'a> {
                 }
             }
         }
-        if self.is_closed() {
+        if self.is_in_verbatim_list() {
+            for (key, value) in live.iter().filter(|(key, value)| !desired.contains_key(*key) && !value.is_null()) {
+                self.under(PathSegment::Key(key), |walk| walk.note(Some(value)));
+            }
+        } else if self.is_closed() {
             let added =
                 live.iter().filter(|(key, _)| !desired.contains_key(*key) && !FILLED_IN.contains(&key.as_str()));
             for (key, value) in added {
@@ -273,7 +281,7 @@ impl<'a> DiffWalker<'a> {
             if desired.contains_key(key) || self.is_ours_by_design(key) {
                 continue;
             }
-            let Some(value) = live.get(key).filter(|value| !is_unset(key, value)) else { continue };
+            let Some(value) = live.get(key).filter(|value| !self.is_absent(key, value)) else { continue };
             let child = owned.child(key);
             self.under(PathSegment::Key(key), |walk| walk.leftover(value, live, child, depth + 1));
         }
@@ -300,7 +308,7 @@ impl<'a> DiffWalker<'a> {
         match live {
             Value::Object(map) if !owned.is_leaf() && depth <= DEPTH_MAX => {
                 for key in owned.keys() {
-                    let Some(value) = map.get(key).filter(|value| !is_unset(key, value)) else { continue };
+                    let Some(value) = map.get(key).filter(|value| !self.is_absent(key, value)) else { continue };
                     if self.is_ours_by_design(key) {
                         continue;
                     }
@@ -326,7 +334,7 @@ impl<'a> DiffWalker<'a> {
             }
             return false;
         }
-        self.is_quantity() && quantity::equal(desired, live)
+        !self.is_verbatim() && self.is_quantity() && quantity::equal(desired, live)
     }
 
     /// Returns whether the field at the current path is a resource quantity in the built-in Kubernetes types.

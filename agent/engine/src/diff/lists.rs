@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::{DiffWalker, PathSegment, fields::OwnedFields, is_unset};
+use super::{DiffWalker, PathSegment, fields::OwnedFields};
 
 impl<'a> DiffWalker<'a> {
     pub(super) fn list(
@@ -18,6 +18,10 @@ impl<'a> DiffWalker<'a> {
         owned: OwnedFields<'a>,
         depth: usize,
     ) {
+        if self.is_verbatim() {
+            self.atomic(key, desired, live, depth);
+            return;
+        }
         match self.keys_of(key, desired, live, owned) {
             Some(keys) => self.keyed(&keys, desired, live, owned, depth),
             None if is_set(key, owned, desired) => self.set(desired, live, owned),
@@ -101,7 +105,7 @@ impl<'a> DiffWalker<'a> {
     /// Compares an atomic list element by element, allowing for fields that the API server has defaulted.
     fn atomic(&mut self, key: &'a str, desired: &'a [Value], live: &'a [Value], depth: usize) {
         if desired.len() != live.len() {
-            if !(live.is_empty() && desired.iter().all(|item| is_unset(key, item))) {
+            if !(live.is_empty() && desired.iter().all(|item| self.is_absent(key, item))) {
                 self.note(None);
             }
             return;
