@@ -29,6 +29,12 @@ pub fn file(repository: &str, path: &str, content: Option<&str>) -> Input {
     Input::of(&["file", repository, path, content.unwrap_or_default()])
 }
 
+/// Returns the input for a directory that a render listed. `names` are the entries that it went on to read.
+#[must_use]
+pub fn directory(repository: &str, path: &str, names: &[&str]) -> Input {
+    Input::of(&[&["directory", repository, path], names].concat())
+}
+
 /// Returns the input for a render whose result contains the commit ID.
 #[must_use]
 pub fn commit(repository: &str, commit: &str) -> Input {
