@@ -34,14 +34,18 @@ impl Pass<'_> {
             |member: &Member| member.failure.as_ref().is_some_and(|it| it.counted_in == Some(rollout.step));
         let counted = self.members(id, is_counted);
         let is_undoing = matches!(rollout.stage, Stage::Undoing(_));
-        let is_beyond = counted.len() > rules.max_failures || is_undoing;
         let shared = self.shared_inputs(id);
+        let culprits: Inputs = counted.iter().flat_map(|(name, member)| self.culprits(name, member, &shared)).collect();
+        // If every member is rolled back alone, nothing is left for `maxFailures` to let through.
+        let is_total = culprits.is_empty()
+            && rules.on_failure == OnFailure::Rollback
+            && self.scope.members(id).all(|(_, member)| is_counted(member));
+        let is_beyond = counted.len() > rules.max_failures || is_undoing || is_total;
         let halt = match is_beyond && !is_undoing {
             true if rules.on_failure == OnFailure::Pause => Some(Halt::Failed),
             true => self.unrelated_failure(id, &counted, rules.max_failures),
             false => None,
         };
-        let culprits: Inputs = counted.iter().flat_map(|(name, member)| self.culprits(name, member, &shared)).collect();
         if is_beyond {
             self.quarantine_failure(id, &counted, &culprits);
         }

@@ -12,7 +12,8 @@ use windlass_protocol::ids::NamespacedName;
 
 use super::{JoinRequest, Pass};
 use crate::{
-    Input, Inputs, JoinRender, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Step, Version, Write,
+    Hold, Input, Inputs, JoinRender, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Step, Version,
+    Write,
 };
 
 /// The inputs of a rollout that decide whether a new Application takes part in it.
@@ -50,6 +51,8 @@ impl Pass<'_> {
                 self.memberships(name, home, &mut inputs)
             };
             let Some(found) = found else { continue };
+            // Without a rollout that it can catch up to, the Application is a change.
+            let found = if found.iter().all(|(_, member)| member.hold.is_some()) { Vec::new() } else { found };
             let last = found.first().map(|(id, _)| *id).unwrap_or_default();
             self.edit_track(name, |track| (track.is_joining, track.last) = (false, track.last.max(last)));
             found.into_iter().for_each(|(id, member)| self.put_member(id, name, member));
@@ -67,18 +70,25 @@ impl Pass<'_> {
         let scope = self.scope.clone();
         let mut found = Vec::new();
         for (id, rollout) in scope.rollouts().rev().filter(|(id, _)| scope.recipe(*id).is_some()) {
-            let Some(step) = step_of(rollout, home).filter(|step| rollout.is_open() || rollout.offers(*step)) else {
+            let is_aborted = matches!(rollout.stage, Stage::Ended(Outcome::Aborted(_))) && rollout.quarantine.is_some();
+            let is_relevant = |step: &usize| rollout.is_open() || rollout.offers(*step) || is_aborted;
+            let Some(step) = step_of(rollout, home).filter(is_relevant) else {
                 continue;
             };
             let version = match self.fleet.joined(id, application) {
                 Some(JoinRender::Done(version)) => version,
                 Some(JoinRender::Failed) if rollout.is_open() => continue,
+                Some(JoinRender::Absent | JoinRender::Failed) if is_aborted => continue,
                 Some(JoinRender::Absent | JoinRender::Failed) => break,
                 None => {
                     self.joins.insert(JoinRequest { rollout: id, application: application.clone() });
                     return None;
                 }
             };
+            if is_aborted {
+                found.extend(self.aborted_member(id, version, step).map(|member| (id, member)));
+                continue;
+            }
             let RolloutInputs { changed, restored, foreign, unverified, allowed } =
                 inputs.entry(id).or_insert_with(|| self.rollout_inputs(id));
             let change: Inputs = version.inputs.iter().filter(|input| changed.contains(input)).collect();
@@ -105,6 +115,14 @@ impl Pass<'_> {
             }
         }
         Some(found)
+    }
+
+    /// Returns the record that keeps an aborted change from a new Application, as from those that it had not reached.
+    fn aborted_member(&self, id: RolloutId, version: Arc<Version>, step: usize) -> Option<Member> {
+        let changed: Inputs = self.scope.members(id).flat_map(|(_, member)| member.changed_inputs()).collect();
+        let change: Inputs = version.inputs.iter().filter(|input| changed.contains(*input)).collect();
+        let member = Member { change, hold: Some(Hold::Exact), ..Member::new(Some(version), id, vec![step]) };
+        (!member.change.is_empty()).then_some(member)
     }
 
     fn rollout_inputs(&self, id: RolloutId) -> RolloutInputs {

@@ -36,6 +36,22 @@ fn an_aborted_change_is_deployed_only_with_a_later_one() {
 }
 
 #[test]
+fn a_cluster_that_joins_does_not_restart_an_aborted_change() {
+    let mut hub = staged(Rules { soak: Millis::from_secs(20), ..defaults() }, defaults());
+    let value = hub.push(&[(BASE, None)]);
+    hub.command(Decision::Abort);
+    hub.join(3, 1);
+    hub.render_all();
+    hub.wait(120);
+    hub.expect(value, "c0e0");
+    assert_eq!(hub.named_rollouts().len(), 1);
+    assert_eq!(hub.world.applications[&name(3, 0)].released, Some(Default::default()));
+    hub.command(Decision::Retry);
+    hub.wait(120);
+    hub.expect(value, "c0e0 c1e0 c2e0 c3e0");
+}
+
+#[test]
 fn an_emergency_updates_all_once_one_application_is_healthy() {
     let mut hub = staged(Rules { soak: Millis::from_secs(600), ..approval() }, approval());
     let value = hub.push(&[(BASE, None)]);
