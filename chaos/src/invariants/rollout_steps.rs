@@ -43,7 +43,7 @@ impl RolloutSteps {
             });
             let step = found.filter(|(.., member)| digest_of(member) == Some(digest)).map(|(.., member)| member.step);
             if crashing.contains(&digest) && step != Some(0) {
-                let place = step.map_or("outside any rollout".to_owned(), |step| format!("in step {step}"));
+                let place = step.map_or_else(|| "outside any rollout".to_owned(), |step| format!("in step {step}"));
                 return Err(finding(format!("a crashing bundle was rolled out to {name} {place}")));
             }
             if let Some((scope, _, id, member)) = found.filter(|(_, track, ..)| !track.is_rolled_back) {

@@ -13,6 +13,7 @@ mod messages;
 mod objects;
 mod outlook;
 mod records;
+mod refusals;
 mod view;
 
 use windlass_protocol::{ids::NamespacedName, resource::Kind};

@@ -130,7 +130,7 @@ async fn clients_get_typed_fields_instead_of_messages() {
     let hub = Hub::with_rollout().await;
     let status = hub.get(ROLLOUT).await.body["status"].clone();
     let [message, why] = ["message", "why"].map(|field| status[field].as_str().unwrap());
-    assert_eq!(message, format!("{why}: windlass rollout approve argocd/shop-1"));
+    assert_eq!(message, format!("{why}: run `windlass rollout approve argocd/shop-1`"));
     let status = hub.get(&format!("{ROLLOUT}/explanation")).await.body["status"].clone();
     let typed = ["waitingFor", "newerStarting", "needsFix", "undone"].map(|field| status[field].clone());
     assert_eq!(typed, [json!("Approval"), json!(false), json!(false), json!(0)]);

@@ -77,9 +77,9 @@ pub(crate) enum Rollout {
     Pause(RolloutName),
     /// Resume a paused rollout
     Resume(RolloutName),
-    /// Roll back every Application that a rollout has updated
+    /// Roll back the Applications that a rollout has updated
     ///
-    /// For an owner, undoes the newest rollout that was released and is not undone yet, even if it has succeeded. Each
+    /// For an owner, undoes the newest rollout that was deployed and is not undone yet, even if it has succeeded. Each
     /// Application returns to the revision that it last ran healthy, without a soak or an approval.
     ///
     /// The rolled-back change is quarantined: it is not deployed again until you run `windlass rollout retry` or push

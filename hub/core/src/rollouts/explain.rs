@@ -136,7 +136,9 @@ fn member_wait(
             Wait::new(if is_offered { format!("{why}: it gets the change later, without a new approval") } else { why })
         }
         MemberState::Skipped => Wait::new(format!("skipped by a user; {}", reported(view.state, name))),
-        MemberState::Unrendered => look("cannot be rendered at this revision, so it keeps what it runs".to_owned()),
+        MemberState::Unrendered => {
+            look("cannot be rendered at this revision, so it stays on its current revision".to_owned())
+        }
         MemberState::Excluded => {
             Wait::new("no earlier step could verify its change; a new rollout deploys it when the cluster reconnects")
         }

@@ -5,8 +5,8 @@ use windlass_protocol::{
     time::Millis,
 };
 use windlass_rollout::{
-    Action, Cause, CheckRules, CheckState, FailureReason, HISTORY_MAX, Halt, Member, MemberState, Misconfiguration,
-    Outcome, Refusal, Stage, Unverified, Wait as Reason, refusal,
+    Action, Cause, CheckRules, CheckState, FailureReason, Halt, Member, MemberState, Misconfiguration, Outcome, Stage,
+    Unverified, Wait as Reason, refusal,
 };
 
 use super::{
@@ -77,13 +77,17 @@ impl RolloutView<'_> {
                 });
                 let is_blocking =
                     self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
+                let kept = self
+                    .without_earlier_revision()
+                    .map(|names| format!("; the change stays on {names}, where no earlier revision was deployed"));
+                let exceptions: String = away.into_iter().chain(kept).collect();
                 let next = if is_blocking { format!("; {FIX}") } else { String::new() };
                 let done = if self.count(&[MemberState::RolledBack]) > 0 {
                     format!("rolled back{}", alone(cause))
                 } else {
                     "no Application had to be rolled back".to_owned()
                 };
-                Wait::new(format!("{}; {done}{}{next}", self.cause(cause), away.unwrap_or_default()))
+                Wait::new(format!("{}; {done}{exceptions}{next}", self.cause(cause)))
             }
             Stage::Ended(Outcome::Succeeded) => self.success(),
             Stage::Ended(Outcome::Superseded) => Wait::new("superseded by a newer change"),
@@ -97,6 +101,16 @@ impl RolloutView<'_> {
                 self.offer(Wait::new(why), Decision::Retry, "starts a new rollout of the change")
             }
         }
+    }
+
+    /// Names the Applications that a rollback had to leave on the quarantined change.
+    fn without_earlier_revision(&self) -> Option<String> {
+        let is_left = |(name, member): &(&NamespacedName, _)| {
+            let member: &Member = member;
+            let found = self.scope.track(name).zip(member.version.as_deref()).filter(|_| member.hold.is_some());
+            found.is_some_and(|(track, version)| track.runs(version) && track.healthy_before(version).is_none())
+        };
+        some(self.members().filter(is_left).map(|(name, _)| name))
     }
 
     fn wait_of_step(&self) -> Wait {
@@ -356,39 +370,6 @@ impl RolloutView<'_> {
             "{commit} cannot be rendered for {count} of the rollout's Applications and is not deployed to them"
         );
         Some((revision.clone(), Wait::new(why).or(format!("windlass app get {name}"), "shows the error")))
-    }
-
-    pub(super) fn refusal_message(&self, action: Action, refusal: Refusal) -> String {
-        let paused_by = self.scope.pause().map(|(_, pause)| pause.by.as_str()).unwrap_or("a user");
-        let why = match refusal {
-            Refusal::Finished => "it has finished".to_owned(),
-            Refusal::Paused => format!("{paused_by} has paused it; run `{}` first", self.command(Decision::Resume)),
-            Refusal::NotPaused => "it is not paused".to_owned(),
-            Refusal::NoApprovalPending => "its current step is not waiting for an approval".to_owned(),
-            Refusal::NotRunning => "it has stopped or is rolling back".to_owned(),
-            Refusal::NothingStuck => "no Application in the current step is stuck".to_owned(),
-            Refusal::NothingFailed => "it has not failed".to_owned(),
-            Refusal::NothingToRetry => {
-                "no Application is waiting for its change: all have it, or Git has dropped it".to_owned()
-            }
-            Refusal::AlreadyRollingBack => "it is already rolling back".to_owned(),
-            Refusal::NothingToRollBack => {
-                "no Application that runs its change has an earlier revision to return to".to_owned()
-            }
-            Refusal::Undone => "it was rolled back itself; choose an earlier rollout".to_owned(),
-            Refusal::NoLaterRollout => "no later rollout has been released".to_owned(),
-            Refusal::HistoryTooShort => format!(
-                "the hub keeps only the last {HISTORY_MAX} versions of each Application; revert the commits in Git instead"
-            ),
-        };
-        let verb = match action {
-            Action::Decide(Decision::Rollback) => "roll back",
-            Action::Decide(Decision::Skip) => "skip in",
-            Action::Decide(Decision::Emergency) => "expedite",
-            Action::Decide(decision) => decision.as_str(),
-            Action::RollBackTo => "roll back to",
-        };
-        format!("cannot {verb} rollout {}: {why}", self.name)
     }
 
     /// Converts a replicated time to the time of day.

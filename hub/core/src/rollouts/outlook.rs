@@ -2,10 +2,13 @@
 
 use serde::Serialize;
 use windlass_protocol::ids::NamespacedName;
-use windlass_rollout::{Halt, MemberState, Stage, Track};
+use windlass_rollout::{Halt, MemberState, Stage, Track, Wait};
 
 use super::{RolloutView, objects::waiting_for};
-use crate::{gating::PolicyIndex, state::ObjectKey};
+use crate::{
+    gating::PolicyIndex,
+    state::{ObjectKey, TriedOutcome},
+};
 
 /// The fields that the explanation of a gated rollout has in addition to those of every explanation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -38,7 +41,23 @@ impl RolloutView<'_> {
         let is_blocking = || self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
         // A rollback that has failed is more urgent than the commit.
         let is_undone = self.rollout.rollback_cause().is_some() && self.count(&[MemberState::RollbackFailed]) == 0;
-        self.rollout.stage == Stage::Halted(Halt::NothingToRestore) || is_undone && is_blocking()
+        self.rollout.stage == Stage::Halted(Halt::NothingToRestore)
+            || is_undone && is_blocking()
+            || self.has_broken_step()
+    }
+
+    /// Returns whether the current step cannot verify the change because of the commit. Skipping it would deploy an
+    /// untested change.
+    fn has_broken_step(&self) -> bool {
+        let has_failed_to_render =
+            |name: &NamespacedName| self.state.tried(name).is_some_and(|it| it.outcome == TriedOutcome::Failed);
+        self.rollout.is_open()
+            && matches!(self.rollout.wait, Wait::Unverified(_))
+            && self.members().filter(|(_, member)| member.step == self.rollout.step).any(|(name, member)| {
+                member.failure.is_some()
+                    || member.state == MemberState::Quarantined
+                    || member.state == MemberState::Unrendered && has_failed_to_render(name)
+            })
     }
 
     fn is_newer_starting(&self) -> bool {

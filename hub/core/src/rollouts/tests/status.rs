@@ -105,3 +105,24 @@ fn the_name_of_a_user_does_not_turn_a_manual_rollback_into_a_rollouts() {
     assert_eq!(outcome("rollout bot"), outcome("alice"));
     assert_eq!(outcome("rollout team/bot"), outcome("alice"));
 }
+
+#[test]
+fn a_rollback_names_the_applications_that_have_no_earlier_revision() {
+    let mut site = site(CANARY);
+    site.add("e");
+    site.commit("v2");
+    site.work(120);
+    site.decide("rollback");
+    site.work(30);
+    assert_eq!((site.phase().as_str(), site.content("a"), site.content("e")), ("RolledBack", "v1", "v2"));
+    assert!(site.message().contains("the change stays on argocd/e, where"), "{}", site.message());
+}
+
+#[test]
+fn a_step_that_the_commit_has_broken_needs_a_fix_instead_of_a_skip() {
+    let mut site = site(&CANARY.replace(r#""soak": "60s""#, r#""maxFailures": 1"#));
+    site.commit("bad");
+    site.work(60);
+    assert!(site.message().contains("only 0 of 1"), "{}", site.message());
+    assert!(RolloutView::find(site.state(), &site.newest()).unwrap().outlook().needs_fix);
+}
