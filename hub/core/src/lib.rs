@@ -27,6 +27,7 @@ pub mod planner;
 pub mod projects;
 pub mod rollouts;
 pub mod rules;
+mod set_projects;
 pub mod settings;
 pub mod snapshot;
 pub mod state;

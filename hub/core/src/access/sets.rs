@@ -2,46 +2,28 @@
 //! result, so an ApplicationSet may refer only to data that its author could read directly.
 
 use serde_json::{Value, json};
-use windlass_generate::ClusterView;
+
 use windlass_protocol::{
     ids::NamespacedName,
     json,
-    resource::{AppProjectSpec, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+    resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
 };
 
 use super::{
     Identity, Policy, Rights,
     need::{Permission, Resource},
-    objects::{Authorizer, Verb, items},
+    objects::{Authorizer, Verb},
 };
-use crate::{
-    ObjectKey, ObjectRecord, State,
-    projects::{self, ResolvedDestination, normalize_url},
-};
+pub use crate::set_projects::{OWN_CLUSTERS, own_clusters, projects};
+use crate::{ObjectKey, ObjectRecord, State, projects::normalize_url, set_projects::generators};
 
 /// The annotation that requests a new run of an ApplicationSet's generators, as Argo CD's webhook server sets it. The
 /// hub removes it afterwards.
 pub const REFRESH_ANNOTATION: &str = "argocd.argoproj.io/application-set-refresh";
-/// The path of the annotation that limits an ApplicationSet's generators to the clusters that its project may deploy
-/// to.
-pub const OWN_CLUSTERS: [&str; 3] = ["metadata", "annotations", "windlass.io/project-clusters-only"];
 /// The path of the annotation that limits an ApplicationSet's generators to its project's repository credentials.
 pub const OWN_REPOSITORIES: [&str; 3] = ["metadata", "annotations", "windlass.io/project-repositories-only"];
 /// The paths of the annotations that restrict a tenant's ApplicationSet.
 pub const MARKS: [[&str; 3]; 2] = [OWN_CLUSTERS, OWN_REPOSITORIES];
-
-/// Returns the projects in an ApplicationSet's template and in the templates of its generators.
-#[must_use]
-pub fn projects(set: &Value) -> Vec<String> {
-    let named = |owner| json::text(owner, &["template", "spec", "project"]);
-    let whole = Some(set.get("spec").map_or("", named)).filter(|name| !name.is_empty()).unwrap_or("default");
-    let of_generators =
-        generators(set).into_iter().map(|(_, generator)| named(generator)).filter(|name| !name.is_empty());
-    let mut all: Vec<String> = of_generators.chain([whole]).map(str::to_owned).collect();
-    all.sort();
-    all.dedup();
-    all
-}
 
 /// Returns whether an ApplicationSet has a generator of this kind, at any nesting depth.
 #[must_use]
@@ -53,25 +35,6 @@ pub fn has_generator(set: &Value, kind: &str) -> bool {
 #[must_use]
 pub fn marks(set: &Value) -> [bool; 2] {
     MARKS.map(|mark| json::text(set, &mark) == "true")
-}
-
-/// Returns the clusters that an ApplicationSet with [`OWN_CLUSTERS`] may see, or `None` if it may see all.
-#[must_use]
-pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<Vec<ClusterView>> {
-    if json::text(set, &OWN_CLUSTERS) != "true" {
-        return None;
-    }
-    let spec = |name: String| {
-        let project = state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, name.as_str()))?.value();
-        Some((name, serde_json::from_value::<AppProjectSpec>(project.get("spec")?.clone()).ok()?))
-    };
-    let own: Vec<_> = projects(set).into_iter().filter_map(spec).collect();
-    let is_own = |cluster: &&ClusterView| {
-        let (server, name, project) = (cluster.server.clone(), cluster.name.clone(), cluster.project.clone());
-        let destination = ResolvedDestination { server, name, project };
-        own.iter().any(|(name, spec)| projects::is_cluster_permitted(name, spec, &destination))
-    };
-    Some(all.iter().filter(is_own).cloned().collect())
 }
 
 /// Returns the permission that a tenant with read access to only `namespace` would lack for this change to an
@@ -157,19 +120,6 @@ impl Authorizer<'_> {
         }
         Permission::All(all)
     }
-}
-
-/// Returns every generator of an ApplicationSet with its kind, including nested ones.
-fn generators(set: &Value) -> Vec<(&str, &Value)> {
-    let (mut found, mut rest) = (Vec::new(), Vec::from_iter(set.get("spec")));
-    while let Some(owner) = rest.pop() {
-        let fields = items(owner.get("generators")).filter_map(Value::as_object).flatten();
-        for (kind, generator) in fields.filter(|(_, generator)| !generator.is_null()) {
-            found.push((kind.as_str(), generator));
-            rest.push(generator);
-        }
-    }
-    found
 }
 
 fn is_template(text: &str) -> bool {

@@ -19,7 +19,7 @@ use super::{
     requests::reasons, sets,
 };
 use crate::{
-    access,
+    set_projects,
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -77,7 +77,7 @@ impl EarlierSet {
     #[must_use]
     pub fn clusters(&self, state: &State) -> Vec<ClusterView> {
         let all = Applications::cluster_views(state);
-        access::sets::own_clusters(state, &self.value, &all).unwrap_or(all)
+        set_projects::own_clusters(state, &self.value, &all).unwrap_or(all)
     }
 
     /// Checks the Applications `names` as `run` generated them. The results have the order of `names`.

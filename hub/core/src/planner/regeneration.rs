@@ -12,9 +12,9 @@ use windlass_protocol::{
 };
 
 use crate::{
-    access,
     command::{ENVELOPE_BYTES_MAX, Write},
     deletion_safeguard::SafeguardSettings,
+    set_projects,
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -56,7 +56,7 @@ impl<'a> SharedInputs<'a> {
     #[must_use]
     pub fn of_set(&self, set: &ObjectRecord, taken: &[ObjectKey], fits: bool) -> SetInputs {
         let (state, value) = (self.state, set.value());
-        let own_clusters = access::sets::own_clusters(state, &value, self.clusters);
+        let own_clusters = set_projects::own_clusters(state, &value, self.clusters);
         let names = own_clusters.as_ref().map(|own| own.iter().map(|cluster| &cluster.name).collect::<Vec<_>>());
         // A conflicting Application can be adopted while it is being deleted, or created once it is gone.
         let taken: Vec<Option<bool>> = taken.iter().map(|key| state.object(key).map(|it| it.deleting)).collect();
