@@ -70,23 +70,33 @@ fn a_rollback_completes_over_an_immutable_field_and_a_pending_claim() -> Result<
         let mut application = create_gated(&fleet, &repository, json!({"minReady": "0s"})).await?;
         until_phase(&fleet, "Succeeded", 1).await?;
 
-        // The API server accepts the claim and the ConfigMap, and refuses the new selector.
+        // The API server refuses the new selector.
         repository.write("web.json", &deployment("other"))?;
-        repository.write("claim.json", &claim())?;
         write_settings(&repository, "two")?;
         repository.commit_and_push("two")?;
         until_phase(&fleet, "RolledBack", 1).await?;
         same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "one")?;
         same(&site.look.get("deployments", "shop", "web").await?, "/spec/selector/matchLabels/app", "web")?;
-        let kept = site.look.get("persistentvolumeclaims", "shop", "data").await?;
-        same(&kept, "/status/phase", "Pending")?;
-        ensure!(kept.pointer("/metadata/deletionTimestamp").is_none(), "{kept}");
+
         let (_, explained) = fleet.hub.windlass(&["rollout", "explain", "shop"]).await?;
         ensure!(explained.contains("immutable"), "{explained}");
 
-        // A new namespace is a change too. Rolling it back after its success restores the old one.
+        // No Pod uses the claim, so it stays Pending. The rollback neither waits for it nor prunes it.
         repository.write("web.json", &deployment("web"))?;
+        repository.write("claim.json", &claim())?;
+        repository.commit_and_push("claim")?;
+        wait_until(WAIT_DEADLINE, "the claim", async || site.look.find("persistentvolumeclaims", "shop", "data").await)
+            .await?;
+        decide(&fleet, "rollback").await?;
+        until_phase(&fleet, "RolledBack", 2).await?;
+        same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "one")?;
+        let kept = site.look.get("persistentvolumeclaims", "shop", "data").await?;
+        same(&kept, "/status/phase", "Pending")?;
+        ensure!(kept.pointer("/metadata/deletionTimestamp").is_none(), "{kept}");
+
+        // A new namespace is a change too. Rolling it back after its success restores the old one.
         repository.remove("claim.json")?;
+        write_settings(&repository, "three")?;
         repository.commit_and_push("fix")?;
         until_phase(&fleet, "Succeeded", 2).await?;
         json::set(&mut application, &["spec", "destination", "namespace"], json!("moved"));
@@ -94,8 +104,35 @@ fn a_rollback_completes_over_an_immutable_field_and_a_pending_claim() -> Result<
         until_phase(&fleet, "Succeeded", 3).await?;
         site.look.find("configmaps", "moved", "settings").await?.context("the rollout succeeded before the move")?;
         decide(&fleet, "rollback").await?;
-        until_phase(&fleet, "RolledBack", 2).await?;
-        same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "two")?;
+        until_phase(&fleet, "RolledBack", 3).await?;
+        same(&site.look.get("configmaps", "shop", "settings").await?, "/data/content", "three")?;
         site.look.until_gone("configmaps", "moved", "settings").await
+    })
+}
+
+#[test]
+fn a_rollback_that_the_api_server_refuses_is_not_reported_as_done() -> Result<()> {
+    scenario(async {
+        let fleet = Fleet::start(["east"]).await?;
+        let repository = fleet.repository("shop")?;
+        write_settings(&repository, "one")?;
+        repository.commit_and_push("one")?;
+        create_gated(&fleet, &repository, json!({"minReady": "0s"})).await?;
+        until_phase(&fleet, "Succeeded", 1).await?;
+        let metadata = json!({"name": "settings"});
+        let frozen = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "immutable": true, "data": {"content": "two"}});
+        repository.write("settings.json", &frozen.to_string())?;
+        repository.commit_and_push("two")?;
+        until_phase(&fleet, "Succeeded", 2).await?;
+
+        decide(&fleet, "rollback").await?;
+        wait_until(WAIT_DEADLINE, "the API server's error", async || {
+            let (_, explained) = fleet.hub.windlass(&["rollout", "explain", "shop"]).await?;
+            ensure!(explained.contains("immutable"), "{explained}");
+            Ok(Some(()))
+        })
+        .await?;
+        until_phase(&fleet, "Degraded", 1).await?;
+        same(&fleet.first()?.look.get("configmaps", "shop", "settings").await?, "/data/content", "two")
     })
 }
