@@ -105,8 +105,7 @@ impl RolloutView<'_> {
 
     /// Names the Applications that a rollback had to leave on the quarantined change.
     fn without_earlier_revision(&self) -> Option<String> {
-        let is_left = |(name, member): &(&NamespacedName, _)| {
-            let member: &Member = member;
+        let is_left = |(name, member): &(&NamespacedName, &Member)| {
             let found = self.scope.track(name).zip(member.version.as_deref()).filter(|_| member.hold.is_some());
             found.is_some_and(|(track, version)| track.runs(version) && track.healthy_before(version).is_none())
         };
