@@ -254,8 +254,10 @@ async fn check_preexisting_failure(fleet: &Fleet) -> Result<()> {
     })
     .await?;
     follow(json!({"windlass.io/rollout-policy": "rings"})).await?;
-    for (tag, phase) in [("3", "Succeeded"), ("broken", "RolledBack")] {
-        fleet.commit(tag)?;
+    // The image that failed earlier is still quarantined, so this is another one.
+    for (image, phase) in [("shop/web:3", "Succeeded"), ("shop/next:broken", "RolledBack")] {
+        fleet.repository.write("web/web.yaml", &workload("web", image).to_string())?;
+        fleet.repository.commit(image)?;
         let rollout = fleet.rollout_is(phase).await?;
         fleet.all_run("3").await?;
         ensure!(!json::text(&rollout, &["status", "message"]).contains("ancient"), "{rollout}");
