@@ -27,7 +27,8 @@ pub(super) async fn run_once_whenever_the_agent_dies(fleet: &mut Fleet) -> Resul
         let look = fleet.first()?.look.clone();
         wait_until(WAIT_DEADLINE, format!("change {point} of the sync"), async || {
             seen.look(&look, point).await?;
-            Ok((seen.changes.len() >= point).then_some(()))
+            // Polling can miss changes, so the sync may end before this many have been observed.
+            Ok((seen.changes.len() >= point || seen.finished.len() == 2).then_some(()))
         })
         .await?;
         let site = fleet.sites.first_mut().context("a cluster")?;
