@@ -155,10 +155,7 @@ impl<'a> Pass<'a> {
             // The change of a new Application is the part of its inputs that the scope does not run everywhere yet.
             let settled = self.scope.tracks().filter_map(|(_, track)| track.settled());
             let mut known: BTreeSet<Input> = settled.flat_map(|entry| entry.version.inputs.iter()).collect();
-            // A quarantined Application lags behind on inputs that have passed all steps.
-            let unblocked =
-                changes.iter().filter(|(name, _)| self.scope.track(name).is_some_and(|it| it.block.is_none()));
-            unblocked.flat_map(|(_, change)| change.iter()).for_each(|input| _ = known.remove(&input));
+            changes.values().flat_map(Inputs::iter).for_each(|input| _ = known.remove(&input));
             let change = |inputs: &Inputs| inputs.iter().filter(|input| !known.contains(input)).collect();
             changes.extend(new.into_iter().map(|(name, inputs)| (name.clone(), change(inputs))));
         }

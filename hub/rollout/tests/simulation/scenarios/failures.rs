@@ -211,18 +211,3 @@ fn a_rollout_ends_when_its_only_member_fails_within_max_failures() {
     hub.expect(value, "");
     assert!(hub.newest().is_finished() && hub.newest().rollback_cause().is_some(), "{}", hub.describe());
 }
-
-#[test]
-fn a_quarantined_application_does_not_block_a_new_one() {
-    let policy = Policy::new(ScopeKind::ApplicationSet).step(Some(0), None, defaults()).step(None, None, defaults());
-    let mut hub = fleet(policy, &[0, 0, 1], 1);
-    hub.push(&[(tenant(0), Some(Fault::Degraded))]);
-    hub.wait(120);
-    let base = hub.push(&[(BASE, None)]);
-    hub.wait(120);
-    hub.expect(base, "c1e0 c2e0");
-    hub.push(&[((Kind::Element, 1), None)]);
-    hub.wait(120);
-    assert!(hub.newest().has_succeeded(), "{}", hub.describe());
-    assert_eq!(hub.state(0), None, "the quarantined Application is not part of the new one's rollout");
-}
