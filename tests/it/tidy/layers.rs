@@ -6,13 +6,16 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
-const ALLOWED: [(&str, &[&str]); 22] = [
+const ALLOWED: [(&str, &[&str]); 25] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
     ("windlass-template", &["windlass-protocol"]),
     ("windlass-fields", &["windlass-protocol"]),
     ("windlass-generate", &["windlass-protocol", "windlass-template"]),
     ("windlass-rollout", &["windlass-protocol"]),
+    ("windlass-expr", &["windlass-protocol"]),
+    ("windlass-notify", &["windlass-protocol", "windlass-template", "windlass-expr"]),
+    ("windlass-delivery", &["windlass-protocol", "windlass-transport", "windlass-source", "windlass-notify"]),
     ("windlass-hub-core", &["windlass-protocol", "windlass-generate", "windlass-rollout"]),
     ("windlass-render", &["windlass-protocol", "windlass-template"]),
     ("windlass-lint", &["windlass-protocol", "windlass-generate", "windlass-hub-core", "windlass-render"]),

@@ -1,0 +1,1 @@
+//! Sends notifications over HTTP and SMTP.

@@ -1,0 +1,1 @@
+//! The notification rules: settings, subscriptions, triggers, templates and service requests.
