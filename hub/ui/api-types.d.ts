@@ -583,6 +583,29 @@ declare namespace Api {
     rollouts: { object: RolloutSummary };
   }
 
+  /** One member of the hub cluster. Only a hub that is `up` has a version, an applied index and sessions. */
+  interface Hub {
+    node: number;
+    kind: "voter" | "learner" | "joining";
+    name: string | null;
+    address: string | null;
+    leader: boolean;
+    up: boolean;
+    version?: string;
+    applied?: number | null;
+    sessions?: number;
+    problem?: string | null;
+  }
+
+  /** The hub cluster, as seen by the hub `node`. */
+  interface HubStatus {
+    node: number;
+    leader: number | null;
+    stateVersion: number;
+    hubs: Hub[];
+    problems: HubProblem[];
+  }
+
   /** A hub problem that requires action from an operator. */
   interface HubProblem {
     reason: string;

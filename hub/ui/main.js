@@ -31,6 +31,7 @@ const rollouts = lazy(async () => (await import("./views/rollouts.js")).rollouts
 const rollout = lazy(async () => (await import("./views/rollout.js")).rollout);
 const sets = lazy(async () => (await import("./views/sets.js")).sets);
 const set = lazy(async () => (await import("./views/sets.js")).set);
+const hubs = lazy(async () => (await import("./views/hubs.js")).hubs);
 const settings = lazy(async () => (await import("./views/settings.js")).settings);
 const audit = lazy(async () => (await import("./views/audit.js")).audit);
 
@@ -80,6 +81,7 @@ const SECTIONS = [
       items: () => live.sets.all.filter(({ object }) => pendingApprovalId(object)),
     },
   },
+  { path: "hubs", title: "Hubs", key: "h", icon: icon("hubs"), listView: hubs },
   { path: "settings", title: "Settings", key: "c", icon: icon("settings"), listView: settings },
   { path: "audit", title: "Audit", key: "u", icon: icon("audit"), listView: audit },
 ];

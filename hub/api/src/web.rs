@@ -47,6 +47,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/commit.js",
     "views/fleet.js",
     "views/history.js",
+    "views/hubs.js",
     "views/join.js",
     "views/login.js",
     "views/logs.js",
@@ -64,8 +65,8 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
 
 /// The first path segments that the web UI routes on the client side, including those of Argo CD's links. These paths
 /// get `index.html`.
-const VIEWS: [&str; 9] =
-    ["", "applications", "applicationsets", "audit", "clusters", "login", "rollouts", "settings", "user-info"];
+const VIEWS: [&str; 10] =
+    ["", "applications", "applicationsets", "audit", "clusters", "hubs", "login", "rollouts", "settings", "user-info"];
 
 /// The Content Security Policy of the web UI. It forbids inline code and other origins. It allows no Trusted Types
 /// policy, so browsers refuse to parse any string as HTML.

@@ -271,6 +271,9 @@ export const logs = async (app, query, signal) => lines(await send("GET", `${pat
 /** @param {Query} query @returns {Promise<Api.List<Api.AuditRecord>>} */
 export const auditRecords = (query) => call("GET", `${WINDLASS_API}/auditrecords`, { query });
 
+/** @returns {Promise<{status: Api.HubStatus}>} */
+export const hubStatus = () => call("GET", `${WINDLASS_API}/hubstatus`);
+
 /** Tests the connection to a repository, and throws if it fails. @param {Api.RepositoryCheckSpec} spec */
 export async function checkRepository(spec) {
   /** @type {{status: {connection: string, message: string}}} */
