@@ -131,7 +131,7 @@ impl RequestHandler {
             }
             Some(Ok(())) => AskReply::End,
             Some(Err(AskError { reason, message })) => {
-                tracing::debug!(asked, message, "a request from the hub failed");
+                tracing::debug!(asked, error = message, "a request from the hub failed");
                 AskReply::Failed { reason, message }
             }
         };

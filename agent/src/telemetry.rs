@@ -1,8 +1,16 @@
 //! Sets up logging: `tracing` output on standard error, as text or JSON, filtered by `RUST_LOG`.
 
-use std::io::IsTerminal as _;
+use std::{
+    io::IsTerminal as _,
+    sync::{Mutex, PoisonError},
+};
 
-use tracing_subscriber::{EnvFilter, fmt};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::{
+    EnvFilter,
+    fmt::{self, FmtContext, FormatEvent, FormatFields, format::Writer},
+    registry::LookupSpan,
+};
 
 use crate::config::LogFormat;
 
@@ -12,14 +20,51 @@ use crate::config::LogFormat;
 const FILTER_DEFAULT: &str =
     "warn,windlass_agent=info,kube_client::client=off,kube_client::client::tls=warn,rustls_platform_verifier=off";
 
+/// The name of the agent's cluster as a JSON string, once the agent has read its identity.
+static CLUSTER: Mutex<Option<String>> = Mutex::new(None);
+
+/// A JSON log format that adds the field `cluster` to each line, so that the logs of many agents can be searched
+/// together.
+struct WithCluster<Format>(Format);
+
+impl<Context, Fields, Format> FormatEvent<Context, Fields> for WithCluster<Format>
+where
+    Context: Subscriber + for<'a> LookupSpan<'a>,
+    Fields: for<'a> FormatFields<'a> + 'static,
+    Format: FormatEvent<Context, Fields>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, Context, Fields>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        let cluster = CLUSTER.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(cluster) = cluster.filter(|_| event.fields().all(|field| field.name() != "cluster")) else {
+            return self.0.format_event(context, writer, event);
+        };
+        let mut line = String::new();
+        self.0.format_event(context, Writer::new(&mut line), event)?;
+        match line.trim_end().strip_suffix('}') {
+            Some(members) => writeln!(writer, "{members},\"cluster\":{cluster}}}"),
+            None => writer.write_str(&line),
+        }
+    }
+}
+
+/// Sets the `cluster` field of all later JSON log lines.
+pub(crate) fn set_cluster(name: &str) {
+    *CLUSTER.lock().unwrap_or_else(PoisonError::into_inner) = Some(serde_json::Value::from(name).to_string());
+}
+
 /// Installs the global log subscriber. An existing subscriber is kept, because one process may run several agents.
 pub fn install(format: LogFormat) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(FILTER_DEFAULT));
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let builder = fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colour);
+    let builder = fmt::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colour);
     let installed = match format {
         LogFormat::Text => builder.try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).map_event_format(WithCluster).try_init(),
     };
     if installed.is_err() {
         tracing::debug!("a log subscriber is already installed; keeping it");
@@ -34,7 +79,7 @@ mod tests {
 
     #[test]
     fn the_default_filter_hides_failed_requests_of_libraries() {
-        with_default(fmt().with_env_filter(EnvFilter::new(FILTER_DEFAULT)).finish(), || {
+        with_default(fmt::fmt().with_env_filter(EnvFilter::new(FILTER_DEFAULT)).finish(), || {
             assert!(!enabled!(target: "kube_client::client::builder", Level::ERROR));
             assert!(!enabled!(target: "rustls_platform_verifier::verification::others", Level::ERROR));
             assert!(enabled!(target: "kube_client::client::tls::rustls_tls", Level::WARN));

@@ -8,6 +8,7 @@ mod cycles;
 mod layers;
 mod layout;
 mod licences;
+mod log_fields;
 mod manual;
 mod shared;
 mod source;
@@ -66,6 +67,11 @@ fn licences_are_on_the_list_and_banned_crates_absent() -> Result<()> {
 #[test]
 fn files_have_a_module_comment_and_stay_short() -> Result<()> {
     report(layout::check_files(&sources()?))
+}
+
+#[test]
+fn logs_name_objects_in_the_same_fields_everywhere() -> Result<()> {
+    report(log_fields::check(&sources()?))
 }
 
 #[test]

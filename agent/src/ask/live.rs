@@ -104,7 +104,7 @@ impl Live {
                 // A sync makes some changes that one apply rejects, such as a new port number, in two steps. Predict
                 // them locally.
                 // Only the status code is logged: the message may quote a Secret.
-                tracing::debug!(key = %managed.key, code = error.code(), "the dry-run apply failed; predicting the result locally");
+                tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed; predicting the result locally");
                 let mut laid = live?;
                 merge::overlay(&mut laid, target);
                 Some(laid)

@@ -69,6 +69,7 @@ impl Uplink {
     /// Updates the writer with the record's cluster identity or revocation.
     pub(super) fn adopt_identity(&mut self, record: &IdentityRecord) {
         let Some(enrolled) = &record.enrolled else { return };
+        crate::telemetry::set_cluster(&enrolled.cluster);
         self.revocation = None;
         match record.revocation {
             Some(revocation) => self.revoke(revocation),

@@ -83,11 +83,17 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
 fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect) {
     let Effect::Object(change) = effect else { return };
     // Drop further Events when the queue is full, as it is when a whole fleet changes at once.
-    if pending.len() >= PENDING_MAX {
+    let is_full = pending.len() >= PENDING_MAX;
+    // Rollouts are few, and their progress is logged even then.
+    if is_full && change.key.kind != Kind::Rollout {
         return;
     }
     let now = wall_clock();
     for note in event_messages::of_change(change) {
+        log_event(&change.key, &note);
+        if is_full {
+            continue;
+        }
         let one = PendingEvent::new(&change.key, &change.object.uid, change.revision, note, now);
         match pending.get_mut(&one.name) {
             Some(known) => {
@@ -96,6 +102,19 @@ fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect) {
             }
             None => drop(pending.insert(one.name.clone(), one)),
         }
+    }
+}
+
+/// Logs every Event of a Rollout, and the warnings about other objects.
+fn log_event(key: &ObjectKey, event: &EventContent) {
+    let EventContent { reason, message, warning } = event;
+    match (key.kind, warning) {
+        (Kind::Rollout, false) => tracing::info!(rollout = %key.name, reason, "{message}"),
+        (Kind::Rollout, true) => tracing::warn!(rollout = %key.name, reason, "{message}"),
+        (Kind::Application, true) => tracing::warn!(application = %key.name, reason, "{message}"),
+        (Kind::ApplicationSet, true) => tracing::warn!(applicationset = %key.name, reason, "{message}"),
+        (Kind::Cluster, true) => tracing::warn!(cluster = %key.name, reason, "{message}"),
+        _ => {}
     }
 }
 

@@ -117,7 +117,7 @@ impl JoinHandler {
 pub async fn join(config: &Config, address: &str, token: &str, patience: Duration) -> anyhow::Result<()> {
     let folder = config.data.join("store");
     if let Some(identity) = Store::peek(&folder)? {
-        tracing::info!(node = identity.node, cluster = %identity.cluster, "this hub has already joined a hub cluster; ignoring --join");
+        tracing::info!(node = identity.node, hub_cluster = %identity.cluster, "this hub has already joined a hub cluster; ignoring --join");
         return Ok(());
     }
     let (token, pin) = parse_token(token)?;

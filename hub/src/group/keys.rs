@@ -164,7 +164,7 @@ impl KeyKeeper {
             return Ok(());
         }
         self.trust.reseal(&self.sealer, key)?;
-        tracing::info!(%key, "finished re-encrypting this hub's data with the current operator key");
+        tracing::info!(key_id = %key, "finished re-encrypting this hub's data with the current operator key");
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 //! Comments and literals are skipped, and `use` trees are expanded. Paths are not resolved, so re-exports and macros
 //! can hide one.
 
-mod tokens;
+pub(super) mod tokens;
 
 use std::fmt::{self, Display};
 

@@ -17,7 +17,7 @@ impl ApiServer {
         let (_, freshness) = self.read_state(None).await?;
         self.read_key_file();
         let backup = self.context.backend.backup().await?;
-        tracing::info!(account = request.account, source = request.source, name = backup.name, "backup taken");
+        tracing::info!(account = request.account, source = request.source, backup = backup.name, "backup taken");
         let mut response = Response::new(Body::from_stream(backup.chunks));
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

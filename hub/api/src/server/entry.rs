@@ -339,7 +339,7 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
     };
     let response = result.unwrap_or_else(|error| {
         if error.code.is_server_error() {
-            tracing::warn!(%method, path, code = error.code.as_u16(), message = error.message, "request failed");
+            tracing::warn!(%method, path, code = error.code.as_u16(), error = error.message, "request failed");
         }
         error.response()
     });

@@ -305,7 +305,7 @@ impl From<BackendError> for ApiError {
             BackendError::NotFound(message) => Self::new(StatusCode::NOT_FOUND, "NotFound", message),
             BackendError::Invalid(message) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message),
             BackendError::Unauthorized(message) => {
-                tracing::debug!(message, "the request failed authentication in the backend");
+                tracing::debug!(error = message, "the request failed authentication in the backend");
                 Self::unauthorized()
             }
             BackendError::Unavailable(message) => Self::unavailable(message),
@@ -313,7 +313,7 @@ impl From<BackendError> for ApiError {
             BackendError::Command(CommandError::Unavailable(error)) => Self::of_proposal(&error),
             BackendError::Command(error) => Self::internal(error.to_string()),
             BackendError::Internal(message) => {
-                tracing::error!(message, "an API request failed with an internal error");
+                tracing::error!(error = message, "an API request failed with an internal error");
                 Self::internal("an internal error occurred; see the hub's log for details")
             }
         }

@@ -135,7 +135,7 @@ impl Planner {
                 (run, trees, settled)
             });
             let Ok((mut run, back, still)) = generating.await else {
-                tracing::error!(set = %key, "the ApplicationSet generator task ended abnormally");
+                tracing::error!(applicationset = %key.name, "the ApplicationSet generator task ended abnormally");
                 return false;
             };
             (trees, settled) = (back, still);
@@ -164,7 +164,7 @@ impl Planner {
                 return false;
             }
         }
-        tracing::error!(set = %key, "ApplicationSet not generated: its generators requested yet another Git revision on every attempt");
+        tracing::error!(applicationset = %key.name, "ApplicationSet not generated: its generators requested yet another Git revision on every attempt");
         false
     }
 
@@ -268,7 +268,7 @@ impl Planner {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%set, %error, "failed to write generated Applications; will retry");
+                    tracing::warn!(applicationset = %set.name, %error, "failed to write generated Applications; will retry");
                     *taken = false;
                 }
             }

@@ -4,13 +4,13 @@ use std::{iter::Peekable, str::Chars};
 
 /// A word, `::` or one punctuation character, with its line number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Token {
-    pub(super) line: usize,
-    pub(super) text: String,
+pub(crate) struct Token {
+    pub(crate) line: usize,
+    pub(crate) text: String,
 }
 
 /// Splits Rust source into tokens, without comments and string or character literals.
-pub(super) fn tokens(text: &str) -> Vec<Token> {
+pub(crate) fn tokens(text: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut input = Input { rest: text.chars().peekable(), line: 1 };
     while let Some(first) = input.next() {

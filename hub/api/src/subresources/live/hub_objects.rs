@@ -90,7 +90,9 @@ impl ApiServer {
         };
         let tried = self.apply_for(application, key, &apply).await;
         tried
-            .inspect_err(|error| tracing::debug!(%key, error = error.message, "the dry-run apply for a diff failed"))
+            .inspect_err(
+                |error| tracing::debug!(object = %key, error = error.message, "the dry-run apply for a diff failed"),
+            )
             .ok()
     }
 }
