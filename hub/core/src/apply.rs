@@ -13,6 +13,7 @@ mod applications;
 mod audit;
 mod idempotency;
 mod membership;
+mod notifications;
 mod objects;
 mod rollout;
 
@@ -233,6 +234,7 @@ impl Transaction {
                 self.transition_command(command).map(done)
             }
             Command::Rerendered { results } => self.record_rerendered(results).map(done),
+            Command::Notifications { serial, writes } => self.store_notifications(*serial, writes).map(done),
             Command::Silence { changes } => self.silence(changes).map(done),
             Command::Begin { .. }
             | Command::Advance { .. }
@@ -293,6 +295,7 @@ impl Transaction {
             | Command::StageTransition { .. }
             | Command::Transition { .. }
             | Command::ContinueTransition { .. }
+            | Command::Notifications { .. }
             | Command::Compared { .. }
             | Command::Join { .. }
             | Command::Silence { .. }
@@ -367,6 +370,7 @@ impl Transaction {
         let previous = self.state.meta.version;
         self.state.meta.version = previous.max(version);
         self.mark_targets_outdated(previous);
+        self.set_notification_baseline(previous);
         Ok(())
     }
 }

@@ -15,6 +15,7 @@ use windlass_protocol::{
 use crate::{
     audit::AuditEvent,
     gating::Opening,
+    notifications::NotificationWrite,
     planner::Repetition,
     rollouts::{ScopeId, TransitionPart},
     state::{GroupKey, HeldKeys, HubRecord, ObjectKey, Owner, TriedRecord, TrustRecord},
@@ -391,6 +392,12 @@ pub enum Command {
     },
     /// Stores the next part of an accepted transition.
     ContinueTransition { scope: ScopeId, index: u32 },
+    /// Stores a batch of the leader's decisions about notifications.
+    Notifications {
+        /// The serial of the records that the leader read. The command is rejected if it has changed.
+        serial: u64,
+        writes: Vec<NotificationWrite>,
+    },
 }
 
 impl Command {
@@ -443,7 +450,8 @@ impl Command {
             Self::Rerendered { .. }
             | Self::StageTransition { .. }
             | Self::Transition { .. }
-            | Self::ContinueTransition { .. } => 7,
+            | Self::ContinueTransition { .. }
+            | Self::Notifications { .. } => 7,
         }
     }
 }

@@ -81,6 +81,8 @@ pub enum Feature {
     HeldRenderings,
     /// The start and end times of an operation are converted to the hub's clock.
     StampedOperations,
+    /// Notifications are sent, and their delivery is recorded.
+    Notifications,
 }
 
 impl Feature {
@@ -126,7 +128,7 @@ impl Feature {
             | Self::MovesBetweenSets
             | Self::MovedClusters
             | Self::RolloutProjects => 6,
-            Self::HeldRenderings | Self::StampedOperations => 7,
+            Self::HeldRenderings | Self::StampedOperations | Self::Notifications => 7,
         }
     }
 }

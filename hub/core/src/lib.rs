@@ -23,6 +23,7 @@ pub mod explain;
 pub mod feature;
 pub mod gating;
 pub mod legacy;
+pub mod notifications;
 pub mod planner;
 pub mod projects;
 pub mod rollouts;

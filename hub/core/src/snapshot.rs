@@ -17,6 +17,7 @@ use crate::{
     app_of_apps::ParentRecord,
     command::PlannedChange,
     legacy::{CheckedRecord, GatesRecord},
+    notifications::NotificationWrite,
     rollouts::{Observation, PendingTransition, ScopeId, TransitionPart},
     state::{
         AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HeldKeys, HubRecord, HubTokenRecord,
@@ -71,6 +72,7 @@ enum Record {
     Observation(NamespacedName, Observation),
     PendingTransition(ScopeId, PendingTransition),
     TransitionPart((ScopeId, u32), TransitionPart),
+    Notification(Box<NotificationWrite>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -164,6 +166,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     }
     put_remaining_records(state, &mut put)?;
     put_rollout_records(state, &mut put)?;
+    state.notifications.records().try_for_each(|write| put(&Record::Notification(Box::new(write))))?;
     let end = Record::End { records };
     let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
         .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
@@ -316,6 +319,7 @@ impl Reader {
             Record::Observation(name, it) => state.gated_rollouts.observations.insert_mut(name, Arc::new(it)),
             Record::PendingTransition(scope, it) => state.gated_rollouts.pending.insert_mut(scope, Arc::new(it)),
             Record::TransitionPart(key, part) => state.gated_rollouts.parts.insert_mut(key, Arc::new(part)),
+            Record::Notification(write) => state.notifications.write(*write),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -365,6 +369,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         Record::Ledger(..)
         | Record::Observation(..)
         | Record::PendingTransition(..)
+        | Record::Notification(_)
         | Record::Meta(_)
         | Record::Object(..)
         | Record::Cluster(..)

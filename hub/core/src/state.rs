@@ -58,6 +58,7 @@ use crate::{
     command::PlannedChange,
     feature::Feature,
     legacy::LegacyState,
+    notifications::Notifications,
     rollouts::RolloutState,
 };
 
@@ -350,6 +351,8 @@ pub struct State {
     pub(crate) legacy: LegacyState,
     /// The rollouts that follow a policy or RollingSync steps, from state version 7.
     pub(crate) gated_rollouts: RolloutState,
+    /// The announced events and the messages that wait for delivery, from state version 7.
+    pub(crate) notifications: Notifications,
     /// The retained audit records, by record number.
     pub(crate) audit: Map<u64, Link>,
     pub(crate) group_key: Option<Arc<GroupKey>>,

@@ -199,6 +199,7 @@ impl<'a> StatusInputs<'a> {
         }
         if let Some((state, application)) = self.stored {
             conditions.extend(agent_upgrade::conditions(state, application, self.cluster));
+            conditions.extend(state.notification_conditions(application));
         }
         conditions
     }

@@ -61,6 +61,7 @@ impl State {
             | Command::StageTransition { .. }
             | Command::Transition { .. }
             | Command::ContinueTransition { .. }
+            | Command::Notifications { .. }
             | Command::Silence { .. }
             | Command::Clock { .. }
             | Command::Begin { .. }

@@ -6,6 +6,7 @@ mod deletion_safeguard;
 mod disconnection;
 mod hubs;
 mod keys;
+mod notifications;
 mod operation_times;
 mod owners;
 pub(crate) mod plans;

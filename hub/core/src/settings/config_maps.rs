@@ -7,12 +7,13 @@ use windlass_protocol::{
     yaml,
 };
 
-use super::{BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, shorten};
+use super::{BOOLEANS, GO_BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, shorten};
 use crate::audit::{POLICY_CONFIG_MAP, RETENTION_SETTING};
 
-/// Windlass implements none of its keys: they are flags of Argo CD's own components.
+/// The ConfigMap with the flags of Argo CD's own components.
 const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
-const NOTIFICATIONS_CONFIG_MAP: &str = "argocd-notifications-cm";
+/// The only key of that ConfigMap that has an effect.
+const SELF_SERVICE_KEY: &str = "notificationscontroller.selfservice.enabled";
 const OIDC_KEY: &str = "oidc.config";
 
 /// The fixed keys of `argocd-cm`, each with the values that have an effect. An empty list means that the reader checks the value.
@@ -77,12 +78,6 @@ pub(super) fn is_read(name: &str) -> bool {
 /// Returns the warnings about the keys of a ConfigMap. The access policy checks `argocd-rbac-cm` itself.
 pub(super) fn check(config_map: &Value) -> Vec<SettingWarning> {
     let name = manifest::name(config_map);
-    if name == NOTIFICATIONS_CONFIG_MAP {
-        return vec![SettingWarning::unsupported(
-            &["metadata", "name"],
-            format!("{name}: notifications are not sent yet"),
-        )];
-    }
     if ![SETTINGS_CONFIG_MAP, PARAMETERS_CONFIG_MAP].contains(&name) {
         return Vec::new();
     }
@@ -90,6 +85,10 @@ pub(super) fn check(config_map: &Value) -> Vec<SettingWarning> {
     for (key, value) in entries(config_map, &["data"]) {
         let found = if name == SETTINGS_CONFIG_MAP {
             check_setting(key, value.as_str().unwrap_or_default())
+        } else if key == SELF_SERVICE_KEY {
+            let is_valid = value.as_str().is_some_and(|value| GO_BOOLEANS.contains(&value.trim()));
+            let message = || format!("{name}: key {key} has no effect: the value must be {}", alternatives(BOOLEANS));
+            (!is_valid).then(|| SettingWarning::unsupported(&[], message())).into_iter().collect()
         } else {
             vec![unsupported_parameter(key)]
         };

@@ -12,8 +12,6 @@ use super::{
 };
 
 const DOMAIN: &str = "argocd.argoproj.io";
-/// Prefix of the annotations that subscribe to notifications.
-const SUBSCRIBE: &str = "notifications.argoproj.io/subscribe";
 
 /// The objects on which an annotation or a label is read.
 #[derive(Clone, Copy)]
@@ -94,9 +92,7 @@ pub(super) fn check(kind: Option<Kind>, object: &Value) -> Vec<SettingWarning> {
 impl Section {
     fn check(&self, key: &str, value: &Value, kind: Option<Kind>, object: &Value) -> Vec<SettingWarning> {
         let Some((domain, name)) = key.split_once('/').filter(|(domain, _)| domain.starts_with("ar")) else {
-            let is_subscription = key.starts_with(SUBSCRIBE) && kind.is_some();
-            let message = || format!("{} {}: notifications are not sent yet", self.noun, shorten(key));
-            return is_subscription.then(|| SettingWarning::unsupported(&[], message())).into_iter().collect();
+            return Vec::new();
         };
         if is_templated(key) {
             return Vec::new();

@@ -125,7 +125,7 @@ fn annotations_and_labels_are_checked_by_name_value_and_kind() {
     expect(Kind::Application, &with("labels", "argocd.argoproj.io/sync-wave"), &["move it to metadata.annotations"]);
     expect(Kind::Application, &with("annotations", "argocd.argoproj.com/sync-wave"), &["did you mean"]);
     expect(Kind::Application, &with("annotations", "argocd-image-updater.argoproj.io/image-list"), &[]);
-    expect(Kind::Application, &with("annotations", "notifications.argoproj.io/subscribe.slack"), &["not sent yet"]);
+    expect(Kind::Application, &with("annotations", "notifications.argoproj.io/subscribe.slack"), &[]);
 
     let (key, tuned) = (ObjectKey::new(Kind::Application, "argocd", "a"), annotated("manifest-generate-paths", "."));
     assert_eq!((warnings(&key, &tuned).len(), conditions(&key, &tuned).len()), (1, 0));

@@ -1,0 +1,287 @@
+//! The replicated record of notifications: which events were announced, which messages wait, and how deliveries ended.
+//!
+//! The leader makes every decision and enforces every limit. `State::apply` only stores its [`NotificationWrite`]s, so
+//! the rules can change without a new state version. All types here are stored by position: only append enum variants.
+//! No record contains a secret, because a message is rendered only when it is sent.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{
+    ids::{NamespacedName, StateRevision},
+    status::Condition,
+    time::Millis,
+};
+
+use crate::state::{Map, ObjectKey, State};
+
+/// The ConfigMap with the notification settings, in the control namespace or in a tenant's namespace.
+pub const NOTIFICATIONS_CONFIG_MAP: &str = "argocd-notifications-cm";
+/// The condition type for an Application whose notifications are misconfigured or could not be delivered.
+pub const NOTIFICATION_WARNING: &str = "NotificationWarning";
+
+/// The thing that a notification is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    Object(ObjectKey),
+    /// The hub with this node ID.
+    Hub(u64),
+    /// The scheduled backups.
+    Backup,
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Object(key) => key.fmt(f),
+            Self::Hub(node) => write!(f, "Hub {node}"),
+            Self::Backup => f.write_str("Backup"),
+        }
+    }
+}
+
+/// The events that were announced for one subject, and the problems of its notifications.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectRecord {
+    /// The UID of the object, or an empty string if the subject is not an object.
+    pub uid: String,
+    /// The announced events, each with its Unix time in seconds.
+    pub keys: BTreeMap<String, u64>,
+    /// The mistakes in the subject's subscriptions.
+    pub problems: Vec<String>,
+    /// A message for each destination whose last delivery was given up.
+    pub failures: BTreeMap<Destination, String>,
+}
+
+impl SubjectRecord {
+    /// Returns the messages of the subject's conditions.
+    pub fn warnings(&self) -> impl Iterator<Item = &String> {
+        self.problems.iter().chain(self.failures.values())
+    }
+}
+
+/// A recipient at a service. The messages for one destination are sent in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Destination {
+    /// The namespace whose self-service settings define the service, or `None` for the central settings.
+    pub tenant: Option<String>,
+    pub service: String,
+    pub recipient: String,
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let colon = if self.recipient.is_empty() { "" } else { ":" };
+        write!(f, "{}{colon}{}", self.service, self.recipient)
+    }
+}
+
+/// The part of a message that users may see in the list of deliveries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageHeader {
+    pub subject: Subject,
+    /// The UID of the subject, as in [`SubjectRecord::uid`].
+    pub uid: String,
+    /// The project of an Application, which authorizes readers after the Application is deleted. Empty for other subjects.
+    pub project: String,
+    pub trigger: String,
+    /// The wall-clock time of the event.
+    pub created_at: Millis,
+    /// The number of finished attempts.
+    pub attempts: u32,
+    /// The reason why the last attempt failed, or an empty string.
+    pub error: String,
+}
+
+/// A message that has not been delivered yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuedMessage {
+    pub header: MessageHeader,
+    /// `state.now` when the message was queued.
+    pub queued_at: Millis,
+    /// The inputs of the templates at the time of the event, as JSON.
+    pub content: Arc<str>,
+}
+
+/// What a service needs to continue an earlier message, such as a Slack thread or an open incident.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ThreadRecord {
+    /// The service's own data.
+    pub value: String,
+    /// `state.now` at the last use. The least recently used threads are forgotten first.
+    pub used_at: Millis,
+}
+
+/// A finished delivery. It has failed if its header has an error.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveryRecord {
+    /// The header of the message, or of the first message of a summary.
+    pub header: MessageHeader,
+    pub destination: Destination,
+    /// The number of messages, which is more than one for a summary.
+    pub messages: u32,
+    pub finished_at: Millis,
+}
+
+impl DeliveryRecord {
+    #[must_use]
+    pub const fn has_failed(&self) -> bool {
+        !self.header.error.is_empty()
+    }
+}
+
+/// The position from which the next leader continues.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NotificationProgress {
+    /// The number of stored batches. It fences off the batches of an earlier leader.
+    pub serial: u64,
+    /// The next unused number for a queued message or a finished delivery.
+    pub next_number: u64,
+    /// The revision up to which all changes were evaluated. It is `None` until the first subscription.
+    pub cursor: Option<StateRevision>,
+    /// The revision at which a hub cluster with stored settings was upgraded to a version that sends notifications.
+    /// Events up to it are recorded without being announced. It is `None` once they are all recorded.
+    pub baseline: Option<StateRevision>,
+}
+
+/// A change to one record. `None` removes the record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NotificationWrite {
+    Progress(NotificationProgress),
+    Subject(Subject, Option<SubjectRecord>),
+    Message(Destination, u64, Option<QueuedMessage>),
+    Thread(Destination, String, Option<ThreadRecord>),
+    Delivery(u64, Option<DeliveryRecord>),
+}
+
+/// The number and the size of queued messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueSize {
+    pub messages: usize,
+    pub bytes: usize,
+}
+
+/// All notification records. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Notifications {
+    progress: NotificationProgress,
+    subjects: Map<Subject, SubjectRecord>,
+    queue: Map<(Destination, u64), QueuedMessage>,
+    /// An index of the queue, with an entry for each destination that has messages.
+    sizes: Map<Destination, QueueSize>,
+    threads: Map<(Destination, String), ThreadRecord>,
+    deliveries: Map<u64, DeliveryRecord>,
+}
+
+impl Notifications {
+    #[must_use]
+    pub const fn progress(&self) -> NotificationProgress {
+        self.progress
+    }
+
+    #[must_use]
+    pub fn subject(&self, subject: &Subject) -> Option<&SubjectRecord> {
+        self.subjects.get(subject).map(|record| &**record)
+    }
+
+    pub fn subjects(&self) -> impl Iterator<Item = (&Subject, &SubjectRecord)> {
+        self.subjects.iter().map(|(subject, record)| (subject, &**record))
+    }
+
+    /// Returns the number of messages that wait for all destinations.
+    #[must_use]
+    pub fn pending(&self) -> usize {
+        self.queue.size()
+    }
+
+    /// Returns the destinations that have messages, each with the size of its queue.
+    pub fn destinations(&self) -> impl Iterator<Item = (&Destination, QueueSize)> {
+        self.sizes.iter().map(|(destination, size)| (destination, **size))
+    }
+
+    /// Returns the messages for one destination with their numbers, oldest first.
+    pub fn queue(&self, destination: &Destination) -> impl Iterator<Item = (u64, &QueuedMessage)> + use<'_> {
+        let range = (destination.clone(), 0)..=(destination.clone(), u64::MAX);
+        self.queue.range(range).map(|((_, number), message)| (*number, &**message))
+    }
+
+    #[must_use]
+    pub fn thread(&self, destination: &Destination, key: &str) -> Option<&ThreadRecord> {
+        self.threads.get(&(destination.clone(), key.to_owned())).map(|record| &**record)
+    }
+
+    pub fn threads(&self) -> impl ExactSizeIterator<Item = (&(Destination, String), &ThreadRecord)> {
+        self.threads.iter().map(|(key, record)| (key, &**record))
+    }
+
+    /// Returns the recent finished deliveries with their numbers, oldest first.
+    pub fn deliveries(&self) -> impl DoubleEndedIterator<Item = (u64, &DeliveryRecord)> {
+        self.deliveries.iter().map(|(number, record)| (*number, &**record))
+    }
+
+    /// Stores or removes one record.
+    pub fn write(&mut self, write: NotificationWrite) {
+        match write {
+            NotificationWrite::Progress(progress) => self.progress = progress,
+            NotificationWrite::Subject(subject, record) => set(&mut self.subjects, subject, record),
+            NotificationWrite::Message(destination, number, message) => {
+                self.write_message(destination, number, message);
+            }
+            NotificationWrite::Thread(destination, key, record) => set(&mut self.threads, (destination, key), record),
+            NotificationWrite::Delivery(number, record) => set(&mut self.deliveries, number, record),
+        }
+    }
+
+    fn write_message(&mut self, destination: Destination, number: u64, message: Option<QueuedMessage>) {
+        let mut size = self.sizes.get(&destination).map(|size| **size).unwrap_or_default();
+        let key = (destination, number);
+        if let Some(old) = self.queue.get(&key) {
+            size = QueueSize { messages: size.messages - 1, bytes: size.bytes - old.content.len() };
+        }
+        if let Some(new) = &message {
+            size = QueueSize { messages: size.messages + 1, bytes: size.bytes + new.content.len() };
+        }
+        set(&mut self.sizes, key.0.clone(), Some(size).filter(|size| size.messages > 0));
+        set(&mut self.queue, key, message);
+    }
+
+    /// Returns the writes that rebuild these records. There are none before the first notification, so the snapshots of
+    /// earlier state versions are unchanged.
+    pub fn records(&self) -> impl Iterator<Item = NotificationWrite> {
+        use NotificationWrite as Write;
+
+        let progress = Some(self.progress).filter(|it| *it != NotificationProgress::default()).map(Write::Progress);
+        let subjects = self.subjects.iter().map(|(key, it)| Write::Subject(key.clone(), Some((**it).clone())));
+        let queue =
+            self.queue.iter().map(|((to, number), it)| Write::Message(to.clone(), *number, Some((**it).clone())));
+        let threads = self.threads().map(|((to, key), it)| Write::Thread(to.clone(), key.clone(), Some(it.clone())));
+        let deliveries = self.deliveries().map(|(number, it)| Write::Delivery(number, Some(it.clone())));
+        progress.into_iter().chain(subjects).chain(queue).chain(threads).chain(deliveries)
+    }
+}
+
+fn set<K: Ord, V>(map: &mut Map<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert_mut(key, Arc::new(value)),
+        None => drop(map.remove_mut(&key)),
+    }
+}
+
+impl State {
+    #[must_use]
+    pub const fn notifications(&self) -> &Notifications {
+        &self.notifications
+    }
+
+    /// Returns the conditions about an Application's notifications.
+    pub(crate) fn notification_conditions(&self, application: &NamespacedName) -> Vec<Condition> {
+        if self.notifications.subjects.is_empty() {
+            return Vec::new();
+        }
+        let key = ObjectKey::application(application);
+        let uid = self.object(&key).map(|object| &object.uid);
+        let record = self.notifications.subject(&Subject::Object(key)).filter(|record| Some(&record.uid) == uid);
+        let warnings = record.into_iter().flat_map(SubjectRecord::warnings);
+        warnings.map(|message| Condition::new(NOTIFICATION_WARNING, message.clone())).collect()
+    }
+}
