@@ -512,6 +512,22 @@ declare namespace Api {
     expiresAt: number;
   }
 
+  interface NotificationDelivery {
+    number: number;
+    status: "Pending" | "Delivered" | "Failed";
+    /** The subject of the message, or of the first message of a summary. */
+    object: { kind: string; namespace: string; name: string };
+    trigger: string;
+    service: string;
+    recipient: string;
+    /** The number of messages, which is more than one for a summary. */
+    messages: number;
+    attempts: number;
+    /** The reason why the last attempt failed, or an empty string. */
+    error: string;
+    createdAt: string;
+  }
+
   interface AuditRecord {
     number: number;
     decision: {

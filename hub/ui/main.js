@@ -33,6 +33,7 @@ const sets = lazy(async () => (await import("./views/sets.js")).sets);
 const set = lazy(async () => (await import("./views/sets.js")).set);
 const hubs = lazy(async () => (await import("./views/hubs.js")).hubs);
 const settings = lazy(async () => (await import("./views/settings.js")).settings);
+const notifications = lazy(async () => (await import("./views/notifications.js")).notifications);
 const audit = lazy(async () => (await import("./views/audit.js")).audit);
 
 /**
@@ -82,6 +83,7 @@ const SECTIONS = [
     },
   },
   { path: "hubs", title: "Hubs", key: "h", icon: icon("hubs"), listView: hubs },
+  { path: "notifications", title: "Notifications", key: "n", icon: icon("notifications"), listView: notifications },
   { path: "settings", title: "Settings", key: "c", icon: icon("settings"), listView: settings },
   { path: "audit", title: "Audit", key: "u", icon: icon("audit"), listView: audit },
 ];

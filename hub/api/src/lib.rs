@@ -43,6 +43,7 @@ mod tests;
 mod web;
 
 pub use self::authentication::accounts;
+pub use self::kubernetes::object::application_with_status;
 pub use self::server::{
     backend::{
         AgentResponseStream, ApplicationSetPreview, Backend, BackendError, BackupStream, JoinToken, RepositoryFields,

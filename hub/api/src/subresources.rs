@@ -1,4 +1,4 @@
-//! Windlass's own endpoints for Applications, ApplicationSets, Rollouts, Clusters and the audit log.
+//! Windlass's own endpoints for Applications, ApplicationSets, Rollouts, Clusters, notifications and the audit log.
 
 pub(crate) mod audit;
 pub(crate) mod confirmation;
@@ -7,6 +7,7 @@ pub(crate) mod generate;
 pub(crate) mod join_token;
 pub(crate) mod live;
 pub(crate) mod manifests;
+pub(crate) mod notifications;
 pub(crate) mod repository_check;
 pub(crate) mod rollout_diff;
 pub(crate) mod tree;

@@ -51,6 +51,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/join.js",
     "views/login.js",
     "views/logs.js",
+    "views/notifications.js",
     "views/operations.js",
     "views/repositories.js",
     "views/resource.js",
@@ -65,8 +66,19 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
 
 /// The first path segments that the web UI routes on the client side, including those of Argo CD's links. These paths
 /// get `index.html`.
-const VIEWS: [&str; 10] =
-    ["", "applications", "applicationsets", "audit", "clusters", "hubs", "login", "rollouts", "settings", "user-info"];
+const VIEWS: [&str; 11] = [
+    "",
+    "applications",
+    "applicationsets",
+    "audit",
+    "clusters",
+    "hubs",
+    "login",
+    "notifications",
+    "rollouts",
+    "settings",
+    "user-info",
+];
 
 /// The Content Security Policy of the web UI. It forbids inline code and other origins. It allows no Trusted Types
 /// policy, so browsers refuse to parse any string as HTML.

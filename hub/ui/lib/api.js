@@ -274,6 +274,9 @@ export const auditRecords = (query) => call("GET", `${WINDLASS_API}/auditrecords
 /** @returns {Promise<{status: Api.HubStatus}>} */
 export const hubStatus = () => call("GET", `${WINDLASS_API}/hubstatus`);
 
+/** @param {Query} query @returns {Promise<Api.List<Api.NotificationDelivery>>} */
+export const notificationDeliveries = (query) => call("GET", `${WINDLASS_API}/notificationdeliveries`, { query });
+
 /** Tests the connection to a repository, and throws if it fails. @param {Api.RepositoryCheckSpec} spec */
 export async function checkRepository(spec) {
   /** @type {{status: {connection: string, message: string}}} */

@@ -50,8 +50,10 @@ impl Route {
             | Self::RotateHubKey
             | Self::HubAction { .. } => Permission::administrators(),
             // Clients read the hub status to find another hub when theirs is down, so read access to any Application is
-            // enough.
-            Self::HubStatus => Permission::to(Resource::Hubs, "get", "*").or(some_application()),
+            // enough. The list of deliveries is filtered for the caller.
+            Self::HubStatus | Self::NotificationDeliveries => {
+                Permission::to(Resource::Hubs, "get", "*").or(some_application())
+            }
             Self::Credential(route) => {
                 route.need(input.method, input.identity).map_or(Permission::NONE, Permission::Need)
             }

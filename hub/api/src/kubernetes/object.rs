@@ -12,7 +12,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
-    access::{Authorizer, Rights, without_password},
+    access::{Authorizer, Permission, Rights, without_password},
     legacy::{BlockedCommit, GatesRecord},
     rollouts::RolloutView,
     rules::{access::masked_annotations, is_skipped, pause::PausedCluster, redaction::Corrections},
@@ -71,6 +71,10 @@ impl View {
         ask(&Authorizer { state: &self.state, policy: self.rights.policy(), unseal: &|record| self.decrypted(record) })
     }
 
+    pub(crate) fn has_permission(&self, permission: &Permission) -> bool {
+        self.rights.have(permission)
+    }
+
     /// Returns whether the caller may read an object.
     pub(crate) fn may_read(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
         self.rights.are_unlimited() || self.guarded(|objects| objects.is_shown(&self.rights, key, record))
@@ -99,7 +103,7 @@ impl View {
             Kind::Secret => record.sealed.is_none(),
             Kind::Application => {
                 let standing = self.state.status_inputs(&key.name, &record.uid);
-                self.detail_of(key, record).is_none()
+                detail_of(&self.state, key, record).is_none()
                     && !standing.has_no_report()
                     && standing.conditions(wall_clock()).is_empty()
                     && !is_skipped(record)
@@ -151,17 +155,7 @@ impl View {
                     mask_credentials(&mut value, &masked_annotations(&self.state));
                 }
             }
-            Kind::Application => {
-                if let Some(corrections) = corrections {
-                    corrections.apply(&mut value);
-                }
-                detail.merge(&mut value);
-                status::add_computed_conditions(
-                    &mut value,
-                    &self.state.status_inputs(&key.name, &record.uid),
-                    wall_clock(),
-                );
-            }
+            Kind::Application => complete_status(&mut value, &self.state, key, record, detail, corrections),
             Kind::ApplicationSet => status::application_set(&mut value, &self.state, key, record),
             Kind::Rollout => {
                 status::rollout(&mut value, &self.state, &key.name, self.held(&key.name));
@@ -210,14 +204,51 @@ impl View {
     }
 
     fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
-        let digest = Some(key).filter(|key| key.kind == Kind::Application).and_then(|key| self.detail_of(key, record));
-        Some(filter_report(&self.state, &key.name, self.backend.detail(&digest?)?))
+        read_detail(&self.state, &*self.backend, key, record)
     }
+}
 
-    fn detail_of(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<windlass_protocol::ids::Digest> {
-        let assignment = self.state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid)?;
-        assignment.receipt.as_ref()?.detail
+fn read_detail(
+    state: &State,
+    backend: &dyn Backend,
+    key: &ObjectKey,
+    record: &ObjectRecord,
+) -> Option<(String, Corrections)> {
+    let digest = Some(key).filter(|key| key.kind == Kind::Application).and_then(|key| detail_of(state, key, record));
+    Some(filter_report(state, &key.name, backend.detail(&digest?)?))
+}
+
+fn detail_of(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Option<windlass_protocol::ids::Digest> {
+    let assignment = state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid)?;
+    assignment.receipt.as_ref()?.detail
+}
+
+/// Adds the agent's detailed report and the computed conditions to the stored status of an Application.
+fn complete_status(
+    value: &mut Value,
+    state: &State,
+    key: &ObjectKey,
+    record: &ObjectRecord,
+    detail: &Detail<'_>,
+    corrections: Option<&Corrections>,
+) {
+    if let Some(corrections) = corrections {
+        corrections.apply(value);
     }
+    detail.merge(value);
+    status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), wall_clock());
+}
+
+/// Returns an Application with the status that clients see, including its resources. It may read a file, so call it on
+/// a blocking thread.
+#[must_use]
+pub fn application_with_status(state: &State, backend: &dyn Backend, key: &ObjectKey, record: &ObjectRecord) -> Value {
+    let (detail, corrections) = read_detail(state, backend, key, record).unzip();
+    let (detail, mut value) = (Detail::read(detail.as_deref()), record.value());
+    complete_status(&mut value, state, key, record, &detail, corrections.as_ref());
+    detail.fill(&mut value);
+    wording::translate_status(key.kind, &mut value);
+    value
 }
 
 /// Removes the status fields that are computed on read, so that they are not stored.

@@ -252,6 +252,7 @@ impl ApiServer {
             Route::RepositoryCheck => self.repository_check(&request, body).await,
             Route::RolloutDecisions => self.rollout_decisions(&request).await,
             Route::AuditRecords => self.audit_records(&request).await,
+            Route::NotificationDeliveries => self.notification_deliveries(&request).await,
             Route::HubTrust(step) => self.hub_trust(&request, *step, body).await,
             Route::HubKeys => self.hub_keys(&request).await,
             Route::RotateHubKey => self.rotate_hub_key(&request, body).await,

@@ -81,6 +81,8 @@ pub(crate) enum Route {
     RolloutDecisions,
     /// The audit log, at `/apis/windlass.io/v1alpha1/auditrecords`.
     AuditRecords,
+    /// The queued and recent notifications, at `/apis/windlass.io/v1alpha1/notificationdeliveries`.
+    NotificationDeliveries,
 }
 
 /// A route that needs no authentication.
@@ -199,6 +201,7 @@ impl Route {
             ["apis", "windlass.io", "v1alpha1", "repositorychecks"] => Some(Self::RepositoryCheck),
             ["apis", "windlass.io", "v1alpha1", "rolloutdecisions"] => Some(Self::RolloutDecisions),
             ["apis", "windlass.io", "v1alpha1", "auditrecords"] => Some(Self::AuditRecords),
+            ["apis", "windlass.io", "v1alpha1", "notificationdeliveries"] => Some(Self::NotificationDeliveries),
             ["apis", "windlass.io", "v1alpha1", "hubtrust", "rotate"] => Some(Self::HubTrust(RotationStep::Begin)),
             ["apis", "windlass.io", "v1alpha1", "hubtrust", "finish"] => Some(Self::HubTrust(RotationStep::Finish)),
             ["apis", "windlass.io", "v1alpha1", "hubkeys"] => Some(Self::HubKeys),

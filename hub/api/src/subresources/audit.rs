@@ -133,7 +133,7 @@ impl ApiServer {
     }
 }
 
-fn number(request: &ApiRequest, name: &str) -> Result<Option<u64>, ApiError> {
+pub(super) fn number(request: &ApiRequest, name: &str) -> Result<Option<u64>, ApiError> {
     let parse = |text: &str| {
         text.parse().map_err(|_| {
             ApiError::bad_request(format!("the query parameter {name} must be a non-negative integer, not {text:?}"))

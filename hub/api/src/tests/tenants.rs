@@ -2,6 +2,7 @@
 //! policies.
 
 mod isolation;
+mod notifications;
 mod records;
 
 use axum::body::Body;

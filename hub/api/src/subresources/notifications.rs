@@ -1,0 +1,131 @@
+//! The `notificationdeliveries` endpoint: the queued messages and the recent deliveries that the caller may see.
+//!
+//! It never returns the content of a message.
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    access::{Authorizer, Permission, Resource, qualified},
+    notifications::{Destination, MessageHeader, Subject},
+};
+use windlass_protocol::{resource::Kind, time::Millis};
+
+use super::audit::number;
+use crate::{
+    kubernetes::{object::View, read::off_thread},
+    server::{
+        entry::{ApiRequest, ApiServer, require_method},
+        error::ApiError,
+        response,
+    },
+};
+
+/// The maximum number of deliveries in one response.
+const LISTED_MAX: usize = 1_000;
+const PENDING: &str = "Pending";
+const DELIVERED: &str = "Delivered";
+const FAILED: &str = "Failed";
+
+/// A queued message or a finished delivery.
+struct Row<'a> {
+    number: u64,
+    status: &'static str,
+    header: &'a MessageHeader,
+    destination: &'a Destination,
+    messages: u32,
+    finished_at: Option<Millis>,
+}
+
+impl ApiServer {
+    /// Lists finished deliveries, oldest first, followed by the queued messages. The parameter `object` filters by
+    /// substring, `status` by status, and `last` selects the last N.
+    pub(crate) async fn notification_deliveries(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
+        let status = request.query.get("status").filter(|status| !status.is_empty()).map(parse_status).transpose()?;
+        let object = request.query.get("object").map(str::to_owned);
+        let last = number(request, "last")?.and_then(|last| usize::try_from(last).ok()).unwrap_or(LISTED_MAX);
+        let (state, freshness) = self.read_state(None).await?;
+        let view = self.view_of(request, state);
+        let found = off_thread(move || {
+            let selected = rows(&view).into_iter().rev().filter(|row| {
+                status.is_none_or(|status| row.status == status)
+                    && object.as_ref().is_none_or(|object| row.header.subject.to_string().contains(object))
+                    && may_see(&view, row)
+            });
+            let mut items: Vec<Value> = selected.take(last.min(LISTED_MAX)).map(|row| row.to_json()).collect();
+            items.reverse();
+            let kind = "NotificationDeliveryList";
+            Ok(json!({"apiVersion": "windlass.io/v1alpha1", "kind": kind, "metadata": {}, "items": items}))
+        });
+        let mut response = response::json(StatusCode::OK, &found.await?);
+        freshness.label(&mut response);
+        Ok(response)
+    }
+}
+
+fn parse_status(text: &str) -> Result<&'static str, ApiError> {
+    [PENDING, DELIVERED, FAILED].into_iter().find(|status| status.eq_ignore_ascii_case(text)).ok_or_else(|| {
+        ApiError::bad_request(format!("the query parameter status must be Pending, Delivered or Failed, not {text:?}"))
+    })
+}
+
+fn rows(view: &View) -> Vec<Row<'_>> {
+    let records = view.state.notifications();
+    let finished = records.deliveries().map(|(number, record)| Row {
+        number,
+        status: if record.has_failed() { FAILED } else { DELIVERED },
+        header: &record.header,
+        destination: &record.destination,
+        messages: record.messages,
+        finished_at: Some(record.finished_at),
+    });
+    let queued = records.destinations().flat_map(|(destination, _)| {
+        records.queue(destination).map(move |(number, message)| Row {
+            number,
+            status: PENDING,
+            header: &message.header,
+            destination,
+            messages: 1,
+            finished_at: None,
+        })
+    });
+    let mut rows: Vec<Row<'_>> = finished.chain(queued).collect();
+    rows.sort_by_key(|row| (row.finished_at.is_none(), row.number));
+    rows
+}
+
+fn may_see(view: &View, row: &Row<'_>) -> bool {
+    let permission = match &row.header.subject {
+        // A summary can cover the Applications of any project.
+        _ if row.messages > 1 => Authorizer::on_all(Kind::Application),
+        Subject::Object(key) if key.kind == Kind::Application => {
+            Permission::to(Resource::Applications, "get", qualified(&row.header.project, &key.name))
+        }
+        Subject::Object(key) => match view.state.object(key).filter(|record| record.uid == row.header.uid) {
+            Some(record) => return view.may_read(key, record),
+            None => Authorizer::on_all(key.kind),
+        },
+        Subject::Hub(_) | Subject::Backup => Permission::to(Resource::Hubs, "get", "*"),
+    };
+    view.has_permission(&permission)
+}
+
+impl Row<'_> {
+    fn to_json(&self) -> Value {
+        let MessageHeader { subject, trigger, created_at, attempts, error, .. } = self.header;
+        let object = match subject {
+            Subject::Object(key) => {
+                json!({"kind": key.kind.info().name, "namespace": key.name.namespace, "name": key.name.name})
+            }
+            Subject::Hub(node) => json!({"kind": "Hub", "namespace": "", "name": node.to_string()}),
+            Subject::Backup => json!({"kind": "Backup", "namespace": "", "name": ""}),
+        };
+        let Destination { tenant, service, recipient } = self.destination;
+        json!({
+            "number": self.number, "status": self.status, "object": object, "trigger": trigger, "service": service,
+            "recipient": recipient, "settingsNamespace": tenant, "messages": self.messages, "attempts": attempts,
+            "error": error, "createdAt": created_at.rfc3339(), "finishedAt": self.finished_at.map(Millis::rfc3339),
+        })
+    }
+}
