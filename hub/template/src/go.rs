@@ -20,6 +20,7 @@
 //! length, pointers cannot be printed, and all resource use is limited.
 
 mod builtin;
+mod bytes;
 mod call;
 mod entries;
 mod execute;
@@ -50,6 +51,7 @@ pub use self::{
     value::{Element, GoSlice, Map, Object, Value, Width},
 };
 pub(crate) use self::{
+    builtin::url_query,
     float::format_float,
     number::{parse_float, parse_integer},
     quote::{is_letter, is_punctuation, quoted},
@@ -197,6 +199,31 @@ impl Templates {
     /// Returns [`Error::Template`] with Go's message, or [`Error::Limit`] if a limit of the session is exceeded.
     pub fn execute(&self, name: &str, data: &Value, session: &Session) -> Result<Text, Error> {
         self.run(name, data, session).map(Text::from)
+    }
+
+    /// Like [`Self::execute`], but also returns the byte ranges of the output that actions printed, so that the caller
+    /// can escape them. Invalid UTF-8 becomes U+FFFD.
+    ///
+    /// # Errors
+    /// Fails like [`Self::execute`].
+    pub fn execute_with_actions(
+        &self,
+        name: &str,
+        data: &Value,
+        session: &Session,
+    ) -> Result<(String, Vec<std::ops::Range<usize>>), Error> {
+        let tree = self.tree(name).ok_or_else(|| format!("template: no template {}", quoted(name)))?;
+        let (output, mut actions) = execute::run(self, tree, data, session, Some(Vec::new()))?;
+        let piece = |start: usize, end: usize| lossy(output.get(start..end).unwrap_or_default());
+        let (mut text, mut end) = (String::new(), 0);
+        for action in &mut actions {
+            text.push_str(&piece(end, action.start));
+            let start = text.len();
+            text.push_str(&piece(action.start, action.end));
+            (end, *action) = (action.end, start..text.len());
+        }
+        text.push_str(&piece(end, output.len()));
+        Ok((text, actions))
     }
 
     /// Like [`Self::execute`], but returns the output as owned bytes.

@@ -10,7 +10,8 @@
 //! unchanged. See `handlebars.rs`.
 //!
 //! With `goTemplate: true`, every string is a Go template over nested parameters. See [`GoTemplate`] and the engine in
-//! [`go`]. Helm charts use the same engine with the functions in [`helm`].
+//! [`go`]. Helm charts use the same engine with the functions in [`helm`], and notifications with the values in
+//! [`notification`].
 //!
 //! This crate never reads a file, a clock or the environment, and never panics on a template or parameter.
 
@@ -20,6 +21,7 @@ mod flatten;
 pub mod go;
 mod handlebars;
 pub mod helm;
+pub mod notification;
 pub mod sprig;
 mod tree;
 

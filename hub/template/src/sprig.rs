@@ -27,9 +27,16 @@ mod version;
 
 use crate::go::{Arguments, Call, Error, Function, Functions, Signature, Type, Value, Width, builtins};
 
+pub use self::{
+    case::{lowered, uppered},
+    datetime::{Duration, Location, Time},
+    encoding::{decode_base64, encode_base64},
+    json::to_pretty_json,
+    regexp::compile as compile_regex,
+};
 pub(crate) use self::{
-    case::lowered,
     json::{from_json_text, to_json},
+    text::replace,
 };
 
 /// Returns the built-in functions of Go's `text/template` together with Sprig's.
@@ -86,6 +93,7 @@ fn int(value: i64) -> Value {
 fn shown(call: &Call<'_>, value: &Value) -> Result<Vec<u8>, Error> {
     match value {
         Value::Text(text) => Ok(text.bytes().to_vec()),
+        Value::Object(object) if object.bytes().is_some() => Ok(object.bytes().unwrap_or_default().to_vec()),
         value => call.print(std::slice::from_ref(value)),
     }
 }

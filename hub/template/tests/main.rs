@@ -2,6 +2,7 @@
 
 mod engine;
 mod hostile;
+mod notification;
 mod reference;
 mod render;
 #[path = "../../../tests/harness/skip.rs"]

@@ -1,5 +1,7 @@
 //! The built-in functions of Go's `text/template`.
 
+use std::borrow::Cow;
+
 use super::{
     Call, Error,
     execute::zero,
@@ -162,7 +164,16 @@ fn equals_any(call: &Call<'_>, arguments: Arguments<'_>) -> Result<bool, Error> 
     Ok(false)
 }
 
+/// Returns the number inside a named integer type such as `time.Duration`, because Go compares values by kind.
+fn comparable(value: &Value) -> Cow<'_, Value> {
+    match value {
+        Value::Object(object) => object.integer().map_or(Cow::Borrowed(value), |number| Cow::Owned(number.into())),
+        _ => Cow::Borrowed(value),
+    }
+}
+
 fn equals(call: &Call<'_>, first: &Value, other: &Value) -> Result<bool, Error> {
+    let (first, other) = (&*comparable(first), &*comparable(other));
     let shown =
         |value: &Value| printf(b"%s", std::slice::from_ref(value), call.session).map(|text| lossy(&text).into_owned());
     let (names, kinds) = ((first.type_name(), other.type_name()), (basic_kind(first), basic_kind(other)));
@@ -196,6 +207,7 @@ fn is_none(value: &Value) -> bool {
 }
 
 fn less(first: &Value, other: &Value) -> Result<bool, Error> {
+    let (first, other) = (&*comparable(first), &*comparable(other));
     if basic_kind(first).is_none() || basic_kind(other).is_none() {
         return Err("invalid type for comparison".into());
     }
@@ -262,7 +274,7 @@ fn js(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Escapes a URL query component like Go's `url.QueryEscape`.
-pub(super) fn url_query(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn url_query(bytes: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(bytes.len());
     for byte in bytes {
         match byte {

@@ -50,6 +50,36 @@ impl Call<'_> {
     }
 }
 
+/// Implements the built-in `call`, whose first argument is the function. `callee` is that argument's source text.
+fn call_value(call: &Call<'_>, callee: &str, arguments: Arguments<'_>) -> Result<Value, Error> {
+    let (function, given) = (arguments.at(0), arguments.from(1));
+    let found =
+        if let Value::Object(object) = function { object.function().map(|found| (object, found)) } else { None };
+    let Some((object, signature)) = found else {
+        if function.is_nil() {
+            return Err("call of nil".into());
+        }
+        return Err(format!("non-function {callee} of type {}", function.type_name()).into());
+    };
+    let (count, wanted) = (given.len(), signature.fixed.len());
+    if count < wanted || count > wanted && signature.rest.is_none() {
+        return Err(format!("wrong number of args for {callee}: got {count} want {wanted}").into());
+    }
+    for (index, value) in given.iter().enumerate() {
+        let declared = signature.at(index).unwrap_or(Type::Any);
+        if declared.accepts(value) {
+            continue;
+        }
+        let problem = if value.is_nil() {
+            "is nil; should be of type".into()
+        } else {
+            format!("has type {}; should be", value.type_name())
+        };
+        return Err(format!("arg {index}: value {problem} {}", declared.name()).into());
+    }
+    object.call("", call, Arguments(given))
+}
+
 impl<'t> Executor<'t> {
     fn call_context(&self) -> Call<'t> {
         Call { session: self.session, templates: self.templates }
@@ -77,12 +107,8 @@ impl<'t> Executor<'t> {
                 let callee = arguments.first().map(|callee| parsed.shown(callee).to_string());
                 let callee = callee.unwrap_or_else(|| "<reflect.Value>".to_owned());
                 let values = self.arguments(dot, &function.signature, arguments, last)?;
-                self.at = node;
-                let message = match values.first() {
-                    None | Some(Value::Missing | Value::Nil) => "call of nil".to_owned(),
-                    Some(value) => format!("non-function {callee} of type {}", value.type_name()),
-                };
-                return self.fail(format!("error calling {name}: {message}"));
+                let result = call_value(&self.call_context(), &callee, Arguments(&values));
+                return self.returned(node, name, result);
             }
             Action::Run(body) => body,
         };
@@ -201,6 +227,10 @@ impl<'t> Executor<'t> {
             (Type::Any | Type::Reflected, _) | (Type::Bool, TermKind::Bool(_)) | (Type::Text, TermKind::Text(_)) => {
                 return self.constant(term);
             }
+            (Type::DURATION, TermKind::Number(number)) => match self.number(*number)?.int {
+                Some(nanoseconds) => return Ok(nanoseconds.into()),
+                None => "integer",
+            },
             (Type::Int | Type::Uint32 | Type::Float, TermKind::Number(number)) => {
                 let number = self.number(*number)?;
                 match (declared, number.int, number.unsigned) {

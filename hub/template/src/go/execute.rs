@@ -21,14 +21,29 @@ const VARIABLES: usize = 4;
 
 /// Executes one template of a set and returns its output.
 pub(super) fn execute(templates: &Templates, tree: &Tree, data: &Value, session: &Session) -> Result<Vec<u8>, Error> {
+    run(templates, tree, data, session, None).map(|(output, _)| output)
+}
+
+/// The byte ranges of a template's output that its actions printed.
+pub(super) type Printed = Vec<std::ops::Range<usize>>;
+
+/// Executes one template of a set. Returns its output, and `printed` with the output of each action added.
+pub(super) fn run(
+    templates: &Templates,
+    tree: &Tree,
+    data: &Value,
+    session: &Session,
+    printed: Option<Printed>,
+) -> Result<(Vec<u8>, Printed), Error> {
     let dot = Operand::from(data.clone());
     let mut variables = Vec::with_capacity(VARIABLES);
     variables.push(("$", dot.clone()));
     let output = Vec::with_capacity(OUTPUT);
-    let mut executor = Executor { templates, session, tree, at: CurrentNode::Nothing, variables, base: 0, output };
+    let mut executor =
+        Executor { templates, session, tree, at: CurrentNode::Nothing, variables, base: 0, output, printed };
     executor.statements(&dot, tree.root)?;
     session.charge_text(executor.output.len())?;
-    Ok(executor.output)
+    Ok((executor.output, executor.printed.unwrap_or_default()))
 }
 
 /// A template value and whether Go would store it in an `interface {}`, which affects error messages.
@@ -85,6 +100,8 @@ pub(super) struct Executor<'t> {
     variables: Vec<(&'t str, Operand)>,
     base: usize,
     output: Vec<u8>,
+    /// The output of the actions so far, if the caller requested it.
+    printed: Option<Printed>,
 }
 
 impl<'t> Executor<'t> {
@@ -137,7 +154,11 @@ impl<'t> Executor<'t> {
             Statement::Action(pipe) => {
                 let value = self.pipeline(dot, pipe)?.value;
                 if pipe.variables.is_empty() {
+                    let start = self.output.len();
                     self.print(&value)?;
+                    if let Some(printed) = &mut self.printed {
+                        printed.push(start..self.output.len());
+                    }
                 }
             }
             Statement::If(branches) => return self.branches(dot, branches, false),
@@ -154,6 +175,9 @@ impl<'t> Executor<'t> {
         match value {
             Value::Missing | Value::Nil => self.write(b"<no value>"),
             Value::Text(text) => self.write(text.bytes()),
+            Value::Object(object) if object.function().is_some() => {
+                self.fail("can't print a function: run it with call")
+            }
             value => self.write(&display(value, self.session)?),
         }
     }
@@ -483,5 +507,6 @@ pub(super) fn zero(element: Element) -> Value {
         Element::Text => "".into(),
         Element::Int => Value::int(0),
         Element::List => Value::List(GoSlice::new(Vec::new(), Element::Any)),
+        Element::Bytes => Value::bytes(&[]),
     }
 }

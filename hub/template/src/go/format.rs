@@ -171,6 +171,9 @@ impl<'s> Printer<'s> {
                 }
                 self.write(if sharp { b"}" } else { b"]" })
             }
+            Value::Object(object) if "sqxX".contains(verb) && object.bytes().is_some() => {
+                self.string(value, object.bytes().unwrap_or_default(), verb)
+            }
             Value::Object(object) => match object.text() {
                 Some(text) if !self.flags.sharp_value && "vsxXq".contains(verb) => {
                     self.string(value, text.as_bytes(), verb)

@@ -34,7 +34,28 @@ pub enum Type {
 }
 
 impl Type {
-    pub(super) const fn name(self) -> &'static str {
+    /// Go's `time.Duration`. An integer literal is accepted too, and arrives as an integer.
+    pub const DURATION: Self = Self::Named("time.Duration");
+
+    /// Returns whether `value` can be passed as this type to a function that is called by reflection.
+    #[must_use]
+    pub fn accepts(self, value: &Value) -> bool {
+        match (self, value) {
+            (Self::Named(name), Value::Object(object)) => object.type_name() == name,
+            (Self::Any | Self::Reflected, _)
+            | (Self::Bool, Value::Bool(_))
+            | (Self::Int | Self::Uint32, Value::Int(..))
+            | (Self::Float, Value::Float(_))
+            | (Self::Text, Value::Text(_))
+            | (Self::List, Value::List(_))
+            | (Self::Map, Value::Map(_)) => true,
+            _ => false,
+        }
+    }
+
+    /// Returns the name of the Go type.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Any => "interface {}",
             Self::Reflected => "reflect.Value",
@@ -61,7 +82,8 @@ pub struct Signature {
 
 impl Signature {
     /// Returns the type of the parameter at `index`.
-    pub(super) fn at(&self, index: usize) -> Option<Type> {
+    #[must_use]
+    pub fn at(&self, index: usize) -> Option<Type> {
         self.fixed.get(index).copied().or(self.rest)
     }
 }

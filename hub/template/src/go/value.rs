@@ -61,6 +61,8 @@ pub enum Element {
     Int,
     /// Go's `[]interface {}`.
     List,
+    /// Go's `[]byte`.
+    Bytes,
 }
 
 impl Element {
@@ -70,6 +72,7 @@ impl Element {
             Self::Text => "string",
             Self::Int => "int",
             Self::List => "[]interface {}",
+            Self::Bytes => "[]uint8",
         }
     }
 }
@@ -96,6 +99,21 @@ pub trait Object: fmt::Debug + Any {
 
     /// Returns the string that represents the value in JSON, if the Go type has custom marshaling.
     fn json(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the number, if the Go type is a named integer type.
+    fn integer(&self) -> Option<i64> {
+        None
+    }
+
+    /// Returns the content, if the Go type is `[]byte`.
+    fn bytes(&self) -> Option<&[u8]> {
+        None
+    }
+
+    /// Returns the signature, if the value is a function. [`Self::call`] then runs it, with an empty name.
+    fn function(&self) -> Option<Signature> {
         None
     }
 
@@ -311,6 +329,7 @@ impl Value {
             Self::Text(_) => "string",
             Self::List(_) => "slice",
             Self::Map(_) => "map",
+            Self::Object(object) if object.function().is_some() => "func",
             Self::Object(object) if object.type_name().starts_with('*') => "ptr",
             Self::Object(object) if object.is_struct() => "struct",
             Self::Object(object) => object.plain().kind_name(),
@@ -352,22 +371,25 @@ impl Value {
     /// # Errors
     /// Returns [`Error::Limit`] if the JSON is nested too deeply.
     pub fn from_json(json: &serde_json::Value) -> Result<Self, Error> {
-        Self::from_json_at(json, NESTING_MAX)
+        Self::from_json_at(json, false, NESTING_MAX)
     }
 
-    fn from_json_at(json: &serde_json::Value, levels: usize) -> Result<Self, Error> {
+    /// Converts JSON nested at most `levels` deep. With `keeps_integers`, whole numbers become `int64`.
+    pub(crate) fn from_json_at(json: &serde_json::Value, keeps_integers: bool, levels: usize) -> Result<Self, Error> {
         let Some(below) = levels.checked_sub(1) else { return Err(too_deep()) };
+        let nested = |json| Self::from_json_at(json, keeps_integers, below);
         Ok(match json {
             serde_json::Value::Null => Self::Nil,
             serde_json::Value::Bool(value) => Self::Bool(*value),
-            serde_json::Value::Number(number) => Self::Float(number.as_f64().unwrap_or_default()),
+            serde_json::Value::Number(number) => match number.as_i64().filter(|_| keeps_integers) {
+                Some(whole) => whole.into(),
+                None => Self::Float(number.as_f64().unwrap_or_default()),
+            },
             serde_json::Value::String(text) => Self::Text(text.as_str().into()),
-            serde_json::Value::Array(items) => {
-                Self::list(items.iter().map(|item| Self::from_json_at(item, below)).collect::<Result<_, _>>()?)
-            }
+            serde_json::Value::Array(items) => Self::list(items.iter().map(nested).collect::<Result<_, _>>()?),
             serde_json::Value::Object(entries) => {
-                let entry = |(key, value): (&String, _)| Ok((key.as_str().into(), Self::from_json_at(value, below)?));
-                Self::map(entries.iter().map(entry).collect::<Result<_, Error>>()?)
+                let entries = entries.iter().map(|(key, value)| Ok((key.as_str().into(), nested(value)?)));
+                Self::map(entries.collect::<Result<_, Error>>()?)
             }
         })
     }

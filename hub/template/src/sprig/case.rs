@@ -6,7 +6,7 @@ use super::{Entry, ok};
 use crate::go::{Type::Text as T, is_letter, is_punctuation};
 
 pub(super) const TABLE: &[Entry] = &[
-    ("upper", &[T], None, |_, a| ok(a.text(0).chars().map(upper).collect::<String>())),
+    ("upper", &[T], None, |_, a| ok(uppered(&a.text(0)))),
     ("lower", &[T], None, |_, a| ok(lowered(&a.text(0)))),
     ("title", &[T], None, |_, a| ok(title(&a.text(0)))),
     ("untitle", &[T], None, |_, a| ok(untitle(&a.text(0)))),
@@ -38,7 +38,15 @@ fn lower(next: char) -> char {
     next.to_lowercase().next().unwrap_or(next)
 }
 
-pub(crate) fn lowered(text: &str) -> String {
+/// Returns `text` in upper case, like Go's `strings.ToUpper`.
+#[must_use]
+pub fn uppered(text: &str) -> String {
+    text.chars().map(upper).collect()
+}
+
+/// Returns `text` in lower case, like Go's `strings.ToLower`.
+#[must_use]
+pub fn lowered(text: &str) -> String {
     text.chars().map(lower).collect()
 }
 

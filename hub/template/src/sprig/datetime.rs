@@ -2,15 +2,17 @@
 
 mod duration;
 mod layout;
+mod methods;
 mod zone;
 
 use std::{any, rc::Rc};
 
+pub use self::methods::{Duration, Location};
 use self::{duration::parse_duration, zone::Zone};
-use super::{Entry, int, ok};
+use super::{Entry, ok};
 use crate::go::{
-    Arguments, Call, Entries, Error, Object, Signature,
-    Type::{self, Any, Int, Text as T},
+    Arguments, Call, Error,
+    Type::{self, Any, Text as T},
     Value,
 };
 
@@ -71,7 +73,7 @@ fn modify(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 
 /// A Go `time.Time`: an instant and the time zone in which it is displayed.
 #[derive(Clone, Debug)]
-struct Time {
+pub struct Time {
     /// Seconds since the Unix epoch.
     seconds: i64,
     nanoseconds: u32,
@@ -94,10 +96,48 @@ impl Time {
     /// Go's zero time: January 1 of year 1, UTC.
     const ZERO: Self = Self { seconds: -62_135_596_800, nanoseconds: 0, zone: Zone::UTC };
 
-    fn now(call: &Call<'_>) -> Result<Self, Error> {
-        let now = call.session.now_millis()?;
-        let nanoseconds = u32::try_from(now.rem_euclid(1_000) * 1_000_000).unwrap_or_default();
-        Ok(Self { seconds: now.div_euclid(1_000), nanoseconds, zone: Zone::UTC })
+    /// The layout `time.RFC822`.
+    pub const RFC822: &'static str = "02 Jan 06 15:04 MST";
+    /// The layout `time.RFC850`.
+    pub const RFC850: &'static str = "Monday, 02-Jan-06 15:04:05 MST";
+    /// The layout `time.RFC1123`.
+    pub const RFC1123: &'static str = "Mon, 02 Jan 2006 15:04:05 MST";
+    /// The layout `time.RFC3339`.
+    pub const RFC3339: &'static str = "2006-01-02T15:04:05Z07:00";
+
+    /// Returns the time `millis` milliseconds after the Unix epoch, in UTC.
+    #[must_use]
+    pub fn from_unix_millis(millis: i64) -> Self {
+        let nanoseconds = u32::try_from(millis.rem_euclid(1_000) * 1_000_000).unwrap_or_default();
+        Self { seconds: millis.div_euclid(1_000), nanoseconds, zone: Zone::UTC }
+    }
+
+    /// Parses a timestamp such as `2026-03-02T10:00:00Z`.
+    ///
+    /// # Errors
+    /// Returns Go's message for an invalid timestamp.
+    pub fn parse_rfc3339(text: &str) -> Result<Self, Error> {
+        Self::parse(Self::RFC3339, text)
+    }
+
+    /// Parses `text` like Go's `time.ParseInLocation`: a time without a zone is in `location`.
+    ///
+    /// # Errors
+    /// Returns Go's message if `text` does not match `layout`.
+    pub fn parse_in(layout: &str, text: &str, location: &Location) -> Result<Self, Error> {
+        let time = Self::parse(layout, text)?;
+        if layout::has_zone(layout) {
+            return Ok(time);
+        }
+        Ok(Self { seconds: location.zone.utc(time.seconds), zone: location.zone.clone(), ..time })
+    }
+
+    /// Returns the session's current time.
+    ///
+    /// # Errors
+    /// The caller supplied no time.
+    pub fn now(call: &Call<'_>) -> Result<Self, Error> {
+        call.session.now_millis().map(Self::from_unix_millis)
     }
 
     /// Converts a time value or a Unix timestamp to a time. As in Sprig, any other value means the current time.
@@ -117,12 +157,15 @@ impl Time {
     }
 
     /// Returns the nanoseconds from `other` to this time, saturating on overflow.
-    fn since(&self, other: &Self) -> i64 {
+    #[must_use]
+    pub fn since(&self, other: &Self) -> i64 {
         let seconds = self.seconds.saturating_sub(other.seconds).saturating_mul(duration::SECOND);
         seconds.saturating_add(i64::from(self.nanoseconds) - i64::from(other.nanoseconds))
     }
 
-    fn plus(self, nanoseconds: i64) -> Self {
+    /// Returns the time `nanoseconds` later.
+    #[must_use]
+    pub fn plus(self, nanoseconds: i64) -> Self {
         let total = i64::from(self.nanoseconds) + nanoseconds % duration::SECOND;
         let seconds = self.seconds.saturating_add(nanoseconds / duration::SECOND);
         Self {
@@ -200,107 +243,5 @@ impl Civil {
     /// Returns the day of the week, where 0 is Sunday.
     fn weekday(self) -> usize {
         usize::try_from((self.seconds().div_euclid(DAY_SECONDS) + 4).rem_euclid(7)).unwrap_or_default()
-    }
-}
-
-/// A Go `time.Month` or `time.Weekday`: a number that prints as its name.
-#[derive(Debug)]
-struct NamedNumber {
-    kind: &'static str,
-    number: i64,
-    name: &'static str,
-}
-
-impl Object for NamedNumber {
-    fn type_name(&self) -> &'static str {
-        self.kind
-    }
-
-    fn plain(&self) -> Value {
-        int(self.number)
-    }
-
-    fn text(&self) -> Option<String> {
-        Some(self.name.to_owned())
-    }
-
-    fn method(&self, name: &str) -> Option<Signature> {
-        (name == "String").then_some(Signature { fixed: &[], rest: None })
-    }
-
-    fn call(&self, _: &str, _: &Call<'_>, _: Arguments<'_>) -> Result<Value, Error> {
-        ok(self.name)
-    }
-}
-
-impl Object for Time {
-    fn type_name(&self) -> &'static str {
-        "time.Time"
-    }
-
-    fn plain(&self) -> Value {
-        Value::map(Entries::default())
-    }
-
-    fn is_struct(&self) -> bool {
-        true
-    }
-
-    fn text(&self) -> Option<String> {
-        Some(self.format("2006-01-02 15:04:05.999999999 -0700 MST"))
-    }
-
-    fn json(&self) -> Option<String> {
-        Some(self.format("2006-01-02T15:04:05.999999999Z07:00"))
-    }
-
-    fn method(&self, name: &str) -> Option<Signature> {
-        let fixed: &[Type] = match name {
-            "Year" | "Month" | "Day" | "Hour" | "Minute" | "Second" | "Nanosecond" | "Weekday" | "YearDay" | "Unix"
-            | "UnixMilli" | "UnixNano" | "UTC" | "Local" | "IsZero" | "String" => &[],
-            "Format" => &[T],
-            "AddDate" => &[Int, Int, Int],
-            "After" | "Before" | "Equal" => &[TIME],
-            _ => return None,
-        };
-        Some(Signature { fixed, rest: None })
-    }
-
-    fn call(&self, name: &str, call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
-        let civil = self.civil();
-        let other = || Self::of(call, arguments.at(0)).map(|other| self.since(&other));
-        Ok(match name {
-            "Year" => int(civil.year),
-            "Month" => {
-                let name = layout::MONTHS.get(civil.month as usize - 1).copied().unwrap_or_default();
-                Value::Object(Rc::new(NamedNumber { kind: "time.Month", number: civil.month.into(), name }))
-            }
-            "Weekday" => {
-                let (day, days) = (civil.weekday(), layout::DAYS);
-                let name = days.get(day).copied().unwrap_or_default();
-                Value::Object(Rc::new(NamedNumber { kind: "time.Weekday", number: day as i64, name }))
-            }
-            "Day" => int(civil.day.into()),
-            "Hour" => int((civil.second / 3_600).into()),
-            "Minute" => int((civil.second / 60 % 60).into()),
-            "Second" => int((civil.second % 60).into()),
-            "Nanosecond" => int(self.nanoseconds.into()),
-            "YearDay" => int(civil.day_of_year().into()),
-            "Unix" => self.seconds.into(),
-            "UnixMilli" => {
-                self.seconds.saturating_mul(1_000).wrapping_add(i64::from(self.nanoseconds / 1_000_000)).into()
-            }
-            "UnixNano" => {
-                self.seconds.saturating_mul(duration::SECOND).wrapping_add(i64::from(self.nanoseconds)).into()
-            }
-            "UTC" | "Local" => self.clone().within(Zone::UTC).into(),
-            "IsZero" => (self.seconds == Self::ZERO.seconds && self.nanoseconds == 0).into(),
-            "Format" => self.format(&arguments.text(0)).into(),
-            "AddDate" => self.later(arguments).into(),
-            "After" => (other()? > 0).into(),
-            "Before" => (other()? < 0).into(),
-            "Equal" => (other()? == 0).into(),
-            _ => self.text().unwrap_or_default().into(),
-        })
     }
 }

@@ -4,11 +4,17 @@ use super::{Entry, ok};
 use crate::go::Type::Text as T;
 
 pub(super) const TABLE: &[Entry] = &[
-    ("b64enc", &[T], None, |_, a| ok(encode(a.bytes(0), BASE64))),
+    ("b64enc", &[T], None, |_, a| ok(encode_base64(a.bytes(0)))),
     ("b64dec", &[T], None, |_, a| ok(decode_base64(a.bytes(0)).unwrap_or_else(message))),
     ("b32enc", &[T], None, |_, a| ok(encode(a.bytes(0), BASE32))),
     ("b32dec", &[T], None, |_, a| ok(decode_base32(a.bytes(0)).unwrap_or_else(message32))),
 ];
+
+/// Returns `bytes` in standard base64 with padding.
+#[must_use]
+pub fn encode_base64(bytes: &[u8]) -> String {
+    encode(bytes, BASE64)
+}
 
 /// Returns the label and decoded content of the first PEM block in `text`.
 pub(super) fn pem_block(text: &[u8]) -> Option<(String, Vec<u8>)> {
@@ -72,7 +78,7 @@ fn bytes_of(letters: &[u8], (alphabet, bits, _): Base) -> Vec<u8> {
 }
 
 /// Decodes base64. The error is the byte offset that Go reports for invalid input.
-pub(super) fn decode_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
+pub fn decode_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
     let is_break = |byte: u8| matches!(byte, b'\n' | b'\r');
     let mut rest = text.iter().copied().enumerate().filter(|(_, byte)| !is_break(*byte));
     let mut letters = Vec::with_capacity(text.len());

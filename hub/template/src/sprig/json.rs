@@ -3,9 +3,9 @@
 use serde_json::Value as Json;
 use windlass_protocol::yaml;
 
-use super::{Entry, ok};
+use super::{Entry, encoding::encode_base64, ok};
 use crate::go::{
-    Arguments, Call, Error, NESTING_MAX, Text,
+    Arguments, Call, Error, NESTING_MAX, Object, Text,
     Type::{Any, Text as T},
     Value, format_float, too_deep,
 };
@@ -16,7 +16,7 @@ pub(super) const TABLE: &[Entry] = &[
     ("toJson", &[Any], None, |call, a| or(written(call, a, true, None), "".into())),
     ("mustToJson", &[Any], None, |call, a| written(call, a, true, None)),
     ("toPrettyJson", &[Any], None, |call, a| or(written(call, a, true, Some(0)), "".into())),
-    ("mustToPrettyJson", &[Any], None, |call, a| written(call, a, true, Some(0))),
+    ("mustToPrettyJson", &[Any], None, to_pretty_json),
     ("toRawJson", &[Any], None, |call, a| written(call, a, false, None)),
     ("mustToRawJson", &[Any], None, |call, a| written(call, a, false, None)),
 ];
@@ -62,15 +62,28 @@ fn to_json_at(call: &Call<'_>, value: &Value, levels: usize) -> Result<Json, Err
             let entry = |(key, item): (&Text, &Value)| Ok((key.to_str().into_owned(), to_json_at(call, item, below)?));
             Json::Object(map.entries().iter().map(entry).collect::<Result<_, Error>>()?)
         }
-        Value::Object(object) => match object.json() {
+        Value::Object(object) => match json_string(&**object) {
             Some(text) => Json::String(text),
             None => to_json_at(call, &object.plain(), below)?,
         },
     })
 }
 
+/// Returns the string that represents `object` in JSON, if it is not encoded like its underlying value.
+fn json_string(object: &dyn Object) -> Option<String> {
+    object.json().or_else(|| object.bytes().map(encode_base64))
+}
+
 fn unsupported(number: f64) -> Error {
     format!("json: unsupported value: {}", format_float(number, 'g', None)).into()
+}
+
+/// Returns the first argument as a string of indented JSON, like Go's `json.MarshalIndent`.
+///
+/// # Errors
+/// The value contains a number that JSON cannot represent, or a limit is exceeded.
+pub fn to_pretty_json(call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
+    written(call, arguments, true, Some(0))
 }
 
 fn written(call: &Call<'_>, arguments: Arguments<'_>, html: bool, indent: Option<usize>) -> Result<Value, Error> {
@@ -110,7 +123,7 @@ impl Writer<'_> {
                 let items = entries.iter().map(|(key, item)| (Some(key.to_str()), item));
                 self.container(['{', '}'], items, indent, below)?;
             }
-            Value::Object(object) => match object.json() {
+            Value::Object(object) => match json_string(&**object) {
                 Some(text) => self.text(&text)?,
                 None => self.value(&object.plain(), indent, below)?,
             },

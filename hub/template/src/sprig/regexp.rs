@@ -19,7 +19,7 @@ const GROUPS_MAX: usize = 100;
 ///
 /// # Errors
 /// Returns Go's error message, without the `regexp: Compile(...)` prefix.
-pub(super) fn compile(pattern: &str, is_ascii: bool) -> Result<Regex, String> {
+pub fn compile(pattern: &str, is_ascii: bool) -> Result<Regex, String> {
     let mut translation = Translation { pattern, rest: pattern, output: String::new(), groups: 0, is_ascii };
     translation.run().map_err(|(what, text)| format!("error parsing regexp: {what}: `{text}`"))?;
     RegexBuilder::new(&translation.output)

@@ -144,7 +144,7 @@ fn indent(call: &Call<'_>, arguments: Arguments<'_>, before: &str) -> Result<Str
     Ok(output)
 }
 
-fn replace(call: &Call<'_>, text: &str, old: &str, new: &str) -> Result<String, Error> {
+pub(crate) fn replace(call: &Call<'_>, text: &str, old: &str, new: &str) -> Result<String, Error> {
     let count = text.matches(old).count();
     call.session.charge_text(text.len().saturating_add(count.saturating_mul(new.len())))?;
     Ok(text.replace(old, new))

@@ -113,6 +113,12 @@ fn next_part(layout: &str) -> Option<(&str, &str, Part, &str)> {
     None
 }
 
+/// Returns whether `layout` has a zone name or a UTC offset.
+pub(super) fn has_zone(layout: &str) -> bool {
+    std::iter::successors(next_part(layout), |(_, _, _, rest)| next_part(rest))
+        .any(|(_, _, part, _)| matches!(part, Part::ZoneName | Part::Offset { .. }))
+}
+
 fn part_at(layout: &str) -> Option<(usize, Part)> {
     if let Some(separator) = layout.chars().next().filter(|first| matches!(first, '.' | ',')) {
         let digits = layout.get(1..)?;
@@ -193,7 +199,10 @@ impl Time {
     }
 
     /// Parses `text` according to a Go time layout. A time without a zone is in UTC.
-    pub(super) fn parse(layout: &str, text: &str) -> Result<Self, Error> {
+    ///
+    /// # Errors
+    /// Returns Go's message if `text` does not match `layout`.
+    pub fn parse(layout: &str, text: &str) -> Result<Self, Error> {
         let mut reading = TimeParser { layout, text, rest: text, ..TimeParser::default() };
         let mut rest = layout;
         while let Some((before, written, part, after)) = next_part(rest) {
