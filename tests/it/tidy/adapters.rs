@@ -36,8 +36,9 @@ const ADAPTERS: [Adapter; 11] = [
 ];
 
 /// The source directories of the pure crates, which must do no I/O. Nested crates are not included.
-const PURE_PLACES: [&str; 8] = [
+const PURE_PLACES: [&str; 9] = [
     "protocol/src",
+    "hub/expr",
     "hub/fields",
     "hub/generate",
     "hub/core",

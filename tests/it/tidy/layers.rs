@@ -13,7 +13,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
     ("windlass-fields", &["windlass-protocol"]),
     ("windlass-generate", &["windlass-protocol", "windlass-template"]),
     ("windlass-rollout", &["windlass-protocol"]),
-    ("windlass-expr", &["windlass-protocol"]),
+    ("windlass-expr", &["windlass-template"]),
     ("windlass-notify", &["windlass-protocol", "windlass-template", "windlass-expr"]),
     ("windlass-delivery", &["windlass-protocol", "windlass-transport", "windlass-source", "windlass-notify"]),
     ("windlass-hub-core", &["windlass-protocol", "windlass-generate", "windlass-rollout"]),
@@ -103,6 +103,8 @@ const ALLOWED: [(&str, &[&str]); 25] = [
             "windlass-generate",
             "windlass-hub-core",
             "windlass-lint",
+            "windlass-notify",
+            "windlass-delivery",
             "windlass-render",
             "windlass-engine",
             "windlass-interpreter",
@@ -121,7 +123,8 @@ const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 9] = [
+pub(super) const PURE: [&str; 10] = [
+    "windlass-expr",
     "windlass-rollout",
     "windlass-fields",
     "windlass-generate",

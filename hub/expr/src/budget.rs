@@ -1,0 +1,89 @@
+//! The steps and memory that one evaluation has used.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    sync::LazyLock,
+};
+
+use regex::Regex;
+use windlass_template::{
+    Limits,
+    go::{Call, Functions, Session, Templates, TimeAndSeed},
+    sprig::compile_regex,
+};
+
+use crate::{DEPTH_MAX, MEMORY_BYTES_MAX, PATTERNS_MAX, STEPS_MAX, error::Fault};
+
+/// The number of string bytes that cost one step to read.
+const BYTES_PER_STEP: usize = 64;
+
+/// The memory charged for one element of a list or map, in bytes.
+const ELEMENT_BYTES: usize = 32;
+
+/// The empty template set that the methods of Go values are called with.
+static NO_TEMPLATES: LazyLock<Templates> = LazyLock::new(|| Templates::new(Functions::default()));
+
+/// The limits of one evaluation.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    /// The step counter and the current time, which the methods of Go values use too.
+    session: Session,
+    /// The bytes allocated so far. Freed memory is not subtracted, so the limit also bounds the time spent copying.
+    memory: Cell<usize>,
+    /// The regular expressions that were computed during the evaluation.
+    patterns: RefCell<BTreeMap<String, Rc<Regex>>>,
+}
+
+impl Budget {
+    pub(crate) fn new(now_millis: i64) -> Self {
+        let limits = Limits { output_bytes: MEMORY_BYTES_MAX, depth: DEPTH_MAX, steps: STEPS_MAX };
+        let session = Session::new(&limits, Some(TimeAndSeed { now_millis, seed: [0; 32] }));
+        Self { session, memory: Cell::new(0), patterns: RefCell::default() }
+    }
+
+    /// Returns the context for calling a method or function of `windlass-template`.
+    pub(crate) fn call(&self) -> Call<'_> {
+        Call { session: &self.session, templates: &NO_TEMPLATES }
+    }
+
+    pub(crate) fn charge_steps(&self, steps: usize) -> Result<(), Fault> {
+        Ok(self.session.charge_steps(steps)?)
+    }
+
+    /// Charges for reading a string of `bytes` bytes.
+    pub(crate) fn charge_reading(&self, bytes: usize) -> Result<(), Fault> {
+        self.charge_steps(bytes / BYTES_PER_STEP)
+    }
+
+    /// Charges for `bytes` bytes of memory. Call it before any allocation that can be much larger than its inputs.
+    pub(crate) fn charge_memory(&self, bytes: usize) -> Result<(), Fault> {
+        self.memory.set(self.memory.get().saturating_add(bytes));
+        if self.memory.get() > MEMORY_BYTES_MAX {
+            return Err(Fault::limit(MEMORY_BYTES_MAX, "bytes of memory"));
+        }
+        Ok(())
+    }
+
+    /// Charges for building `count` elements of a list or map.
+    pub(crate) fn charge_elements(&self, count: usize) -> Result<(), Fault> {
+        self.charge_memory(count.saturating_mul(ELEMENT_BYTES))?;
+        self.charge_steps(count)
+    }
+
+    /// Returns the compiled form of a regular expression that is not a literal.
+    pub(crate) fn pattern(&self, pattern: &str) -> Result<Rc<Regex>, Fault> {
+        let mut patterns = self.patterns.borrow_mut();
+        if let Some(known) = patterns.get(pattern) {
+            return Ok(Rc::clone(known));
+        }
+        if patterns.len() == PATTERNS_MAX {
+            return Err(Fault::limit(PATTERNS_MAX, "regular expressions"));
+        }
+        self.charge_steps(pattern.len().saturating_mul(BYTES_PER_STEP))?;
+        let compiled = Rc::new(compile_regex(pattern, false)?);
+        patterns.insert(pattern.to_owned(), Rc::clone(&compiled));
+        Ok(compiled)
+    }
+}
