@@ -3,18 +3,16 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    rc::Rc,
-    sync::LazyLock,
+    sync::{Arc, LazyLock},
 };
 
 use regex::Regex;
 use windlass_template::{
     Limits,
     go::{Call, Functions, Session, Templates, TimeAndSeed},
-    sprig::compile_regex,
 };
 
-use crate::{DEPTH_MAX, MEMORY_BYTES_MAX, PATTERNS_MAX, STEPS_MAX, error::Fault};
+use crate::{DEPTH_MAX, MEMORY_BYTES_MAX, PATTERNS_MAX, STEPS_MAX, error::Fault, patterns};
 
 /// The number of string bytes that cost one step to read.
 const BYTES_PER_STEP: usize = 64;
@@ -32,8 +30,8 @@ pub(crate) struct Budget {
     session: Session,
     /// The bytes allocated so far. Freed memory is not subtracted, so the limit also bounds the time spent copying.
     memory: Cell<usize>,
-    /// The regular expressions that were computed during the evaluation.
-    patterns: RefCell<BTreeMap<String, Rc<Regex>>>,
+    /// The regular expressions that the evaluation has used.
+    patterns: RefCell<BTreeMap<String, Arc<Regex>>>,
 }
 
 impl Budget {
@@ -72,18 +70,18 @@ impl Budget {
         self.charge_steps(count)
     }
 
-    /// Returns the compiled form of a regular expression that is not a literal.
-    pub(crate) fn pattern(&self, pattern: &str) -> Result<Rc<Regex>, Fault> {
-        let mut patterns = self.patterns.borrow_mut();
-        if let Some(known) = patterns.get(pattern) {
-            return Ok(Rc::clone(known));
+    /// Returns the compiled form of a regular expression.
+    pub(crate) fn pattern(&self, pattern: &str) -> Result<Arc<Regex>, Fault> {
+        let mut used = self.patterns.borrow_mut();
+        if let Some(known) = used.get(pattern) {
+            return Ok(Arc::clone(known));
         }
-        if patterns.len() == PATTERNS_MAX {
+        if used.len() == PATTERNS_MAX {
             return Err(Fault::limit(PATTERNS_MAX, "regular expressions"));
         }
         self.charge_steps(pattern.len().saturating_mul(BYTES_PER_STEP))?;
-        let compiled = Rc::new(compile_regex(pattern, false)?);
-        patterns.insert(pattern.to_owned(), Rc::clone(&compiled));
+        let compiled = patterns::compile(pattern)?;
+        used.insert(pattern.to_owned(), Arc::clone(&compiled));
         Ok(compiled)
     }
 }

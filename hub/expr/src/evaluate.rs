@@ -66,9 +66,6 @@ impl<'a> Evaluator<'a> {
                 other => Ok(Value::Float(-other.as_float()?)),
             }),
             NodeKind::Binary(operator, left, right) => self.binary(*operator, left, right),
-            NodeKind::Matches(text, pattern) => {
-                self.evaluate(text).and_then(|text| operators::is_match(&text, pattern, budget)).map(Value::Bool)
-            }
             NodeKind::Comparisons(first, rest) => self.comparisons(first, rest),
             NodeKind::Conditional { condition, then, otherwise } => {
                 self.conditional(condition, then.as_ref(), otherwise)

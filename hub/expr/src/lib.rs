@@ -24,6 +24,7 @@ mod lex;
 mod members;
 mod operators;
 mod parse;
+mod patterns;
 mod tree;
 mod value;
 
@@ -46,8 +47,8 @@ pub const STEPS_MAX: usize = 1_000_000;
 /// The maximum total size of the strings, lists and maps that one evaluation builds, in bytes.
 pub const MEMORY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum number of regular expressions that are compiled for one expression, and in one evaluation.
-pub const PATTERNS_MAX: usize = 32;
+/// The maximum number of different regular expressions that one evaluation uses.
+pub const PATTERNS_MAX: usize = 16;
 
 /// A compiled expression. Clones share the syntax tree.
 #[derive(Clone, Debug)]

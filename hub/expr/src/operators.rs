@@ -2,8 +2,6 @@
 
 use std::{cmp::Ordering, rc::Rc};
 
-use regex::Regex;
-
 use crate::{
     budget::Budget,
     error::Fault,
@@ -144,19 +142,12 @@ fn search(operator: Operator, left: &Value<'_>, right: &Value<'_>, budget: &Budg
         Operator::Contains => Ok(text.contains(part)),
         Operator::StartsWith => Ok(text.starts_with(part)),
         Operator::EndsWith => Ok(text.ends_with(part)),
-        _ => is_match(left, &*budget.pattern(part)?, budget),
+        _ => {
+            // In the worst case, matching takes time proportional to the lengths of both the text and the pattern.
+            budget.charge_reading(text.len().saturating_mul(part.len()))?;
+            Ok(budget.pattern(part)?.is_match(text))
+        }
     }
-}
-
-/// Returns whether `pattern` matches a part of the string `value`. `nil` matches nothing.
-pub(crate) fn is_match(value: &Value<'_>, pattern: &Regex, budget: &Budget) -> Result<bool, Fault> {
-    if matches!(value, Value::Nil) {
-        return Ok(false);
-    }
-    let text = value.as_string()?;
-    // In the worst case, matching takes time proportional to the lengths of both the text and the pattern.
-    budget.charge_reading(text.len().saturating_mul(pattern.as_str().len().max(1)))?;
-    Ok(pattern.is_match(text))
 }
 
 /// Applies an arithmetic operator. Integers wrap around on overflow, as in Go.

@@ -4,10 +4,10 @@ mod operands;
 
 use std::collections::BTreeSet;
 
-use windlass_template::sprig::compile_regex;
+use windlass_template::sprig::check_regex;
 
 use crate::{
-    DEPTH_MAX, PATTERNS_MAX, SOURCE_BYTES_MAX, builtins,
+    DEPTH_MAX, SOURCE_BYTES_MAX, builtins,
     error::Fault,
     lex::{self, Token, TokenKind},
     tree::{LoopKind, Node, NodeKind, Operator},
@@ -51,7 +51,6 @@ struct Parser<'t> {
     loops: Vec<LoopKind>,
     /// The names of the `let` variables in scope, outermost first.
     locals: Vec<&'t str>,
-    patterns: usize,
     variables: BTreeSet<String>,
     reads_clock: bool,
 }
@@ -229,18 +228,10 @@ impl<'t> Parser<'t> {
         let is_negated = self.accept("not");
         let offset = self.advance().offset;
         let right = self.expression(if operator == Operator::Power { precedence } else { precedence + 1 })?;
-        let kind = match (operator, &*right.kind) {
-            (Operator::Matches, NodeKind::String(pattern)) => {
-                self.patterns += 1;
-                if self.patterns > PATTERNS_MAX {
-                    return Err(Fault::limit(PATTERNS_MAX, "regular expressions").at(offset));
-                }
-                let compiled = compile_regex(pattern, false).map_err(|message| Fault::syntax(right.offset, message));
-                NodeKind::Matches(left, compiled?)
-            }
-            _ => NodeKind::Binary(operator, left, right),
-        };
-        let operation = node(offset, kind)?;
+        if let (Operator::Matches, NodeKind::String(pattern)) = (operator, &*right.kind) {
+            check_regex(pattern).map_err(|message| Fault::syntax(right.offset, message))?;
+        }
+        let operation = node(offset, NodeKind::Binary(operator, left, right))?;
         if is_negated { node(offset, NodeKind::Not(operation)) } else { Ok(operation) }
     }
 

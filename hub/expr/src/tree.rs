@@ -1,7 +1,5 @@
 //! The syntax tree of an expression.
 
-use regex::Regex;
-
 /// A node of the syntax tree.
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -29,8 +27,6 @@ pub(crate) enum NodeKind {
     Not(Node),
     Negate(Node),
     Binary(Operator, Node, Node),
-    /// `matches` with a literal pattern.
-    Matches(Node, Regex),
     /// Comparisons such as `1 < x <= 9`: the first operand, then each operator with its offset and right operand.
     Comparisons(Node, Vec<(Operator, usize, Node)>),
     /// `a ? b : c` or `if`. In `a ?: c`, `then` is absent.
@@ -89,7 +85,7 @@ impl NodeKind {
             | Self::Variable(_)
             | Self::Local(_)
             | Self::Pointer(_) => 0,
-            Self::Not(node) | Self::Negate(node) | Self::Matches(node, _) | Self::Chain(node) => node.depth,
+            Self::Not(node) | Self::Negate(node) | Self::Chain(node) => node.depth,
             Self::List(nodes) | Self::Sequence(nodes) | Self::Builtin(_, nodes) => deepest(nodes),
             Self::Map(pairs) => deepest(pairs.iter().flat_map(|(key, value)| [key, value])),
             Self::Binary(_, first, second)

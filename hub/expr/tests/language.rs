@@ -113,7 +113,7 @@ fn every_kind_of_growth_reaches_a_limit() {
         "1 + ".repeat(2_000) + "1",
         "a".to_owned() + &"?.a".repeat(2_000),
         "if a {1} else ".repeat(1_000),
-        format!("[{}]", "a matches 'b',".repeat(PATTERNS_MAX + 1)),
+        format!("any(0..{PATTERNS_MAX}, 'a' matches string(#))"),
     ];
     let growing = [
         "0..9223372036854775807",
@@ -131,7 +131,6 @@ fn every_kind_of_growth_reaches_a_limit() {
         "let a = repeat('a', 100000); join(map(1..1000, a))",
         "let a = repeat('a', 100000); all(1..10000, a not contains 'b')",
         "uniq(1..5000)",
-        "any(1..100, 'a' matches string(#))",
     ];
     for source in sources.iter().map(String::as_str).chain(growing) {
         assert_eq!(print(source).map_err(|error| error.kind), Err(ErrorKind::Limit), "{source:.80}");

@@ -32,7 +32,7 @@ pub use self::{
     datetime::{Duration, Location, Time},
     encoding::{decode_base64, encode_base64},
     json::to_pretty_json,
-    regexp::compile as compile_regex,
+    regexp::{check as check_regex, compile as compile_regex},
 };
 pub(crate) use self::{
     json::{from_json_text, to_json},

@@ -20,12 +20,24 @@ const GROUPS_MAX: usize = 100;
 /// # Errors
 /// Returns Go's error message, without the `regexp: Compile(...)` prefix.
 pub fn compile(pattern: &str, is_ascii: bool) -> Result<Regex, String> {
-    let mut translation = Translation { pattern, rest: pattern, output: String::new(), groups: 0, is_ascii };
-    translation.run().map_err(|(what, text)| format!("error parsing regexp: {what}: `{text}`"))?;
-    RegexBuilder::new(&translation.output)
+    RegexBuilder::new(&translate(pattern, is_ascii)?)
         .size_limit(SIZE_MAX)
         .build()
         .map_err(|_| format!("error parsing regexp: expression too large: `{pattern}`"))
+}
+
+/// Checks the syntax of a Go regular expression, which is much cheaper than compiling it.
+///
+/// # Errors
+/// Returns Go's error message.
+pub fn check(pattern: &str) -> Result<(), String> {
+    translate(pattern, false).map(drop)
+}
+
+fn translate(pattern: &str, is_ascii: bool) -> Result<String, String> {
+    let mut translation = Translation { pattern, rest: pattern, output: String::new(), groups: 0, is_ascii };
+    translation.run().map_err(|(what, text)| format!("error parsing regexp: {what}: `{text}`"))?;
+    Ok(translation.output)
 }
 
 /// A syntax error's description and the part of the pattern that caused it.
