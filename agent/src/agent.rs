@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use windlass_engine::writer::Writer;
+use windlass_metrics::MetricsListener;
 use windlass_transport::endpoint::{Dialer, Tuning};
 
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
     config::{ClusterConfig, Config, IdentityStore},
     identity::IdentityStorage,
     limits::Limits,
+    metrics::AgentExporter,
     term::TermRunner,
     uplink::Uplink,
     writer::{GatedCluster, LeaseKeeper, SharedWriter, holder_name, readiness},
@@ -68,6 +70,7 @@ async fn assemble(
     lease_port: Option<Arc<dyn ClusterPort>>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
+    let listener = config.listen_metrics.map(MetricsListener::bind).transpose()?;
     let (folder, cache) = (config.data.clone(), config.limits.checkpoint_cache_bytes);
     let secret = match &place {
         IdentityStorage::Secret(secret) => Some(secret),
@@ -87,12 +90,15 @@ async fn assemble(
     let name = lease_port.is_some().then(|| holder_name(&config.data)).transpose()?;
     let writer = SharedWriter::new(Writer::new(name, position));
     let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));
+    let ungated = Arc::clone(&port);
     // From here on, every write except to the Lease and the identity Secret requires a write permit.
     let port: Arc<dyn ClusterPort> = Arc::new(GatedCluster::new(port, writer.clone()));
     let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?;
     let uplink = Uplink::new(config.clone(), place, Arc::clone(&port), checkpoint.clone(), writer.clone());
     let (time, current) = (SharedTime::start(), watch::Sender::default());
     let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, current };
+    let limits = terms.config.limits.clone();
+    let metrics = AgentExporter { limits, port: ungated, uplink: uplink.metrics(), term: terms.current.subscribe() };
     let keep_lease = async {
         match &mut lease {
             Some(lease) => lease.run().await,
@@ -107,6 +113,7 @@ async fn assemble(
         Err(error) = terms.run() => Err(error),
         Err(error) = uplink.run(&dialer, terms.current.subscribe()) => Err(error),
         never = readiness::publish(&terms.config.data, &writer) => match never {},
+        never = metrics.serve(listener) => match never {},
     };
     if let Some(lease) = &lease {
         lease.release().await;

@@ -32,6 +32,11 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
     /// Returns the cluster's version, platform and API versions, which the hub shows in the Cluster's `status.facts`.
     fn facts(&self) -> BoxFuture<'_, Result<Value, ClusterError>>;
 
+    /// Returns how many more requests `limits.api_requests` allows now, or `None` if that limit does not apply.
+    fn free_request_slots(&self) -> Option<usize> {
+        None
+    }
+
     /// Returns a client for the same cluster that impersonates `user`.
     fn acting_as(&self, user: &str) -> Arc<dyn ClusterPort>;
 

@@ -3,7 +3,7 @@
 //!
 //! No other module parses flags or `WINDLASS_AGENT_*` variables. The join token never appears in `Debug` output.
 
-use std::{collections::BTreeMap, fmt, path::PathBuf};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf};
 
 use clap::{Parser, ValueEnum};
 use serde::Deserialize;
@@ -43,6 +43,8 @@ pub struct Config {
     pub namespace: String,
     /// The format of the log on standard error.
     pub log_format: LogFormat,
+    /// The TCP address to serve metrics on, or `None` if they are off.
+    pub listen_metrics: Option<SocketAddr>,
     /// The HTTP endpoints that rollout checks may query, by name.
     pub endpoints: BTreeMap<String, EndpointConfig>,
     pub limits: Limits,
@@ -210,6 +212,9 @@ pub struct Flags {
     /// Format of the log on standard error (default: text).
     #[arg(long, env = "WINDLASS_AGENT_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
+    /// Address to serve Prometheus metrics on, over plain HTTP (default: off).
+    #[arg(long, env = "WINDLASS_AGENT_LISTEN_METRICS", value_name = "ADDR")]
+    pub listen_metrics: Option<SocketAddr>,
     /// HTTP endpoint that rollout checks may query, such as a Prometheus server (repeatable).
     #[arg(long = "endpoint", env = "WINDLASS_AGENT_ENDPOINTS", value_name = "NAME=URL", value_delimiter = ',')]
     pub endpoints: Vec<String>,
@@ -247,6 +252,7 @@ struct File {
     in_cluster: bool,
     namespace: Option<String>,
     log_format: Option<LogFormat>,
+    listen_metrics: Option<SocketAddr>,
     endpoints: BTreeMap<String, EndpointConfig>,
     limits: BTreeMap<String, u64>,
 }
@@ -266,6 +272,7 @@ impl Config {
             identity: IdentityStore::Folder,
             namespace: NAMESPACE_DEFAULT.to_owned(),
             log_format: LogFormat::default(),
+            listen_metrics: None,
             endpoints: BTreeMap::new(),
             limits: Limits::default(),
         }
@@ -331,6 +338,7 @@ impl Config {
             },
             namespace,
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
+            listen_metrics: flags.listen_metrics.or(file.listen_metrics),
             endpoints,
             limits,
         };

@@ -15,6 +15,7 @@ mod probe;
 mod search;
 mod slot;
 mod time_of_day;
+mod usage;
 mod watches;
 mod work;
 mod write_budget;
@@ -49,6 +50,7 @@ use self::{
     loading::{LoadedBatch, Loader},
     search::{FoundObjects, UntrackedDeletion},
     slot::{RoutedChange, Slot},
+    usage::ExecutorUsage,
     watches::{WatchUpdate, Watches},
     write_budget::WriteBudget,
 };
@@ -98,6 +100,7 @@ pub(crate) struct ExecutorShared {
     pub(crate) cluster_outage: watch::Sender<Option<String>>,
     /// The rollout checks that the hub currently requests.
     pub(crate) wanted: watch::Sender<RequestedChecks>,
+    pub(crate) usage: watch::Sender<ExecutorUsage>,
     pub(crate) time: SharedTime,
     scripts: Mutex<Scripts>,
 }
@@ -110,6 +113,7 @@ impl ExecutorShared {
             repair: Notify::new(),
             cluster_outage: watch::Sender::default(),
             wanted: watch::Sender::default(),
+            usage: watch::Sender::default(),
             time: SharedTime::start(),
             scripts: Mutex::default(),
         }
@@ -270,6 +274,7 @@ impl Executor {
             self.follow_time_of_day();
             self.track_outage();
             self.pump();
+            self.publish_usage(changes.len());
             let mut wake = if self.dirty.is_empty() { self.next_wake().min(garbage) } else { Instant::now() };
             if let Some(due) = self.watches.outage().filter(|_| self.outage_error.is_none()).and_then(Outage::due) {
                 wake = wake.min(self.clock.instant(due));

@@ -23,6 +23,7 @@ pub mod config;
 mod executor;
 mod identity;
 pub mod limits;
+mod metrics;
 mod reporter;
 pub mod telemetry;
 mod term;

@@ -18,7 +18,7 @@ use windlass_protocol::{
     clock::ClockOffset,
     ids::{Digest, NamespacedName, ReceiptSeq},
     message::{AssignmentReceipt, CHUNK_BYTES, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY, Receipt, ReceiptUpload},
-    status::SyncStatus,
+    status::{HealthStatus, SyncStatus},
     time::Millis,
 };
 
@@ -40,12 +40,23 @@ pub(crate) struct Reporter {
     /// The total size in bytes of the queued detailed statuses.
     detail_bytes: u64,
     assignments: BTreeMap<NamespacedName, Entry>,
+    /// The newest status of each Application. Unlike `assignments`, it is kept when reports must be repeated.
+    statuses: BTreeMap<NamespacedName, (SyncStatus, HealthStatus)>,
     /// The sequence number of the newest queued result for each Application and check.
     checks: BTreeMap<(NamespacedName, String), ReceiptSeq>,
     /// The number of reports that were dropped because the queue was full.
     dropped: u64,
     /// The offset from monotonic time to the time of day.
     clock_offset: ClockOffset,
+}
+
+/// The figures of a [`Reporter`] for metrics.
+#[derive(Debug)]
+pub(crate) struct ReportSummary {
+    /// The number of Applications with each status.
+    pub(crate) statuses: BTreeMap<(SyncStatus, HealthStatus), u64>,
+    pub(crate) queued: usize,
+    pub(crate) queued_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -110,6 +121,7 @@ impl Reporter {
             waiting: BTreeMap::new(),
             detail_bytes: 0,
             assignments: BTreeMap::new(),
+            statuses: BTreeMap::new(),
             checks: BTreeMap::new(),
             dropped: 0,
             clock_offset: ClockOffset::default(),
@@ -149,6 +161,7 @@ impl Reporter {
     /// Queues a report if the assignment's status has changed. If a detailed status had to be postponed, returns the
     /// time at which to call this again.
     pub(crate) fn offer(&mut self, view: &StatusView, now: Millis) -> Option<Millis> {
+        self.statuses.insert(view.application.clone(), (view.sync, view.health));
         let entry = self.assignments.entry(view.application.clone()).or_default();
         if entry.told().is_some_and(|told| told.uid != view.uid) {
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
@@ -214,6 +227,7 @@ impl Reporter {
 
     /// Reports that the deletion of an Application has finished, and drops its queued status report.
     pub(crate) fn ended(&mut self, application: &NamespacedName, uid: &str) {
+        self.statuses.remove(application);
         if let Some(seq) = self.assignments.remove(application).and_then(|entry| entry.waiting) {
             self.remove(seq);
         }
@@ -294,6 +308,12 @@ impl Reporter {
         }
         uploads.push(ReceiptUpload::Receipts { receipts });
         Some(uploads)
+    }
+
+    pub(crate) fn summary(&self) -> ReportSummary {
+        let mut statuses = BTreeMap::new();
+        self.statuses.values().for_each(|status| *statuses.entry(*status).or_default() += 1);
+        ReportSummary { statuses, queued: self.waiting.len(), queued_bytes: self.bytes() }
     }
 
     /// Returns the number of queued reports.

@@ -6,6 +6,7 @@
 //! stop immediately.
 
 mod enrol;
+mod metrics;
 mod renew;
 mod round;
 mod session;
@@ -28,6 +29,7 @@ use windlass_transport::{
     endpoint::{ClientTls, Closed, Connection, DialError, Dialer},
 };
 
+pub(crate) use self::metrics::UplinkMetrics;
 use self::{
     renew::{RenewalResult, is_expired, is_untrusted},
     round::{ReconnectLimiter, round},
@@ -70,6 +72,7 @@ pub(crate) struct Uplink {
     facts: Option<serde_json::Value>,
     /// The last error in storing data from the hub. It is reported to the hub in the next session.
     disk_error: Option<String>,
+    metrics: Arc<UplinkMetrics>,
 }
 
 /// The reason why a session with a hub ended.
@@ -126,7 +129,12 @@ impl Uplink {
             revocation: None,
             facts: None,
             disk_error: None,
+            metrics: Arc::default(),
         }
+    }
+
+    pub(crate) fn metrics(&self) -> Arc<UplinkMetrics> {
+        Arc::clone(&self.metrics)
     }
 
     /// Keeps a session open while this process is the active agent, and probes the hubs otherwise. Runs until the

@@ -4,6 +4,7 @@
 
 mod backup;
 mod limits;
+mod metrics;
 mod schedule;
 
 use std::{
@@ -16,6 +17,7 @@ use std::{
 use clap::Args;
 use ipnet::IpNet;
 use serde::Deserialize;
+use windlass_hub_metrics::FleetSettings;
 use windlass_hub_planner::providers::ProviderSettings;
 use windlass_hub_state::trust::TrustConfig;
 use windlass_source::{Addresses, POLL_JITTER, POLL_PERIOD};
@@ -46,6 +48,9 @@ pub struct Flags {
     /// Address to listen on for API requests, TCP [default: 0.0.0.0:7443].
     #[arg(long, env = "WINDLASS_HUB_LISTEN_API", value_name = "ADDR")]
     pub listen_api: Option<SocketAddr>,
+    /// Address to serve Prometheus metrics on, plain HTTP [default: off].
+    #[arg(long, env = "WINDLASS_HUB_LISTEN_METRICS", value_name = "ADDR")]
+    pub listen_metrics: Option<SocketAddr>,
     /// Address at which agents and users reach this hub. Can be repeated.
     #[arg(long, env = "WINDLASS_HUB_ADVERTISE", value_name = "HOST:PORT", value_delimiter = ',')]
     pub advertise: Vec<String>,
@@ -90,6 +95,7 @@ struct File {
     data: Option<PathBuf>,
     listen_agents: Option<SocketAddr>,
     listen_api: Option<SocketAddr>,
+    listen_metrics: Option<SocketAddr>,
     advertise: Vec<String>,
     listen_peers: Option<SocketAddr>,
     advertise_peers: Option<String>,
@@ -108,6 +114,7 @@ struct File {
     backup: backup::BackupFile,
     providers: ProviderSettings,
     outgoing: OutgoingFile,
+    metrics: metrics::MetricsFile,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -140,6 +147,9 @@ pub struct Config {
     pub listen_agents: SocketAddr,
     /// The TCP address to listen on for API requests.
     pub listen_api: SocketAddr,
+    /// The TCP address to serve metrics on, or `None` if they are off.
+    pub listen_metrics: Option<SocketAddr>,
+    pub metrics: FleetSettings,
     /// The `host:port` addresses at which agents and users reach this hub.
     pub advertise: Vec<String>,
     /// The UDP address to listen on for other hubs.
@@ -274,20 +284,15 @@ impl Config {
         let agent_certificate = duration("agent_certificate_seconds", life, 60..=365 * DAY)?;
         let silence = file.agent_silence_seconds.unwrap_or(90);
         let agent_silence = duration("agent_silence_seconds", silence, 1..=DAY)?;
-        let heartbeat = match file.raft.heartbeat_milliseconds {
-            None => Duration::from_millis(100),
-            Some(milliseconds @ 50..=5_000) => Duration::from_millis(milliseconds),
-            Some(milliseconds) => {
-                let message = format!("{milliseconds} is out of range: use a value from 50 to 5000");
-                return Err(ConfigError::Value { name: "raft.heartbeat_milliseconds", message });
-            }
-        };
+        let heartbeat = heartbeat(&file.raft)?;
         let operator_key_file =
             flags.operator_key_file.clone().or(file.operator_key_file).unwrap_or_else(|| data.join("operator.key"));
         let (backup, backup_s3) = backup::resolve(file.backup)?;
         Ok(Self {
             listen_agents,
             listen_api,
+            listen_metrics: flags.listen_metrics.or(file.listen_metrics),
+            metrics: file.metrics.resolve()?,
             advertise,
             listen_peers,
             advertise_peers,
@@ -313,6 +318,17 @@ impl Config {
             plan_period: Duration::from_secs(10),
             data,
         })
+    }
+}
+
+fn heartbeat(file: &RaftFile) -> Result<Duration, ConfigError> {
+    match file.heartbeat_milliseconds {
+        None => Ok(Duration::from_millis(100)),
+        Some(milliseconds @ 50..=5_000) => Ok(Duration::from_millis(milliseconds)),
+        Some(milliseconds) => {
+            let message = format!("{milliseconds} is out of range: use a value from 50 to 5000");
+            Err(ConfigError::Value { name: "raft.heartbeat_milliseconds", message })
+        }
     }
 }
 
@@ -404,5 +420,19 @@ mod tests {
         check("data = '/x'\n[outgoing]\nprivate_networks = ['10.0.0.0/8', '::1']", &none, Ok("10.0.0.0/8"));
         check("data = '/x'\n[outgoing]\nprivate_networks = ['lan']", &none, Err("outgoing.private_networks"));
         check("data = '/x'\nagent_certificate_seconds = 5", &none, Err("agent_certificate_seconds"));
+    }
+
+    #[test]
+    fn metrics_are_off_by_default_and_their_labels_are_checked() {
+        for (settings, expect) in [
+            ("", Ok("listen_metrics: None")),
+            ("listen_metrics = '127.0.0.1:1'", Ok("listen_metrics: Some(127.0.0.1:1)")),
+            ("[metrics]\napplication_labels = ['a.b/c']", Ok("label_a_b_c")),
+            ("[metrics]\napplication_labels = ['a.b', 'a-b']", Err("both be exported as label_a_b")),
+            ("[metrics]\napplicationset_labels = ['a b']", Err("metrics.applicationset_labels: \"a b\" is not")),
+            ("[metrics]\naggregates_only = true\napplication_labels = ['a']", Err("metrics.aggregates_only")),
+        ] {
+            check(&format!("data = '/x'\n{settings}"), &Flags::default(), expect);
+        }
     }
 }

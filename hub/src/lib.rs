@@ -8,6 +8,7 @@
 //! | [`gateway`] | Enrolment and sessions of agents |
 //! | [`backup`] | Backups to files and S3, and restores |
 //! | `app_of_apps` | Syncing of Applications whose destination is the hub's own API |
+//! | `metrics` | The Prometheus metrics of this hub |
 //! | `api_backend` | The implementation of the API's `Backend` trait |
 //!
 //! This crate never changes the replicated state except by proposing a command, and never depends on the agent.
@@ -20,6 +21,7 @@ pub mod config;
 pub mod gateway;
 pub mod group;
 pub mod init;
+mod metrics;
 pub mod node;
 pub mod telemetry;
 #[cfg(test)]

@@ -52,6 +52,7 @@ use crate::{
         keys::{KeyKeeper, keep_keys},
         members,
     },
+    metrics::{self, HubComponents},
 };
 
 /// How long shutdown waits for sessions, requests and background tasks to finish.
@@ -274,6 +275,12 @@ impl Components {
         tasks: &TaskTracker,
         shutdown: &CancellationToken,
     ) -> anyhow::Result<()> {
+        let api =
+            || api_backend::api(config, self.replica.clone(), Arc::clone(&self.sealer), Arc::clone(&self.backend));
+        let server = api();
+        let measured =
+            HubComponents { backend: Arc::clone(&self.backend), api: server.load(), agents: listener.control() };
+        metrics::spawn(config, measured, tasks, shutdown)?;
         tasks.spawn(self.gateway.run(listener, shutdown.clone()));
         tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
         tasks.spawn(self.planner.run(shutdown.clone()));
@@ -293,9 +300,7 @@ impl Components {
         if let Some(backups) = self.backups {
             tasks.spawn(backups.run(shutdown.clone()));
         }
-        let api =
-            || api_backend::api(config, self.replica.clone(), Arc::clone(&self.sealer), Arc::clone(&self.backend));
-        tasks.spawn(windlass_hub_api::serve(https, api().router(), shutdown.clone()));
+        tasks.spawn(windlass_hub_api::serve(https, server.router(), shutdown.clone()));
         let port = HubApiAdapter {
             replica: self.replica.clone(),
             bundles: self.backend.bundles.clone(),

@@ -25,6 +25,7 @@ mod hub_join;
 mod hub_problems;
 mod kubectl;
 mod live_queries;
+mod metrics;
 mod new_clusters;
 mod on_demand_sync;
 mod operator_key;

@@ -255,6 +255,10 @@ impl ClusterPort for KubernetesCluster {
         Box::pin(self.list_names(resource, namespace))
     }
 
+    fn free_request_slots(&self) -> Option<usize> {
+        Some(self.shared.requests.available_permits())
+    }
+
     fn acting_as(&self, user: &str) -> Arc<dyn ClusterPort> {
         Arc::new(Self { user: Some(user.into()), ..self.clone() })
     }

@@ -13,7 +13,7 @@ use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef
 
 use super::{
     Executor, Key, TaskResult, cgroup,
-    memory::{BundleSize, MemoryExceeded, MemoryLedger},
+    memory::{BundleSize, MemoryExceeded, MemoryLedger, MemoryUse},
 };
 use crate::{
     checkpoint::{BundleError, Checkpoint, CheckpointError},
@@ -32,6 +32,8 @@ pub(super) struct Loader {
     is_busy: bool,
     /// Whether memory may have been freed, so that bundles that did not fit should be checked again.
     should_retry: bool,
+    /// Whether the ledger has changed since its use was last published.
+    has_changed: bool,
 }
 
 impl Loader {
@@ -39,11 +41,25 @@ impl Loader {
         let configured = Some(limits.memory_bytes).filter(|bytes| *bytes > 0);
         let limit = configured.or_else(cgroup::memory_limit);
         tracing::info!(bytes = limit, "memory limit for Applications");
-        Self { ledger: MemoryLedger::new(limit), queue: Vec::new(), is_busy: false, should_retry: false }
+        Self {
+            ledger: MemoryLedger::new(limit),
+            queue: Vec::new(),
+            is_busy: false,
+            should_retry: false,
+            has_changed: true,
+        }
     }
 
     pub(super) const fn retry_refused(&mut self) {
         self.should_retry = true;
+    }
+
+    pub(super) const fn take_change(&mut self) -> bool {
+        std::mem::replace(&mut self.has_changed, false)
+    }
+
+    pub(super) fn memory_use(&self, exists: impl Fn(&Key) -> bool) -> MemoryUse {
+        self.ledger.memory_use(exists)
     }
 }
 
@@ -143,6 +159,7 @@ impl Executor {
 
     pub(super) fn handle_bundles(&mut self, batch: LoadedBatch) {
         self.loader.ledger = batch.ledger;
+        self.loader.has_changed = true;
         self.loader.is_busy = false;
         for (request, result) in batch.results {
             self.handle_bundle(request, result);
@@ -236,13 +253,14 @@ fn load(
 
 fn index_size(resources: &[ResourceRef]) -> BundleSize {
     let bytes = resources.iter().map(|resource| u64::from(resource.size)).sum();
-    BundleSize { bytes, objects: to_u64(resources.len()), largest_tree: 0 }
+    BundleSize { bytes, objects: to_u64(resources.len()), ..BundleSize::default() }
 }
 
 fn packed_size(manifests: &[Packed]) -> BundleSize {
     BundleSize {
         bytes: to_u64(manifests.iter().map(Packed::text_len).sum()),
         objects: to_u64(manifests.len()),
+        largest_manifest: to_u64(manifests.iter().map(Packed::text_len).max().unwrap_or(0)),
         largest_tree: to_u64(manifests.iter().map(Packed::tree_bytes).max().unwrap_or(0)),
     }
 }

@@ -25,17 +25,37 @@ const TREES: u64 = 4;
 
 /// The size of a bundle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct BundleSize {
-    pub(super) bytes: u64,
-    pub(super) objects: u64,
+pub(crate) struct BundleSize {
+    pub(crate) bytes: u64,
+    pub(crate) objects: u64,
+    /// The size of the largest manifest, or zero until the manifests have been read.
+    pub(crate) largest_manifest: u64,
     /// The heap size of the bundle's largest manifest when parsed, or zero until the manifests have been read.
     pub(super) largest_tree: u64,
 }
 
 impl BundleSize {
+    fn max_fields(self, other: &Self) -> Self {
+        Self {
+            bytes: self.bytes.max(other.bytes),
+            objects: self.objects.max(other.objects),
+            largest_manifest: self.largest_manifest.max(other.largest_manifest),
+            largest_tree: self.largest_tree.max(other.largest_tree),
+        }
+    }
+
     const fn cost(self, bytes_per_object: u64) -> u64 {
         self.bytes.saturating_mul(COPIES).saturating_add(self.objects.saturating_mul(bytes_per_object))
     }
+}
+
+/// The estimated memory use of the agent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MemoryUse {
+    pub(crate) bytes: u64,
+    pub(crate) limit: Option<u64>,
+    /// The maximum of each field over the loaded bundles.
+    pub(crate) largest: BundleSize,
 }
 
 /// The loaded bundles of one Application, with their sizes.
@@ -92,13 +112,22 @@ impl MemoryLedger {
         let mut own = self.applications.get(key).cloned().unwrap_or_default();
         own.add(digest, size);
         let others = self.applications.iter().filter(|(other, _)| *other != key).map(|(_, usage)| usage);
-        let all = others.chain([&own]);
-        let largest_tree = all.clone().flat_map(Usage::sizes).map(|size| size.largest_tree).max().unwrap_or(0);
+        let needed = self.total(others.chain([&own])).bytes;
+        if needed <= limit { Ok(()) } else { Err(MemoryExceeded { needed, limit }) }
+    }
+
+    /// Returns the memory use with the Applications that still exist.
+    pub(super) fn memory_use(&self, exists: impl Fn(&Key) -> bool) -> MemoryUse {
+        self.total(self.applications.iter().filter(|(key, _)| exists(key)).map(|(_, usage)| usage))
+    }
+
+    fn total<'a>(&self, all: impl Iterator<Item = &'a Usage> + Clone) -> MemoryUse {
+        let largest = all.clone().flat_map(Usage::sizes).fold(BundleSize::default(), BundleSize::max_fields);
         // Cap the base at half the limit: an agent that runs under a very low limit must be using less than the
         // estimate.
-        let shared = BASE_BYTES.min(limit / 2).saturating_add(largest_tree.saturating_mul(TREES));
-        let needed = all.map(Usage::resident).fold(shared, u64::saturating_add);
-        if needed <= limit { Ok(()) } else { Err(MemoryExceeded { needed, limit }) }
+        let base = self.limit.map_or(BASE_BYTES, |limit| BASE_BYTES.min(limit / 2));
+        let shared = base.saturating_add(largest.largest_tree.saturating_mul(TREES));
+        MemoryUse { bytes: all.map(Usage::resident).fold(shared, u64::saturating_add), limit: self.limit, largest }
     }
 
     pub(super) fn admit(&mut self, key: &Key, digest: Digest, size: BundleSize) {
@@ -126,7 +155,7 @@ mod tests {
     }
 
     fn size(mib: u64) -> BundleSize {
-        BundleSize { bytes: mib * MIB, objects: 1, largest_tree: 0 }
+        BundleSize { bytes: mib * MIB, objects: 1, ..BundleSize::default() }
     }
 
     #[test]
@@ -160,7 +189,8 @@ mod tests {
         let limits = Limits::default();
         // A schema without descriptions is the densest JSON that is common in manifests.
         let largest_tree = limits.manifest_bytes * 40;
-        let largest = BundleSize { bytes: limits.bundle_bytes, objects: limits.bundle_resources, largest_tree };
+        let largest =
+            BundleSize { bytes: limits.bundle_bytes, objects: limits.bundle_resources, largest_tree, ..size(0) };
         let mut ledger = MemoryLedger::new(Some(gib * 1024 * MIB));
         ledger.admit(&key("a"), Digest::of(b"released"), largest);
         assert_eq!(ledger.check(&key("a"), Digest::of(b"target"), largest), Ok(()));

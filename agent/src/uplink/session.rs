@@ -12,6 +12,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
+use windlass_metrics::GaugeGuard;
 use windlass_protocol::{
     handshake,
     ids::ReceiptSeq,
@@ -62,6 +63,8 @@ struct Session<'a> {
     receipts: Option<FrameSender>,
     uploads: Option<Uploads>,
     connected: bool,
+    /// Keeps the session in the metrics, from the moment that the hub accepts it.
+    counted: Option<GaugeGuard<0>>,
     connection: Connection,
     /// The task that handles the hub's requests. It starts when the hub accepts the session, and stops with the
     /// session.
@@ -125,6 +128,7 @@ pub(super) async fn run(
         receipts: Some(receipts.0),
         uploads: None,
         connected: false,
+        counted: None,
         connection: connection.clone(),
         answers: None,
         renewal_asked: false,
@@ -253,6 +257,7 @@ impl Session<'_> {
                     let cursor = Cursor::new(|capability| agreed.has_capability(capability));
                     tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected to the hub");
                     self.connected = true;
+                    self.counted = Some(self.uplink.metrics.open_session());
                     self.time.connected(&agreed);
                     self.uplink.has_proven_key = false;
                     self.uplink.writer.update(|writer, _| writer.handle_admitted());
@@ -284,6 +289,7 @@ impl Session<'_> {
                 }
                 AgentAction::Certificate(chain) => {
                     self.record.renew(chain)?;
+                    self.uplink.metrics.observe_certificate(self.record);
                     self.uplink.identity_storage.write(self.record).await?;
                     self.renewal_asked = false;
                     tracing::info!("certificate renewed");

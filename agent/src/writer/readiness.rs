@@ -1,4 +1,4 @@
-//! The readiness probe. The agent listens on no port, so it publishes its readiness as a file in its data directory.
+//! The readiness probe. The agent needs no open port, so it publishes its readiness as a file in its data directory.
 
 use std::{
     convert::Infallible,

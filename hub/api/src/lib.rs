@@ -49,6 +49,7 @@ pub use self::server::{
         AgentResponseStream, ApplicationSetPreview, Backend, BackendError, BackupStream, JoinToken, RepositoryFields,
         ScopedRequest,
     },
+    concurrency::ApiLoad,
     context::{ApiContext, ApiLimits},
     entry::ApiServer,
     serve::{Remote, serve},

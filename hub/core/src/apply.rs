@@ -18,8 +18,11 @@ mod objects;
 mod rollout;
 
 pub use self::{
-    applications::plans::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
-    membership::keys::HELD_KEYS_MAX,
+    applications::{
+        assignments::ASSIGNMENTS_PER_CLUSTER_MAX,
+        plans::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
+    },
+    membership::{hubs::HUBS_MAX, keys::HELD_KEYS_MAX},
 };
 
 use std::{

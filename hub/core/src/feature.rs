@@ -83,6 +83,8 @@ pub enum Feature {
     StampedOperations,
     /// Notifications are sent, and their delivery is recorded.
     Notifications,
+    /// Finished syncs are counted for metrics.
+    SyncCounts,
 }
 
 impl Feature {
@@ -128,7 +130,7 @@ impl Feature {
             | Self::MovesBetweenSets
             | Self::MovedClusters
             | Self::RolloutProjects => 6,
-            Self::HeldRenderings | Self::StampedOperations | Self::Notifications => 7,
+            Self::HeldRenderings | Self::StampedOperations | Self::Notifications | Self::SyncCounts => 7,
         }
     }
 }

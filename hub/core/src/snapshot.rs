@@ -21,8 +21,9 @@ use crate::{
     rollouts::{Observation, PendingTransition, ScopeId, TransitionPart},
     state::{
         AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HeldKeys, HubRecord, HubTokenRecord,
-        Meta, ObjectKey, ObjectRecord, Owner, PlanRecord, QuarantineRecord, RenderingRecord, ReplacedRecord,
-        RequestRecord, RolloutRecord, SetRecord, State, TokenRecord, TriedRecord, TrustRecord, WithdrawnRecord,
+        Meta, ObjectKey, ObjectRecord, Owner, PhaseCounts, PlanRecord, QuarantineRecord, RenderingRecord,
+        ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, State, SyncCounts, TokenRecord, TriedRecord,
+        TrustRecord, WithdrawnRecord,
     },
 };
 
@@ -73,6 +74,8 @@ enum Record {
     PendingTransition(ScopeId, PendingTransition),
     TransitionPart((ScopeId, u32), TransitionPart),
     Notification(Box<NotificationWrite>),
+    SyncCounts(NamespacedName, SyncCounts),
+    SyncTotal(PhaseCounts),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -173,7 +176,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     write(encoded)
 }
 
-/// Writes the remaining records: per-Application rollout state, clocks, the audit log and keys.
+/// Writes the remaining records: per-Application rollout state, clocks, the audit log, keys and sync counts.
 fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E>) -> Result<(), E> {
     for (name, record) in &state.tried {
         put(&Record::Tried(name.clone(), (**record).clone()))?;
@@ -216,6 +219,12 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     }
     for (node, record) in &state.held_keys {
         put(&Record::HeldKeys(*node, (**record).clone()))?;
+    }
+    for (name, counts) in &state.sync_counters.applications {
+        put(&Record::SyncCounts(name.clone(), (**counts).clone()))?;
+    }
+    if state.sync_counters.total != PhaseCounts::default() {
+        put(&Record::SyncTotal(state.sync_counters.total))?;
     }
     Ok(())
 }
@@ -320,6 +329,8 @@ impl Reader {
             Record::PendingTransition(scope, it) => state.gated_rollouts.pending.insert_mut(scope, Arc::new(it)),
             Record::TransitionPart(key, part) => state.gated_rollouts.parts.insert_mut(key, Arc::new(part)),
             Record::Notification(write) => state.notifications.write(*write),
+            Record::SyncCounts(name, it) => state.sync_counters.applications.insert_mut(name, Arc::new(it)),
+            Record::SyncTotal(total) => state.sync_counters.total = total,
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -393,6 +404,8 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Candidate(..)
         | Record::Checked(..)
         | Record::Audit(_)
+        | Record::SyncCounts(..)
+        | Record::SyncTotal(_)
         | Record::GroupKey(_)
         | Record::HeldKeys(..) => Ok(Vec::new()),
     }

@@ -16,6 +16,7 @@ mod rerendering;
 mod sessions;
 mod sets;
 mod sources;
+mod sync_counts;
 mod waits;
 
 use std::{collections::BTreeMap, fmt, ops::Bound, sync::Arc};
@@ -46,6 +47,7 @@ pub use self::{
     rerendering::{RenderingRecord, Rerendered},
     sets::{SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
+    sync_counts::{PhaseCounts, SyncCounters, SyncCounts},
     waits::{SuggestedCommand, Wait},
 };
 pub(crate) use self::{
@@ -353,6 +355,7 @@ pub struct State {
     pub(crate) gated_rollouts: RolloutState,
     /// The announced events and the messages that wait for delivery, from state version 7.
     pub(crate) notifications: Notifications,
+    pub(crate) sync_counters: SyncCounters,
     /// The retained audit records, by record number.
     pub(crate) audit: Map<u64, Link>,
     pub(crate) group_key: Option<Arc<GroupKey>>,

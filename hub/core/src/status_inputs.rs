@@ -110,6 +110,12 @@ impl<'a> StatusInputs<'a> {
         }
     }
 
+    /// Returns the time of the last contact with the Application's agent, if that is unreachable.
+    #[must_use]
+    pub const fn unreachable_since(&self) -> Option<Millis> {
+        self.unreachable_since
+    }
+
     /// Returns the health message, or an empty string if there is none.
     #[must_use]
     pub fn message(&self) -> String {

@@ -12,6 +12,7 @@ mod connectivity;
 mod events;
 pub mod generator_trees;
 mod joins;
+pub mod metrics;
 mod owners;
 mod plan;
 pub mod polls;

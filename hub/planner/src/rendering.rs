@@ -19,7 +19,7 @@ mod work;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tokio::sync::Semaphore;
@@ -40,6 +40,7 @@ use self::{
     timeouts::{CancelOnDrop, Postponement, RenderTimeouts},
     work::{Attempt, SourceInput, UnstoredBundle, Work},
 };
+use crate::metrics::{PlannerMetrics, RenderResult};
 
 pub use self::{
     build_environment::EnvironmentBuilder,
@@ -61,6 +62,7 @@ pub struct Renderer {
     workers: Arc<Semaphore>,
     remotes: Remotes,
     memo: Arc<Mutex<Memo<CachedRender>>>,
+    metrics: Arc<PlannerMetrics>,
 }
 
 /// The paths that a render read from a tree, each with its object ID, or `None` if the path did not exist.
@@ -164,7 +166,19 @@ impl Renderer {
             workers,
             remotes,
             memo: Arc::new(Mutex::new(Memo::new())),
+            metrics: Arc::default(),
         }
+    }
+
+    #[must_use]
+    pub fn metrics(&self) -> &PlannerMetrics {
+        &self.metrics
+    }
+
+    /// Returns the number of workers that are not rendering.
+    #[must_use]
+    pub fn idle_workers(&self) -> usize {
+        self.workers.available_permits()
     }
 
     /// Renders an Application from its sources and stores the bundle. The result's lease protects the bundle until it
@@ -173,6 +187,19 @@ impl Renderer {
     /// # Errors
     /// Returns [`NotRendered`] if a source is invalid, a remote input cannot be fetched, or the render times out.
     pub async fn render(
+        &self,
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+        repositories: &Repositories,
+    ) -> Result<Rendering, NotRendered> {
+        let started = Instant::now();
+        let result = self.render_with_remotes(application, opened, repositories).await;
+        let labels = [application.application().namespace.as_str(), application.cluster().unwrap_or_default()];
+        self.metrics.reconciles.observe(labels, started.elapsed());
+        result.inspect_err(|_| self.metrics.count_render(RenderResult::Failed))
+    }
+
+    async fn render_with_remotes(
         &self,
         application: &RenderableApplication,
         opened: &[OpenedSource],
@@ -249,11 +276,15 @@ impl Renderer {
         };
         let UnstoredBundle { key, chart_inputs: told, bundle, observed, unreadable, read, inputs, depends } =
             match rendered {
-                Attempt::Known(rendering) => return Ok(*rendering),
+                Attempt::Known(rendering) => {
+                    self.metrics.count_render(RenderResult::Cached);
+                    return Ok(*rendering);
+                }
                 Attempt::New(rendered) => *rendered,
             };
         let stored = self.bundles.save_releasing(bundle, permit).await;
         let lease = stored.map_err(|error| AttemptError::Hub(error.to_string()))?;
+        self.metrics.count_render(RenderResult::Rendered);
         let (kept, files) = (observed.clone(), Arc::clone(&unreadable));
         self.remember(
             key,

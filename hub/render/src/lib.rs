@@ -45,6 +45,7 @@ pub use crate::{
     kustomize::{KustomizeFlags, KustomizeHelm, KustomizeOutput, LoadRestrictions, Reorder, kustomize_build},
     limits::{Limits, STACK_BYTES},
     mounted::MountedTree,
+    reader::ReadUsage,
     remote::{GitDirectory, is_web_address},
     request::{RenderedSource, Request, render, render_all},
     secrets::find_unresolved_secret,

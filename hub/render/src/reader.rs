@@ -21,6 +21,17 @@ use crate::{
     tree::{Entry, Tree, TreeError},
 };
 
+/// The use of the limits on reading, by the rendering of one source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadUsage {
+    /// The use of `source_file_bytes`.
+    pub largest_file_bytes: u64,
+    /// The use of `render_bytes`.
+    pub bytes: u64,
+    /// The use of `tree_files`.
+    pub entries: usize,
+}
+
 /// A wrapper around a file tree that enforces rendering limits and records the paths that were read.
 pub(crate) struct Reader<'t> {
     tree: &'t dyn Tree,
@@ -36,9 +47,8 @@ pub(crate) struct Reader<'t> {
     pub(crate) has_charts: bool,
     /// Ciphertext in the Helm values and generator inputs that were read.
     pub(crate) encrypted: EncryptedInputs,
-    bytes: u64,
+    pub(crate) usage: ReadUsage,
     steps: usize,
-    entries: usize,
     /// The mount root of each remote URL that was referenced. The root is empty if the URL has not been fetched.
     remotes: BTreeMap<String, String>,
     /// A cache of parsed files. Documents are stored only from the second parse on, because most files are read once.
@@ -58,9 +68,8 @@ impl<'t> Reader<'t> {
             unreadable: Vec::new(),
             has_charts: false,
             encrypted: EncryptedInputs::default(),
-            bytes: 0,
+            usage: ReadUsage::default(),
             steps: 0,
-            entries: 0,
             parsed: BTreeMap::new(),
             remotes: BTreeMap::new(),
             given_up: tree.given_up(),
@@ -96,6 +105,7 @@ impl<'t> Reader<'t> {
         let content = self.tree.read(path).map_err(Problem::from)?;
         if let Some(content) = &content {
             let size = u64::try_from(content.len()).unwrap_or(u64::MAX);
+            self.usage.largest_file_bytes = self.usage.largest_file_bytes.max(size);
             if size > self.limits.source_file_bytes {
                 let message = format!(
                     "the file has {size} bytes, which exceeds the limit `source_file_bytes` of {}",
@@ -113,17 +123,17 @@ impl<'t> Reader<'t> {
     /// # Errors
     /// The total exceeds `render_bytes`.
     pub(crate) fn charge_bytes(&mut self, bytes: usize) -> Result<(), Problem> {
-        self.bytes = self.bytes.saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
+        self.usage.bytes = self.usage.bytes.saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
         let limit = self.limits.render_bytes;
-        if self.bytes > limit { Err(Problem::limit("render_bytes", limit)) } else { Ok(()) }
+        if self.usage.bytes > limit { Err(Problem::limit("render_bytes", limit)) } else { Ok(()) }
     }
 
     /// Lists the directory at `path`, or returns `None` if there is none.
     pub(crate) fn directory(&mut self, path: &str) -> Result<Option<Vec<Entry>>, Problem> {
         self.record_path(path);
         let entries = self.tree.list(path).map_err(Problem::from)?;
-        self.entries = self.entries.saturating_add(entries.as_ref().map_or(0, Vec::len));
-        if self.entries > self.limits.tree_files {
+        self.usage.entries = self.usage.entries.saturating_add(entries.as_ref().map_or(0, Vec::len));
+        if self.usage.entries > self.limits.tree_files {
             return Err(Problem::limit("tree_files", self.limits.tree_files).in_file(path));
         }
         Ok(entries)

@@ -15,7 +15,7 @@ use crate::{
     kustomize::build_adjusted,
     limits::Limits,
     overrides, path,
-    reader::Reader,
+    reader::{ReadUsage, Reader},
     secrets,
     tree::Tree,
 };
@@ -61,6 +61,7 @@ pub struct RenderedSource {
     /// The object ID of every path that was looked up, with `None` for missing paths. The result stays valid while
     /// these IDs are unchanged.
     pub read: BTreeMap<String, Option<String>>,
+    pub usage: ReadUsage,
 }
 
 /// Renders one Application source to manifests.
@@ -91,8 +92,8 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     manifests.iter().try_for_each(check_name)?;
     check_limits(&manifests, request.limits)?;
     let read = reader.object_ids()?;
-    let Reader { warnings, unreadable, has_charts, .. } = reader;
-    Ok(RenderedSource { source_type, manifests, warnings, unreadable, has_charts, read })
+    let Reader { warnings, unreadable, has_charts, usage, .. } = reader;
+    Ok(RenderedSource { source_type, manifests, warnings, unreadable, has_charts, read, usage })
 }
 
 /// Renders all sources of an Application, with one size limit for their combined output. A source that only provides a

@@ -1,8 +1,8 @@
 //! Limits and intervals for fetching repositories, with their defaults.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use crate::network::outgoing::Addresses;
+use crate::{metrics::SourceMetrics, network::outgoing::Addresses};
 
 /// Whether repositories on the hub's own disk may be used (`file://` and absolute paths).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +61,8 @@ pub struct SourceConfig {
     pub local: LocalAccess,
     /// The IP addresses that the hub may connect to.
     pub addresses: Addresses,
+    /// The metrics that operations are recorded in.
+    pub metrics: Arc<SourceMetrics>,
 }
 
 /// The default interval between two polls, the same as in Argo CD.
@@ -92,6 +94,7 @@ impl SourceConfig {
             idle_mirror_age: Duration::from_secs(24 * 3600),
             local: LocalAccess::Allowed,
             addresses: Addresses::default(),
+            metrics: Arc::default(),
         }
     }
 }

@@ -24,6 +24,7 @@ mod config;
 mod credentials;
 mod error;
 mod git;
+mod metrics;
 mod network;
 mod poll;
 pub mod providers;
@@ -44,6 +45,7 @@ pub use self::network::outgoing::Addresses;
 pub use self::network::ssh::KnownHost;
 pub use config::{LocalAccess, POLL_JITTER, POLL_PERIOD, SourceConfig};
 pub use error::SourceError;
+pub use metrics::SourceMetrics;
 pub use poll::{RefState, Sources};
 pub use remote::{FetchedChart, Remotes};
 

@@ -18,7 +18,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use windlass_render::Tree;
 
-use super::{Repository, SourceConfig, SourceError, normalize_url};
+use super::{Repository, SourceConfig, SourceError, SourceMetrics, normalize_url};
 use crate::{
     credentials::repository::{Fingerprint, Remote},
     git::{
@@ -172,6 +172,11 @@ impl Sources {
         let target = self.target(repository, reference)?;
         let resolved = self.backend.resolve(&target.remote, &target.wanted).await?;
         Ok(resolved.commit)
+    }
+
+    #[must_use]
+    pub fn metrics(&self) -> &SourceMetrics {
+        &self.backend.config().metrics
     }
 
     pub(super) fn backend(&self) -> &Arc<Backend> {

@@ -90,6 +90,12 @@ impl Registry {
         self.lock().values().map(Vec::len).sum()
     }
 
+    /// Returns the number of sessions that were registered since the hub started.
+    #[must_use]
+    pub fn opened(&self) -> u64 {
+        self.next.load(Ordering::Relaxed)
+    }
+
     /// Adds a session for `cluster`. It is not admitted yet.
     pub(super) fn register(self: &Arc<Self>, cluster: &str) -> Registration {
         let entry = Arc::new(Entry {

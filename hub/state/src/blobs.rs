@@ -61,7 +61,7 @@ pub use self::{
     contents::Contents,
     group::{BlobGroup, Hubs, NoQuorum, ReferencedBlobs},
     repair::{Completeness, RepairResult},
-    write::EncodedBundle,
+    write::{BundleSizes, EncodedBundle},
 };
 
 /// Maximum number of decoded bundle indexes (lists of manifests) in the cache.
@@ -194,7 +194,7 @@ impl Bundles {
     /// # Errors
     /// Returns [`BundleError`] if a size limit is exceeded or the store fails.
     pub fn put(&self, manifests: &[Value]) -> Result<(Digest, BlobLease), BundleError> {
-        let EncodedBundle { digest, blobs } = self.encode(manifests)?;
+        let EncodedBundle { digest, blobs, .. } = self.encode(manifests)?;
         Ok((digest, self.blobs.put_batch(blobs)?))
     }
 
@@ -210,6 +210,7 @@ impl Bundles {
         }
         let (mut resources, mut batch, mut total) = (Vec::with_capacity(manifests.len()), Vec::new(), 0_usize);
         let mut seen = BTreeSet::new();
+        let mut sizes = BundleSizes { resources: manifests.len(), ..BundleSizes::default() };
         for manifest in manifests {
             let content = manifest::canonical(manifest);
             let key = ResourceKey::of(manifest);
@@ -225,6 +226,7 @@ impl Bundles {
                 let what = "the total size of the rendered manifests in bytes".to_owned();
                 return Err(BundleError::TooLarge { what, size: total, limit: "bundle_bytes", maximum });
             }
+            (sizes.bytes, sizes.largest_manifest_bytes) = (total, sizes.largest_manifest_bytes.max(size));
             let sealed = manifest::is_secret(manifest);
             let digest = if sealed { self.sealer.name(&content)? } else { Digest::of(&content) };
             resources.push(ResourceRef { key, digest, size: u32::try_from(size).unwrap_or(u32::MAX), sealed });
@@ -237,7 +239,7 @@ impl Bundles {
             .map_err(|error| BundleError::Content { digest: Digest([0; 32]), message: error.to_string() })?;
         let digest = Digest::of(&index);
         batch.push((BlobDigest(digest.0), Bytes::from(index)));
-        Ok(EncodedBundle { digest, blobs: batch })
+        Ok(EncodedBundle { digest, blobs: batch, sizes })
     }
 
     /// Protects a bundle's index and manifests from garbage collection. Returns `None` if any of them is missing on
@@ -260,8 +262,13 @@ impl Bundles {
     /// # Errors
     /// Returns [`BundleError`] if the store fails or too few hubs respond.
     pub async fn put_detail(&self, digest: Digest, content: Vec<u8>) -> Result<BlobLease, BundleError> {
-        let stored =
-            self.save(EncodedBundle { digest, blobs: vec![(BlobDigest(digest.0), Bytes::from(content))] }).await?;
+        let stored = self
+            .save(EncodedBundle {
+                digest,
+                blobs: vec![(BlobDigest(digest.0), Bytes::from(content))],
+                sizes: BundleSizes::default(),
+            })
+            .await?;
         self.replicate([&stored]).await?;
         Ok(stored)
     }

@@ -20,7 +20,10 @@ use std::{
     io::Write as _,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::{
+        Arc, PoisonError, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -29,9 +32,12 @@ use serde_json::json;
 use windlass_hub_core::state::{KeyId, TrustRecord};
 use windlass_protocol::{hex, ids::Digest, resource::CONTROL_NAMESPACE, time::Millis};
 use windlass_store::disk;
-use windlass_transport::identity::{
-    HubNames, Identity, IdentityError, IssuingAuthority, KeyMaterial, RootPin, SubjectKey, TrustBundle, TrustDomain,
-    TrustDomainName, Validity,
+use windlass_transport::{
+    identity::{
+        HubNames, Identity, IdentityError, IssuingAuthority, KeyMaterial, RootPin, SubjectKey, TrustBundle,
+        TrustDomain, TrustDomainName, Validity,
+    },
+    subjects::earliest_expiry,
 };
 
 use crate::{
@@ -70,6 +76,8 @@ pub struct Trust {
     folder: PathBuf,
     agent_life: Millis,
     keys: RwLock<Arc<Keys>>,
+    /// The expiry of the newest TLS certificate that was issued for this hub, in Unix seconds.
+    hub_expiry: AtomicU64,
 }
 
 /// Name of the administrator's kubeconfig file in the data directory.
@@ -194,7 +202,7 @@ impl Trust {
         let folder = folder(config);
         let keys = Keys::load(&folder, sealer)?;
         let agent_life = millis(config.agent_certificate);
-        Ok(Self { folder, agent_life, keys: RwLock::new(Arc::new(keys)) })
+        Ok(Self { folder, agent_life, keys: RwLock::new(Arc::new(keys)), hub_expiry: AtomicU64::new(0) })
     }
 
     /// Returns the ID of the operator key that encrypts this hub's private keys on disk.
@@ -238,7 +246,20 @@ impl Trust {
         let names = HubNames::new(names)?;
         let validity = Validity::new(now.since(HUB_LIFE).as_secs(), now.plus(HUB_LIFE).as_secs())?;
         let chain = keys.issuer.issue_hub(&key.public(), &node.to_string(), &names, serial, validity)?;
-        Ok(Identity::new(&keys.presented_chain(&chain), key)?)
+        let identity = Identity::new(&keys.presented_chain(&chain), key)?;
+        self.hub_expiry.store(identity.describe().not_after_unix, Ordering::Relaxed);
+        Ok(identity)
+    }
+
+    /// Returns the name and the expiry in Unix seconds of each certificate that this hub depends on.
+    #[must_use]
+    pub fn expiries(&self) -> [(&'static str, Option<u64>); 3] {
+        let keys = self.keys();
+        [
+            ("root", earliest_expiry(keys.bundle.pem())),
+            ("issuer", earliest_expiry(keys.issuer.chain_pem())),
+            ("hub", Some(self.hub_expiry.load(Ordering::Relaxed)).filter(|expiry| *expiry > 0)),
+        ]
     }
 
     /// Issues a certificate for an agent's public key and returns the chain (PEM).

@@ -6,9 +6,11 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
-const ALLOWED: [(&str, &[&str]); 25] = [
+const ALLOWED: [(&str, &[&str]); 27] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
+    ("windlass-metrics", &[]),
+    ("windlass-hub-metrics", &["windlass-protocol", "windlass-metrics", "windlass-hub-core", "windlass-rollout"]),
     ("windlass-template", &["windlass-protocol"]),
     ("windlass-fields", &["windlass-protocol"]),
     ("windlass-generate", &["windlass-protocol", "windlass-template"]),
@@ -26,6 +28,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
     (
         "windlass-source",
         &[
+            "windlass-metrics",
             "windlass-protocol",
             "windlass-transport",
             "windlass-store",
@@ -50,6 +53,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
     (
         "windlass-hub-planner",
         &[
+            "windlass-metrics",
             "windlass-rollout",
             "windlass-protocol",
             "windlass-store",
@@ -78,6 +82,8 @@ const ALLOWED: [(&str, &[&str]); 25] = [
     (
         "windlass-hub",
         &[
+            "windlass-metrics",
+            "windlass-hub-metrics",
             "windlass-protocol",
             "windlass-transport",
             "windlass-store",
@@ -93,7 +99,10 @@ const ALLOWED: [(&str, &[&str]); 25] = [
             "windlass-hub-api",
         ],
     ),
-    ("windlass-agent", &["windlass-protocol", "windlass-transport", "windlass-engine", "windlass-interpreter"]),
+    (
+        "windlass-agent",
+        &["windlass-protocol", "windlass-metrics", "windlass-transport", "windlass-engine", "windlass-interpreter"],
+    ),
     (
         "windlass",
         &[

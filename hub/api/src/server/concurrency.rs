@@ -11,10 +11,44 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Debug)]
 pub(crate) struct ConcurrencyLimit {
     all: Arc<Semaphore>,
+    slots: usize,
     per_account: usize,
     /// One semaphore per account. Only authenticated requests get here, so the map is bounded by the number of
     /// accounts.
     accounts: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+}
+
+/// A view of the current use of one API server's limits.
+#[derive(Clone, Debug)]
+pub struct ApiLoad {
+    requests: (usize, Arc<Semaphore>),
+    watches: (usize, Arc<Semaphore>),
+    object_bytes_max: usize,
+}
+
+impl ApiLoad {
+    pub(crate) fn new(requests: &ConcurrencyLimit, watches: &ConcurrencyLimit, object_bytes_max: usize) -> Self {
+        let view = |limit: &ConcurrencyLimit| (limit.slots, Arc::clone(&limit.all));
+        Self { requests: view(requests), watches: view(watches), object_bytes_max }
+    }
+
+    /// Returns the number of requests in flight.
+    #[must_use]
+    pub fn requests(&self) -> usize {
+        self.requests.0.saturating_sub(self.requests.1.available_permits())
+    }
+
+    /// Returns the number of open watches and followed logs.
+    #[must_use]
+    pub fn watches(&self) -> usize {
+        self.watches.0.saturating_sub(self.watches.1.available_permits())
+    }
+
+    /// Returns the effective limit on the size of an object, which can be below the configured one.
+    #[must_use]
+    pub const fn object_bytes_max(&self) -> usize {
+        self.object_bytes_max
+    }
 }
 
 /// A slot in a [`ConcurrencyLimit`], released on drop.
@@ -27,7 +61,12 @@ pub(crate) struct Permit {
 impl ConcurrencyLimit {
     pub(crate) fn new(all: usize, each: usize) -> Self {
         let permits = |count: usize| count.clamp(1, Semaphore::MAX_PERMITS);
-        Self { all: Arc::new(Semaphore::new(permits(all))), per_account: permits(each), accounts: Mutex::default() }
+        Self {
+            all: Arc::new(Semaphore::new(permits(all))),
+            slots: permits(all),
+            per_account: permits(each),
+            accounts: Mutex::default(),
+        }
     }
 
     /// Acquires a slot for an account. Returns `None` if the total limit or the account's limit is reached.

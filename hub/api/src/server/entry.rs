@@ -15,7 +15,7 @@ use windlass_raft::Majority;
 
 use super::{
     body,
-    concurrency::{ConcurrencyLimit, Permit},
+    concurrency::{ApiLoad, ConcurrencyLimit, Permit},
     context::ApiContext,
     error::ApiError,
     recorder::AuditRecorder,
@@ -91,6 +91,11 @@ impl ApiServer {
             webhooks: Semaphore::new(permits(limits.webhooks)),
             context,
         }
+    }
+
+    #[must_use]
+    pub fn load(&self) -> ApiLoad {
+        ApiLoad::new(&self.in_flight, &self.watches, self.context.limits.object_bytes)
     }
 
     /// Returns a router that handles every path through its fallback, so other routes can be added to it. Unknown paths

@@ -263,6 +263,9 @@ impl Transaction {
         json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
         let object = Arc::new(record(&value, revision, previous.sealed.clone()));
         self.state.objects.remove_mut(key);
+        if key.kind == Kind::Application {
+            self.state.sync_counters.applications.remove_mut(&key.name);
+        }
         let (change, previous) = (ChangeType::Deleted, Some(previous));
         self.effects.push(Effect::Object(Change { change, key: key.clone(), revision, object, previous }));
     }

@@ -13,6 +13,7 @@ pub(crate) mod plans;
 mod quarantine;
 mod rules;
 mod status;
+mod sync_counts;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

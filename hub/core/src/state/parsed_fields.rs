@@ -1,6 +1,6 @@
 //! Caches values that are parsed from an object's JSON. List requests need them for every object, repeatedly.
 
-use std::sync::OnceLock;
+use std::{any::Any, sync::OnceLock};
 
 use serde::Deserialize;
 use windlass_protocol::{ids::NamespacedName, manifest::TRACKING_ANNOTATION, resource::Kind};
@@ -14,6 +14,7 @@ pub struct ParsedFields {
     project: OnceLock<Box<str>>,
     parent: OnceLock<Option<Box<NamespacedName>>>,
     summary: OnceLock<Option<Box<str>>>,
+    derived: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl ObjectRecord {
@@ -38,6 +39,12 @@ impl ObjectRecord {
     pub(crate) fn parent(&self) -> Option<&NamespacedName> {
         let parse = || self.body.contains(TRACKING_ANNOTATION).then(|| app_of_apps::tracker(&self.value()))?;
         self.known.parent.get_or_init(|| parse().map(Box::new)).as_deref()
+    }
+
+    /// Returns a value that another crate derives from the JSON, and caches it. An object caches one such value, so this returns
+    /// `None` if the first caller used another type.
+    pub fn derived<T: Any + Send + Sync>(&self, derive: impl FnOnce() -> T) -> Option<&T> {
+        self.known.derived.get_or_init(|| Box::new(derive())).downcast_ref()
     }
 
     /// Returns the cached result of [`summary::of`]. `kind` must be the object's kind.

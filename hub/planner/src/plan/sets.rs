@@ -129,7 +129,7 @@ impl Planner {
         let mut settled = seen.generated.settled(&self.application_index, record);
         for _ in 0..ROUNDS_MAX {
             let (name, shared, clusters) = (key.name.clone(), Arc::clone(&spec), Arc::clone(clusters));
-            let limits = self.set_limits;
+            let (limits, started) = (self.set_limits, Instant::now());
             let generating = tokio::task::spawn_blocking(move || {
                 let run = windlass_generate::generate_again(&name, &shared, &clusters, &trees, &limits, &settled);
                 (run, trees, settled)
@@ -139,6 +139,7 @@ impl Planner {
                 return false;
             };
             (trees, settled) = (back, still);
+            self.renderer.metrics().generations.observe([&key.name.namespace, &key.name.name], started.elapsed());
             seen.requested = trees.take_requested();
             let missing = trees.missing(&seen.requested);
             if missing.is_empty() && seen.requested.is_pending {
@@ -191,6 +192,7 @@ impl Planner {
     fn reserve_room(&mut self, set: &ObjectKey, run: &mut GeneratorRun) -> Option<usize> {
         let stored =
             |name: &str| self.application_index.stored_bytes(&NamespacedName::new(set.name.namespace.as_str(), name));
+        self.renderer.metrics().peaks.applicationset_bytes.observe(capacity::set_bytes(run, stored));
         let growth = capacity::enforce(run, self.generated_bytes, stored, &self.set_limits);
         if run.result.is_err() {
             return Some(growth).filter(|growth| !self.has_room(*growth));

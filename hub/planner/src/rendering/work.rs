@@ -1,7 +1,10 @@
 //! The work of a render worker for one Application: returns a cached result, or renders all its sources into one
 //! bundle.
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Instant,
+};
 
 use serde_json::Value;
 use windlass_hub_core::{
@@ -63,8 +66,12 @@ impl Work {
         }
         let (mut manifests, mut warnings, mut has_charts) = (Vec::new(), Vec::new(), false);
         let (mut types, mut read, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
-        for rendered in self.render()? {
+        let (metrics, started) = (&self.renderer.metrics, Instant::now());
+        let sources = self.render();
+        metrics.observe_worker(started.elapsed());
+        for rendered in sources? {
             let found = rendered.map(|rendered| {
+                metrics.peaks.observe_reads(rendered.usage);
                 manifests.extend(rendered.manifests);
                 warnings.extend(rendered.warnings);
                 has_charts |= rendered.has_charts;
@@ -78,6 +85,7 @@ impl Work {
         warnings.extend(settings::manifest_warnings(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
         let bundle = encoded.map_err(|error| AttemptError::Problems(vec![error.to_string()]))?;
+        metrics.peaks.observe_bundle(bundle.sizes);
         let observed = RenderedSources {
             bundle: BundleRef { digest: bundle.digest, revision: self.revision.clone() },
             source_type: sources::join(types),

@@ -172,11 +172,12 @@ impl Backend {
         self.swept.get_or_init(|| self.sweep()).await;
         let mirror = self.mirror(remote);
         let together = mirror.fetches_together();
-        match self.attempt(remote, wanted, since).await {
+        let outcome = match self.attempt(remote, wanted, since).await {
             // A combined fetch can fail because of another poller's reference, so retry with this reference alone.
             Err(_) if together && !mirror.fetches_together() => self.attempt(remote, wanted, since).await,
             outcome => outcome,
-        }
+        };
+        outcome.inspect_err(|_| self.config.metrics.failures.increment([&remote.label, wanted.text()]))
     }
 
     async fn attempt(
@@ -197,6 +198,7 @@ impl Backend {
         operation: impl FnOnce(&Job) -> Result<T, SourceError> + Send + 'static,
     ) -> Result<T, SourceError> {
         let mirror = self.mirror(remote);
+        let _pending = self.config.metrics.pending.enter([&remote.label]);
         let closed = |_| SourceError::Closed;
         // Lock the mirror first, so that a caller that waits for it does not use up a permit.
         let exclusive = Arc::clone(&mirror.exclusive).acquire_owned().await.map_err(closed)?;

@@ -96,7 +96,9 @@ fn list(backend: &Backend, config: &SourceConfig, remote: &Arc<Remote>, guard: &
         RepositoryLocation::Local(path) => LocalRepository::open(path, config, guard).map(drop),
         RepositoryLocation::Http(_) | RepositoryLocation::Ssh(_) => {
             let probe = backend.probe().repository(config, &remote.label)?;
-            Server { client: backend.client(), remote, guard }.list(&probe).map(drop)
+            Server { client: backend.client(), remote, guard, metrics: &backend.config().metrics }
+                .list(&probe)
+                .map(drop)
         }
     }
 }

@@ -26,8 +26,9 @@ use super::{
     reference::{CommitId, ListedRef},
 };
 use crate::{
-    SourceError,
+    SourceError, SourceMetrics,
     credentials::repository::{Remote, RepositoryLocation},
+    metrics::GitRequest,
     network::{
         guard::{Allowance, Guard},
         http::Client,
@@ -40,6 +41,7 @@ pub(crate) struct Server<'a> {
     pub(crate) client: &'a Arc<Client>,
     pub(crate) remote: &'a Arc<Remote>,
     pub(crate) guard: &'a Guard,
+    pub(crate) metrics: &'a SourceMetrics,
 }
 
 /// How much history a fetch downloads.
@@ -80,12 +82,14 @@ impl Server<'_> {
 
     /// Lists the references that match `specs`. The server may return others as well.
     pub(crate) fn list_only(self, mirror: &gix::Repository, specs: &[&str]) -> Result<Vec<ListedRef>, SourceError> {
-        let refs = self.run(mirror, specs, |remote, transport| {
-            let (map, _) = remote
-                .to_connection_with_transport(transport)
-                .with_credentials(|_| Ok(None))
-                .ref_map(gix::progress::Discard, options(true))?;
-            Ok(map.remote_refs)
+        let refs = self.metrics.measure(&self.remote.label, GitRequest::List, || {
+            self.run(mirror, specs, |remote, transport| {
+                let (map, _) = remote
+                    .to_connection_with_transport(transport)
+                    .with_credentials(|_| Ok(None))
+                    .ref_map(gix::progress::Discard, options(true))?;
+                Ok(map.remote_refs)
+            })
         })?;
         Ok(convert(&refs))
     }
@@ -99,15 +103,17 @@ impl Server<'_> {
         allowance: Allowance,
     ) -> Result<Vec<ListedRef>, SourceError> {
         self.guard.allow(allowance);
-        let refs = self.run(mirror, specs, |remote, transport| {
-            let prepared = remote
-                .to_connection_with_transport(transport)
-                .with_credentials(|_| Ok(None))
-                .prepare_fetch(gix::progress::Discard, options(false))?
-                .with_shallow(depth.shallow(mirror));
-            let refs = prepared.ref_map().remote_refs.clone();
-            prepared.receive(gix::progress::Discard, self.guard.interrupt())?;
-            Ok(refs)
+        let refs = self.metrics.measure(&self.remote.label, GitRequest::Fetch, || {
+            self.run(mirror, specs, |remote, transport| {
+                let prepared = remote
+                    .to_connection_with_transport(transport)
+                    .with_credentials(|_| Ok(None))
+                    .prepare_fetch(gix::progress::Discard, options(false))?
+                    .with_shallow(depth.shallow(mirror));
+                let refs = prepared.ref_map().remote_refs.clone();
+                prepared.receive(gix::progress::Discard, self.guard.interrupt())?;
+                Ok(refs)
+            })
         })?;
         Ok(convert(&refs))
     }

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     SourceConfig, SourceError,
     credentials::repository::{Remote, RepositoryLocation},
+    metrics::GitRequest,
     network::{
         guard::{Allowance, Guard},
         http::Client,
@@ -63,7 +64,7 @@ impl Job {
     }
 
     pub(crate) fn server(&self) -> Server<'_> {
-        Server { client: &self.client, remote: &self.remote, guard: &self.guard }
+        Server { client: &self.client, remote: &self.remote, guard: &self.guard, metrics: &self.config.metrics }
     }
 
     /// Fetches the full history of `head`. Fails if the commit `missing` is still not in the mirror afterwards.
@@ -290,7 +291,9 @@ impl Job {
         let local = LocalRepository::open(path, &self.config, &self.guard)?;
         let found = match wanted {
             TargetRevision::Commit(commit) => ResolvedRevision { commit: commit.clone(), name: None, listed_at: None },
-            _ => match wanted.select(&local.list()?) {
+            _ => match wanted
+                .select(&self.config.metrics.measure(&self.remote.label, GitRequest::List, || local.list())?)
+            {
                 RefSelection::Ref(chosen) => self.resolved(wanted, chosen, local.repository()),
                 RefSelection::Abbreviated(prefix) => ResolvedRevision {
                     listed_at: None,
@@ -306,7 +309,9 @@ impl Job {
         if !local.contains(&found.commit) {
             return Err(self.unknown(wanted.text()));
         }
-        self.copy_local(&local, &edition, &found.commit)?;
+        self.config
+            .metrics
+            .measure(&self.remote.label, GitRequest::Fetch, || self.copy_local(&local, &edition, &found.commit))?;
         Ok(found)
     }
 

@@ -21,7 +21,7 @@ use gix::{
 use windlass_render::{Entry, EntryKind, Tree, TreeError};
 
 use super::{mirror::Generation, reference::CommitId};
-use crate::{SourceConfig, SourceError};
+use crate::{SourceConfig, SourceError, SourceMetrics};
 
 /// The immutable files of one Git commit. It is cheap to share, and keeps its mirror generation on disk until it is
 /// dropped.
@@ -30,6 +30,7 @@ pub struct CommitTree {
     root: ObjectId,
     max_file_bytes: u64,
     max_entries: usize,
+    metrics: Arc<SourceMetrics>,
     handles: Mutex<Vec<gix::OdbHandle>>,
     directories: Mutex<Directories>,
     files: Mutex<Files>,
@@ -113,6 +114,7 @@ impl CommitTree {
             root: tree,
             max_file_bytes: config.max_file_bytes,
             max_entries: config.max_tree_entries,
+            metrics: Arc::clone(&config.metrics),
             handles: Mutex::default(),
             directories: Mutex::default(),
             files: Mutex::default(),
@@ -279,6 +281,7 @@ impl CommitTree {
         if directories.decoded.insert(id, Arc::clone(&directory)).is_none() {
             directories.entries += directory.len();
         }
+        self.metrics.tree_files.observe(directories.entries);
         if directories.entries > self.max_entries {
             return Err(TreeError::TooLarge {
                 path: path.to_owned(),

@@ -20,6 +20,15 @@ pub struct EncodedBundle {
     pub digest: Digest,
     /// The index blob and the manifest blobs that it lists.
     pub(super) blobs: Vec<(BlobDigest, Bytes)>,
+    pub sizes: BundleSizes,
+}
+
+/// The use of the limits on one bundle.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BundleSizes {
+    pub resources: usize,
+    pub bytes: usize,
+    pub largest_manifest_bytes: usize,
 }
 
 /// The queue of bundles that are waiting to be written to disk.

@@ -59,6 +59,8 @@ pub struct ListenerStats {
     pub failed: u64,
     /// The number of connections that are currently open.
     pub open: usize,
+    /// The number of open connections without a client certificate.
+    pub unauthenticated: usize,
 }
 
 #[derive(Debug)]
@@ -156,6 +158,11 @@ impl ListenerControl {
             refused: shared.refused.load(Ordering::Relaxed),
             failed: shared.failed.load(Ordering::Relaxed),
             open: shared.endpoint.open_connections(),
+            unauthenticated: shared
+                .limits
+                .unauthenticated
+                .connections
+                .saturating_sub(shared.unauthenticated_slots.available_permits()),
         }
     }
 

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The maximum number of Applications on one cluster. An agent keeps all of its assignments in memory.
-const ASSIGNMENTS_PER_CLUSTER_MAX: usize = 1_000;
+pub const ASSIGNMENTS_PER_CLUSTER_MAX: usize = 1_000;
 
 /// An updated assignment that has not been stored yet.
 pub(in crate::apply) struct AssignmentDraft {

@@ -146,12 +146,15 @@ impl Transaction {
         if self.state.has(Feature::ShownOperations) {
             let known = self.state.assignment(application).cloned();
             let id = self.next_operation(application, known.as_deref());
+            let mut is_dry_run = false;
             self.edit_application(application, uid, |value| {
                 let asked = json::remove(value, &["operation"]).unwrap_or_default();
+                is_dry_run = json::at(&asked, &["sync", "dryRun"]) == Some(&Value::Bool(true));
                 let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
                 operation::record_request(&mut status, asked, id, &OperationStart::Refused(message), &now);
                 json::set(value, &["status"], status);
             })?;
+            self.state.count_refused_sync(application, uid, is_dry_run);
             self.release_after_refusal(application);
             return Ok(());
         }

@@ -116,12 +116,13 @@ impl Transaction {
         }
     }
 
-    /// Queues a changed operation report until the Application's status is written.
+    /// Counts a changed operation report, and queues it until the Application's status is written.
     fn note_report(&mut self, known: &AssignmentRecord, receipt: &AssignmentReceipt) {
         let Some(report) = &receipt.operation else { return };
         let applied = known.receipt.as_ref().and_then(|before| before.applied);
         let before = known.receipt.as_ref().and_then(|before| before.operation.as_ref());
         if before != Some(report) {
+            self.state.count_sync(&receipt.application, known, report);
             let of = |report: &OperationReport| (report.id, report.started_at, report.bundle);
             let is_known = before.is_some_and(|before| of(before) == of(report));
             let asked = known.operation.as_ref().filter(|asked| Some(asked.id) == report.id);

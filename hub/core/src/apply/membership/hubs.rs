@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The maximum number of hubs. Each hub adds to the cost of every write, and five already survive two failures.
-pub(crate) const HUBS_MAX: usize = 7;
+pub const HUBS_MAX: usize = 7;
 /// The maximum number of unexpired hub tokens.
 const HUB_TOKENS_MAX: usize = 16;
 /// The maximum length of the name, an address or the Windlass version that a hub announces.

@@ -23,6 +23,12 @@ pub const fn has_room(total: usize, growth: usize, limits: &GenerateLimits) -> b
     growth == 0 || total.saturating_add(growth) <= limits.bytes.saturating_mul(HUB_FACTOR)
 }
 
+/// Returns the size of all Applications of a run, which `limits.bytes` bounds. `stored` is as for [`enforce`].
+pub fn set_bytes(run: &GeneratorRun, stored: impl Fn(&str) -> Option<usize>) -> usize {
+    let generated = run.result.iter().flatten().map(|application| application.stored_bytes());
+    run.unchanged.values().filter_map(|name| stored(name)).chain(generated).sum()
+}
+
 /// Replaces the result of a run by an error if storing it would exceed a limit, and returns the bytes that it adds to the hub-wide
 /// total. `total` is the sum of [`charged_bytes`] over all generated Applications. `stored` returns the size of an existing Application
 /// by its name.

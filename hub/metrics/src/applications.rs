@@ -1,0 +1,213 @@
+//! The metrics of Applications: one series each, and their sums.
+
+use std::{collections::BTreeMap, fmt};
+
+use windlass_hub_core::{ObjectRecord, State, status_inputs::StatusInputs};
+use windlass_metrics::Exposition;
+use windlass_protocol::{
+    ids::NamespacedName,
+    resource::Kind,
+    status::{HealthStatus, SyncStatus},
+    time::Millis,
+};
+use windlass_rollout::MemberState;
+
+use crate::{clusters::Clusters, fields::ApplicationFields, sets::Sets, settings::LabelKeys, syncs::ExportedCounters};
+
+/// The reason why an Application's status is expected and needs no alert of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Hold {
+    None,
+    Rollout,
+    Disconnected,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Status {
+    sync: SyncStatus,
+    health: HealthStatus,
+    hold: Hold,
+}
+
+impl Status {
+    fn of(state: &State, name: &NamespacedName, inputs: &StatusInputs<'_>) -> Self {
+        let sync = inputs.sync();
+        let hold = if inputs.unreachable_since().is_some() {
+            Hold::Disconnected
+        } else if sync == SyncStatus::OutOfSync && waits_for_step(state, name) {
+            Hold::Rollout
+        } else {
+            Hold::None
+        };
+        Self { sync, health: inputs.health(), hold }
+    }
+
+    fn labels(self) -> [(&'static str, &'static str); 3] {
+        let held = match self.hold {
+            Hold::None => "",
+            Hold::Rollout => "rollout",
+            Hold::Disconnected => "disconnected",
+        };
+        [("sync_status", self.sync.as_str()), ("health_status", self.health.as_str()), ("held", held)]
+    }
+}
+
+/// Returns whether a rollout will deploy the Application's change later. That is not so after a rollback, a skip or an abort.
+fn waits_for_step(state: &State, name: &NamespacedName) -> bool {
+    let Some((_, scope, track)) = state.ledger().track(name) else { return false };
+    let Some(target) = track.pending().filter(|_| track.block.is_none()) else { return false };
+    match scope.member(track.last, name).filter(|member| member.deploys(target)) {
+        Some(member) if member.state == MemberState::Waiting => {
+            scope.rollout(track.last).is_some_and(|it| it.is_open())
+        }
+        Some(member) => member.state == MemberState::Deferred,
+        None => scope.pause().is_some() || scope.header().gathering_since.is_some(),
+    }
+}
+
+/// The label values of one Application, borrowed from the state.
+struct Row<'a> {
+    name: &'a NamespacedName,
+    object: &'a ObjectRecord,
+    fields: &'a ApplicationFields,
+    /// The name and URL of the cluster that the Application is assigned to.
+    cluster: Option<(&'a str, &'a str)>,
+    set: Option<&'a NamespacedName>,
+    status: Status,
+    is_syncing: bool,
+    /// The time up to which an agent has kept the status current, or `None` if no agent does.
+    watched_until: Option<Millis>,
+}
+
+impl<'a> Row<'a> {
+    fn identity(&self) -> [(&'static str, &'a str); 3] {
+        [("namespace", &self.name.namespace), ("name", &self.name.name), ("project", &self.fields.project)]
+    }
+
+    /// Returns the cluster's name and URL. Those of an unassigned Application are as its spec has them.
+    fn destination(&self) -> (&'a str, &'a str) {
+        self.cluster.unwrap_or((&self.fields.destination.name, &self.fields.destination.server))
+    }
+
+    fn info(&self) -> [(&'static str, &'a str); 12] {
+        let ([namespace, name, project], [sync, health, held]) = (self.identity(), self.status.labels());
+        let (dest_name, dest_server) = self.destination();
+        let operation = match (self.object.deleting, self.is_syncing) {
+            (true, _) => "delete",
+            (false, true) => "sync",
+            (false, false) => "",
+        };
+        [
+            namespace,
+            name,
+            project,
+            ("autosync_enabled", if self.fields.is_automated { "true" } else { "false" }),
+            ("repo", &self.fields.repo),
+            ("dest_server", dest_server),
+            ("dest_name", dest_name),
+            ("dest_namespace", &self.fields.destination.namespace),
+            sync,
+            health,
+            ("operation", operation),
+            held,
+        ]
+    }
+}
+
+/// The numbers of Applications in the groups that have a limit.
+pub(crate) struct GroupSizes<'a> {
+    pub(crate) by_set: BTreeMap<&'a NamespacedName, u64>,
+    pub(crate) largest_cluster: u64,
+}
+
+/// The label values of all Applications. The format needs the samples of one metric together, so they are read several times.
+pub(crate) struct Applications<'a>(Vec<Row<'a>>);
+
+impl<'a> Applications<'a> {
+    pub(crate) fn of(state: &'a State, clusters: &Clusters<'a>, sets: &Sets<'a>, now: Millis) -> Self {
+        let rows = state.objects(Kind::Application, None).filter_map(|(key, object)| {
+            let (fields, inputs) = (ApplicationFields::of(object)?, state.status_inputs(&key.name, &object.uid));
+            let assignment = inputs.assignment;
+            let is_watched =
+                assignment.is_some_and(|it| it.receipt.is_some()) && !inputs.is_failing() && !fields.is_skipped;
+            Some(Row {
+                name: &key.name,
+                object,
+                fields,
+                cluster: assignment.and_then(|it| clusters.destination(&it.cluster)),
+                set: sets.owner(object),
+                status: Status::of(state, &key.name, &inputs),
+                is_syncing: fields.has_operation
+                    || assignment.is_some_and(|it| it.operation.is_some() && !it.has_ended()),
+                watched_until: is_watched.then(|| inputs.unreachable_since().unwrap_or(now)),
+            })
+        });
+        Self(rows.collect())
+    }
+
+    /// Writes the series of each Application.
+    pub(crate) fn write_each(
+        &self,
+        out: &mut Exposition<'_>,
+        keys: &LabelKeys,
+        counters: &ExportedCounters,
+    ) -> fmt::Result {
+        let mut samples = out.gauges("argocd_app_info", "Information about an Application.")?;
+        self.0.iter().try_for_each(|row| samples.add(&row.info(), true))?;
+        if !keys.is_empty() {
+            let mut samples = out.gauges("argocd_app_labels", "The labels of an Application.")?;
+            self.0.iter().try_for_each(|row| keys.write(&mut samples, &row.identity(), row.object))?;
+        }
+        let mut samples = out.counters("argocd_app_sync_total", "The finished syncs of an Application.")?;
+        for row in &self.0 {
+            let ([namespace, name, project], server) = (row.identity(), ("dest_server", row.destination().1));
+            let (syncs, dry_runs) = counters.of(row.name, &row.object.uid);
+            for (dry_run, counts) in std::iter::once(("false", syncs)).chain(dry_runs.map(|counts| ("true", counts))) {
+                for (phase, count) in counts.by_phase() {
+                    samples.add(
+                        &[namespace, name, project, server, ("phase", phase.as_str()), ("dry_run", dry_run)],
+                        count,
+                    )?;
+                }
+            }
+        }
+        let help = "The Unix time at which an Application's status was last known to be current.";
+        let mut samples = out.gauges("argocd_app_reconcile_timestamp", help)?;
+        self.0.iter().try_for_each(|row| {
+            let time = row.watched_until.unwrap_or_else(|| row.fields.reconciled_at(row.object));
+            samples.add(&row.identity(), time.as_secs())
+        })
+    }
+
+    /// Writes the numbers of Applications by project, ApplicationSet and cluster.
+    pub(crate) fn write_aggregates(&self, out: &mut Exposition<'_>) -> Result<GroupSizes<'a>, fmt::Error> {
+        let (mut by_owner, mut by_cluster) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, BTreeMap<Status, u64>>::new());
+        for row in &self.0 {
+            *by_owner.entry((row.set, &*row.fields.project, row.name.namespace.as_str(), row.status)).or_default() += 1;
+            if let Some((cluster, _)) = row.cluster {
+                *by_cluster.entry(cluster).or_default().entry(row.status).or_default() += 1;
+            }
+        }
+        let mut sizes = GroupSizes { by_set: BTreeMap::new(), largest_cluster: 0 };
+        let mut samples = out.gauges("windlass_applications", "The number of Applications.")?;
+        for ((set, project, namespace, status), count) in by_owner {
+            let ([sync, health, held], appset) = (status.labels(), set.map_or("", |set| set.name.as_str()));
+            samples.add(
+                &[("namespace", namespace), ("project", project), ("appset", appset), sync, health, held],
+                count,
+            )?;
+            if let Some(set) = set {
+                *sizes.by_set.entry(set).or_default() += count;
+            }
+        }
+        let mut samples = out.gauges("windlass_cluster_applications", "The number of Applications on a cluster.")?;
+        for (cluster, counts) in by_cluster {
+            sizes.largest_cluster = sizes.largest_cluster.max(counts.values().sum());
+            for (status, count) in counts {
+                let [sync, health, held] = status.labels();
+                samples.add(&[("name", cluster), sync, health, held], count)?;
+            }
+        }
+        Ok(sizes)
+    }
+}

@@ -1,0 +1,148 @@
+//! Tests the series that a state produces.
+
+mod fleet;
+
+use std::{sync::Arc, time::Instant};
+
+use serde_json::json;
+use windlass_protocol::{
+    resource::{Kind, SKIP_RECONCILE_ANNOTATION},
+    status::OperationPhase,
+};
+
+use self::fleet::{Fleet, Leader};
+use super::*;
+use crate::fields::{ApplicationFields, repo_label};
+
+/// One Prometheus server that scrapes one hub.
+#[derive(Default)]
+struct Prometheus {
+    settings: FleetSettings,
+    history: SyncHistory,
+}
+
+impl Prometheus {
+    fn scrape(&mut self, fleet: &Fleet) -> String {
+        let (leader, mut text) =
+            (Arc::new(Leader(Arc::new(fleet.state.clone()), self.settings.clone())), String::new());
+        self.history =
+            windlass_metrics::encode(&leader, Some((Instant::now(), self.history.clone())), &mut text).unwrap();
+        text
+    }
+
+    /// Returns the failed syncs in the next scrape: the sum of the Applications, and the total.
+    fn failures(&mut self, fleet: &Fleet) -> [u64; 2] {
+        let text = self.scrape(fleet);
+        ["argocd_app_sync_total", "windlass_syncs_total"].map(|name| sum(&text, name, r#"phase="Failed""#))
+    }
+}
+
+fn sum(text: &str, name: &str, labels: &str) -> u64 {
+    let samples = text.lines().filter(|line| line.starts_with(&format!("{name}{{")) && line.contains(labels));
+    samples.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+/// Returns ten Applications, of which one has a new revision and nine wait for it.
+fn rolling_out() -> Fleet {
+    let mut fleet = Fleet::new(10);
+    fleet.deploy("shop");
+    fleet.commit("shop", "v2");
+    fleet
+}
+
+#[test]
+fn only_applications_that_wait_for_their_step_are_held() {
+    let text = Prometheus::default().scrape(&rolling_out());
+    assert_eq!(sum(&text, "argocd_app_info", r#"sync_status="OutOfSync""#), 10, "{text}");
+    for name in ["argocd_app_info", "windlass_applications", "windlass_cluster_applications"] {
+        assert_eq!([r#"held="rollout""#, r#"held="""#].map(|held| sum(&text, name, held)), [9, 1], "{name}");
+    }
+    let labels = concat!(
+        r#"{namespace="argocd",name="shop-c3",project="default",autosync_enabled="true","#,
+        r#"repo="https://git.example.org/platform/fleet",dest_server="windlass://c3",dest_name="c3",dest_namespace="shop","#,
+    );
+    assert_eq!(sum(&text, "argocd_app_info", labels), 1, "{text}");
+    assert_eq!(sum(&text, "argocd_cluster_connection_status", r#"server="windlass://c3""#), 1);
+    assert_eq!(sum(&text, "argocd_appset_owned_applications", r#"name="shop""#), 10);
+    assert_eq!(sum(&text, "argocd_app_reconcile_timestamp", "shop-c3"), fleet::SCRAPE_TIME.as_secs());
+    assert_eq!(sum(&text, "windlass_rollout_info", r#"owner="shop",phase="Progressing""#), 1, "{text}");
+}
+
+#[test]
+fn the_settings_select_the_series() {
+    let (fleet, keys) = (rolling_out(), |key: &str| LabelKeys::new(&[key.to_owned()]).unwrap());
+    let settings = FleetSettings {
+        aggregates_only: false,
+        application_labels: keys("app.kubernetes.io/name"),
+        applicationset_labels: keys("team"),
+    };
+    let text = Prometheus { settings, ..Prometheus::default() }.scrape(&fleet);
+    assert_eq!(sum(&text, "argocd_app_labels", r#"label_app_kubernetes_io_name="shop""#), 10);
+    assert_eq!(sum(&text, "argocd_appset_labels", r#"label_team="shop""#), 1);
+
+    let settings = FleetSettings { aggregates_only: true, ..FleetSettings::default() };
+    let text = Prometheus { settings, ..Prometheus::default() }.scrape(&fleet);
+    assert!(!text.contains("shop-c"), "{text}");
+    assert_eq!(sum(&text, "windlass_applications", r#"appset="shop""#), 10);
+    assert_eq!(sum(&text, "windlass_syncs_total", "Succeeded"), 10);
+}
+
+#[test]
+fn the_counters_of_an_application_that_is_new_to_prometheus_start_at_zero() {
+    let (mut fleet, mut prometheus) = (Fleet::new(10), Prometheus::default());
+    assert_eq!(prometheus.failures(&fleet), [0, 0]);
+    fleet.deploy("shop");
+    fleet.commit("shop", "v2");
+    fleet.report("shop", OperationPhase::Failed);
+    assert_eq!([prometheus.failures(&fleet), prometheus.failures(&fleet)], [[0, 1], [1, 1]]);
+    fleet.report("shop", OperationPhase::Failed);
+    assert_eq!(prometheus.failures(&fleet), [2, 2], "later failures are not delayed");
+}
+
+#[test]
+fn a_new_leader_starts_before_the_failures_that_the_old_leader_may_not_have_exported() {
+    let (mut fleet, mut prometheus) = (rolling_out(), Prometheus::default());
+    for _ in 0..3 {
+        fleet.report("shop", OperationPhase::Failed);
+        prometheus.history.skip(Some(fleet.state.sync_counters()));
+    }
+    (0..5).for_each(|_| prometheus.history.skip(None));
+    assert_eq!([prometheus.failures(&fleet), prometheus.failures(&fleet)], [[2, 2], [3, 3]]);
+
+    prometheus.history.skip(None);
+    assert_eq!(prometheus.failures(&fleet), [3, 3], "a decrease on the same hub would look like a reset");
+}
+
+#[test]
+fn an_unassigned_application_has_the_labels_of_its_spec() {
+    let mut fleet = Fleet::new(0);
+    let spec = json!({
+        "sources": [{"repoURL": "https://user:secret@example.org/a"}, {"repoURL": "b"}],
+        "destination": {"server": "https://\"odd\""}, "syncPolicy": {"automated": {"enabled": false}},
+    });
+    let metadata = json!({"annotations": {SKIP_RECONCILE_ANNOTATION: "True"}});
+    fleet.create(Kind::Application, "lost", json!({"metadata": metadata, "operation": {"sync": {}}, "spec": spec}));
+    let text = Prometheus::default().scrape(&fleet);
+    let labels = concat!(
+        r#"project="default",autosync_enabled="false",repo="https://example.org/a",dest_server="https://\"odd\"","#,
+        r#"dest_name="",dest_namespace="",sync_status="Unknown",health_status="Unknown",operation="sync",held="""#,
+    );
+    assert_eq!(sum(&text, "argocd_app_info", labels), 1, "{text}");
+    assert_eq!(sum(&text, "argocd_app_reconcile_timestamp", "lost"), 1_000);
+    let (_, object) = fleet.state.objects(Kind::Application, None).next().unwrap();
+    assert!(ApplicationFields::of(object).unwrap().is_skipped);
+}
+
+#[test]
+fn repository_labels_have_no_password() {
+    for (url, label) in [
+        (" https://GitHub.com/Org/Repo.git", "https://github.com/org/repo"),
+        ("https://token@example.org/a", "https://example.org/a"),
+        ("https://user:a/b@example.org/a", "https://example.org/a"),
+        ("git@example.org:org/repo.git", "git@example.org/org/repo"),
+        ("ssh://git:secret@example.org:22/repo", "git@example.org:22/repo"),
+        ("example.org:5000/charts", "example.org:5000/charts"),
+    ] {
+        assert_eq!(repo_label(url), label);
+    }
+}

@@ -1,0 +1,89 @@
+//! The hub's `/metrics`.
+//!
+//! Every hub exports its own work. Only the leader exports the metrics of the replicated state, so that a sum over all hubs
+//! counts each object once.
+
+mod backups;
+mod limits;
+mod notifications;
+mod raft;
+
+use std::{fmt, sync::Arc};
+
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use windlass_hub_api::ApiLoad;
+use windlass_hub_metrics::{FleetSettings, SyncHistory, server_of, write_fleet};
+use windlass_metrics::{Exporter, Exposition, MetricsListener};
+use windlass_transport::endpoint::ListenerControl;
+
+use self::{
+    notifications::NotificationMetrics,
+    raft::{Leadership, StateRole},
+};
+use crate::{api_backend::NodeBackend, config::Config};
+
+/// The components that the metrics are read from.
+pub(crate) struct HubComponents {
+    pub(crate) backend: Arc<NodeBackend>,
+    pub(crate) api: ApiLoad,
+    pub(crate) agents: ListenerControl,
+}
+
+struct HubExporter {
+    hub: HubComponents,
+    config: Config,
+    leadership: Leadership,
+    notifications: NotificationMetrics,
+}
+
+/// Starts the listener if `listen_metrics` is set.
+pub(crate) fn spawn(
+    config: &Config,
+    hub: HubComponents,
+    tasks: &TaskTracker,
+    shutdown: &CancellationToken,
+) -> std::io::Result<()> {
+    let Some(address) = config.listen_metrics else {
+        if config.metrics != FleetSettings::default() {
+            tracing::warn!("the [metrics] settings have no effect, because listen_metrics is not set");
+        }
+        return Ok(());
+    };
+    let leadership = Leadership::new(hub.backend.replica.clone(), config.heartbeat);
+    let exporter =
+        HubExporter { hub, config: config.clone(), leadership, notifications: NotificationMetrics::default() };
+    let serving = MetricsListener::bind(address)?.serve(exporter);
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(serving));
+    Ok(())
+}
+
+impl Exporter for HubExporter {
+    type Memory = SyncHistory;
+
+    fn write(&self, out: &mut Exposition<'_>, history: &mut SyncHistory) -> fmt::Result {
+        let (backend, settings) = (&self.hub.backend, &self.config.metrics);
+        // Determine the role first, because that waits until the state is current.
+        let role = self.leadership.role();
+        let state = backend.replica.state();
+        let usage = if role == StateRole::Leader {
+            backups::write(out, &state, self.config.backup.is_some())?;
+            Some(write_fleet(out, &state, settings, history, backend.replica.time_of_day())?)
+        } else {
+            history.skip((role == StateRole::Current).then(|| state.sync_counters()));
+            None
+        };
+        raft::write(out, &backend.replica, &state, role)?;
+        out.gauge("windlass_agent_sessions", "The agents that are connected to this hub.", backend.registry.count())?;
+        let help = "The sessions that agents opened on this hub.";
+        out.counters("windlass_agent_sessions_opened_total", help)?.add(&[], backend.registry.opened())?;
+        backend.sources.metrics().write(out)?;
+        backend.renderer.metrics().write(out, &state, |cluster| {
+            if settings.aggregates_only { Some(String::new()) } else { server_of(&state, cluster).map(str::to_owned) }
+        })?;
+        self.notifications.write(out, (role == StateRole::Leader).then(|| state.notifications().pending()))?;
+        let help = "Whether the operator key file has the key that this hub needs for its next start.";
+        out.gauge("windlass_operator_key_file_ok", help, backend.sealer.require_in_file().is_ok())?;
+        out.certificates(&backend.trust.expiries())?;
+        out.limits(&limits::of(&self.hub, &self.config.limits, usage))
+    }
+}

@@ -1,0 +1,28 @@
+//! The metrics of scheduled backups, read from their status ConfigMap.
+
+use std::fmt;
+
+use windlass_hub_core::{ObjectKey, State};
+use windlass_metrics::Exposition;
+use windlass_protocol::{
+    json,
+    resource::{CONTROL_NAMESPACE, Kind},
+    time::Millis,
+};
+
+use crate::backup::BACKUP_OBJECT;
+
+pub(super) fn write(out: &mut Exposition<'_>, state: &State, is_scheduled: bool) -> fmt::Result {
+    let key = ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, BACKUP_OBJECT);
+    let status = state.object(&key).map(|record| record.value()).unwrap_or_default();
+    let time = |name| Millis::parse_rfc3339(json::text(&status, &["data", name])).unwrap_or_default().as_secs();
+    let number = |name| json::text(&status, &["data", name]).parse::<u64>().unwrap_or(0);
+    out.gauge("windlass_backup_enabled", "Whether the leader has a backup schedule.", is_scheduled)?;
+    let help = "The Unix time of the last scheduled backup, or 0.";
+    out.gauge("windlass_backup_last_success_timestamp_seconds", help, time("lastSuccess"))?;
+    let help = "The Unix time at which the next backup is due, or 0.";
+    out.gauge("windlass_backup_next_timestamp_seconds", help, time("nextDue"))?;
+    out.gauge("windlass_backup_last_size_bytes", "The size of the last scheduled backup.", number("lastBytes"))?;
+    let help = "The failed attempts since the last scheduled backup.";
+    out.gauge("windlass_backup_consecutive_failures", help, number("attempts"))
+}
