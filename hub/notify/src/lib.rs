@@ -1,1 +1,3 @@
 //! The notification rules: settings, subscriptions, triggers, templates and service requests.
+
+pub mod services;

@@ -2,7 +2,9 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use crate::{metrics::SourceMetrics, network::outgoing::Addresses};
+use windlass_outgoing::Addresses;
+
+use crate::metrics::SourceMetrics;
 
 /// Whether repositories on the hub's own disk may be used (`file://` and absolute paths).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

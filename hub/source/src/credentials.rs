@@ -1,6 +1,5 @@
 //! Repository addresses and the credentials that belong to them.
 
 pub(crate) mod access;
-pub(crate) mod github_app;
 pub(crate) mod installation;
 pub(crate) mod repository;

@@ -40,14 +40,14 @@ pub use self::git::reference::among_tags;
 pub use self::git::signatures::Keyring;
 pub use self::git::signatures::{GpgKey, GpgKeyError};
 pub use self::git::tree::CommitTree;
-pub(crate) use self::network::http::describe;
-pub use self::network::outgoing::Addresses;
 pub use self::network::ssh::KnownHost;
 pub use config::{LocalAccess, POLL_JITTER, POLL_PERIOD, SourceConfig};
 pub use error::SourceError;
 pub use metrics::SourceMetrics;
 pub use poll::{RefState, Sources};
 pub use remote::{FetchedChart, Remotes};
+pub use windlass_outgoing::Addresses;
+pub(crate) use windlass_outgoing::describe;
 
 /// The name of the ConfigMap that contains SSH host keys, under the key [`KNOWN_HOSTS_KEY`].
 pub const KNOWN_HOSTS_CONFIG_MAP: &str = "argocd-ssh-known-hosts-cm";

@@ -2,7 +2,6 @@
 
 pub(crate) mod guard;
 pub(crate) mod http;
-pub(crate) mod outgoing;
 pub(crate) mod permits;
 pub(crate) mod request;
 pub(crate) mod ssh;

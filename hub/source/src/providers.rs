@@ -23,9 +23,8 @@ use windlass_generate::provider::{
     Authorization, Call, Connection, HEADERS, Method, Objects as Lookup, ProviderError, ProviderResponse, QueryRun,
     Reads, Request, Response,
 };
+use windlass_outgoing::{Addresses, describe, github_app};
 use windlass_transport::servers::{self, ExtraRoots};
-
-use crate::{credentials::github_app, describe, network::outgoing::Addresses};
 
 /// The maximum number of concurrent requests for one provider query. SCM providers ask clients to keep this low.
 const CALLS_PER_INQUIRY: usize = 4;
@@ -165,7 +164,8 @@ async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result
                 Authorization::Header(name, value) => (*name, value.clone()),
                 Authorization::App(app) => (
                     "authorization",
-                    github_app::bearer(app, github_app::now()).map_err(|reason| unreachable(call, reason))?,
+                    github_app::bearer(&app.id, &app.private_key, github_app::now())
+                        .map_err(|error| unreachable(call, format!("githubAppPrivateKey {error}")))?,
                 ),
             };
             let value = HeaderValue::from_str(&value);

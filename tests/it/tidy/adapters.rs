@@ -32,6 +32,7 @@ const ADAPTERS: [Adapter; 12] = [
         crates: &["bcrypt"],
         places: &["hub/api/src/authentication/accounts/password", "hub/api/src/tests", "hub/cli/src/command/account"],
     },
+    Adapter { crates: &["lettre"], places: &["hub/delivery/src/smtp"] },
     Adapter { crates: &["openraft"], places: &["hub/raft"] },
     Adapter { crates: &["kube", "kube_runtime", "k8s_openapi"], places: &["agent/src/cluster", "hub/cli", "tests"] },
 ];

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
-const ALLOWED: [(&str, &[&str]); 27] = [
+const ALLOWED: [(&str, &[&str]); 28] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
     ("windlass-metrics", &[]),
@@ -17,7 +17,8 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("windlass-rollout", &["windlass-protocol"]),
     ("windlass-expr", &["windlass-template"]),
     ("windlass-notify", &["windlass-protocol", "windlass-template", "windlass-expr"]),
-    ("windlass-delivery", &["windlass-protocol", "windlass-transport", "windlass-source", "windlass-notify"]),
+    ("windlass-outgoing", &["windlass-protocol", "windlass-transport"]),
+    ("windlass-delivery", &["windlass-protocol", "windlass-transport", "windlass-outgoing", "windlass-notify"]),
     ("windlass-hub-core", &["windlass-protocol", "windlass-generate", "windlass-rollout"]),
     ("windlass-render", &["windlass-protocol", "windlass-template"]),
     ("windlass-lint", &["windlass-protocol", "windlass-generate", "windlass-hub-core", "windlass-render"]),
@@ -29,6 +30,7 @@ const ALLOWED: [(&str, &[&str]); 27] = [
         "windlass-source",
         &[
             "windlass-metrics",
+            "windlass-outgoing",
             "windlass-protocol",
             "windlass-transport",
             "windlass-store",

@@ -5,10 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use reqwest::{Response, Url};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    SourceConfig, SourceError,
-    network::http::{describe, describe_send_error},
-};
+use crate::{SourceConfig, SourceError, describe, network::http::describe_send_error};
 
 /// The maximum number of redirects to follow. Git requests have the same limit.
 const REDIRECTS_MAX: usize = 5;

@@ -9,9 +9,9 @@ use std::{
 use http::{Method, header};
 use reqwest::Url;
 use serde_json::Value;
+use windlass_outgoing::github_app;
 use windlass_protocol::{json, percent};
 
-use super::github_app;
 use crate::{Credentials, Installation, SourceError, git::fetch::Server, normalize_url};
 
 /// How long an installation token is reused. Tokens expire after an hour, and the remainder lets a running fetch
@@ -79,7 +79,8 @@ impl Server<'_> {
         let url =
             url.map_err(|error| self.unauthorized(format!("githubAppEnterpriseBaseUrl is not a valid URL: {error}")))?;
         let now = github_app::now();
-        let bearer = github_app::bearer(app, now).map_err(|reason| self.unauthorized(reason))?;
+        let bearer = github_app::bearer(&app.id, &app.private_key, now)
+            .map_err(|error| self.unauthorized(format!("githubAppPrivateKey {error}")))?;
         let request = self.request(method, &url)?.header(header::AUTHORIZATION, bearer);
         let response = self.send(request.header(header::ACCEPT, "application/vnd.github+json").body(""))?;
         match response.status() {

@@ -16,9 +16,10 @@ use bytes::{Buf, Bytes};
 use gix::protocol::transport::client::blocking_io::http::{GetResponse, Http, PostBodyDataKind, PostResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use reqwest::{Identity, NoProxy, Proxy, Url};
+use windlass_outgoing::{Addresses, describe};
 use windlass_transport::servers::{self, ExtraRoots};
 
-use super::{guard::Guard, outgoing::Addresses};
+use super::guard::Guard;
 use crate::{
     Access, SourceError,
     credentials::{
@@ -537,24 +538,6 @@ fn lock(exchange: &Mutex<Exchange>) -> std::sync::MutexGuard<'_, Exchange> {
 
 fn to_io(error: SourceError) -> io::Error {
     io::Error::other(error)
-}
-
-/// Formats the causes of a reqwest error, without the URL. reqwest's own message is only "error sending request".
-pub(crate) fn describe(error: &reqwest::Error) -> String {
-    let mut causes = Vec::new();
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source.filter(|_| causes.len() < 8) {
-        let text = cause.to_string();
-        // A wrapper's message often already includes its cause.
-        if !servers::is_client_wrapper(cause) && !causes.iter().any(|known: &String| known.contains(&text)) {
-            causes.push(text);
-        }
-        source = cause.source();
-    }
-    if causes.is_empty() {
-        return if error.is_timeout() { "timed out" } else { "the connection failed" }.to_owned();
-    }
-    causes.join(": ")
 }
 
 /// Formats the error of a request to a repository server, and explains how to trust an unknown CA. Not for SCM

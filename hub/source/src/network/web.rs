@@ -3,10 +3,11 @@
 use http::{StatusCode, header};
 use reqwest::Url;
 
-use super::http::{describe, describe_send_error};
+use super::http::describe_send_error;
 use crate::{
     Credentials, Repository, SourceError,
     credentials::repository::{Remote, RepositoryLocation},
+    describe,
     git::backend::Backend,
 };
 

@@ -22,7 +22,7 @@ use super::{
     keys::{Sshd, keygen},
     skip,
 };
-use crate::{Access, Credentials, Installation, Repository, SourceConfig, Sources, network::outgoing::Addresses};
+use crate::{Access, Addresses, Credentials, Installation, Repository, SourceConfig, Sources};
 
 pub(super) async fn over_ssh(work: &Work, settings: &str) -> Option<(Sshd, Repository)> {
     let sshd = Sshd::start(skip::peer("WINDLASS_SSHD")?, settings).await.unwrap();

@@ -1,4 +1,5 @@
-//! Restricts the addresses that the hub connects to for user-supplied URLs of repositories, files and SCM providers.
+//! Restricts the addresses that the hub connects to for user-supplied URLs of repositories, files, SCM providers and
+//! notification services.
 //!
 //! Link-local addresses are always blocked, because cloud metadata services provide instance credentials there. Private
 //! networks are allowed as configured.
@@ -60,14 +61,20 @@ impl Addresses {
     }
 
     /// Opens a TCP connection to an allowed address of `host`, for protocols other than HTTP.
-    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+    ///
+    /// # Errors
+    /// Fails like [`Self::lookup`], or if no address accepts the connection.
+    pub async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = TcpStream::connect(self.lookup(host.trim_matches(['[', ']']), port).await?.as_slice()).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
 
     /// Opens a TCP connection to `host` through an HTTP proxy, using `CONNECT`. The proxy resolves the host name.
-    pub(crate) async fn tunnel(&self, proxy: &Url, host: &str, port: u16) -> io::Result<TcpStream> {
+    ///
+    /// # Errors
+    /// Fails if an address is not allowed, or if the proxy cannot be reached or refuses the tunnel.
+    pub async fn tunnel(&self, proxy: &Url, host: &str, port: u16) -> io::Result<TcpStream> {
         if proxy.scheme() != "http" {
             return Err(io::Error::other("the proxy for an SSH repository must be an http:// URL"));
         }
@@ -91,11 +98,17 @@ impl Addresses {
         }
     }
 
-    async fn lookup(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    /// Resolves `host` to its allowed addresses.
+    ///
+    /// # Errors
+    /// Fails if the name cannot be resolved. The kind is `PermissionDenied` if all of its addresses are blocked.
+    pub async fn lookup(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let found = tokio::net::lookup_host((host, port)).await?;
         let (usable, refused): (Vec<_>, Vec<_>) = found.partition(|address| self.refusal(address.ip()).is_none());
         match refused.first().and_then(|address| self.refusal(address.ip())) {
-            Some(reason) if usable.is_empty() => Err(io::Error::other(format!("{host}: {reason}"))),
+            Some(reason) if usable.is_empty() => {
+                Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("{host}: {reason}")))
+            }
             _ => Ok(usable),
         }
     }

@@ -8,7 +8,6 @@ use base64::{
 };
 use ring::{rand::SystemRandom, signature};
 use serde_json::json;
-use windlass_generate::provider::GithubApp;
 use windlass_protocol::time::Millis;
 
 /// How far the token's issue time is backdated. GitHub recommends this to allow for clock drift.
@@ -16,16 +15,28 @@ const CLOCK_SKEW_SECONDS: u64 = 60;
 /// The token's lifetime from its issue time. GitHub accepts at most 600 seconds.
 const LIFE_SECONDS: u64 = 540;
 
-/// Returns the `Authorization` header value for a GitHub App, or an error message if its private key is unusable.
-pub(crate) fn bearer(app: &GithubApp, now: Millis) -> Result<String, String> {
-    let key = key(&app.private_key).ok_or("githubAppPrivateKey is not an RSA private key in PEM format")?;
+/// The error for an unusable private key. The message continues a sentence that starts with the name of the setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    #[error("is not an RSA private key in PEM format")]
+    Invalid,
+    #[error("cannot sign the GitHub App's token")]
+    Signing,
+}
+
+/// Returns the `Authorization` header value for a GitHub App.
+///
+/// # Errors
+/// Fails if the private key is unusable.
+pub fn bearer(app_id: &str, private_key: &str, now: Millis) -> Result<String, KeyError> {
+    let key = key(private_key).ok_or(KeyError::Invalid)?;
     let issued = (now.0 / 1000).saturating_sub(CLOCK_SKEW_SECONDS);
-    let claims = json!({"iat": issued, "exp": issued + LIFE_SECONDS, "iss": app.id});
+    let claims = json!({"iat": issued, "exp": issued + LIFE_SECONDS, "iss": app_id});
     let part = |value: serde_json::Value| URL_SAFE_NO_PAD.encode(value.to_string());
     let text = format!("{}.{}", part(json!({"alg": "RS256", "typ": "JWT"})), part(claims));
     let mut signed = vec![0; key.public().modulus_len()];
     key.sign(&signature::RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signed)
-        .map_err(|_| "failed to sign the GitHub App token with githubAppPrivateKey".to_owned())?;
+        .map_err(|_| KeyError::Signing)?;
     Ok(format!("Bearer {text}.{}", URL_SAFE_NO_PAD.encode(signed)))
 }
 
@@ -37,9 +48,11 @@ fn key(pem: &str) -> Option<signature::RsaKeyPair> {
 }
 
 /// Returns the current time in whole seconds, for the claims of a JWT.
-pub(crate) fn now() -> Millis {
+#[must_use]
+pub fn now() -> Millis {
     Millis::from_secs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
 }
+
 #[cfg(test)]
 mod tests {
     use serde_json::Value;
@@ -66,8 +79,7 @@ mod tests {
     #[test]
     fn the_token_is_signed_by_the_key_and_short_lived() {
         let pem = format!("-----BEGIN RSA PRIVATE KEY-----\n{KEY}\n-----END RSA PRIVATE KEY-----\n");
-        let app = GithubApp { id: "12".to_owned(), private_key: pem.clone() };
-        let value = bearer(&app, Millis::from_secs(1_000_000)).unwrap();
+        let value = bearer("12", &pem, Millis::from_secs(1_000_000)).unwrap();
         let (text, signed) = value.strip_prefix("Bearer ").unwrap().rsplit_once('.').unwrap();
         let public = signature::UnparsedPublicKey::new(
             &signature::RSA_PKCS1_2048_8192_SHA256,
@@ -77,7 +89,6 @@ mod tests {
         let claims = URL_SAFE_NO_PAD.decode(text.split_once('.').unwrap().1).unwrap();
         let claims: Value = serde_json::from_slice(&claims).unwrap();
         assert_eq!(claims, json!({"iat": 999_940, "exp": 1_000_480, "iss": "12"}));
-        let broken = GithubApp { private_key: "KEY".to_owned(), ..app };
-        assert!(bearer(&broken, Millis(0)).unwrap_err().contains("githubAppPrivateKey is not an RSA"));
+        assert_eq!(bearer("12", "KEY", Millis(0)), Err(KeyError::Invalid));
     }
 }

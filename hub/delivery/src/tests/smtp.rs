@@ -1,0 +1,77 @@
+//! Tests of email against Mailpit, with TLS and authentication.
+
+use super::{mailpit::SMTP_TLS, *};
+
+fn email(mailpit: &Mailpit, extra: &Value) -> Service {
+    let mut settings = json!({
+        "host": "127.0.0.1", "port": mailpit.smtp_port, "from": "Hub <hub@mail.test>", "username": "robot", "password": "word",
+    });
+    settings.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+    service("email", &settings)
+}
+
+async fn send(service: &Service, message: &Message, certificates: &Certificates) -> Outcome {
+    Sender::new(Addresses::default()).send(&delivery(service, "a@mail.test, b@mail.test", message), certificates).await
+}
+
+#[tokio::test]
+async fn a_mail_arrives_over_starttls_and_implicit_tls() {
+    for (option, settings) in
+        [("--smtp-require-starttls", json!({})), ("--smtp-require-tls", json!({"tls": "implicit"}))]
+    {
+        let Some(mailpit) = Mailpit::start(&format!("{SMTP_TLS} --smtp-auth-file logins {option}")).await else {
+            return;
+        };
+        let (service, message) = (email(&mailpit, &settings), Message::plain("Größe \"east\"\n.\nlast line\n"));
+        assert_retries(&send(&service, &message, &Certificates::new()).await, "windlass cert add-tls 127.0.0.1");
+        assert_eq!(send(&service, &message, &mailpit.certificates).await, SENT);
+        let [mail] = mailpit.mails().await.try_into().unwrap();
+        assert_eq!(
+            [&mail["Username"], &mail["ReturnPath"], &mail["Subject"]],
+            ["robot", "hub@mail.test", "Größe \"east\""]
+        );
+        assert_eq!([&mail["To"][0]["Address"], &mail["To"][1]["Address"]], ["a@mail.test", "b@mail.test"]);
+        assert_eq!(mail["Text"], message.text.replace('\n', "\r\n"));
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_password_is_permanent_and_is_not_shown() {
+    let Some(mailpit) = Mailpit::start(&format!("{SMTP_TLS} --smtp-auth-file logins")).await else { return };
+    let service = email(&mailpit, &json!({"password": "hunter2", "insecure_skip_verify": true}));
+    let outcome = send(&service, &Message::plain("m"), &Certificates::new()).await;
+    assert_fails(&outcome, "failed to log in");
+    assert!(!format!("{outcome:?}").contains("hunter2"));
+    assert!(mailpit.mails().await.is_empty());
+}
+
+#[tokio::test]
+async fn nothing_is_sent_without_required_tls_or_to_a_blocked_address() {
+    let Some(mailpit) = Mailpit::start("--smtp-auth-file logins --smtp-auth-allow-insecure").await else { return };
+    let (message, none) = (Message::plain("m"), Certificates::new());
+    assert_fails(
+        &send(&email(&mailpit, &json!({"tls": "starttls"})), &message, &none).await,
+        "does not offer STARTTLS",
+    );
+    let (service, closed) = (email(&mailpit, &json!({})), Sender::new(Addresses::within(Vec::new())));
+    assert_fails(&closed.send(&delivery(&service, "a@mail.test", &message), &none).await, "outgoing.private_networks");
+    assert!(mailpit.mails().await.is_empty());
+    assert_eq!(send(&service, &message, &none).await, SENT);
+}
+
+#[tokio::test]
+async fn a_subject_cannot_add_a_header_and_html_is_marked() {
+    let Some(mailpit) = Mailpit::start("").await else { return };
+    let part = json!({"subject": "down\r\nX-Added: 1", "body": "<p>down</p>"}).as_object().unwrap().clone();
+    let service = email(&mailpit, &json!({"html": true}));
+    assert_eq!(send(&service, &Message { part, ..Message::default() }, &Certificates::new()).await, SENT);
+    let [mail] = mailpit.mails().await.try_into().unwrap();
+    assert_eq!(mail["Headers"].get("X-Added"), None);
+    assert_eq!(mail["HTML"].as_str().unwrap().trim_end(), "<p>down</p>");
+}
+
+#[tokio::test]
+async fn a_temporary_rejection_is_retried() {
+    let Some(mailpit) = Mailpit::start("--enable-chaos --chaos-triggers Sender:451:100").await else { return };
+    assert_retries(&send(&email(&mailpit, &json!({})), &Message::plain("m"), &Certificates::new()).await, "451");
+}

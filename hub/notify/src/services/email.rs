@@ -1,0 +1,148 @@
+//! Email: the settings of an SMTP server, and the mail that is submitted to it.
+
+use std::fmt;
+
+use super::{
+    escape::Format,
+    exchange::{Delivery, Failure, Sent, StateChange, Transport},
+    fields::{Field, Fields as _, InvalidField, Shape, TEXT},
+    message::truncate,
+    settings::{SettingsReader, is_loopback},
+};
+
+/// The maximum number of addresses in one recipient. SMTP servers must accept at least this many.
+const ADDRESSES_MAX: usize = 100;
+/// The maximum length of a subject.
+const SUBJECT_CHARS_MAX: usize = 500;
+/// The port on which SMTP servers expect TLS from the start.
+const IMPLICIT_TLS_PORT: u16 = 465;
+
+/// The field of a message's part that contains the `message` of the templates, escaped as HTML.
+pub(super) const HTML_MESSAGE: &str = "htmlMessage";
+
+pub(super) const SETTINGS: &[Field] = &[
+    ("host", Shape::Literal),
+    ("port", Shape::Literal),
+    ("from", Shape::Literal),
+    ("username", Shape::Literal),
+    ("password", Shape::Secret),
+    ("html", Shape::Flag),
+    ("insecure_skip_verify", Shape::Flag),
+    ("tls", Shape::Literal),
+];
+
+pub(super) const PART: &[Field] = &[("subject", TEXT), ("body", Shape::Template(Format::MailBody))];
+
+/// An SMTP server and the login for it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct MailServer {
+    pub host: String,
+    pub port: u16,
+    pub security: MailSecurity,
+    pub insecure_skip_verify: bool,
+    /// The user name and the password.
+    pub login: Option<(String, String)>,
+}
+
+impl fmt::Debug for MailServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MailServer").field("host", &self.host).field("port", &self.port).finish_non_exhaustive()
+    }
+}
+
+/// How the connection to an SMTP server is encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MailSecurity {
+    /// TLS from the start.
+    Implicit,
+    /// STARTTLS, which the server must offer.
+    StartTls,
+    /// STARTTLS if the server offers it.
+    Opportunistic,
+}
+
+/// A mail. Its subject and addresses contain no control characters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mail {
+    pub from: String,
+    pub to: Vec<String>,
+    pub subject: String,
+    pub body: String,
+    pub is_html: bool,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Email {
+    server: MailServer,
+    from: String,
+    pub(super) is_html: bool,
+}
+
+impl Email {
+    pub(super) fn read(settings: &mut SettingsReader) -> Result<Self, InvalidField> {
+        let host = settings.required("host")?.trim_matches(['[', ']']).to_owned();
+        if host.contains(['/', ' ', '@']) || host.matches(':').count() == 1 {
+            return Err(InvalidField::new("host", "expected a host name or an IP address, without a scheme or a port"));
+        }
+        let port = settings.number::<u16>("port", "a port number such as 587")?;
+        let port = port.ok_or_else(|| InvalidField::new("port", "this field is required"))?;
+        let from = settings.required("from")?;
+        if !is_address(&from) {
+            return Err(InvalidField::new("from", "expected an email address"));
+        }
+        let password = settings.values.text("password").trim_end_matches(['\r', '\n']).to_owned();
+        let login = settings.values.non_empty("username").map(|username| (username.trim().to_owned(), password));
+        if login.is_none() && settings.values.non_empty("password").is_some() {
+            settings.warnings.push("password has no effect without username".to_owned());
+        }
+        let security = match settings.values.text("tls") {
+            "implicit" => MailSecurity::Implicit,
+            "starttls" => MailSecurity::StartTls,
+            "" if port == IMPLICIT_TLS_PORT => MailSecurity::Implicit,
+            // A password never crosses a network unencrypted.
+            "" if login.is_some() && !is_loopback(&host) => MailSecurity::StartTls,
+            "" => MailSecurity::Opportunistic,
+            _ => return Err(InvalidField::new("tls", "expected implicit or starttls")),
+        };
+        let insecure_skip_verify = settings.values.flag("insecure_skip_verify");
+        let server = MailServer { host, port, security, insecure_skip_verify, login };
+        Ok(Self { server, from, is_html: settings.values.flag("html") })
+    }
+
+    pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
+        let message = delivery.message;
+        let default_subject = if message.has_defaults() { message.headline() } else { "" };
+        let subject = message.part.non_empty("subject").unwrap_or(default_subject);
+        // Built-in messages are written as plain text, whose line breaks HTML would lose.
+        let html_message = message.part.non_empty(HTML_MESSAGE).filter(|_| !message.use_defaults);
+        let body = message.part.non_empty("body").or(html_message);
+        let mail = Mail {
+            from: self.from.clone(),
+            to: parse_recipients(delivery.recipient)?,
+            subject: truncate(subject.replace(char::is_control, " ").trim(), SUBJECT_CHARS_MAX),
+            body: body.unwrap_or(&message.text).to_owned(),
+            is_html: self.is_html && body.is_some(),
+        };
+        transport.send_mail(&self.server, &mail).await?;
+        Ok(StateChange::Keep)
+    }
+}
+
+/// Splits a recipient into its comma-separated addresses.
+pub(super) fn parse_recipients(recipient: &str) -> Result<Vec<String>, Failure> {
+    let addresses: Vec<&str> = recipient.split(',').map(str::trim).filter(|address| !address.is_empty()).collect();
+    if addresses.is_empty() || !addresses.iter().copied().all(is_address) {
+        return Err(Failure::permanent(format!("the recipient {recipient:?} is not a list of email addresses")));
+    }
+    if addresses.len() > ADDRESSES_MAX {
+        let reason = format!("the recipient has more than {ADDRESSES_MAX} addresses; use a mailing list");
+        return Err(Failure::permanent(reason));
+    }
+    Ok(addresses.into_iter().map(str::to_owned).collect())
+}
+
+/// Catches obvious mistakes when the settings are written. The SMTP client checks the full syntax.
+fn is_address(text: &str) -> bool {
+    let has_both_parts = text.split_once('@').is_some_and(|(user, domain)| !user.is_empty() && !domain.is_empty());
+    has_both_parts && !text.contains(char::is_control)
+}

@@ -1,0 +1,270 @@
+//! GitHub: commit statuses, deployments, pull request comments, check runs and repository dispatches, as a GitHub App.
+
+mod api;
+
+use serde_json::{Map, Value, json};
+use windlass_protocol::{json::at, percent, time::Millis};
+
+use self::api::Api;
+use super::{
+    escape::Format,
+    exchange::{Delivery, Failure, Sent, StateChange, Transport, encode_query},
+    fields::{Field, Fields as _, InvalidField, Shape, TEXT},
+    message::truncate,
+    settings::{SettingsReader, host_of},
+};
+
+/// The longest description of a status that GitHub accepts.
+const DESCRIPTION_CHARS_MAX: usize = 140;
+/// The longest comment that GitHub accepts.
+const COMMENT_CHARS_MAX: usize = 65_536;
+/// The number of items in one page of a list, unless a request specifies another.
+const PAGE_ITEMS: usize = 30;
+/// The maximum number of pages that are searched for a tagged comment.
+const COMMENT_PAGES_MAX: usize = 20;
+
+pub(super) const SETTINGS: &[Field] = &[
+    ("appID", Shape::Literal),
+    ("installationID", Shape::Literal),
+    ("privateKey", Shape::Secret),
+    ("enterpriseBaseURL", Shape::Literal),
+];
+
+const DEPLOYMENT: &[Field] = &[
+    ("state", TEXT),
+    ("environment", TEXT),
+    ("environmentURL", TEXT),
+    ("logURL", TEXT),
+    ("reference", TEXT),
+    ("requiredContexts", Shape::List(&Shape::Literal)),
+    ("autoMerge", Shape::Flag),
+    ("transientEnvironment", Shape::Flag),
+];
+
+const CHECK_RUN: &[Field] = &[
+    ("name", TEXT),
+    ("details_url", TEXT),
+    ("status", TEXT),
+    ("conclusion", TEXT),
+    ("started_at", TEXT),
+    ("completed_at", TEXT),
+    ("output", Shape::Object(&[("title", TEXT), ("summary", TEXT), ("text", TEXT)])),
+];
+
+const DISPATCH: &[Field] = &[("event_type", TEXT), ("client_payload", Shape::Template(Format::JsonObject))];
+
+pub(super) const PART: &[Field] = &[
+    ("repoURLPath", TEXT),
+    ("revisionPath", TEXT),
+    ("status", Shape::Object(&[("state", TEXT), ("label", TEXT), ("targetURL", TEXT)])),
+    ("deployment", Shape::Object(DEPLOYMENT)),
+    ("pullRequestComment", Shape::Object(&[("content", TEXT), ("commentTag", Shape::Literal)])),
+    ("checkRun", Shape::Object(CHECK_RUN)),
+    ("repositoryDispatch", Shape::Object(DISPATCH)),
+];
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Github {
+    api_url: String,
+    app_id: u64,
+    installation_id: u64,
+    private_key: String,
+}
+
+/// Returns the URL and the synced revision of an Application's only source, or of its first Git source.
+pub(super) fn git_source(app: &Value) -> (&str, &str) {
+    find_source(app, |source| source.text("chart").is_empty() && !source.text("repoURL").starts_with("oci://"))
+}
+
+fn find_source(app: &Value, is_wanted: impl Fn(&Value) -> bool) -> (&str, &str) {
+    let Some(spec) = app.get("spec") else { return ("", "") };
+    let results = [at(app, &["status", "operationState", "syncResult"]), at(app, &["status", "sync"])];
+    let mut results = results.into_iter().flatten();
+    let (source, revision) = match spec.list("sources") {
+        [] => (spec.get("source"), results.find_map(|result| result.non_empty("revision"))),
+        sources => {
+            let Some(index) = sources.iter().position(is_wanted) else { return ("", "") };
+            (sources.get(index), results.find_map(|result| result.list("revisions").get(index)?.as_str()))
+        }
+    };
+    (source.map(|source| source.text("repoURL")).unwrap_or_default(), revision.unwrap_or_default())
+}
+
+/// Sets the repository and the revision of a rendered part, unless its template specifies them.
+pub(super) fn add_defaults(part: &mut Map<String, Value>, app: &Value) {
+    let own_url = part.non_empty("repoURLPath");
+    let named = own_url.map(|url| find_source(app, |source| source.text("repoURL") == url));
+    let (url, revision) = named.filter(|(url, _)| !url.is_empty()).unwrap_or_else(|| git_source(app));
+    for (name, default) in [("repoURLPath", url), ("revisionPath", revision)] {
+        if part.non_empty(name).is_none() {
+            part.insert(name.to_owned(), default.into());
+        }
+    }
+}
+
+impl Github {
+    pub(super) fn read(settings: &SettingsReader) -> Result<Self, InvalidField> {
+        let id = |name: &str| {
+            settings.number::<u64>(name, "a number")?.ok_or_else(|| InvalidField::new(name, "this field is required"))
+        };
+        let url = settings.url("enterpriseBaseURL", Some("https://api.github.com"))?;
+        let (url, host) = (url.trim_end_matches('/'), host_of(&url));
+        let is_api = url.ends_with("/api/v3") || host.starts_with("api.") || host.contains(".api.");
+        Ok(Self {
+            api_url: if is_api { url.to_owned() } else { format!("{url}/api/v3") },
+            app_id: id("appID")?,
+            installation_id: id("installationID")?,
+            private_key: settings.required("privateKey")?,
+        })
+    }
+
+    pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
+        let part = &delivery.message.part;
+        if !part.values().any(Value::is_object) {
+            return Err(Failure::permanent(
+                "the template has nothing for GitHub; add github.status, github.deployment or \
+                 github.pullRequestComment",
+            ));
+        }
+        let repository = repository_path(part.text("repoURLPath"))
+            .ok_or_else(|| Failure::permanent("cannot determine the GitHub repository; set github.repoURLPath"))?;
+        let revision = part.text("revisionPath").trim();
+        if revision.is_empty() || revision == "<no value>" || revision.split('/').any(is_dot_segment) {
+            return Err(Failure::permanent("cannot determine the commit; set github.revisionPath"));
+        }
+        let description = truncate(&delivery.message.text, DESCRIPTION_CHARS_MAX);
+        let check_run = part.get("checkRun").map(|check_run| check_run_body(check_run, revision)).transpose()?;
+        let mut api = Api::authenticate(self, repository, transport).await?;
+        if let Some(status) = part.get("status") {
+            let body = json!({
+                "state": status.text("state"),
+                "description": description,
+                "context": status.text("label"),
+                "target_url": status.text("targetURL"),
+            });
+            api.write("POST", &format!("statuses/{}", percent::encode_path(revision)), &body).await?;
+        }
+        if let Some(deployment) = part.get("deployment") {
+            send_deployment(&mut api, deployment, revision, &description).await?;
+        }
+        if let Some(comment) = part.get("pullRequestComment") {
+            send_comments(&mut api, comment, revision).await?;
+        }
+        if let Some(body) = check_run {
+            api.write("POST", "check-runs", &body).await?;
+        }
+        if let Some(dispatch) = part.get("repositoryDispatch") {
+            let payload = dispatch.embedded_json("client_payload").unwrap_or_else(|| json!({}));
+            let body = json!({"event_type": dispatch.text("event_type"), "client_payload": payload});
+            api.write("POST", "dispatches", &body).await?;
+        }
+        Ok(StateChange::Keep)
+    }
+}
+
+fn is_dot_segment(segment: &str) -> bool {
+    matches!(segment, "." | "..")
+}
+
+/// Returns `OWNER/NAME` of an HTTPS, SSH or scp-style repository URL.
+fn repository_path(url: &str) -> Option<String> {
+    let url = url.trim();
+    let path = match url.split_once("://") {
+        Some((_, rest)) => rest.split_once('/')?.1,
+        None => url.split_once(':').map_or(url, |(_, path)| path),
+    };
+    let path = path.trim_end_matches('/');
+    let mut segments = path.strip_suffix(".git").unwrap_or(path).split('/').filter(|segment| !segment.is_empty());
+    let names = [segments.next()?, segments.next()?];
+    (!names.into_iter().any(is_dot_segment)).then(|| names.map(percent::encode).join("/"))
+}
+
+/// Adds a status to the deployment of the revision, and creates that deployment if necessary.
+async fn send_deployment(
+    api: &mut Api<'_, impl Transport>,
+    deployment: &Value,
+    revision: &str,
+    description: &str,
+) -> Result<(), Failure> {
+    let environment = deployment.text("environment");
+    let mut filter = vec![("environment", environment), ("ref", revision)];
+    filter.retain(|(_, value)| !value.is_empty());
+    let existing = api.list(&format!("deployments?{}", encode_query(&filter))).await?;
+    let found = if let Some(found) = existing.into_iter().next() {
+        found
+    } else {
+        let body = json!({
+            "ref": deployment.non_empty("reference").unwrap_or(revision),
+            "environment": environment,
+            "required_contexts": deployment.get("requiredContexts"),
+            "auto_merge": deployment.get("autoMerge").unwrap_or(&Value::Bool(true)),
+            "transient_environment": deployment.flag("transientEnvironment"),
+        });
+        api.write("POST", "deployments", &body).await?
+    };
+    let id = found.get("id").and_then(Value::as_u64).ok_or_else(|| {
+        Failure::permanent("GitHub created no deployment, which happens after an automatic merge; set autoMerge: false")
+    })?;
+    let body = json!({
+        "state": deployment.text("state"),
+        "description": description,
+        "environment": environment,
+        "environment_url": deployment.text("environmentURL"),
+        "log_url": deployment.text("logURL"),
+    });
+    api.write("POST", &format!("deployments/{id}/statuses"), &body).await.map(drop)
+}
+
+/// Comments on each pull request of the revision. A comment with a tag replaces the earlier comment with that tag.
+async fn send_comments(api: &mut Api<'_, impl Transport>, comment: &Value, revision: &str) -> Result<(), Failure> {
+    // Argo CD's marker, so that the comments that it wrote are still updated after a migration.
+    let marker = comment.non_empty("commentTag").map(|tag| format!("<!-- argocd-notifications {tag} -->"));
+    let suffix = marker.as_ref().map(|marker| format!("\n{marker}")).unwrap_or_default();
+    let content = truncate(comment.text("content"), COMMENT_CHARS_MAX.saturating_sub(suffix.len()));
+    let body = json!({"body": content + &suffix});
+    for pull_request in api.list(&format!("commits/{}/pulls", percent::encode_path(revision))).await? {
+        let Some(number) = pull_request.get("number").and_then(Value::as_u64) else { continue };
+        let comments = format!("issues/{number}/comments");
+        let existing = match &marker {
+            Some(marker) => find_comment(api, &comments, marker).await?,
+            None => None,
+        };
+        match existing {
+            Some(id) => api.write("PATCH", &format!("issues/comments/{id}"), &body).await?,
+            None => api.write("POST", &comments, &body).await?,
+        };
+    }
+    Ok(())
+}
+
+async fn find_comment(api: &mut Api<'_, impl Transport>, path: &str, marker: &str) -> Result<Option<u64>, Failure> {
+    for page in 1..=COMMENT_PAGES_MAX {
+        let query = if page == 1 { String::new() } else { format!("?page={page}") };
+        let comments = api.list(&format!("{path}{query}")).await?;
+        if let Some(found) = comments.iter().find(|comment| comment.text("body").contains(marker)) {
+            return Ok(found.get("id").and_then(Value::as_u64));
+        }
+        if comments.len() < PAGE_ITEMS {
+            break;
+        }
+    }
+    Ok(None)
+}
+
+fn check_run_body(check_run: &Value, revision: &str) -> Result<Value, Failure> {
+    let mut body = check_run.as_object().cloned().unwrap_or_default();
+    body.retain(|_, value| value.as_str() != Some(""));
+    for name in ["started_at", "completed_at"] {
+        if body.non_empty(name).is_some_and(|time| Millis::parse_rfc3339(time).is_none()) {
+            return Err(Failure::permanent(format!("the template's github.checkRun.{name} is not an RFC 3339 time")));
+        }
+    }
+    if body.contains_key("conclusion") {
+        body.entry("status").or_insert_with(|| "completed".into());
+    } else if body.text("status") == "completed" || body.contains_key("completed_at") {
+        return Err(Failure::permanent("the template's github.checkRun is completed, so it needs a conclusion"));
+    }
+    body.insert("head_sha".to_owned(), revision.into());
+    body.insert("external_id".to_owned(), "argocd-notifications".into());
+    Ok(body.into())
+}

@@ -1,0 +1,93 @@
+//! Opsgenie: creates and closes alerts.
+
+use serde_json::{Map, Value, json};
+use windlass_protocol::percent;
+
+use super::{
+    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, join_url},
+    fields::{Field, Fields as _, InvalidField, Shape, TEXT},
+    message::{IncidentAction, truncate},
+    settings::{RecipientMap, SettingsReader, host_of, is_loopback},
+};
+
+/// The source of every alert. Alert policies that were written for Argo CD can match this name.
+const SOURCE: &str = "Argo CD";
+/// The length at which Opsgenie cuts the title of an alert.
+const TITLE_CHARS_MAX: usize = 130;
+
+pub(super) const SETTINGS: &[Field] = &[("apiUrl", Shape::Literal), ("apiKeys", Shape::Map(&Shape::Secret))];
+
+pub(super) const PART: &[Field] = &[
+    ("description", TEXT),
+    ("priority", TEXT),
+    ("alias", TEXT),
+    ("note", TEXT),
+    ("entity", TEXT),
+    ("user", TEXT),
+    ("actions", Shape::List(&TEXT)),
+    ("tags", Shape::List(&TEXT)),
+    ("details", Shape::Map(&TEXT)),
+    ("visibleTo", Shape::List(&Shape::Object(&[("id", TEXT), ("type", TEXT), ("name", TEXT), ("username", TEXT)]))),
+];
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Opsgenie {
+    api_url: String,
+    pub(super) keys: RecipientMap,
+}
+
+impl Opsgenie {
+    pub(super) fn read(settings: &mut SettingsReader) -> Result<Self, InvalidField> {
+        let host = settings.values.non_empty("apiUrl").unwrap_or("api.opsgenie.com").trim();
+        let api_url = match host {
+            _ if host.contains("://") => settings.url("apiUrl", None)?,
+            _ if is_loopback(host_of(host)) => format!("http://{host}"),
+            _ => format!("https://{host}"),
+        };
+        Ok(Self { api_url, keys: settings.recipients("apiKeys") })
+    }
+
+    /// Creates or closes an alert. The state of an open incident is its alias.
+    pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
+        let message = delivery.message;
+        let key = self.keys.get(delivery.recipient)?;
+        let alias = delivery.state.map(str::to_owned).or_else(|| message.alert_key("alias"));
+        let (path, body) = match &alias {
+            Some(alias) if message.incident_action() == Some(IncidentAction::Resolve) => (
+                format!("v2/alerts/{}/close?identifierType=alias", percent::encode(alias)),
+                json!({"source": SOURCE, "note": message.text}),
+            ),
+            _ => ("v2/alerts".to_owned(), alert(delivery, alias.as_deref())?),
+        };
+        let request = Request::json("POST", join_url(&self.api_url, &path), &body)
+            .header("content-type", "application/json; charset=utf-8")
+            .header("authorization", format!("GenieKey {key}"));
+        transport.request(request).await?.success("Opsgenie")?;
+        Ok(StateChange::for_incident(message, alias))
+    }
+}
+
+fn alert(delivery: &Delivery<'_>, alias: Option<&str>) -> Result<Value, Failure> {
+    let (message, part) = (delivery.message, &delivery.message.part);
+    if message.text.is_empty() {
+        return Err(Failure::permanent("the template has no message, which Opsgenie requires"));
+    }
+    if !["", "P1", "P2", "P3", "P4", "P5"].contains(&part.text("priority")) {
+        return Err(Failure::permanent("the template's opsgenie.priority is invalid; use P1, P2, P3, P4 or P5"));
+    }
+    let mut alert: Map<String, Value> = part.clone();
+    alert.retain(|_, value| value.as_str() != Some(""));
+    alert.insert("message".to_owned(), message.text.as_str().into());
+    if part.non_empty("description").is_none() {
+        if message.has_defaults() {
+            alert.insert("message".to_owned(), truncate(message.headline(), TITLE_CHARS_MAX).into());
+            alert.insert("description".to_owned(), message.text.as_str().into());
+        } else if !part.is_empty() {
+            return Err(Failure::permanent("the template's opsgenie part has no description; add one"));
+        }
+    }
+    alert.extend(alias.map(|alias| ("alias".to_owned(), alias.into())));
+    alert.insert("responders".to_owned(), json!([{"type": "team", "id": delivery.recipient}]));
+    alert.insert("source".to_owned(), SOURCE.into());
+    Ok(alert.into())
+}

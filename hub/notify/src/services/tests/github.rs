@@ -1,0 +1,114 @@
+//! Tests of the requests to GitHub.
+
+use super::*;
+
+const REPOSITORY: &str = "https://api.github.com/repos/shop/deploy";
+
+fn github() -> Service {
+    service("github", "{appID: 1, installationID: '2', privateKey: first}")
+}
+
+fn app() -> Value {
+    json!({
+        "spec": {"sources": [{"repoURL": "https://charts.test/a/b", "chart": "c"}, {"repoURL": "git@github.com:shop/deploy.git"}]},
+        "status": {"operationState": {"syncResult": {"revisions": ["1.0.0", "c0ffee"]}}},
+    })
+}
+
+/// Sends a part, and returns the requests after the one for the token.
+fn send(part: &Value, responses: &[(u16, Value)]) -> Recorder {
+    let mut recorder = Recorder::replying(&[&[(201, json!({"token": "t-1"}))], responses].concat());
+    let message = message(&github(), json!({"message": "ä".repeat(141), "github": part}), &app());
+    assert_eq!(recorder.send(&github(), "", &message, None), SENT);
+    assert_eq!(recorder.requests.remove(0).url, "https://api.github.com/app/installations/2/access_tokens");
+    recorder.requests.iter_mut().for_each(|request| request.url = request.url.replace(REPOSITORY, ""));
+    recorder
+}
+
+#[test]
+fn a_status_is_set_on_the_commit_of_the_first_git_source() {
+    let recorder = send(&json!({"status": {"state": "success", "label": "cd"}}), &[]);
+    assert_eq!(recorder.calls(), ["POST /statuses/c0ffee"]);
+    assert_eq!(recorder.header(0, "authorization"), Some("token t-1"));
+    assert_eq!(recorder.json(0)["description"], "ä".repeat(137) + "...");
+}
+
+#[test]
+fn a_deployment_is_created_once() {
+    let part = json!({"deployment": {"state": "success", "environment": "prod east", "requiredContexts": []}});
+    let list = "GET /deployments?environment=prod+east&ref=c0ffee";
+    let recorder = send(&part, &[(200, json!([])), (201, json!({"id": 5}))]);
+    assert_eq!(recorder.calls(), [list, "POST /deployments", "POST /deployments/5/statuses"]);
+    let expected = json!({
+        "ref": "c0ffee", "environment": "prod east", "required_contexts": [], "auto_merge": true, "transient_environment": false,
+    });
+    assert_eq!(recorder.json(1), expected);
+    assert_eq!(send(&part, &[(200, json!([{"id": 6}]))]).calls(), [list, "POST /deployments/6/statuses"]);
+}
+
+#[test]
+fn a_tagged_comment_is_updated_on_any_page() {
+    let body = "up\n<!-- argocd-notifications a -->";
+    let responses = [
+        (200, json!([{"number": 3}, {"number": 4}])),
+        (200, json!(vec![json!({"id": 1, "body": "other"}); 30])),
+        (200, json!([{"id": 77, "body": body}])),
+        (200, json!({})),
+        (200, json!([])),
+    ];
+    let recorder = send(&json!({"pullRequestComment": {"content": "up", "commentTag": "a"}}), &responses);
+    let expected = [
+        "GET /commits/c0ffee/pulls",
+        "GET /issues/3/comments",
+        "GET /issues/3/comments?page=2",
+        "PATCH /issues/comments/77",
+        "GET /issues/4/comments",
+        "POST /issues/4/comments",
+    ];
+    assert_eq!(recorder.calls(), expected);
+    assert_eq!([&recorder.json(3)["body"], &recorder.json(5)["body"]], [body; 2]);
+}
+
+#[test]
+fn check_runs_and_dispatches_are_sent() {
+    let dispatch = json!({"event_type": "deployed", "client_payload": "{\"a\": 1}"});
+    let recorder =
+        send(&json!({"checkRun": {"name": "cd", "conclusion": "success"}, "repositoryDispatch": dispatch}), &[]);
+    assert_eq!(recorder.calls(), ["POST /check-runs", "POST /dispatches"]);
+    assert_eq!([&recorder.json(0)["status"], &recorder.json(0)["head_sha"]], ["completed", "c0ffee"]);
+    assert_eq!(recorder.json(1), json!({"event_type": "deployed", "client_payload": {"a": 1}}));
+}
+
+#[test]
+fn a_token_is_reused_only_with_the_same_key_and_until_it_is_rejected() {
+    let status = message(&github(), json!({"github": {"status": {"state": "success"}}}), &app());
+    let mut recorder = Recorder::default();
+    let mut count_requests = |service: &Service, response: Option<Response>| {
+        recorder.requests.clear();
+        recorder.responses.extend(response);
+        (recorder.send(service, "", &status, None) == SENT, recorder.requests.len())
+    };
+    assert_eq!(count_requests(&github(), None), (true, 2));
+    assert_eq!(count_requests(&github(), None), (true, 1));
+    assert_eq!(count_requests(&service("github", "{appID: 1, installationID: 2, privateKey: other}"), None), (true, 2));
+    assert_eq!(count_requests(&github(), Some(response(401, &json!({})))), (false, 1));
+    assert_eq!(count_requests(&github(), None), (true, 2));
+}
+
+#[test]
+fn rate_limits_are_retried_and_rejections_are_reported() {
+    let status = message(&github(), json!({"github": {"status": {"state": "fine"}}}), &app());
+    let reset = (NOW.as_secs() + 90).to_string();
+    let headers = vec![("x-ratelimit-remaining".into(), "0".into()), ("x-ratelimit-reset".into(), reset)];
+    let mut recorder = Recorder::default();
+    recorder.responses.push_back(Response { status: 403, headers, body: Vec::new() });
+    let outcome = recorder.send(&github(), "", &status, None);
+    assert!(matches!(outcome, Outcome::Retry { retry_after: Some(wait), .. } if wait.as_secs() == 90), "{outcome:?}");
+
+    let invalid = json!({"message": "Validation Failed", "errors": [{"message": "state is not included"}]});
+    let mut recorder = Recorder::replying(&[(201, json!({"token": "t"})), (422, invalid)]);
+    assert_fails(&recorder.send(&github(), "", &status, None), "Validation Failed: state is not included");
+
+    let unsynced = message(&github(), json!({"github": {"status": {}}}), &json!({"spec": app()["spec"]}));
+    assert_fails(&recorder.send(&github(), "", &unsynced, None), "revisionPath");
+}

@@ -1,0 +1,99 @@
+//! Tests of the services that open and resolve incidents.
+
+use super::*;
+
+const RESOLVED: Outcome = Outcome::Sent { state: StateChange::Remove };
+
+fn with_incident(message: Message, action: IncidentAction) -> Message {
+    Message { incident: Some(Incident { key: "disconnected/east".to_owned(), action }), ..message }
+}
+
+/// Opens an incident with `template`, and resolves it with a plain message.
+fn open_and_resolve(service: &Service, template: Value) -> Recorder {
+    let open = with_incident(message(service, template, &json!({})), IncidentAction::Open);
+    let resolve = with_incident(Message::plain("back"), IncidentAction::Resolve);
+    assert_eq!(open.state_key(service.kind(), "ops").unwrap(), resolve.state_key(service.kind(), "ops").unwrap());
+    let mut recorder = Recorder::default();
+    let state = stored_state(recorder.send(service, "ops", &open, None));
+    assert_eq!(recorder.send(service, "ops", &resolve, Some(&state)), RESOLVED);
+    recorder
+}
+
+#[test]
+fn pagerduty_resolves_the_alert_that_it_triggered() {
+    let pagerduty = service("pagerdutyv2", "serviceKeys: {ops: routing}");
+    for (part, key) in [(Value::Null, "disconnected/east"), (json!({"dedupKey": "own"}), "own")] {
+        let recorder = open_and_resolve(&pagerduty, json!({"message": "down\nsince noon", "pagerdutyv2": part}));
+        assert_eq!(recorder.calls(), ["POST https://events.pagerduty.com/v2/enqueue"; 2]);
+        let event = recorder.json(0);
+        assert_eq!(
+            [&event["event_action"], &event["dedup_key"], &event["payload"]["summary"]],
+            ["trigger", key, "down"]
+        );
+        assert_eq!(recorder.json(1), json!({"routing_key": "routing", "event_action": "resolve", "dedup_key": key}));
+    }
+}
+
+#[test]
+fn opsgenie_closes_the_alert_that_it_created() {
+    let opsgenie = service("opsgenie", "{apiUrl: api.eu.opsgenie.com, apiKeys: {ops: key}}");
+    let recorder = open_and_resolve(&opsgenie, json!({"message": "down"}));
+    let alerts = "POST https://api.eu.opsgenie.com/v2/alerts";
+    assert_eq!(
+        recorder.calls(),
+        [alerts.to_owned(), format!("{alerts}/disconnected%2Feast/close?identifierType=alias")]
+    );
+    assert_eq!(recorder.json(0)["alias"], "disconnected/east");
+    assert_eq!(recorder.header(1, "authorization"), Some("GenieKey key"));
+}
+
+#[test]
+fn alertmanager_ends_the_alert_with_the_same_labels() {
+    let alertmanager = service("alertmanager", "targets: ['am.test:9093']");
+    let recorder = open_and_resolve(&alertmanager, json!({"alertmanager": {"labels": {"team": "a"}}}));
+    let (open, resolve) = (&recorder.json(0)[0], &recorder.json(1)[0]);
+    assert_eq!([&open["labels"], &resolve["labels"]], [&json!({"alertname": "down", "team": "a"}); 2]);
+    assert_eq!([&open["endsAt"], &resolve["endsAt"]], ["2026-01-02T00:00:00Z", "2026-01-01T00:00:00Z"]);
+}
+
+#[test]
+fn one_alertmanager_replica_is_enough() {
+    let alertmanager = service("alertmanager", "{targets: [a.test, b.test], scheme: https, bearerToken: token}");
+    let app = json!({"spec": {"source": {"repoURL": "git@git.test:a/b.git"}}});
+    let alert = message(&alertmanager, json!({"alertmanager": {"labels": {"a": "1"}}}), &app);
+    let mut recorder = Recorder::replying(&[(500, json!({}))]);
+    assert_eq!(recorder.send(&alertmanager, "", &alert, None), SENT);
+    assert_eq!(recorder.calls(), ["POST https://a.test/api/v2/alerts", "POST https://b.test/api/v2/alerts"]);
+    assert_eq!(recorder.json(1)[0]["generatorURL"], "https://git.test/a/b.git");
+    assert_eq!(recorder.json(1)[0].get("endsAt"), None);
+    let outcome = Recorder::replying(&[(400, json!({})), (503, json!({}))]).send(&alertmanager, "", &alert, None);
+    assert!(matches!(outcome, Outcome::Retry { .. }), "{outcome:?}");
+}
+
+#[test]
+fn required_fields_have_defaults_only_in_built_in_messages() {
+    for (kind, settings, part, missing) in [
+        ("pagerdutyv2", "serviceKeys: {ops: k}", Value::Null, "pagerdutyv2.summary"),
+        ("opsgenie", "apiKeys: {ops: k}", json!({}), "description"),
+        ("alertmanager", "targets: [am.test]", json!({}), "labels"),
+    ] {
+        let service = service(kind, settings);
+        let written = message(&service, json!({"message": "m", kind: part}), &json!({}));
+        assert_fails(&Recorder::default().send(&service, "ops", &written, None), missing);
+        assert_eq!(Recorder::default().send(&service, "ops", &Message::plain("m"), None), SENT);
+    }
+}
+
+#[test]
+fn a_later_opsgenie_part_keeps_the_lists_that_it_does_not_have() {
+    let opsgenie = service("opsgenie", "apiKeys: {ops: k}");
+    let templates = [
+        json!({"message": "m", "opsgenie": {"description": "first", "priority": "P1", "tags": ["t"]}}),
+        json!({"opsgenie": {"description": "second"}}),
+    ];
+    let mut recorder = Recorder::default();
+    recorder.send(&opsgenie, "ops", &try_message(&opsgenie, &templates, &json!({})).unwrap(), None);
+    let alert = recorder.json(0);
+    assert_eq!([&alert["description"], &alert["tags"][0]], ["second", "t"]);
+    assert_eq!(alert.get("priority"), None);
+}
