@@ -1,3 +1,46 @@
 //! The notification rules: settings, subscriptions, triggers, templates and service requests.
+//!
+//! ```text
+//! ConfigMap and Secret ── Settings::parse ──> Settings, with a Problem for each bad key
+//! Application, Keys ───── Rules::evaluate ──> new Keys, Notifications
+//! FleetEvent ──────────── Rules::announce ──> Notifications
+//! Notification ────────── Settings::prepare ─> Prepared ── services::deliver
+//! ```
+//!
+//! The caller stores the [`Keys`] and queues the [`Notification`]s in one transaction. A notification contains a
+//! snapshot of its subject and the names of its templates, and is rendered only when it is sent. It therefore contains
+//! no secret, and a slow template or Git lookup does not delay the evaluation of other Applications.
+//!
+//! This crate reads no clock, file or socket.
 
+mod catalogue;
+mod event;
+mod fields;
+mod keys;
+mod notification;
+mod problem;
+mod render;
+mod repository;
+mod rules;
+mod selector;
 pub mod services;
+mod settings;
+mod subscriptions;
+mod trigger;
+mod variables;
+
+pub use self::{
+    event::{EventSubject, FleetEvent, RolloutInfo},
+    keys::{KEYS_MAX, Keys, NOTIFIED_ANNOTATION},
+    notification::{Notification, SNAPSHOT_BYTES_MAX},
+    problem::{NameKind, Problem, ProblemKind},
+    render::{PrepareError, Prepared},
+    repository::{AppDetails, CommitMetadata, LookupError, NoRepository, Repository},
+    rules::{Announcement, ApplicationInput, ConditionResult, Evaluation, Mode, Rules},
+    settings::{CONFIG_MAP, SECRET, Scope, Secrets, Settings, is_self_service_enabled},
+    subscriptions::{Destination, check_annotations},
+    trigger::{Condition, Trigger},
+};
+
+/// Labels, annotations or the data of a ConfigMap.
+pub type StringMap = std::collections::BTreeMap<String, String>;

@@ -21,7 +21,10 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     ("windlass-delivery", &["windlass-protocol", "windlass-transport", "windlass-outgoing", "windlass-notify"]),
     ("windlass-hub-core", &["windlass-protocol", "windlass-generate", "windlass-rollout"]),
     ("windlass-render", &["windlass-protocol", "windlass-template"]),
-    ("windlass-lint", &["windlass-protocol", "windlass-generate", "windlass-hub-core", "windlass-render"]),
+    (
+        "windlass-lint",
+        &["windlass-protocol", "windlass-generate", "windlass-hub-core", "windlass-notify", "windlass-render"],
+    ),
     ("windlass-engine", &["windlass-protocol"]),
     ("windlass-interpreter", &["windlass-protocol", "windlass-engine"]),
     ("windlass-store", &["windlass-protocol"]),
@@ -134,7 +137,8 @@ const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 10] = [
+pub(super) const PURE: [&str; 11] = [
+    "windlass-notify",
     "windlass-expr",
     "windlass-rollout",
     "windlass-fields",

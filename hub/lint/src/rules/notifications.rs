@@ -7,6 +7,7 @@ use std::{
 
 use regex::Regex;
 use serde_json::Value;
+use windlass_notify::{ProblemKind, Scope, Secrets, Settings, StringMap};
 use windlass_protocol::{json, yaml};
 
 use crate::{
@@ -16,6 +17,16 @@ use crate::{
     repository::{Document, Repository},
 };
 
+static INVALID_SETTING: Rule = Rule::new(
+    "notifications/invalid-setting",
+    Severity::Error,
+    "A key of `argocd-notifications-cm` is invalid, so the hub disables that key.",
+);
+static IGNORED_SETTING: Rule = Rule::new(
+    "notifications/ignored-setting",
+    Severity::Warning,
+    "A key or field of `argocd-notifications-cm` is unknown or has no effect.",
+);
 static UNKNOWN_NAME: Rule = Rule::new(
     "notifications/unknown-name",
     Severity::Error,
@@ -31,7 +42,7 @@ static EMPTY_REQUEST: Rule = Rule::new(
     "notifications/empty-request",
     Severity::Warning,
     "A webhook's request is defined under `webhook:` in the notification template. Without that section, the \
-     request has no body.",
+     request is a GET with the plain message as its body.",
 );
 static NO_VALUE: Rule = Rule::new(
     "notifications/no-value",
@@ -52,12 +63,25 @@ static NOT_SELECTED: Rule = Rule::new(
     Severity::Info,
     "No subscription selects an Application, so no notification is sent when it fails.",
 );
-pub(super) static RULES: &[&Rule] =
-    &[&UNKNOWN_NAME, &WEBHOOK_RECIPIENT, &EMPTY_REQUEST, &NO_VALUE, &UNUSED_SERVICE, &REPEATED, &NOT_SELECTED];
+pub(super) static RULES: &[&Rule] = &[
+    &INVALID_SETTING,
+    &IGNORED_SETTING,
+    &UNKNOWN_NAME,
+    &WEBHOOK_RECIPIENT,
+    &EMPTY_REQUEST,
+    &NO_VALUE,
+    &UNUSED_SERVICE,
+    &REPEATED,
+    &NOT_SELECTED,
+];
 
 static SECRET: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"\$([A-Za-z][\w-]*)").ok());
 static FIELD: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"\.(context\.\w+|app\.metadata\.labels\.\w+|app\.status\.health\.message)\b").ok());
+
+/// Empty settings, which contain only the built-in triggers and templates.
+static CATALOGUE: LazyLock<Settings> =
+    LazyLock::new(|| Settings::parse(Scope::Central { self_service: false }, &StringMap::new(), &Secrets::new()));
 
 /// The parsed `argocd-notifications-cm` ConfigMap, with services, templates and triggers indexed by name.
 struct Configuration<'r> {
@@ -72,6 +96,7 @@ struct Configuration<'r> {
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
     for map in repository.of_kind("", "ConfigMap").filter(|map| map.name() == "argocd-notifications-cm") {
         let configuration = Configuration::read(map);
+        invalid_settings(map, findings);
         secrets(repository, map, findings);
         configuration.triggers(findings);
         configuration.subscriptions(findings);
@@ -117,7 +142,10 @@ impl<'r> Configuration<'r> {
         for (name, trigger) in &self.triggers {
             let setting = format!("trigger.{name}");
             for condition in trigger.as_array().into_iter().flatten() {
-                for template in texts(condition, "send").filter(|template| !self.templates.contains_key(template)) {
+                let is_defined = |template: &str| {
+                    self.templates.contains_key(template) || CATALOGUE.templates().any(|(name, _)| name == template)
+                };
+                for template in texts(condition, "send").filter(|template| !is_defined(template)) {
                     let message = format!("`template.{template}` is not defined, so no notification is sent");
                     findings.push(self.finding(&UNKNOWN_NAME, &setting, template, message));
                 }
@@ -135,8 +163,11 @@ impl<'r> Configuration<'r> {
     }
 
     fn subscriptions(&self, findings: &mut Findings) {
+        let is_defined = |trigger: &str| {
+            self.triggers.contains_key(trigger) || CATALOGUE.triggers().any(|(name, _)| name == trigger)
+        };
         for subscription in &self.subscriptions {
-            for trigger in texts(subscription, "triggers").filter(|trigger| !self.triggers.contains_key(trigger)) {
+            for trigger in texts(subscription, "triggers").filter(|trigger| !is_defined(trigger)) {
                 let message = format!("`trigger.{trigger}` is not defined, so this subscription never fires");
                 findings.push(self.finding(&UNKNOWN_NAME, "subscriptions", trigger, message));
             }
@@ -175,8 +206,9 @@ impl<'r> Configuration<'r> {
         });
         let silent = super::summarize_names(silent);
         if !silent.is_empty() {
-            let message =
-                format!("webhook '{service}' receives requests without a body from these templates: {silent}");
+            let message = format!(
+                "webhook '{service}' receives only the plain message, in a GET request, from these templates: {silent}"
+            );
             let finding = self.finding(&EMPTY_REQUEST, "subscriptions", recipient, message);
             findings.push(
                 finding.help(format!("add `webhook: {{{service}: {{method: POST, body: …}}}}` to each template")),
@@ -265,6 +297,24 @@ impl<'r> Configuration<'r> {
             );
             findings.push(self.finding(&NOT_SELECTED, "subscriptions", "subscriptions", message));
         }
+    }
+}
+
+/// Reports the keys that the hub disables or ignores. Other rules report undefined names, with exact positions.
+fn invalid_settings(map: Document<'_>, findings: &mut Findings) {
+    let entries = json::at(map.value, &["data"]).and_then(Value::as_object).into_iter().flatten();
+    let data: StringMap = entries.filter_map(|(key, text)| Some((key.clone(), text.as_str()?.to_owned()))).collect();
+    for problem in Settings::check(&data) {
+        let rule = match problem.kind {
+            ProblemKind::Invalid { .. }
+            | ProblemKind::ObsoleteFormat
+            | ProblemKind::NoTrigger
+            | ProblemKind::InvalidRecipient { .. } => &INVALID_SETTING,
+            ProblemKind::UnknownKey { .. } | ProblemKind::Ignored { .. } => &IGNORED_SETTING,
+            _ => continue,
+        };
+        let place = map.file.find(&problem.key, map.at(&["data", &problem.key]).place().line);
+        findings.push(Finding::new(rule, map.file, place, problem.to_string()));
     }
 }
 

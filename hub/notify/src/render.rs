@@ -1,0 +1,206 @@
+//! Renders a queued notification with the current settings.
+
+use std::{rc::Rc, sync::Arc};
+
+use serde_json::{Value, json};
+use sha1::{Digest as _, Sha1};
+use windlass_protocol::time::Millis;
+use windlass_template::{
+    Limits,
+    go::{self, Session, TimeAndSeed},
+    notification::{bytes_map, string_map, strings_namespace, time_namespace, unstructured},
+};
+
+use crate::{
+    notification::Notification,
+    problem::ProblemKind,
+    repository::Repository,
+    services::{self, Delivery, Message, Rendered, Renderer, Service, ServiceKind, Template},
+    settings::{Settings, TemplateSetting},
+    subscriptions::Destination,
+    variables::{self, Lookups, TEMPLATE_NAME},
+};
+
+/// The limits that all fields of one message share.
+const LIMITS: Limits = Limits { output_bytes: 1 << 20, depth: 64, steps: 1_000_000 };
+/// The maximum length of the reason in [`PrepareError::Template`], which is stored and shown to users.
+const REASON_BYTES_MAX: usize = 1024;
+
+/// A rendered message and the service that sends it. It can contain secrets, so it must not be stored or logged.
+#[derive(Clone)]
+pub struct Prepared {
+    pub service: Arc<Service>,
+    pub recipient: String,
+    pub message: Message,
+}
+
+impl Prepared {
+    /// Returns the delivery. `state` is the value that is stored for [`Message::state_key`].
+    #[must_use]
+    pub fn delivery<'a>(&'a self, state: Option<&'a str>) -> Delivery<'a> {
+        Delivery { service: &self.service, recipient: &self.recipient, message: &self.message, state }
+    }
+}
+
+impl std::fmt::Debug for Prepared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Prepared").field("service", &self.service.name()).finish_non_exhaustive()
+    }
+}
+
+/// The reason why a notification cannot be rendered.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PrepareError {
+    /// A repository lookup is in progress, so a later attempt can succeed.
+    #[error("a template is waiting for a repository lookup")]
+    Pending,
+    /// The service or a template is undefined or disabled, or the recipient is invalid.
+    #[error("{0}")]
+    Settings(ProblemKind),
+    #[error("failed to render {reason}. Correct the template in argocd-notifications-cm")]
+    Template { reason: String },
+}
+
+impl Settings {
+    /// Renders a notification for its service. These settings must be those of [`Notification::tenant`].
+    ///
+    /// # Errors
+    /// The settings lack the service or a template, or a template fails.
+    pub fn prepare(
+        &self,
+        notification: &Notification,
+        now: Millis,
+        repository: Arc<dyn Repository>,
+    ) -> Result<Prepared, PrepareError> {
+        let written = &notification.destination;
+        let destination = self.resolve_type_form(written).map_or_else(|| written.clone(), |(resolved, _)| resolved);
+        let service = self.find_service(&destination).map_err(PrepareError::Settings)?;
+        let found = self.find_templates(&notification.templates).map_err(PrepareError::Settings)?;
+        let is_built_in = !found.is_empty() && found.iter().all(|template| template.is_built_in);
+        let mut renderer = GoRenderer::new(self, notification, &destination, now, repository)?;
+        let application = notification.variables.get("app").unwrap_or(&Value::Null);
+        let mut message = services::compose(service, &templates(&found), application, &mut renderer)
+            .map_err(|error| renderer.explain(&error))?;
+        if is_built_in && service.kind() == ServiceKind::Webhook {
+            // The part for a webhook is keyed by the service's name, so the catalogue cannot contain one.
+            let part = json!({"webhook": {service.name(): {"method": "POST", "body": "{{toJson .payload}}"}}});
+            let template = Template::parse("payload", &part).map_err(|error| renderer.explain(&error))?.value;
+            renderer.set("payload", &webhook_payload(notification, &message.text))?;
+            let mut all = templates(&found);
+            all.push(&template);
+            message = services::compose(service, &all, application, &mut renderer)
+                .map_err(|error| renderer.explain(&error))?;
+        }
+        message.incident.clone_from(&notification.incident);
+        message.use_defaults = found.iter().any(|template| template.is_built_in);
+        Ok(Prepared { service: Arc::clone(service), recipient: destination.recipient, message })
+    }
+
+    /// Renders all parts of a notification's templates, without a service.
+    ///
+    /// # Errors
+    /// The settings lack a template, or a template fails.
+    pub fn preview(
+        &self,
+        notification: &Notification,
+        now: Millis,
+        repository: Arc<dyn Repository>,
+    ) -> Result<Value, PrepareError> {
+        let found = self.find_templates(&notification.templates).map_err(PrepareError::Settings)?;
+        let mut renderer = GoRenderer::new(self, notification, &notification.destination, now, repository)?;
+        let application = notification.variables.get("app").unwrap_or(&Value::Null);
+        services::preview(&templates(&found), application, &mut renderer).map_err(|error| renderer.explain(&error))
+    }
+}
+
+fn templates<'a>(found: &[&'a TemplateSetting]) -> Vec<&'a Template> {
+    found.iter().map(|setting| &setting.template).collect()
+}
+
+/// Returns the body that a webhook receives from the built-in templates.
+fn webhook_payload(notification: &Notification, text: &str) -> Value {
+    let mut payload = json!({
+        "trigger": notification.trigger,
+        "subject": notification.subject,
+        "time": notification.created.rfc3339(),
+        "text": text,
+    });
+    if let (Some(payload), Some(event)) = (payload.as_object_mut(), notification.variables.get("event")) {
+        payload.insert("event".to_owned(), event.clone());
+    }
+    payload
+}
+
+/// Executes Go templates with the variables of one notification.
+struct GoRenderer<'a> {
+    settings: &'a Settings,
+    data: go::Map,
+    session: Session,
+    lookups: Rc<Lookups>,
+}
+
+impl<'a> GoRenderer<'a> {
+    fn new(
+        settings: &'a Settings,
+        notification: &Notification,
+        destination: &Destination,
+        now: Millis,
+        repository: Arc<dyn Repository>,
+    ) -> Result<Self, PrepareError> {
+        let lookups = Lookups::new(repository, notification.variables.get("app").cloned().unwrap_or_default());
+        let mut context = settings.context.clone();
+        context.insert("notificationType".to_owned(), destination.service.clone());
+        let secrets = settings
+            .visible_secrets()
+            .map(|secrets| bytes_map(secrets.iter().map(|(name, value)| (name.as_str(), value.as_slice()))));
+        let variables = [
+            ("context", string_map(context.iter().map(|(name, value)| (name.as_str(), value.as_str())))),
+            ("serviceType", destination.service.as_str().into()),
+            ("recipient", destination.recipient.as_str().into()),
+            ("time", time_namespace()),
+            ("strings", strings_namespace()),
+            ("repo", lookups.namespace()),
+        ];
+        let variables = variables.into_iter().chain(secrets.map(|secrets| ("secrets", secrets)));
+        let data = go::Map::new(variables.map(|(name, value)| (name.into(), value)).collect(), go::Element::Any);
+        let clock = TimeAndSeed { now_millis: i64::try_from(now.0).unwrap_or_default(), seed: seed(notification) };
+        let renderer = Self { settings, data, session: Session::new(&LIMITS, Some(clock)), lookups };
+        for (name, value) in notification.variables.as_object().into_iter().flatten() {
+            renderer.set(name, value)?;
+        }
+        Ok(renderer)
+    }
+
+    fn set(&self, name: &str, value: &Value) -> Result<(), PrepareError> {
+        self.data.insert(name.into(), unstructured(value).map_err(|error| self.explain(&error))?);
+        Ok(())
+    }
+
+    fn explain(&self, error: &impl std::fmt::Display) -> PrepareError {
+        if self.lookups.take_pending() {
+            return PrepareError::Pending;
+        }
+        let mut reason = self.settings.secrets.redact(&error.to_string());
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        PrepareError::Template { reason }
+    }
+}
+
+impl Renderer for GoRenderer<'_> {
+    fn render(&mut self, source: &str) -> Result<Rendered, String> {
+        let data = go::Value::Map(self.data.clone());
+        variables::parse_template(source)
+            .and_then(|templates| templates.execute_with_actions(TEMPLATE_NAME, &data, &self.session))
+            .map(|(text, actions)| Rendered { text, actions })
+            .map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the seed of the random functions. It depends only on the notification, so a `uuidv4` is the same in every
+/// attempt, and a receiver can use it to detect duplicates.
+fn seed(notification: &Notification) -> [u8; 32] {
+    let digest = Sha1::digest(serde_json::to_vec(notification).unwrap_or_default());
+    let mut seed = [0; 32];
+    seed.iter_mut().zip(digest).for_each(|(byte, value)| *byte = value);
+    seed
+}

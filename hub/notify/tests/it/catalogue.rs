@@ -1,0 +1,137 @@
+//! The built-in triggers and templates for Applications.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_notify::{NoRepository, Notification, services::IncidentAction};
+
+use crate::harness::{HOOK, NOTHING, NOW, Timeline, application, healthy, render, settings};
+
+const SLACK: (&str, &str) = ("service.slack", "token: t");
+
+fn subscribed(trigger: &str) -> Timeline {
+    Timeline::new(settings(&[SLACK]).with_default_url("https://hub.example.com/"))
+        .subscribe(&format!("{trigger}.slack"), "ops")
+}
+
+/// Returns the indexes of the states for which the trigger sends.
+fn sending(trigger: &str, states: &[(&str, &str, &str)]) -> Vec<usize> {
+    let mut timeline = subscribed(trigger);
+    let sends = |(_, (phase, revision, health)): &(usize, &(&str, &str, &str))| {
+        !timeline.triggers(application(phase, revision, health)).is_empty()
+    };
+    states.iter().enumerate().filter(sends).map(|(index, _)| index).collect()
+}
+
+#[test]
+fn a_rollback_is_a_deployment_and_a_replaced_pod_is_not() {
+    let states = [
+        ("Succeeded", "c1", "Progressing"),
+        ("Succeeded", "c1", "Healthy"),
+        ("Succeeded", "c1", "Progressing"),
+        ("Running", "c1", "Healthy"),
+        ("Succeeded", "c1", "Healthy"),
+        ("Failed", "c2", "Degraded"),
+        ("Succeeded", "c1", "Healthy"),
+    ];
+    assert_eq!(sending("on-deployed", &states), [1, 6]);
+    assert_eq!(sending("on-created", &states), [0]);
+}
+
+#[test]
+fn a_second_outage_is_announced_and_a_crash_loop_is_one_outage() {
+    let states =
+        ["Healthy", "Degraded", "Progressing", "Degraded", "Healthy", "Progressing", "Healthy", "Degraded", "Healthy"];
+    let states = states.map(|health| ("Succeeded", "c1", health));
+    assert_eq!(sending("on-health-degraded", &states), [1, 7]);
+    assert_eq!(sending("on-health-recovered", &states), [4, 8]);
+}
+
+#[test]
+fn a_failure_is_announced_again_only_after_a_success() {
+    let states = ["Failed", "Running", "Error", "Succeeded", "Failed"].map(|phase| (phase, "c1", "Healthy"));
+    assert_eq!(sending("on-sync-failed", &states), [0, 4]);
+}
+
+#[test]
+fn each_source_of_several_causes_a_deployment_and_one_key_remains() {
+    let mut timeline = subscribed("on-deployed");
+    for revisions in [["a", "x"], ["a", "y"], ["b", "y"]] {
+        let mut application = healthy();
+        application["status"]["operationState"]["syncResult"] = json!({"revisions": revisions});
+        let sent = timeline.evaluate(application).notifications;
+        assert!(render(&timeline.central, &sent[0]).contains(&format!("Revision: {}", revisions.join(", "))));
+    }
+    assert_eq!(timeline.keys.len(), 1);
+}
+
+#[test]
+fn a_commit_that_is_not_synced_announces_nothing() {
+    let mut timeline = subscribed("on-deployed");
+    let mut application = healthy();
+    assert_eq!(timeline.triggers(application.clone()), ["on-deployed"]);
+    application["status"]["sync"]["revision"] = "c2".into();
+    assert_eq!(timeline.triggers(application), NOTHING);
+}
+
+#[test]
+fn a_recovery_resolves_the_incident_of_the_outage() {
+    let degraded = application("Succeeded", "c1", "Degraded");
+    assert_eq!(subscribed("on-health-degraded").evaluate(degraded.clone()).notifications[0].incident, None);
+    let mut timeline = subscribed("on-health-degraded").subscribe("on-health-recovered.slack", "ops");
+    let [opened, resolved] = [degraded, healthy()].map(|state| timeline.evaluate(state).notifications.remove(0));
+    let [opened, resolved] = [opened.incident.unwrap(), resolved.incident.unwrap()];
+    assert_eq!((opened.action, resolved.action), (IncidentAction::Open, IncidentAction::Resolve));
+    assert_eq!(opened.key, resolved.key);
+}
+
+#[test]
+fn removing_the_key_of_a_notification_repeats_it() {
+    for trigger in ["on-deployed", "on-health-recovered", "on-created"] {
+        let mut timeline = subscribed(trigger);
+        let states = [application("Succeeded", "c1", "Degraded"), healthy()];
+        let sent: Vec<_> = states.into_iter().flat_map(|state| timeline.evaluate(state).notifications).collect();
+        timeline.keys.remove(&sent[0].key).unwrap();
+        assert_eq!(timeline.triggers(healthy()), [trigger]);
+    }
+}
+
+#[test]
+fn a_failure_names_the_cluster_revision_and_error() {
+    let mut timeline = subscribed("on-sync-failed");
+    let mut failed = application("Failed", "c2", "Healthy");
+    failed["status"]["operationState"]["message"] = "Job \"migrate\" failed".into();
+    let sent = timeline.evaluate(failed).notifications;
+    assert_eq!(
+        render(&timeline.central, &sent[0]),
+        "Application shop failed to sync.\nCluster: oslo\nRevision: c2\nError: Job \"migrate\" failed\n\
+         https://hub.example.com/applications/team/shop"
+    );
+}
+
+#[test]
+fn application_templates_render_without_a_status_or_url() {
+    let settings = settings(&[HOOK]);
+    let new = json!({"metadata": {"namespace": "team", "name": "say \"hi\""}, "spec": {}});
+    let names: Vec<&str> = settings.templates().map(|(name, _)| name).filter(|name| name.starts_with("app-")).collect();
+    assert_eq!(names.len(), 9);
+    for name in names {
+        let destination = windlass_notify::Destination::parse("hook");
+        let notification = Notification::manual(destination, vec![name.to_owned()], &new, None, NOW);
+        let preview = settings.preview(&notification, NOW, Arc::new(NoRepository)).unwrap();
+        assert!(!preview.to_string().contains("<no value>"), "{preview}");
+        let part = settings.prepare(&notification, NOW, Arc::new(NoRepository)).unwrap().message.part;
+        let body: Value = serde_json::from_str(part["body"].as_str().unwrap()).unwrap();
+        assert_eq!((&part["method"], &body["text"]), (&json!("POST"), &preview["message"]));
+    }
+}
+
+#[test]
+fn a_broken_override_does_not_fall_back_to_the_catalogue() {
+    for broken in [("trigger.on-deployed", "[{when: 'a ='}]"), ("template.app-deployed", "message: '{{'")] {
+        let evaluation =
+            Timeline::new(settings(&[SLACK, broken])).subscribe("on-deployed.slack", "ops").evaluate(healthy());
+        assert_eq!(evaluation.notifications, []);
+        assert_eq!(evaluation.problems[0].key, broken.0);
+    }
+}
