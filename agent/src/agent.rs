@@ -85,8 +85,8 @@ async fn assemble(
         anyhow::Ok((checkpoint, (!restored.is_empty()).then_some(position)))
     })
     .await
-    .context("the task that loads the agent's checkpoint failed")?
-    .context("cannot load the agent's checkpoint")?;
+    .context("the agent cannot load its checkpoint (the desired state on its disk), because the loading task failed")?
+    .context("cannot load the agent's checkpoint (the desired state on its disk)")?;
     let name = lease_port.is_some().then(|| holder_name(&config.data)).transpose()?;
     let writer = SharedWriter::new(Writer::new(name, position));
     let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));

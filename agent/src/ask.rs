@@ -195,9 +195,10 @@ impl RequestHandler {
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
             AskRequest::Tree { .. } => lines(&self.tree(&self.readable_part(view).await?).await?),
-            AskRequest::Scope { .. } => {
-                Err(AskError::new(AskFailure::Invalid, "invalid request: the hub sent the project scope twice"))
-            }
+            AskRequest::Scope { .. } => Err(AskError::new(
+                AskFailure::Invalid,
+                "invalid request from the hub: it contains the AppProject's restrictions twice",
+            )),
             AskRequest::Change { of, object, change, subject } => {
                 // Do not log the patch, which may contain the values of a Secret.
                 let deletes = matches!(change, windlass_protocol::ask::ObjectChange::Delete { .. });

@@ -174,7 +174,8 @@ impl Checkpoint {
         let mut restored = RestoredState::default();
         let mut damaged = 0_usize;
         let mut forget = |key: &str, error: &CheckpointError| -> Result<(), CheckpointError> {
-            tracing::warn!(record = key, %error, "a checkpoint record is damaged; the agent will fetch the full desired state from the hub");
+            tracing::warn!(record = key, %error, "a record of the agent's checkpoint (the desired state on its disk) is damaged; \
+                 fetching the full desired state from the hub");
             damaged += 1;
             self.inner.store.commit(&[(key.to_owned(), None)])
         };
@@ -230,7 +231,7 @@ impl Checkpoint {
     pub(crate) fn accept(&self, change: &DesiredChange) -> Result<BTreeSet<NamespacedName>, CheckpointError> {
         self.inner.blobs.sync()?;
         if let Some(missing) = change.content.iter().find(|digest| !self.inner.blobs.contains(**digest)) {
-            let reason = format!("blob {missing} is missing from the agent's manifest cache");
+            let reason = format!("the content with digest {missing} is missing from the agent's manifest cache");
             return Err(CheckpointError::Damaged {
                 record: "the desired state received from the hub".to_owned(),
                 reason,
@@ -481,10 +482,10 @@ struct ResumeToStore<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BundleError {
     /// A manifest or the bundle's index is not stored.
-    #[error("blob {0} is missing from the agent's manifest cache")]
+    #[error("the content with digest {0} is missing from the agent's manifest cache")]
     Missing(Digest),
     /// A manifest or the bundle's index cannot be decoded.
-    #[error("cannot decode blob {digest} in the agent's manifest cache: {reason}")]
+    #[error("cannot decode the content with digest {digest} in the agent's manifest cache: {reason}")]
     Unreadable { digest: Digest, reason: String },
     /// The bundle exceeds one of the agent's limits.
     #[error(

@@ -367,8 +367,8 @@ impl Executor {
                 for application in orphaned {
                     let uids: Vec<String> = self.uids(&application);
                     for uid in uids {
-                        tracing::warn!(%application, "the hub no longer lists this Application but has not deleted it; its resources are \
-                             kept and it is reported as Orphaned");
+                        tracing::warn!(%application, "the hub no longer lists this Application, but has sent no request to delete it; the \
+                             agent keeps its resources and reports it as Orphaned");
                         self.shared.reporter().orphaned(&application, &uid);
                     }
                 }
@@ -676,7 +676,7 @@ impl Executor {
             let (application, uid) = key.clone();
             let forgotten = checkpoint.run(move |disk| disk.forget_assignment(&application, &uid)).await;
             if let Err(error) = &forgotten {
-                tracing::error!(application = %key.0, %error, "cannot remove the deleted Application from the checkpoint");
+                tracing::error!(application = %key.0, %error, "cannot remove the deleted Application from the desired state on the agent's disk");
             }
             TaskResult::Forgotten { key, ok: forgotten.is_ok() }
         });
@@ -693,7 +693,7 @@ impl Executor {
         self.tasks.spawn(async move {
             match checkpoint.run(Checkpoint::collect_garbage).await {
                 Ok(0) => {}
-                Ok(removed) => tracing::debug!(removed, "removed unused blobs from the manifest cache"),
+                Ok(removed) => tracing::debug!(removed, "removed unused files from the manifest cache"),
                 Err(error) => tracing::warn!(%error, "garbage collection of the manifest cache failed"),
             }
             TaskResult::Nothing

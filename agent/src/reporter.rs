@@ -353,7 +353,8 @@ impl Reporter {
         }
         let bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
         if self.bytes().saturating_add(bytes) > self.limits.receipt_queue_bytes {
-            tracing::warn!(application = %view.application, bytes, limit = "the status report queue is full; postponing the Application's detailed status", "detail held back");
+            tracing::warn!(application = %view.application, bytes, limit = "the queue of status reports for the hub is full; the Application's per-resource \
+                 status will be sent later", "detail held back");
             return (None, Some(now.plus(Millis::from_secs(self.limits.detail_interval_seconds))));
         }
         (Some((digest, content)), None)

@@ -67,7 +67,7 @@ pub fn install(format: LogFormat) {
         LogFormat::Json => builder.json().flatten_event(true).map_event_format(WithCluster).try_init(),
     };
     if installed.is_err() {
-        tracing::debug!("a log subscriber is already installed; keeping it");
+        tracing::debug!("logging is already set up in this process; keeping the existing setup");
     }
 }
 

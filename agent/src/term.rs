@@ -74,18 +74,23 @@ impl TermRunner {
                 self.discard().await;
             } else {
                 let restored = self.checkpoint.run(Checkpoint::restore).await;
-                self.serve(restored.context("cannot load the agent's checkpoint")?).await?;
+                self.serve(restored.context("cannot load the agent's checkpoint (the desired state on its disk)")?)
+                    .await?;
             }
         }
     }
 
     async fn discard(&self) {
         while let Err(error) = self.checkpoint.discard().await {
-            tracing::error!(error = format!("{:#}", anyhow::Error::from(error)), "failed to discard the checkpoint");
+            tracing::error!(
+                error = format!("{:#}", anyhow::Error::from(error)),
+                "failed to delete the agent's checkpoint (the desired state on its disk)"
+            );
             sleep(DISCARD_RETRY).await;
         }
         tracing::info!(
-            "discarded the checkpoint because it may be outdated; the desired state will be fetched from a hub"
+            "deleted the desired state on the agent's disk because it may be outdated; it will be fetched from \
+                 a hub again"
         );
         self.writer.update(|writer, _| writer.handle_discarded());
     }

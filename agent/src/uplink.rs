@@ -206,8 +206,8 @@ impl Uplink {
         // A failed write must not delay the session. A later process can learn the incarnation number from a hub.
         if !matches!(timeout(STORE_DEADLINE, self.identity_storage.write(record)).await, Ok(Ok(()))) {
             tracing::warn!(
-                "failed to store the new incarnation number, which tells this agent process apart from earlier \
-                 ones; connecting to the hub anyway"
+                "failed to save the counter that distinguishes this agent process from earlier ones; \
+                     connecting to the hub anyway"
             );
         }
     }
@@ -280,9 +280,9 @@ impl Uplink {
             }
             SessionEnd::Away(reason) => {
                 let reason = match reason {
-                    GoAway::NoQuorum => "the hub has had no leader for too long",
+                    GoAway::NoQuorum => "the hub has not known a Raft leader for too long",
                     GoAway::Drain => "the hub is shutting down",
-                    GoAway::Rebalance => "another hub has more capacity",
+                    GoAway::Rebalance => "the agent should reconnect to another hub that has fewer agents",
                 };
                 tracing::info!(hub, reason, "the hub closed the session; connecting to another hub");
                 NextAttempt::Leave

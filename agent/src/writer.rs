@@ -77,8 +77,8 @@ fn describe(block: WriteBlock) -> String {
         WriteBlock::Refused => "a hub has refused the agent's identity".to_owned(),
         WriteBlock::LeaseUnconfirmed | WriteBlock::NotRecorded => "this agent cannot renew its Lease".to_owned(),
         WriteBlock::Behind { checkpoint, lease } => format!(
-            "the agent's stored desired state (epoch {}, generation {}) is older than the state recorded in its \
-             Lease (epoch {}, generation {}); it is waiting for a hub to send newer state",
+            "the desired state on this agent's disk (epoch {}, generation {}) is older than the state that the \
+                 previous active agent applied (epoch {}, generation {}); waiting for a hub to send newer state",
             checkpoint.0, checkpoint.1, lease.0, lease.1
         ),
     };

@@ -338,8 +338,8 @@ impl Backend for NodeBackend {
             }
             log_webhook(&event);
             match self.polls().announce(&self.replica, event).await {
-                Ok(Some(polls)) => Ok(format!("triggered an immediate poll of {polls} sources")),
-                Ok(None) => Ok("triggered an immediate poll on the leader hub".to_owned()),
+                Ok(Some(polls)) => Ok(format!("the webhook triggered an immediate poll of {polls} sources")),
+                Ok(None) => Ok("the webhook triggered an immediate poll on the leader hub".to_owned()),
                 Err(unheard) => Err(BackendError::Unavailable(unheard.to_string())),
             }
         })

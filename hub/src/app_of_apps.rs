@@ -140,11 +140,12 @@ impl Syncer {
             reload_at: clock.now(),
         };
         syncer.commit_reports(Vec::new()).await.ok()?;
-        tracing::info!(incarnation = %syncer.incarnation, "this hub now syncs app-of-apps Applications");
+        tracing::info!(incarnation = %syncer.incarnation, "this hub is the leader, and now syncs the Applications that create objects on the \
+             hub (app-of-apps)");
         for (object, application) in hub_objects::managed_settings(&port.replica.state()) {
             let annotation = app_of_apps::HUB_OBJECTS;
-            tracing::warn!(%object, %application, annotation, "an Application manages a hub settings object; list the object in this annotation on the \
-                 Application's AppProject");
+            tracing::warn!(%object, %application, annotation, "an Application manages a ConfigMap or Secret with hub settings without explicit \
+                 permission; list the object in the annotation shown here on the Application's AppProject");
         }
         Some(syncer)
     }

@@ -114,10 +114,13 @@ impl Backup {
         }
         match source.bundles.repair().await {
             Ok(repaired) => {
-                tracing::debug!(missing = repaired.missing.len(), "fetched blobs from other hubs for a backup")
+                tracing::debug!(
+                    missing = repaired.missing.len(),
+                    "fetched missing manifests from other hubs for a backup"
+                )
             }
             Err(error) => {
-                tracing::warn!(%error, "failed to fetch missing blobs from other hubs; the backup may be incomplete")
+                tracing::warn!(%error, "failed to fetch missing manifests from other hubs; the backup may be incomplete")
             }
         }
         let here = source.clone();
@@ -209,7 +212,7 @@ impl Backup {
         // Both hashes come from the same state. If they differ, the data is corrupt and must not be saved as a backup.
         if hash.finish() != self.header.state_hash {
             return Err(BackupError::damaged(
-                "the hash of the state does not match the hash in the header of the backup",
+                "the hub state in the backup does not match the hash in the backup's header",
             ));
         }
         for digest in self.contents.needed.union(&self.contents.details) {
@@ -225,7 +228,7 @@ impl Backup {
                 Ok(None) => end.missing += 1,
                 // One damaged blob must not fail the whole backup. Its manifests are rendered again.
                 Err(error) => {
-                    tracing::warn!(%error, "failed to read a blob; the backup continues without it");
+                    tracing::warn!(%error, "failed to read a stored manifest or status report; the backup continues without it");
                     end.missing += 1;
                 }
             }
@@ -265,12 +268,12 @@ pub fn verify(input: impl Read, sealer: &Sealer) -> Result<Summary, BackupError>
             Record::End(end) => {
                 if trust != 1 || (End { missing: end.missing, ..seen }) != end {
                     return Err(BackupError::damaged(
-                        "the backup's contents do not match the counts in its end record",
+                        "the number of records in the backup differs from the number in its final record",
                     ));
                 }
                 if hash.finish() != reader.header().state_hash {
                     return Err(BackupError::damaged(
-                        "the hash of the state does not match the hash in the header of the backup",
+                        "the hub state in the backup does not match the hash in the backup's header",
                     ));
                 }
                 return Ok(Summary::new(reader.header().clone(), reader.bytes(), end));

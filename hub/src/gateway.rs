@@ -155,7 +155,7 @@ impl Gateway {
                     match result {
                         Ok(()) => tracing::info!(cluster = name, %remote, "agent session ended"),
                         Err(error) if session::is_probe(&error) => {
-                            tracing::debug!(cluster = name, %remote, "responded to a standby agent's probe");
+                            tracing::debug!(cluster = name, %remote, "told a standby agent whether it may become active");
                         }
                         Err(error) => {
                             tracing::info!(cluster = name, %remote, error = format!("{error:#}"), "agent session ended");

@@ -380,6 +380,8 @@ declare namespace Api {
     decisions: string[];
     /** Whether the next step is to fix or revert the commit. */
     needsFix?: boolean;
+    /** The advice to show if `needsFix` is set. */
+    fix?: string;
     pipeline?: PipelineStep[];
   }
 

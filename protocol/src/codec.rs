@@ -44,19 +44,25 @@ const FIRST_RESERVE: usize = 64 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The stream does not contain Windlass frames.
-    #[error("not a Windlass frame: it starts with the bytes {found:02x?} instead of {MAGIC:02x?}")]
+    #[error(
+        "the data is not a Windlass protocol message: it starts with the bytes {found:02x?} instead of \
+         {MAGIC:02x?}"
+    )]
     WrongMagic {
         /// The first bytes received, at most four.
         found: Vec<u8>,
     },
     /// The frame has an unsupported layout version.
-    #[error("frame version {found} is not supported: this Windlass version supports only version {FRAME_VERSION}")]
+    #[error(
+        "message format version {found} is not supported: this Windlass version supports only version \
+         {FRAME_VERSION}"
+    )]
     UnsupportedVersion {
         /// The version announced by the frame.
         found: u16,
     },
     /// The payload exceeds the size limit.
-    #[error("payload of {length} bytes exceeds the frame limit of {limit} bytes")]
+    #[error("a protocol message of {length} bytes exceeds the limit of {limit} bytes")]
     TooLong {
         /// Announced or actual payload length in bytes.
         length: u64,
@@ -64,10 +70,10 @@ pub enum CodecError {
         limit: usize,
     },
     /// Header and payload do not match their checksum.
-    #[error("frame checksum does not match its content")]
+    #[error("the checksum of a protocol message does not match its content")]
     Checksum,
     /// The input ended inside a frame.
-    #[error("input ended inside a frame: {missing} more bytes expected")]
+    #[error("the input ended in the middle of a protocol message: {missing} more bytes expected")]
     Truncated {
         /// The number of missing bytes. It is a lower bound if the header itself is incomplete.
         missing: usize,

@@ -215,8 +215,8 @@ pub struct RulesDocument {
 /// The error for a rules document that exceeds [`RULES_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the settings and Application rules for the cluster's agent take {size} bytes, which exceeds the limit of \
-     {RULES_BYTES_MAX} bytes"
+    "the settings for the cluster's agent take {size} bytes, which exceeds the limit of {RULES_BYTES_MAX} \
+         bytes"
 )]
 pub struct RulesTooLarge {
     size: usize,

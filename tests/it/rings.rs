@@ -128,7 +128,7 @@ impl Fleet {
             let conditions = application["status"]["conditions"].as_array().cloned().unwrap_or_default();
             let says = |condition: &Value| {
                 let words = json::text(condition, &["message"]);
-                condition["type"] == "Quarantined" && words.contains(commit) && words.contains("still has")
+                condition["type"] == "Quarantined" && words.contains(commit) && words.contains("still contains")
             };
             ensure!(conditions.iter().any(says), "{conditions:?}");
             Ok(Some(()))

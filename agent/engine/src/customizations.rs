@@ -143,7 +143,7 @@ impl Customizations {
     /// Parses the key `resource.customizations`: one YAML map for all kinds, whose keys may contain wildcards.
     fn parse_combined_key(&mut self, text: &str) -> Result<(), String> {
         let Value::Object(all) = value(text)? else {
-            return Err("expected a YAML map with one entry for each group/Kind".to_owned());
+            return Err("the setting must be a YAML map with one entry for each group/Kind".to_owned());
         };
         for (name, settings) in all {
             let of = |key: &str| json::text(&settings, &[key]).to_owned();
@@ -163,13 +163,19 @@ impl Customizations {
     /// Parses a key of the form `resource.customizations.TYPE.GROUP_KIND`. `rest` is `TYPE.GROUP_KIND`.
     fn parse_per_kind_key(&mut self, rest: &str, text: &str) -> Result<(), String> {
         let Some((what, kind)) = rest.split_once('.') else {
-            return Err("the key must end in .GROUP_KIND, or in .KIND for the core group".to_owned());
+            return Err("the argocd-cm key of a resource customization must end in .GROUP_KIND, or in .KIND for the \
+                 core group"
+                .to_owned());
         };
         let name = match (kind, kind.split('_').collect::<Vec<_>>().as_slice()) {
             ("all", _) => "*".to_owned(),
             (_, [group, kind]) => name_of(group, kind),
             (_, [kind]) if !kind.is_empty() => (*kind).to_owned(),
-            _ => return Err("the key must end in .GROUP_KIND, or in .KIND for the core group".to_owned()),
+            _ => {
+                return Err("the argocd-cm key of a resource customization must end in .GROUP_KIND, or in .KIND \
+                 for the core group"
+                    .to_owned());
+            }
         };
         match what {
             "health" => text.clone_into(&mut self.kinds.entry(name).or_default().health),
@@ -237,7 +243,11 @@ fn actions(text: &str) -> Result<Actions, String> {
         scripts: definitions.map(script).collect(),
         with_built_in: value.get("mergeBuiltinActions") == Some(&Value::Bool(true)),
     };
-    if read.discovery.is_empty() { Err("the field discovery.lua is required".to_owned()) } else { Ok(read) }
+    if read.discovery.is_empty() {
+        Err("a resource action customization needs the field discovery.lua".to_owned())
+    } else {
+        Ok(read)
+    }
 }
 
 /// Parses an `ignoreDifferences` customization into an Application-style entry for the kinds that `name` matches.

@@ -64,7 +64,7 @@ fn pending_deletion(live: &Value) -> String {
     if finalizers.is_empty() {
         return "Pending deletion".to_owned();
     }
-    format!("Pending deletion, which waits for {}", finalizers.join(", "))
+    format!("Pending deletion: the resource waits for the finalizers {}", finalizers.join(", "))
 }
 
 /// Returns whether a resource is included in the Application's health.

@@ -137,7 +137,7 @@ pub fn check_moved<'a>(
             Some(true) => return MoveCheck::Yes,
             None => {
                 wanted = MoveCheck::Unknown(format!(
-                    "not deleted yet: checking whether the resource has moved to Application {}",
+                    "the resource is not deleted yet: checking whether it has moved to Application {}",
                     other.name
                 ))
             }
@@ -149,7 +149,8 @@ pub fn check_moved<'a>(
                 };
                 let holds = |why: &UnknownManifestsReason| (is_here || moves(why)) && is_held(why, is_here);
                 if let Some(why) = other.unknown_reason.filter(|why| wanted == MoveCheck::No && holds(why)) {
-                    let mut message = format!("may have moved to Application {}, {}", other.name, why.as_str());
+                    let mut message =
+                        format!("the resource may have moved to Application {}, {}", other.name, why.as_str());
                     if leaver.is_requested && leaver.deleting_for.is_none() && !holds_data {
                         message.push_str(". To prune it anyway, sync with --approve-prune");
                     }
@@ -181,7 +182,8 @@ fn wait_for_new_application<'a>(
     let is_held = leaver.deleting_for.is_some() || may_hold_data(object);
     let (name, _) = newcomers.find(|(_, namespace)| is_held && is_near(namespace))?;
     Some(format!(
-        "may have moved to the new Application {name}, which is not rendered yet; fix or delete that Application"
+        "the resource may have moved to the new Application {name}, which is not rendered yet; fix or delete \
+             that Application"
     ))
 }
 

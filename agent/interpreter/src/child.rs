@@ -57,7 +57,8 @@ fn serve() -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             question => question?,
         };
-        let watcher_is_gone = |_| io::Error::other("the thread that enforces the script time limit has stopped");
+        let watcher_is_gone =
+            |_| io::Error::other("internal error: the thread that enforces the script time limit has stopped");
         events.send(Event::Begun).map_err(watcher_is_gone)?;
         let answer = handle_request(question, &mut filters);
         events.send(Event::Ended).map_err(watcher_is_gone)?;

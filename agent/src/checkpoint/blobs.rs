@@ -82,7 +82,7 @@ impl BlobFiles {
 
     /// Makes all blobs written so far durable.
     pub(super) fn sync(&self) -> Result<(), CheckpointError> {
-        self.keep(&mut self.contents()).map_err(|error| self.failed("cannot sync the manifest cache", error))
+        self.keep(&mut self.contents()).map_err(|error| self.failed("cannot flush the manifest cache to disk", error))
     }
 
     pub(super) fn contains(&self, digest: Digest) -> bool {
@@ -101,13 +101,13 @@ impl BlobFiles {
         let problem = match place.entry.read(&file) {
             Ok(Some(encrypted)) => match self.key.decrypt(digest, encrypted) {
                 Some(content) => return Ok(Some(content)),
-                None => "was encrypted with another checkpoint key",
+                None => "was encrypted with a different key than the agent has now",
             },
             Ok(None) => "is damaged",
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => "is damaged",
             Err(error) => return Err(self.failed("cannot read from the manifest cache", error)),
         };
-        tracing::warn!(%digest, "a blob in the manifest cache {problem}; it will be fetched from the hub again");
+        tracing::warn!(%digest, "a file in the manifest cache {problem}; it will be fetched from the hub again");
         self.contents().locations.remove(&digest);
         Ok(None)
     }
@@ -117,7 +117,7 @@ impl BlobFiles {
     pub(super) fn retain(&self, referenced: &BTreeSet<Digest>) -> Result<usize, CheckpointError> {
         let mut contents = self.contents();
         self.clear(&mut contents, referenced)
-            .map_err(|error| self.failed("cannot remove unused blobs from the manifest cache", error))
+            .map_err(|error| self.failed("cannot remove unused files from the manifest cache", error))
     }
 
     /// Scans the directory and returns the index of its blobs.

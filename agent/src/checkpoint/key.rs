@@ -58,7 +58,10 @@ pub(crate) async fn external_key(
     loop {
         match secret.checkpoint_key(&candidate).await {
             Ok(material) => return Ok(Some(CheckpointKey::derive(&material)?)),
-            Err(error) => tracing::error!(%error, "cannot get the checkpoint key from the identity Secret; retrying"),
+            Err(error) => {
+                tracing::error!(%error, "cannot read the key that encrypts the agent's stored manifests from the Secret \
+                 windlass-agent-identity; retrying")
+            }
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -69,12 +72,12 @@ impl CheckpointKey {
     pub(super) fn derive(material: &[u8]) -> io::Result<Self> {
         if material.len() < MATERIAL_BYTES {
             return Err(io::Error::other(format!(
-                "the checkpoint encryption key has fewer than {MATERIAL_BYTES} bytes"
+                "the key that encrypts the agent's stored manifests has fewer than {MATERIAL_BYTES} bytes"
             )));
         }
         let bytes = blake3::derive_key("windlass agent checkpoint contents v1", material);
         let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes)
-            .map_err(|_| io::Error::other("cannot create an encryption key from the key material"))?;
+            .map_err(|_| io::Error::other("cannot derive the key that encrypts the agent's stored manifests"))?;
         Ok(Self(Box::new(LessSafeKey::new(key))))
     }
 
@@ -88,7 +91,7 @@ impl CheckpointKey {
         };
         let key = material.and_then(|material| Self::derive(&material));
         key.map_err(|error| CheckpointError::Store {
-            what: "cannot use the checkpoint key",
+            what: "cannot use the key that encrypts the agent's stored manifests",
             path,
             source: error.into(),
         })
@@ -102,7 +105,7 @@ impl CheckpointKey {
         encrypted.extend_from_slice(content);
         self.0
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(address.0), &mut encrypted)
-            .map_err(|_| io::Error::other("the blob is too large to encrypt"))?;
+            .map_err(|_| io::Error::other("the manifest is too large to encrypt"))?;
         encrypted.extend_from_slice(&nonce);
         Ok(encrypted)
     }

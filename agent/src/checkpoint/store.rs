@@ -42,7 +42,12 @@ impl Store {
             path: path.to_owned(),
             source,
         };
-        make_private(path).map_err(|error| failed("cannot create the checkpoint directory", error.into()))?;
+        make_private(path).map_err(|error| {
+            failed(
+                "cannot create the directory for the agent's checkpoint (the desired state on its disk)",
+                error.into(),
+            )
+        })?;
         let config = sled::Config::new()
             .path(path)
             .cache_capacity(cache_bytes)
@@ -54,21 +59,26 @@ impl Store {
                 // Starting empty is safe: the hub resends the desired state, and live objects are read from the
                 // cluster.
                 let aside = path.with_extension("damaged");
-                tracing::error!(%error, aside = %aside.display(), "the checkpoint database is damaged; moving it aside and fetching the full desired state from \
-                     the hub");
+                tracing::error!(%error, aside = %aside.display(), "the agent's checkpoint database is damaged; renaming it and fetching the full \
+                     desired state from the hub");
                 let moved = remove(&aside).and_then(|()| fs::rename(path, &aside)).and_then(|()| make_private(path));
-                moved.map_err(|error| failed("cannot move aside the damaged checkpoint", error.into()))?;
+                moved.map_err(|error| failed("cannot rename the agent's damaged checkpoint database", error.into()))?;
                 open_with_retries(&config)
             }
             opened => opened,
         };
-        let database = database
-            .map_err(|error| failed("cannot open the checkpoint (is another agent using it?)", error.into()))?;
+        let database = database.map_err(|error| {
+            failed(
+                "cannot open the agent's checkpoint database; check that no other agent uses the same \
+                 data directory",
+                error.into(),
+            )
+        })?;
         let file = File::options()
             .read(true)
             .write(true)
             .open(path.join("db"))
-            .map_err(|error| failed("cannot open the checkpoint database file", error.into()))?;
+            .map_err(|error| failed("cannot open the file of the agent's checkpoint database", error.into()))?;
         Ok(Self { database, file, path: path.to_owned() })
     }
 
@@ -186,14 +196,17 @@ fn to_checksummed_chunks(record: &[u8]) -> Vec<Vec<u8>> {
 
 fn verify_record(key: &str, whole: &[u8]) -> Result<Vec<u8>, CheckpointError> {
     let damaged = |reason: &str| CheckpointError::Damaged { record: key.to_owned(), reason: reason.to_owned() };
-    let (header, record) =
-        whole.split_at_checked(HEADER).ok_or_else(|| damaged("the checkpoint record is too short"))?;
+    let (header, record) = whole
+        .split_at_checked(HEADER)
+        .ok_or_else(|| damaged("a record in the agent's checkpoint database is too short"))?;
     let (sum, length) = header.split_at(16);
     if length != u64::try_from(record.len()).unwrap_or(u64::MAX).to_le_bytes() {
-        return Err(damaged("the checkpoint record does not have the length that its header specifies"));
+        return Err(damaged(
+            "a record in the agent's checkpoint database does not have the length that its header specifies",
+        ));
     }
     if !blake3::hash(record).as_bytes().starts_with(sum) {
-        return Err(damaged("the checkpoint record does not match its checksum"));
+        return Err(damaged("a record in the agent's checkpoint database does not match its checksum"));
     }
     Ok(record.to_vec())
 }

@@ -46,7 +46,7 @@ pub enum EndpointConfigError {
     CredentialsInUrl,
     #[error("url has a fragment (#), which is never sent; remove it")]
     Fragment,
-    #[error("url sets the parameter `query`, which each check sets; remove it")]
+    #[error("url must not contain the parameter `query`, because each rollout check adds its own; remove it")]
     QueryParameter,
     #[error("{0}")]
     ForbiddenHost(String),

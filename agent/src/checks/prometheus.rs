@@ -38,7 +38,7 @@ enum UnusableResponse {
     Unauthorized(u16),
     #[error("HTTP {0}: {1}")]
     Failed(u16, String),
-    #[error("the result may be incomplete: {0}")]
+    #[error("the Prometheus query result may be incomplete: {0}")]
     Partial(String),
     #[error("the query returns a {0}; it must return an instant vector or a scalar")]
     ResultType(String),
@@ -150,7 +150,11 @@ mod tests {
         check(502, "<html>", "no answer: HTTP 502, and the body is not a Prometheus response");
         let mut partial = vector(&[series("0")]);
         partial["warnings"] = json!(["store eu-1 is unavailable"]);
-        check(200, &partial.to_string(), "no answer: the result may be incomplete: store eu-1 is unavailable");
+        check(
+            200,
+            &partial.to_string(),
+            "no answer: the Prometheus query result may be incomplete: store eu-1 is unavailable",
+        );
     }
 
     #[test]

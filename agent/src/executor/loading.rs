@@ -182,7 +182,7 @@ impl Executor {
                 slot.reconciler.handle_oversized(digest, keys, error.to_string());
             }
             LoadResult::Failed(error) => {
-                tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests from the checkpoint");
+                tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests from the agent's disk");
                 slot.failed.insert(digest);
                 let repairs = slot.repairs.entry(digest).or_default();
                 if matches!(error, BundleError::Missing(_) | BundleError::Unreadable { .. }) && *repairs < REPAIRS_MAX {

@@ -87,8 +87,8 @@ impl Executor {
                 self.forget((tombstone.application, tombstone.uid));
                 continue;
             }
-            tracing::info!(application = %tombstone.application, objects = items.len(), "found resources of a deleted Application that was missing from the checkpoint; finishing its \
-                 deletion");
+            tracing::info!(application = %tombstone.application, objects = items.len(), "found resources of a deleted Application that the agent had no local record of; \
+                 finishing its deletion");
             let key = (tombstone.application.clone(), tombstone.uid.clone());
             let slot = self.deletion_slot(&tombstone, assignment, items);
             self.slots.insert(key.clone(), slot);

@@ -283,7 +283,7 @@ impl Executor {
             let outcome = match saved {
                 Ok(()) => Outcome::Done,
                 Err(error) => {
-                    tracing::error!(application = %key.0, %error, "cannot save the Application's sync progress to the checkpoint");
+                    tracing::error!(application = %key.0, %error, "cannot save the Application's sync progress to the agent's disk");
                     Outcome::Failed(Failure::new(FailureReason::Unavailable, error.to_string()))
                 }
             };

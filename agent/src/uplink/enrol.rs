@@ -138,7 +138,7 @@ pub(super) async fn exchange(
     let reply = receive
         .recv_within::<EnrolReply>(REPLY_DEADLINE)
         .await?
-        .context("the hub closed the stream without responding")?;
+        .context("the hub closed the connection without responding to the enrolment request")?;
     connection.close(CloseCode::DONE, "done");
     Ok(reply)
 }

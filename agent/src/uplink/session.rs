@@ -112,8 +112,7 @@ pub(super) async fn run(
         hello.capabilities.push(trust_capability(&enrolled.roots, &enrolled.hubs));
     }
     let rules = uplink.checkpoint.run(Checkpoint::rules).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read the cluster's settings and Application rules from the checkpoint; \
-             requesting them from the hub");
+        tracing::warn!(%error, "cannot read the cluster's settings from the agent's disk; requesting them from the hub");
         RulesDocument::default()
     });
     hello.capabilities.push(rules_capability(&rules));
@@ -200,15 +199,15 @@ impl Session<'_> {
                     return Ok(SessionEnd::Repair);
                 }
                 frame = control.recv::<HubControl>() => {
-                    let frame = frame?.context("the hub closed the control stream")?;
+                    let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
                     self.machine.handle_control(frame)?;
                 }
                 frame = blobs.recv::<BlobReply>() => {
-                    let frame = frame?.context("the hub closed the manifest stream")?;
+                    let frame = frame?.context("the hub closed the stream on which it sends manifests to the agent")?;
                     self.machine.handle_blob(frame)?;
                 }
                 frame = receipts.recv::<ReceiptReply>() => {
-                    let frame = frame?.context("the hub closed the status report stream")?;
+                    let frame = frame?.context("the hub closed the stream on which the agent sends status reports")?;
                     self.machine.handle_receipt_reply(&frame);
                 }
                 () = sleep_until(timer.unwrap_or(hello_by)), if timer.is_some() => {
@@ -346,8 +345,8 @@ impl Session<'_> {
         match self.uplink.checkpoint.run(move |disk| disk.save_rules(&document)).await {
             Ok(rules) => self.command(Command::Rules(Box::new(rules))).await,
             Err(error @ CheckpointError::Damaged { .. }) => {
-                tracing::error!(%error, "cannot parse the cluster's settings and Application rules from the hub, \
-                     so the previous rules remain in effect; upgrade the agent");
+                tracing::error!(%error, "cannot parse the cluster's settings from the hub, so the previous settings remain in \
+                     effect; upgrade the agent");
                 Ok(())
             }
             Err(error) => Err(error.into()),

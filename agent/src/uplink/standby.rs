@@ -112,7 +112,11 @@ impl Uplink {
         for hub in round(&self.hubs(record), self.number(), None, None) {
             match self.probe_hub(dialer, &hub, record).await {
                 Ok(()) => return true,
-                Err(error) => tracing::warn!(hub, error = format!("{error:#}"), "failed to probe the hub"),
+                Err(error) => tracing::warn!(
+                    hub,
+                    error = format!("{error:#}"),
+                    "the standby agent failed to ask the hub whether it may become active"
+                ),
             }
         }
         self.writer.update(|writer, now| writer.handle_hubs_unreachable(now));
@@ -139,7 +143,9 @@ impl Uplink {
                 self.writer.update(|writer, now| writer.handle_probed(None, now));
             }
             Ok(HubControl::Refused { reason, retry: Retry::Later }) => anyhow::bail!("{reason}"),
-            Ok(_) => anyhow::bail!("the hub sent an unexpected response to a probe"),
+            Ok(_) => anyhow::bail!(
+                "the hub sent an unexpected response when the standby agent asked whether it may become active"
+            ),
             Err(error) if is_expired(record) || is_untrusted(&error) => self.prove_key(dialer, hub, record).await?,
             Err(error) => return Err(error),
         }
@@ -178,5 +184,5 @@ async fn probe(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::R
     send.send(&AgentControl::Hello { hello: handshake::hello(SOFTWARE), incarnation: Incarnation::ZERO }).await?;
     let response = receive.recv_within::<HubControl>(HELLO_DEADLINE).await?;
     connection.close(CloseCode::DONE, "done");
-    response.context("the hub closed the control stream")
+    response.context("the hub closed the control stream of the agent's connection")
 }

@@ -98,7 +98,7 @@ impl LeaseKeeper {
         };
         let result = timeout(RELEASE_DEADLINE, release).await;
         if let Err(error) = result.unwrap_or(Err(ClusterError::Timeout(RELEASE_DEADLINE.as_secs()))) {
-            tracing::warn!(lease = target.name, %error, "failed to release the Lease; a standby takes over when it expires");
+            tracing::warn!(lease = target.name, %error, "failed to release the leader election Lease; a standby agent takes over when the Lease expires");
         }
     }
 
@@ -197,7 +197,7 @@ impl LeaseKeeper {
                 match &notice {
                     Some((_, message)) => tracing::warn!("{message}"),
                     None => {
-                        tracing::info!(lease = target.name, "the Lease problem that was reported earlier is resolved")
+                        tracing::info!(lease = target.name, "the agent can use its leader election Lease again")
                     }
                 }
                 *known = notice;
@@ -231,7 +231,12 @@ impl LeaseKeeper {
     fn log_holder(&mut self, target: &Target, holder: Option<String>) {
         if holder != self.logged_holder {
             let is_own = self.writer.read(|writer, _| writer.is_lease_holder());
-            tracing::info!(lease = target.name, holder = holder.as_deref(), is_own, "the Lease has a new holder");
+            tracing::info!(
+                lease = target.name,
+                holder = holder.as_deref(),
+                is_own,
+                "the leader election Lease of the cluster's agents has a new holder"
+            );
             self.logged_holder = holder;
         }
     }

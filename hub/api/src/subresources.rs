@@ -12,3 +12,31 @@ pub(crate) mod repository_check;
 pub(crate) mod rollout_diff;
 pub(crate) mod tree;
 pub(crate) mod undelete;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde_json::Value;
+use windlass_hub_core::State;
+
+use crate::server::{
+    entry::{ApiRequest, ApiServer, require_method},
+    error::ApiError,
+    response,
+};
+
+impl ApiServer {
+    /// Serves a read-only subresource whose JSON body `build` computes from the current state.
+    async fn read_subresource<F: Future<Output = Result<Value, ApiError>>>(
+        &self,
+        request: &ApiRequest,
+        build: impl FnOnce(Arc<State>) -> F,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::GET)?;
+        let (state, freshness) = self.read_state(None).await?;
+        let mut response = response::json(StatusCode::OK, &build(state).await?);
+        freshness.label(&mut response);
+        Ok(response)
+    }
+}

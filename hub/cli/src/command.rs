@@ -80,7 +80,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Demo(command) => crate::demo::run(&command).await,
         #[cfg(feature = "demo")]
         Command::DemoHub(_) => {
-            Err(anyhow::anyhow!("internal error: `demo-hub` must be handled before the async runtime starts"))
+            Err(anyhow::anyhow!("internal error: the hidden command `demo-hub` was started after the async runtime"))
         }
         Command::Version(command) => version::run(&global, &command, output).await,
     }

@@ -84,7 +84,7 @@ async fn run_scenario(
     let second = repository.change()?;
     screen.print_step(&format!("committed a change: {}", repository::short(&second)));
     let killed = fleet.hubs.kill_leader().await?;
-    screen.print_step(&format!("killed hub {killed}, the leader, while the commit is being rolled out"));
+    screen.print_step(&format!("killed hub {killed}, the Raft leader, while the commit is being rolled out"));
     follow(fleet, screen, &second, usize::from(args.clusters), began).await?;
     let seconds = committed.elapsed().as_secs_f64();
     if let Some(leader) = fleet.hubs.leader().await {
@@ -108,7 +108,8 @@ async fn run_scenario(
     ));
     let explanation = wait_for_rollback(fleet, screen, &mistake, began).await?;
     screen.print_step(
-        "the commit was rolled back automatically after reaching only one cluster; windlass rollout explain shop:",
+        "the commit was rolled back automatically after reaching only one cluster; `windlass rollout explain \
+             shop` reports:",
     );
     explanation.iter().for_each(|line| screen.command(line));
     if args.once {

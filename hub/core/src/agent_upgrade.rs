@@ -116,8 +116,8 @@ pub(crate) fn conditions(
         .is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));
     if has_query && lacks(AgentFeature::CompleteCheckResults) {
         let message = format!(
-            "The agent of cluster {name} accepts partial query results and ignores NaN series, so a check of this rollout can \
-             pass on incomplete data. Upgrade the agent."
+            "The agent of cluster {name} is an older version that accepts partial Prometheus results and \
+                 ignores NaN series, so a rollout check can pass on incomplete data. Upgrade the agent."
         );
         found.push(Condition::new(conditions::AGENT_VERSION_WARNING, message));
     }

@@ -81,10 +81,30 @@ impl Explanation {
     #[must_use]
     pub fn translated(mut self) -> Self {
         for wait in self.members.iter_mut().map(|member| &mut member.wait).chain([&mut self.rollout]) {
-            wait.why = wording::translate(&wait.why).into_owned();
-            wait.ways.iter_mut().for_each(|way| way.effect = wording::translate_effect(way.effect));
+            *wait = std::mem::take(wait).translated();
         }
         self
+    }
+}
+
+impl Wait {
+    /// Returns the wait with its stored phrases translated to plain English.
+    pub(crate) fn translated(mut self) -> Self {
+        self.why = wording::translate(&self.why).into_owned();
+        self.ways.iter_mut().for_each(|way| way.effect = wording::translate_effect(way.effect));
+        self
+    }
+
+    /// Returns the reason followed by the commands in backticks. `Display` cannot quote them, because `State::apply`
+    /// stores its output.
+    pub(crate) fn quoted(&self) -> String {
+        let commands = self.ways.iter().map(|way| match way.effect {
+            "" => format!("run `{}`", way.command),
+            effect => format!("`{}` {effect}", way.command),
+        });
+        let commands = commands.collect::<Vec<_>>().join(", ");
+        let between = if self.why.is_empty() || commands.is_empty() { "" } else { ": " };
+        format!("{}{between}{commands}", self.why)
     }
 }
 

@@ -251,7 +251,7 @@ fn check_application_fields(application: &Value) -> Vec<SettingWarning> {
             warnings.extend(warning.map(|warning| warning.below(&[&index.to_string()]).below(&path)));
         }
     }
-    warnings.extend(unsupported_field(application, "sourceHydrator", "manifests are not hydrated yet"));
+    warnings.extend(unsupported_field(application, "sourceHydrator", "Windlass has no source hydrator"));
     warnings
 }
 

@@ -97,12 +97,12 @@ pub enum SnapshotError {
     },
     /// The snapshot was written by a newer Windlass version.
     #[error(
-        "the snapshot has state version {found}, but this Windlass version supports at most {known}: upgrade this \
-         node"
+        "the snapshot has data format (state version) {found}, but this Windlass version supports at most \
+             {known}: upgrade this hub"
     )]
     TooNew { found: u32, known: u32 },
     /// The snapshot's state version is older than this build supports.
-    #[error("the snapshot has state version {0}, but this Windlass version requires at least {min}", min = crate::STATE_VERSION_MIN)]
+    #[error("the snapshot has data format (state version) {0}, but this Windlass version requires at least {min}", min = crate::STATE_VERSION_MIN)]
     TooOld(u32),
 }
 
@@ -276,7 +276,7 @@ impl Reader {
         let index = self.read;
         let bad = |message: String| SnapshotError::Record { index, message };
         if self.announced.is_some() {
-            return Err(bad("unexpected data after the end marker".to_owned()));
+            return Err(bad("the snapshot has unexpected data after its end marker".to_owned()));
         }
         let record = codec::from_bytes::<Record>(bytes, RECORD_BYTES_MAX).map_err(|error| bad(error.to_string()))?;
         let state = &mut self.state;

@@ -189,7 +189,7 @@ pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Op
         // A watch event describes an earlier moment, for which the stored message is the right one.
         let stored = state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
         if stored.is_some_and(|it| it.revision.to_string() == json::text(value, &["metadata", "resourceVersion"])) {
-            json::set(value, &["status", "message"], json!(view.message().to_string()));
+            json::set(value, &["status", "message"], json!(view.message().quoted()));
         }
         return;
     }

@@ -387,7 +387,7 @@ fn all_applications_of_a_set_share_one_limit() {
     };
     assert_eq!(made(100_000), Ok(30));
     let error = made(1_000).unwrap_err();
-    assert!(error.contains("limit of 1000 steps for all Applications together"), "{error}");
+    assert!(error.contains("limit of 1000 template evaluation steps for all Applications"), "{error}");
 }
 
 #[test]

@@ -350,7 +350,7 @@ fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
         assert_eq!(ring(&hub, &east), step);
     }
     let warning = write_cluster_secret(&mut hub, &second, ["east", "https://east", "rival"]).unwrap();
-    assert!(warning.contains("another Secret") && ring(&hub, &east) == "replaced-again", "{warning}");
+    assert!(warning.contains("another cluster Secret") && ring(&hub, &east) == "replaced-again", "{warning}");
 
     let warning = write_cluster_secret(&mut hub, &secret, ["orient", "https://east", "renamed"]).unwrap();
     assert!(warning.contains("cannot be renamed") && ring(&hub, &east) == "renamed", "{warning}");
@@ -366,7 +366,7 @@ fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
 
     hub.apply(Command::Write { writes: vec![Write::Delete { key: west.clone() }] });
     let warning = write_cluster_secret(&mut hub, &secret, ["west", "https://west", "late"]).unwrap();
-    assert!(warning.contains("was deleted") && hub.state.object(&west).is_none(), "{warning}");
+    assert!(warning.contains("has been deleted") && hub.state.object(&west).is_none(), "{warning}");
 
     hub.create(
         Kind::Cluster,

@@ -100,7 +100,7 @@ impl ApplicationRenderer<'_> {
             return Ok(warnings);
         }
         if !patch.is_object() {
-            return Err(bad("the patch must be a YAML map".to_owned()));
+            return Err(bad("the ApplicationSet's templatePatch must be a YAML map".to_owned()));
         }
         let project = json::at(application, &["spec", "project"]).cloned();
         strategic::merge(application, &patch).map_err(|error| bad(error.to_string()))?;

@@ -277,7 +277,10 @@ impl GoContext {
         self.left.set(left.saturating_sub(steps));
         rendered.map_err(|error| match error.kind {
             TemplateErrorKind::Limit { name: "steps", .. } if left < limits.steps => {
-                let kind = TemplateErrorKind::Limit { name: "steps for all Applications together", limit: self.steps };
+                let kind = TemplateErrorKind::Limit {
+                    name: "template evaluation steps for all Applications of the ApplicationSet together",
+                    limit: self.steps,
+                };
                 TemplateError { kind, ..error }
             }
             _ => error,

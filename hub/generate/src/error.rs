@@ -239,7 +239,8 @@ pub enum Interruption {
     Cancelled,
     /// Concurrent previews have exceeded their shared memory limit.
     #[error(
-        "concurrent previews together exceed their memory limit (see limits.applicationset_bytes): try again later"
+        "concurrent ApplicationSet previews together exceed their memory limit (see \
+             limits.applicationset_bytes): try again later"
     )]
     Busy,
 }

@@ -211,7 +211,11 @@ fn pathspec(path: &str) -> Result<Cow<'_, str>, GlobError> {
         _ if path.is_empty() => return Err(refuse("is empty; write `.` to match all files")),
         Some("/") => return Ok(Cow::Borrowed("*")),
         Some(top) if top.starts_with('/') => return pathspec(top.trim_start_matches('/')),
-        Some(_) => return Err(refuse("uses unsupported Git pathspec magic; only the prefix `:/` is supported")),
+        Some(_) => {
+            return Err(refuse(
+                "starts with a special Git pathspec prefix that is not supported; only the prefix `:/` is supported",
+            ));
+        }
         None => {}
     }
     let cleaned = clean(path).ok_or_else(|| refuse("leads out of the repository"))?;

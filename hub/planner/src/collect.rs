@@ -28,8 +28,8 @@ pub async fn collect_garbage(replica: Replica, bundles: Bundles, shutdown: Cance
                 bytes = collected.bytes_freed,
                 "deleted unreferenced blobs"
             ),
-            Ok(Err(error)) => tracing::warn!(%error, "failed to delete unreferenced blobs"),
-            Err(error) => tracing::warn!(%error, "the blob garbage collection task ended abnormally"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to delete stored manifests that are no longer used"),
+            Err(error) => tracing::warn!(%error, "the task that deletes unused stored manifests ended abnormally"),
         }
     }
 }

@@ -135,7 +135,11 @@ impl JoinRenderer {
                 trees.insert((url, written), Ok(tree));
             }
         }
-        Err(JoinFailure::new("", &"the generators requested another Git revision on every attempt"))
+        Err(JoinFailure::new(
+            "",
+            &"cannot generate the Applications: the generators needed one more Git revision after \
+             each fetch, until the attempts ran out",
+        ))
     }
 
     async fn join(&self, prepared: PreparedJoin, recipe: &Recipe, repositories: &Repositories) -> Joined {
@@ -176,7 +180,7 @@ impl JoinRenderer {
         if let Some(first) = recipe.revisions.first().filter(|_| revision.is_empty()) {
             revision.clone_from(&first.resolved);
         }
-        tracing::info!(%application, revision, reason, "failed to render an earlier rollout for a new Application");
+        tracing::info!(%application, revision, reason, "failed to render a new cluster's Application at the revision that the other clusters run");
         let content = EventContent::earlier_revision_failed(&revision, &reason);
         events::write_event(&self.replica, &ObjectKey::application(application), content).await;
         JoinRender::Failed

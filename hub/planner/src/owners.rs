@@ -103,7 +103,7 @@ async fn propose_steps(replica: &Replica, steps: Vec<CollectionStep>) -> bool {
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "failed to propose a garbage collection step to the Raft log; will retry");
+                tracing::debug!(%error, "failed to commit the deletion of objects whose owner was deleted; will retry");
                 all = false;
             }
         }

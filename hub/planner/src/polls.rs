@@ -17,7 +17,7 @@ const ANNOUNCE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The error for a webhook event that did not reach the Raft leader, and so triggered no poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the webhook could not be delivered to the leading hub; send it again")]
+#[error("the webhook could not be forwarded to the leader hub; send it again")]
 pub struct WebhookNotDelivered;
 
 /// The hub's pollers of repositories and SCM providers, which webhooks can trigger.

@@ -73,7 +73,7 @@ impl QueryContext {
         let permit =
             u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.memory).try_acquire_many_owned(bytes).ok());
         permit.ok_or(ProviderError::Limit {
-            name: "bytes of provider queries and results of all generators",
+            name: "bytes of memory for all generators' SCM provider queries and results",
             limit: MEMORY_BYTES_MAX,
         })
     }
@@ -118,7 +118,13 @@ impl Providers {
             return question.last();
         }
         if questions.len() == QUERIES_MAX {
-            return (0, Err(ProviderError::Limit { name: "provider queries of all generators", limit: QUERIES_MAX }));
+            return (
+                0,
+                Err(ProviderError::Limit {
+                    name: "SCM provider queries of all generators together",
+                    limit: QUERIES_MAX,
+                }),
+            );
         }
         let memory = match self.shared.reserve(key.len() * QUERY_COPIES) {
             Ok(memory) => memory,

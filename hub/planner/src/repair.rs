@@ -16,7 +16,7 @@ pub async fn repair_blobs(bundles: Bundles, shutdown: CancellationToken) {
     loop {
         match bundles.repair().await {
             Ok(repaired) => tracing::debug!(missing = repaired.missing.len(), "checked for missing blobs"),
-            Err(error) => tracing::warn!(%error, "failed to restore missing blobs"),
+            Err(error) => tracing::warn!(%error, "failed to fetch missing manifests from the other hubs"),
         }
         tokio::select! {
             () = shutdown.cancelled() => return,

@@ -95,7 +95,8 @@ impl RolloutLoop {
                 biased;
                 Some(joined) = rendering.join_next() => {
                     let Ok((work, results)) = joined else {
-                        return tracing::error!("rendering for a new cluster ended abnormally; restarting the rollout controller");
+                        return tracing::error!("the task that renders Applications for a new cluster ended abnormally; restarting \
+                             the rollout controller");
                     };
                     joining.remove(&(work.set.clone(), work.rollout));
                     controller.joined(&work, results);

@@ -77,7 +77,7 @@ impl PeerLink for NoPeers {
 }
 
 fn no_peers() -> LinkError {
-    LinkError::Unreachable("this hub was started without a peer network".into())
+    LinkError::Unreachable("this hub was started without a network connection to other hubs".into())
 }
 
 /// Creates openraft network clients on top of a [`PeerNetwork`].

@@ -89,7 +89,7 @@ pub struct PeersConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum PeersError {
     /// The transport's threads could not be started.
-    #[error("cannot start the threads of the peer transport")]
+    #[error("cannot start the threads that handle connections to other hubs")]
     Threads(#[source] std::io::Error),
     /// The socket cannot be bound, or TLS cannot be set up.
     #[error("cannot listen for other hubs")]
@@ -98,7 +98,7 @@ pub enum PeersError {
     #[error("cannot use this hub's certificate for connections to other hubs")]
     Tls(#[from] IdentityError),
     /// [`Peers::shutdown`] has already been called.
-    #[error("the peer transport was shut down")]
+    #[error("this hub has shut down its connections to other hubs")]
     ShutDown,
     /// The certificate was issued to another hub or to an agent.
     #[error("this hub is node {node}, but its certificate for connections to other hubs was issued to {found}")]
@@ -256,10 +256,10 @@ impl Peers {
     fn disconnect(&self, node: NodeId) {
         let shared = self.shared();
         if let Some(slot) = shared.slots().get(&node) {
-            slot.redial("disconnected by the other side");
+            slot.redial("the other hub closed the connection");
         }
         for (_, connection) in shared.accepted().range((node, 0)..=(node, u64::MAX)) {
-            connection.close(CloseCode::DONE, "disconnected by the other side");
+            connection.close(CloseCode::DONE, "the other hub closed the connection");
         }
     }
 
@@ -291,7 +291,7 @@ impl Peers {
             }
         };
         if tokio::task::spawn_blocking(stop).await.is_err() {
-            tracing::error!("failed to stop the threads of the peer transport");
+            tracing::error!("failed to stop the threads that handle connections to other hubs");
         }
         // Open connections also keep the socket bound.
         shared.accepted().clear();

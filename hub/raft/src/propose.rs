@@ -212,7 +212,7 @@ fn answer(group: Vec<Proposal>, outcome: Result<Vec<Vec<u8>>, ProposeError>) {
         let one = match &outcome {
             Err(error) => Err(error.clone()),
             Ok(_) => answers.next().cloned().ok_or_else(|| ProposeError::Stopped {
-                reason: "the state machine returned no result for the command".into(),
+                reason: "internal error: the Raft state machine returned no result for the command".into(),
             }),
         };
         drop(proposal.permits);

@@ -66,7 +66,9 @@ impl RaftNode {
             },
             Request::Offer(offer) => self.handle_offer(&offer).await.unwrap_or_else(Response::Failed),
             Request::Stream { .. } => {
-                return Err(ServeError::Malformed("a snapshot header was sent as an ordinary request".into()));
+                return Err(ServeError::Malformed(
+                    "protocol error: another hub sent the header of a Raft snapshot as an ordinary request".into(),
+                ));
             }
         };
         Ok(response.encode().into())
@@ -82,7 +84,9 @@ impl RaftNode {
     ) -> Result<Bytes, ServeError> {
         let sender = from;
         let Request::Stream { offer, from } = self.accept(sender, header)? else {
-            return Err(ServeError::Malformed("the stream does not start with a snapshot header".into()));
+            return Err(ServeError::Malformed(
+                "protocol error: a Raft snapshot transfer does not start with a header".into(),
+            ));
         };
         // Receive one snapshot at a time, or two streams could write to the same file.
         let _receiving = self.receiving().lock().await;

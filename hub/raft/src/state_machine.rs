@@ -38,7 +38,7 @@ pub enum InstallError {
 
 /// The error for a panic in [`Replicated::apply`].
 #[derive(Debug, thiserror::Error)]
-#[error("the state machine panicked on this entry; this is a bug: stop this hub and report it")]
+#[error("the Raft state machine panicked on this log entry; this is a bug: stop this hub and report it")]
 struct ApplyPanic;
 
 impl StateMachine {

@@ -283,7 +283,7 @@ async fn a_state_machine_panic_stops_the_node() {
     let refused = node.propose(b"poison".to_vec()).await.unwrap_err();
     assert!(matches!(&refused, ProposeError::Stopped { .. }), "{refused}");
     let status = until(&node, "stops", |status| status.role == Role::Stopped).await;
-    assert!(status.failure.unwrap().contains("panicked on this entry"));
+    assert!(status.failure.unwrap().contains("panicked on this log entry"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -262,9 +262,9 @@ fn add(
     reader: &mut Reader<'_>,
 ) {
     if let Some(old) = map.get(key).filter(|old| **old != value && !forced) {
-        reader
-            .warnings
-            .push(format!("kustomize.{field}: '{key}' of the overlay is overridden: '{old}' becomes '{value}'"));
+        reader.warnings.push(format!(
+            "kustomize.{field}: the Application overrides the overlay's '{key}': '{old}' becomes '{value}'"
+        ));
     }
     map.insert(key.to_owned(), value);
 }

@@ -12,7 +12,7 @@ pub(crate) fn join(base: &str, relative: &str) -> Result<String, Problem> {
         Problem::new(ProblemKind::Escape, format!("the path '{relative}' in '{place}' {reason}"))
     };
     if relative.starts_with('/') {
-        return Err(escape("is absolute; paths are relative to their file's directory"));
+        return Err(escape("is absolute, but must be relative to the directory of the file that contains it"));
     }
     let mut parts: Vec<&str> = base.split('/').filter(|part| !part.is_empty()).collect();
     for part in relative.split('/') {

@@ -59,7 +59,10 @@ pub enum SourceError {
     #[error("the hub's local copy of repository {repository} cannot be used: {reason}")]
     Disk { repository: String, reason: String },
     /// The maximum number of polled references, or of concurrent on-demand fetches, has been reached.
-    #[error("the hub has reached its limit of {allowed} polled or fetched revisions (max_pollers)")]
+    #[error(
+        "the hub has reached its limit of {allowed} Git revisions that it polls or fetches at the same time \
+         (max_pollers)"
+    )]
     TooManyReferences { allowed: usize },
     /// The commit or tag is not signed as the project requires.
     #[error("repository {repository} {} {reason}", windlass_hub_core::rules::UNVERIFIED)]

@@ -197,7 +197,10 @@ impl AgentWaves {
         let Some((whole, stage, is_last)) = self.find(wanted) else {
             return failed(
                 FailureReason::Rejected,
-                format!("cannot send this sync wave to the in-cluster agent: its bundle {wanted} is no longer cached"),
+                format!(
+                    "cannot send this sync wave to the agent of the Cluster in-cluster: the rendered manifests \
+                     {wanted} are no longer cached"
+                ),
             );
         };
         let (assignment, state) = (machine.assignment(), port.replica.state());
@@ -207,8 +210,8 @@ impl AgentWaves {
         let Some(cluster) = cluster else {
             return failed(
                 FailureReason::Rejected,
-                "cannot apply the resources that do not belong to the hub's own API: no Cluster named in-cluster \
-                 is registered"
+                "cannot apply the Application's Kubernetes resources: they belong in the Cluster named \
+                     in-cluster, which is not registered"
                     .to_owned(),
             );
         };
@@ -263,7 +266,7 @@ fn policy(machine: &Reconciler, whole: &Digest, bundle: &BundleRef, is_last: boo
 fn condition(part: &AssignmentRecord) -> Value {
     let released = part.released.as_ref().map(|bundle| bundle.digest);
     let Some(receipt) = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal) else {
-        return json!({"type": "Ready", "status": "False", "message": "waiting for the agent of in-cluster"});
+        return json!({"type": "Ready", "status": "False", "message": "waiting for the agent of the Cluster named in-cluster"});
     };
     let operation = receipt.operation.as_ref().filter(|operation| Some(operation.bundle) == released);
     let failed = operation.filter(|it| matches!(it.phase, OperationPhase::Failed | OperationPhase::Error));
@@ -297,7 +300,7 @@ fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
         }
         None => {
             operation.phase = OperationPhase::Running;
-            "waiting for the agent of in-cluster".clone_into(&mut operation.message);
+            "waiting for the agent of the Cluster named in-cluster".clone_into(&mut operation.message);
             operation.finished_at = None;
         }
     }

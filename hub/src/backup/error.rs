@@ -55,7 +55,7 @@ pub enum BackupError {
     #[error(transparent)]
     S3(#[from] S3Error),
     /// The state machine rejected a command that the restore applied.
-    #[error("failed to update the state in the backup: {0}")]
+    #[error("failed to prepare the backup's hub state for the restore: {0}")]
     Refused(Rejection),
     #[error("the backup is damaged ({0}): copy it again, or use an earlier backup")]
     State(SnapshotError),

@@ -45,7 +45,8 @@ impl OnDemandBackups {
             if summary.missing > 0 {
                 tracing::warn!(
                     missing = summary.missing,
-                    "the backup is missing some blobs; their manifests will be rendered again after a restore"
+                    "the backup is missing some rendered manifests; they will be rendered again after a \
+                         restore"
                 );
             }
             Ok(())

@@ -128,7 +128,7 @@ impl<R: Read> RecordReader<R> {
             STATE => Ok(Record::State(content)),
             BLOB => {
                 let name = content.get(..32).and_then(|name| <[u8; 32]>::try_from(name).ok());
-                let name = name.ok_or_else(|| BackupError::damaged("a blob record in the backup has no digest"))?;
+                let name = name.ok_or_else(|| BackupError::damaged("a manifest record in the backup has no digest"))?;
                 content.drain(..32);
                 Ok(Record::Blob(Digest(name), content))
             }
@@ -143,14 +143,16 @@ impl<R: Read> RecordReader<R> {
 
     fn end(&mut self) -> Result<(), BackupError> {
         if self.input.read(&mut [0]).map_err(BackupError::from_io)? > 0 {
-            return Err(BackupError::damaged("data follows the end record of the backup"));
+            return Err(BackupError::damaged("the backup has unexpected data after its final record"));
         }
         self.input.get_mut().finish()
     }
 
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), BackupError> {
         self.input.read_exact(buffer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => BackupError::damaged("the backup's end record is missing"),
+            io::ErrorKind::UnexpectedEof => {
+                BackupError::damaged("the backup is incomplete: its final record is missing")
+            }
             _ => BackupError::from_io(error),
         })
     }

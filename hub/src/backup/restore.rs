@@ -247,11 +247,15 @@ fn read<R: Read>(blobs: &Path, mut reader: RecordReader<R>) -> Result<Content, B
     let header = reader.header().clone();
     let whole = (End { missing: end.missing, ..seen }) == end && hash.finish() == header.state_hash;
     if !whole {
-        return Err(BackupError::damaged("the backup's contents do not match the counts in its end record"));
+        return Err(BackupError::damaged(
+            "the number of records in the backup differs from the number in its final record",
+        ));
     }
     let state = state.finish()?;
     if root.as_ref() != Some(&state.trust().roots) {
-        return Err(BackupError::damaged("the backup's root certificate differs from the one in its state"));
+        return Err(BackupError::damaged(
+            "the root certificate in the backup's header differs from the one in the backed-up hub state",
+        ));
     }
     Ok(Content { header, state, end })
 }

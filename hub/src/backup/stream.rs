@@ -105,7 +105,7 @@ impl<R: Read> DecryptingReader<R> {
     /// Checks that no data follows the content and that the file ends correctly.
     pub(super) fn finish(&mut self) -> Result<(), BackupError> {
         if self.read(&mut [0]).map_err(BackupError::from_io)? > 0 || !self.frames.ended() {
-            return Err(BackupError::damaged("data follows the end record of the backup"));
+            return Err(BackupError::damaged("the backup has unexpected data after its final record"));
         }
         Ok(())
     }
@@ -117,7 +117,9 @@ impl<R: Read> DecryptingReader<R> {
         let nonce = nonce(self.number, self.frames.ended());
         // Anyone can recompute the file's checksum. Only authenticated decryption detects tampering.
         let opened = self.key.open_in_place(nonce, Aad::from(self.associated), &mut self.chunk).map_err(|_| {
-            BackupError::damaged("a chunk failed authentication because the file was modified after encryption")
+            BackupError::damaged(
+                "a part of the backup cannot be decrypted, because the file was modified after encryption",
+            )
         })?;
         self.content = opened.len();
         self.taken = 0;

@@ -207,7 +207,7 @@ impl Backups {
             // Older backups may contain the blobs that this one lacks.
             tracing::warn!(
                 missing = summary.missing,
-                "the new backup is missing some blobs, so no old backups are deleted"
+                "the new backup is missing some rendered manifests, so no old backups are deleted"
             );
         } else {
             for place in &places {

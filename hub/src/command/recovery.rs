@@ -99,7 +99,8 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     if made.missing > 0 {
         writeln!(
             talk,
-            "\nThe backup is missing {} blobs. The hub will render their manifests again from Git.",
+            "\nThe backup is missing {} stored files. The hub will render the affected manifests again from \
+                 Git.",
             made.missing
         )?;
     }

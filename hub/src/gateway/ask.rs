@@ -96,7 +96,8 @@ impl AgentClient {
             let project = &scope.permitted.project;
             let limit = if scope.user.is_some() { "service account" } else { "permitted kinds and namespaces" };
             let message = format!(
-                "the agent of cluster {cluster} cannot limit this request to the {limit} of project {project}: upgrade the agent"
+                "the agent of cluster {cluster} is too old to restrict this request to the {limit} of project \
+                     {project}: upgrade the agent"
             );
             return Err(AskError::new(AskFailure::TooOld, message));
         }
@@ -149,7 +150,7 @@ impl AgentClient {
         match first {
             Some(AskReply::Accepted) => {}
             Some(AskReply::Failed { reason, message }) => return Err(AskError { reason, message }),
-            _ => return Err(broken(cluster, "the stream closed before the first reply from the agent")),
+            _ => return Err(broken(cluster, "the connection was interrupted before the agent's first reply")),
         }
         let until = Instant::now() + FOLLOW_DEADLINE;
         let reading = ResponseReader { control, replies, follows, until, owed: 0, _permits: (one, two) };
@@ -174,7 +175,10 @@ async fn read(
         Ok(Some(AskReply::Accepted)) => {
             Some((Err(broken(&cluster, "protocol error: the agent accepted the request twice")), None))
         }
-        Ok(None) => Some((Err(broken(&cluster, "the stream closed before the response was complete")), None)),
+        Ok(None) => Some((
+            Err(broken(&cluster, "the connection was interrupted before the agent's response was complete")),
+            None,
+        )),
         Err(message) => Some((Err(broken(&cluster, &message)), None)),
     }
 }
@@ -272,7 +276,9 @@ async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<Ag
     match first.map_err(|_| AskError::new(AskFailure::Timeout, message()))?? {
         AskReply::Accepted => {}
         AskReply::Failed { reason, message } => return Err(AskError { reason, message }),
-        AskReply::Part { .. } | AskReply::End => return Err(broken(&name, "the stream closed before the first reply")),
+        AskReply::Part { .. } | AskReply::End => {
+            return Err(broken(&name, "the connection to the agent's hub was interrupted before the first reply"));
+        }
     }
     let next = move |stream: Option<PeerStream>| {
         let name = name.clone();
@@ -295,7 +301,9 @@ async fn pass_on(mut stream: PeerStream, name: String, holder: u64) -> Result<Ag
 async fn reply(stream: &mut PeerStream, name: &str, holder: u64) -> Result<AskReply, AskError> {
     match stream.next().await {
         Ok(Some(frame)) => codec::from_bytes(&frame, REPLY_BYTES_MAX).map_err(|error| broken(name, &error.to_string())),
-        Ok(None) => Err(broken(name, "the stream closed before the response was complete")),
+        Ok(None) => {
+            Err(broken(name, "the connection to the agent's hub was interrupted before the response was complete"))
+        }
         Err(error) => Err(lost(name, holder, &error)),
     }
 }

@@ -25,12 +25,18 @@ pub(super) async fn serve(gateway: &Gateway, connection: &Connection) -> anyhow:
 
 async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<()> {
     let (mut sender, mut receiver) = connection.accept_bi().await?;
-    match receiver.recv::<StreamOpen>().await?.context("the agent closed the stream before sending its request")? {
+    match receiver
+        .recv::<StreamOpen>()
+        .await?
+        .context("the agent closed the stream before sending its enrolment request")?
+    {
         StreamOpen::Enrol => {}
         _ => bail!("a connection without a client certificate may only open an enrolment stream"),
     }
-    let request =
-        receiver.recv::<EnrolRequest>().await?.context("the agent closed the stream before sending its request")?;
+    let request = receiver
+        .recv::<EnrolRequest>()
+        .await?
+        .context("the agent closed the stream before sending its enrolment request")?;
     let source = connection.remote_address().to_string();
     let (reply, software) = match request {
         EnrolRequest::V1 { token, signing_request, software } => {

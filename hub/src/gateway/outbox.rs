@@ -117,7 +117,7 @@ impl Outbox {
         let (reply, answer) = oneshot::channel();
         self.change(|pending| pending.connected(admission, reply));
         answer.await.unwrap_or_else(|_| {
-            CommitOutcome::Unknown("a newer session of the same agent replaced this one".to_owned())
+            CommitOutcome::Unknown("a newer connection of the same agent replaced this one".to_owned())
         })
     }
 
@@ -210,12 +210,13 @@ impl Outbox {
                 Ok(()) => break,
                 Err(error @ (CommandError::Rejected(_) | CommandError::Encoding(_))) => {
                     // Only a malformed batch is rejected as a whole. That is a bug, so a retry cannot help.
-                    tracing::error!(%error, "internal error: a batch of agent session updates was rejected");
+                    tracing::error!(%error, "internal error: the Raft state machine rejected a batch of agent connection updates \
+                         and status reports");
                     batch.waiters.drain(..).for_each(|waiter| waiter.answer(CommitOutcome::Unknown(error.to_string())));
                     return;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "failed to commit a batch of agent session updates; retrying");
+                    tracing::debug!(%error, "failed to commit a batch of agent connection updates and status reports; retrying");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RETRY_MAX);
                     batch.drop_gone();

@@ -18,7 +18,7 @@ impl RulesCache {
     /// the agent keeps its previous rules.
     pub(super) fn document(&self, state: &State, cluster: &str) -> Option<RulesDocument> {
         let document = self.common(state).document(state, cluster, calendar::moment(state));
-        document.inspect_err(|error| tracing::error!(cluster, %error, "cannot send updated rules (project and hub settings) to the agent; it keeps the previous ones")).ok()
+        document.inspect_err(|error| tracing::error!(cluster, %error, "cannot send updated project and hub settings to the agent; the agent keeps the previous settings")).ok()
     }
 
     /// Returns the rules document including each Application's last reported sync, for an agent that has no local

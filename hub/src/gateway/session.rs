@@ -183,17 +183,27 @@ async fn open(connection: &Connection) -> anyhow::Result<(Streams, FrameSender)>
     let (mut control, mut receipts, mut blobs) = (None, None, None);
     while control.is_none() || receipts.is_none() || blobs.is_none() {
         let (sender, mut receiver) = connection.accept_bi().await?;
-        match receiver.recv::<StreamOpen>().await?.context("the agent closed a stream before sending its type")? {
+        match receiver
+            .recv::<StreamOpen>()
+            .await?
+            .context("protocol error: the agent closed a QUIC stream before it announced the stream's purpose")?
+        {
             StreamOpen::Control if control.is_none() => control = Some((sender, receiver)),
             StreamOpen::Blobs if blobs.is_none() => blobs = Some((sender, receiver)),
             StreamOpen::Receipts if receipts.is_none() => receipts = Some((sender, receiver)),
-            _ => bail!("the agent opened a duplicate stream, or a stream type that is not allowed in a session"),
+            _ => bail!(
+                "protocol error: the agent opened a duplicate QUIC stream, or one of a type that is not \
+                 allowed here"
+            ),
         }
     }
     let (Some((control, from_control)), Some((receipts, from_receipts)), Some((blobs, from_blobs))) =
         (control, receipts, blobs)
     else {
-        bail!("the agent did not open all three streams (control, blobs and status reports)");
+        bail!(
+            "protocol error: the agent did not open all three QUIC streams (control, manifests and status \
+             reports)"
+        );
     };
     Ok((Streams { control, receipts, from_control, from_blobs, from_receipts }, blobs))
 }
@@ -222,17 +232,17 @@ impl Session {
                     let gathered = std::mem::take(&mut self.gathered);
                     self.commit(gathered);
                 }
-                sent = self.blobs.sent(), if self.blobs.is_sending() => sent.context("failed to send blobs to the agent")?,
+                sent = self.blobs.sent(), if self.blobs.is_sending() => sent.context("failed to send manifests to the agent")?,
                 frame = streams.from_control.recv::<AgentControl>() => {
                     // This is also how an agent that was asked to move ends its session.
-                    let Some(frame) = frame? else { bail!("the agent closed the control stream") };
+                    let Some(frame) = frame? else { bail!("the agent closed the control stream of its connection") };
                     self.machine.handle_control(frame)?;
                 }
                 frame = streams.from_blobs.recv::<BlobRequest>(), if self.blobs.has_room() => {
-                    self.machine.handle_blob_request(frame?.context("the agent closed the blobs stream")?)?;
+                    self.machine.handle_blob_request(frame?.context("the agent closed the stream on which it receives manifests")?)?;
                 }
                 frame = streams.from_receipts.recv::<ReceiptUpload>(), if self.waiting.is_none() || self.gathers() => {
-                    self.machine.handle_receipts(frame?.context("the agent closed the status report stream")?)?;
+                    self.machine.handle_receipts(frame?.context("the agent closed the stream on which it sends status reports")?)?;
                 }
             }
         }

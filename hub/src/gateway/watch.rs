@@ -81,8 +81,8 @@ impl PeriodicChecks {
                 let sessions = self.gateway.registry.leave(GoAway::NoQuorum, None);
                 tracing::warn!(
                     sessions,
-                    "this hub has lost contact with the leader or lacks the current operator key; moving its \
-                     agents to other hubs"
+                    "this hub has lost contact with the leader or lacks the current encryption key (operator \
+                         key); moving its agents to other hubs"
                 );
             }
         }

@@ -63,7 +63,9 @@ async fn state_hash(replica: &Replica, state: Arc<State>) {
         let command = Command::StateHash { node, applied, hash };
         match replica.propose("hub", "compare", Vec::new(), command).await {
             Ok(_) => return,
-            Err(error) => tracing::debug!(%error, "failed to publish the state hash"),
+            Err(error) => {
+                tracing::debug!(%error, "failed to publish the hash with which the hubs compare their replicated state")
+            }
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -61,7 +61,10 @@ pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
         let Some(looked) = looked else { return };
         let problem = looked.err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !problem.is_empty() && problem != told {
-            tracing::error!(error = problem, "this hub cannot use the hub cluster's current operator key");
+            tracing::error!(
+                error = problem,
+                "this hub cannot use the current operator key (the key that encrypts the hubs' data)"
+            );
         }
         told = problem;
         if shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_none() {
@@ -110,7 +113,7 @@ impl KeyKeeper {
                 Err(reason) => tracing::warn!(
                     node,
                     reason,
-                    "failed to transfer leadership to a hub that has the current operator key"
+                    "failed to transfer leadership to a hub that has the current encryption key (operator key)"
                 ),
             }
         }
@@ -179,7 +182,7 @@ impl KeyKeeper {
             return Ok(());
         }
         if let Err(error) = self.replica.propose("hub", "keys", Vec::new(), command).await {
-            tracing::debug!(%error, "failed to publish this hub's operator key IDs; retrying");
+            tracing::debug!(%error, "failed to tell the other hubs which operator keys (encryption keys) this hub has; retrying");
         }
         Ok(())
     }

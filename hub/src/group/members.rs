@@ -36,9 +36,9 @@ enum MembershipChange {
 impl std::fmt::Display for MembershipChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Raise(version) => write!(f, "raise the state version to {version}"),
+            Self::Raise(version) => write!(f, "raise the version of the hubs' replicated state to {version}"),
             Self::Expel(node) => write!(f, "remove hub {node}"),
-            Self::Learn(node, peer) => write!(f, "add hub {node} at {} as a learner", peer.address),
+            Self::Learn(node, peer) => write!(f, "add hub {node} at {} as a non-voting Raft learner", peer.address),
             Self::Relocate(node, peer) => write!(f, "update hub {node} to {} at {}", peer.name, peer.address),
             Self::Promote(node) => write!(f, "promote hub {node} to voter"),
         }
@@ -60,10 +60,10 @@ pub async fn follow(replica: Replica, bundles: Bundles, shutdown: CancellationTo
             let (state, status) = (replica.state(), replica.raft().status().borrow().clone());
             let Some(step) = next_step(&state, &status) else { break };
             if let Err(reason) = take(&replica, &bundles, step.clone(), &status).await {
-                tracing::debug!(%step, reason, "postponed a membership or version change to the hub cluster");
+                tracing::debug!(%step, reason, "postponed a change to the hub cluster's membership or data format version");
                 break;
             }
-            tracing::info!(%step, "changed the hub cluster's membership or state version");
+            tracing::info!(%step, "changed the hub cluster's membership or data format version");
         }
         tokio::select! {
             () = shutdown.cancelled() => return,

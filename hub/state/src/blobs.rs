@@ -148,9 +148,9 @@ pub enum BundleError {
     #[error("too many manifests are waiting to be replicated to the other hubs; try again later")]
     Overloaded,
     /// Fetching blobs from another hub failed.
-    #[error("cannot fetch blobs from node {node}: {reason}")]
+    #[error("cannot fetch manifests from hub node {node}: {reason}")]
     Peer { node: NodeId, reason: String },
-    #[error("a background task of the blob store failed: {0}")]
+    #[error("a background task of the hub's manifest store failed: {0}")]
     Worker(String),
 }
 
@@ -182,7 +182,7 @@ impl Bundles {
     /// this were the only hub.
     pub fn join(&self, group: Arc<dyn BlobGroup>) {
         if self.shared.group.set(group).is_err() {
-            tracing::error!("internal error: the blob store was connected to the hub cluster twice");
+            tracing::error!("internal error: the hub's manifest store was initialized twice");
         }
     }
 
@@ -284,8 +284,8 @@ impl Bundles {
         for bundle in &bundles {
             let Some(resources) = self.index(bundle)? else {
                 // Without the index, this bundle's manifests cannot be distinguished from garbage.
-                tracing::info!(%bundle, "skipping blob garbage collection until a missing manifest index has been fetched from \
-                     another hub");
+                tracing::info!(%bundle, "not deleting unused manifests until a missing list of an Application's manifests has \
+                     been fetched from another hub");
                 self.shared.repair_needed.notify_one();
                 return Ok(CollectionStats::default());
             };
@@ -308,7 +308,7 @@ impl Bundles {
     fn read(&self, digest: &BlobDigest) -> Result<Option<Bytes>, BundleError> {
         match self.blobs.get(digest) {
             Err(error @ BlobError::Damaged { .. }) => {
-                tracing::error!(%error, "found a damaged blob on disk");
+                tracing::error!(%error, "found a damaged file in the hub's manifest store");
                 self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner).clear();
                 self.shared.repair_needed.notify_one();
                 Ok(None)

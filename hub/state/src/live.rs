@@ -264,7 +264,9 @@ fn read_record(input: &mut dyn Read) -> Result<Option<Vec<u8>>, RestoreError> {
     let length = u32::from_le_bytes(length) as usize;
     if length > snapshot::RECORD_BYTES_MAX {
         let limit = snapshot::RECORD_BYTES_MAX;
-        return Err(RestoreError::Malformed(format!("a record is {length} bytes, which exceeds the limit of {limit}")));
+        return Err(RestoreError::Malformed(format!(
+            "a record of the hub's state is {length} bytes, which exceeds the limit of {limit}"
+        )));
     }
     let mut record = vec![0; length];
     input.read_exact(&mut record)?;

@@ -66,7 +66,9 @@ pub fn transfer(replica: &Replica, to: Option<u64>) -> BoxFuture<'_, Result<(), 
         if to == Some(leader) {
             return Ok(());
         }
-        let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
+        let peers = replica
+            .peers()
+            .ok_or("cannot transfer leadership: this hub was started without a network connection to other hubs")?;
         match send_request(peers, leader, &PeerRequest::Yield { to }, YIELD_TIME_MAX).await {
             Ok(PeerResponse::Done) => Ok(()),
             Ok(PeerResponse::Failed(reason)) => Err(reason),
@@ -105,10 +107,12 @@ pub async fn yield_leadership(replica: &Replica, to: Option<u64>) -> Result<(), 
             behind(successor)
         ));
     }
-    let peers = replica.peers().ok_or("cannot transfer leadership: this hub was started without a peer network")?;
+    let peers = replica
+        .peers()
+        .ok_or("cannot transfer leadership: this hub was started without a network connection to other hubs")?;
     let campaign = async {
         if let Err(error) = send_request(peers, successor, &PeerRequest::Campaign, STATUS_TIME_MAX).await {
-            tracing::debug!(successor, %error, "failed to make the chosen successor start an election");
+            tracing::debug!(successor, %error, "failed to make the hub that should become the leader start an election");
         }
     };
     let yielded = replica.raft().yield_leadership(campaign).await;

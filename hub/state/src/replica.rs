@@ -144,8 +144,8 @@ impl Replica {
         let (needs, has) = (command.since_version(), self.state().meta().version);
         if needs > STATE_VERSION_MIN && needs > has {
             let message = format!(
-                "this operation requires state version {needs}, but the hub cluster is at version {has}: upgrade \
-                 all hubs first"
+                "this operation requires version {needs} of the hubs' replicated state, but the hub cluster is \
+                     at version {has}: upgrade all hubs first"
             );
             return Err(CommandError::Rejected(Rejection::Precondition(message)));
         }

@@ -140,7 +140,7 @@ impl Sealer {
     /// Makes the replicated state select the operator key that encrypts from now on. Call it only once.
     pub fn follow(&self, group: Arc<LiveState>) {
         if self.group.set(group).is_err() {
-            tracing::error!("internal error: the operator keys were connected to the replicated state twice");
+            tracing::error!("internal error: the hub's encryption keys were initialized twice");
         }
     }
 

@@ -67,8 +67,8 @@ pub enum BlobError {
     #[error("{what} is too large: it is {size} bytes, and the limit {limit} is {maximum}")]
     TooLarge { what: String, size: usize, limit: &'static str, maximum: usize },
     /// The bytes on disk do not match the hash that was recorded when the blob was stored.
-    #[error("blob {digest} in {} is damaged: its content does not match its hash. The hub will fetch it again from \
-         another hub; check this disk for errors", pack.display())]
+    #[error("the stored content {digest} in {} is damaged: it does not match its hash. The hub will fetch it again \
+         from another hub; check this disk for errors", pack.display())]
     Damaged { digest: BlobDigest, pack: PathBuf },
     /// An operation on the blob directory or one of its files failed.
     #[error(transparent)]
@@ -101,7 +101,7 @@ struct Index {
 /// A guard that protects blobs from garbage collection until it is dropped. Keep it until the command that references
 /// the blobs is committed.
 #[derive(Debug)]
-#[must_use = "unreferenced blobs may be garbage-collected once their lease is dropped"]
+#[must_use = "garbage collection may delete the stored content as soon as this value is dropped"]
 pub struct BlobLease {
     inner: Arc<Inner>,
     digests: Vec<BlobDigest>,
@@ -157,7 +157,8 @@ impl BlobStore {
             match Pack::load(&path, number)? {
                 Ok((pack, blobs)) => index.add(pack, blobs),
                 Err(reason) => {
-                    tracing::warn!(pack = %path.display(), reason, "renaming a damaged blob pack file to *.damaged; its blobs are now missing on this hub");
+                    tracing::warn!(pack = %path.display(), reason, "renaming a damaged file of the manifest store to *.damaged; the manifests in it are \
+                         now missing on this hub");
                     std::fs::rename(&path, path.with_extension("damaged")).map_err(StoreError::io("rename", &path))?;
                 }
             }

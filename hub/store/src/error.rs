@@ -38,16 +38,18 @@ pub enum StoreError {
     #[error("{} belongs to {found}, but {expected} was expected; use this hub's own data directory", directory.display())]
     Foreign { directory: PathBuf, found: String, expected: String },
     /// The identity file exists, but the journal is missing or empty.
-    #[error("{}: the journal of store {store} is missing or empty, which suggests that the disk was wiped. \
-         {RECOVERY_ADVICE}", directory.display())]
+    #[error("{}: the write-ahead log (journal) of store {store} is missing or empty, which suggests that the disk \
+         was wiped. {RECOVERY_ADVICE}", directory.display())]
     Wiped { directory: PathBuf, store: StoreId },
     /// The identity file and the journal belong to different stores.
-    #[error("{}: the journal belongs to another store than the one named in the STORE file, so files from different \
-         data directories were mixed. Put the original files back if you have them. {RECOVERY_ADVICE}", directory.display())]
+    #[error("{}: the write-ahead log (journal) does not belong to the store that the STORE file names, so files \
+         from different data directories were mixed. Put the original files back if you have them. \
+         {RECOVERY_ADVICE}", directory.display())]
     Swapped { directory: PathBuf },
     /// The journal lacks commits that were already acknowledged.
-    #[error("{}: the journal is damaged or truncated: it ends at commit {found}, but commit {acknowledged} was \
-         acknowledged. This hub has lost writes and may not vote. {RECOVERY_ADVICE}", directory.display())]
+    #[error("{}: the write-ahead log (journal) is damaged or truncated: it ends at write {found}, but write \
+         {acknowledged} was acknowledged. This hub has lost writes and may not vote in Raft elections. \
+         {RECOVERY_ADVICE}", directory.display())]
     LostCommits { directory: PathBuf, found: u64, acknowledged: u64 },
     /// Stored data has a wrong checksum or an invalid structure.
     #[error(

@@ -19,7 +19,7 @@ const COLUMNS = [
   ["User", (one) => one.by, "name"],
   ["Action", (one) => one.inputs.verb],
   ["Object", (one) => one.inputs.object ?? one.rollout?.name, "prose"],
-  ["Result", (one) => status(one.verdict)],
+  ["Result", (one) => status(one.verdict === "GoesBack" ? "Rolling back" : one.verdict)],
   ["Details", (one) => shortenShas([one.inputs.changed, one.reason].filter(Boolean).join(" · ")), "prose minor"],
   ["Client address", (one) => one.inputs.address, "minor"],
 ];

@@ -105,7 +105,7 @@ function oneGroup(group) {
       : []),
     ...resources.map(({ kind, name, before, after }) => ({ title: `${kind} ${name}`, before, after })),
   ];
-  const whose = size > 1 ? ` Names and unchanged lines are those of ${nameOf(example).name}.` : "";
+  const whose = size > 1 ? ` Resource names and unchanged lines are from ${nameOf(example).name}.` : "";
   return h(
     "div.stack",
     { key: example },

@@ -111,7 +111,7 @@ class Rollout extends View {
         [spec.ownerKind ?? "", owner && spec.owner ? link(owner, spec.owner) : spec.owner?.name],
         ["Verified", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
         ["Not verified", tags(asArray(stored.exceptions))],
-        ["Cause", spec.cause],
+        ["Cause", spec.cause === "Spec" ? "Spec edit" : spec.cause],
         ["Started", time(metadata.creationTimestamp)],
         ["Finished", time(stored.finishedAt)],
         ["Name", found.name],
@@ -207,7 +207,7 @@ function waitNotice(explanation) {
     notice(
       toneOf(explanation.phase),
       text,
-      explanation.needsFix ? "Next step: fix or revert the commit." : nextStep,
+      explanation.needsFix ? `Next step: ${explanation.fix ?? "fix or revert the commit"}.` : nextStep,
       until && h("span.clock", { role: "timer" }, countdown(until)),
     )
   );

@@ -109,7 +109,7 @@ impl Kind {
     /// Returns the kind's API discovery information.
     #[must_use]
     pub fn info(self) -> &'static KindInfo {
-        KINDS.iter().find(|info| info.kind == self).expect("the table has every kind; a test counts them")
+        KINDS.iter().find(|info| info.kind == self).expect("every kind has an entry in KINDS, which a test verifies")
     }
 
     /// Looks up a kind by a manifest's `apiVersion` and `kind`.

@@ -201,7 +201,7 @@ impl AgentSession {
             let HubControl::Hello { hello, hub, epoch: _ } = message else {
                 return Err(SessionError::Unexpected {
                     message: "control message",
-                    phase: "waiting for the hub's hello",
+                    phase: "waiting for the hub's handshake message",
                 });
             };
             let agreed = handshake::negotiate_protocol(&self.hello, &hello)?;
@@ -260,7 +260,7 @@ impl AgentSession {
         if self.pending.is_some() {
             return Err(SessionError::Unexpected {
                 message: "delta",
-                phase: "the previous delta is still being fetched",
+                phase: "the manifests of the previous update are still being fetched",
             });
         }
         let whole = match self.parts.take() {
@@ -372,7 +372,7 @@ impl AgentSession {
         if !asked {
             return Err(SessionError::Unexpected {
                 message: "blob",
-                phase: "the agent has no pending request for that blob",
+                phase: "the agent has not requested that manifest",
             });
         }
         let Some((digest, content)) = self.assembly.add(digest, offset, total, content)? else { return Ok(()) };
@@ -395,7 +395,7 @@ impl AgentSession {
         if !fetch.asked.contains(&digest) {
             return Err(SessionError::Unexpected {
                 message: "blob response",
-                phase: "the agent has no pending request for that blob",
+                phase: "the agent has not requested that manifest",
             });
         }
         // The hub's desired state changed while this delta was in transit, so start again from the state on disk.

@@ -304,7 +304,7 @@ impl HubSession {
     const fn admitted(&self, message: &'static str) -> Result<(), SessionError> {
         match self.phase {
             Phase::Ready => Ok(()),
-            _ => Err(SessionError::Unexpected { message, phase: "the agent is not admitted" }),
+            _ => Err(SessionError::Unexpected { message, phase: "the hub has not accepted the agent yet" }),
         }
     }
 

@@ -60,7 +60,7 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: conditions::QUARANTINED,
         meaning: "The target revision was rolled back, or its rollout was aborted. It is not synced automatically.",
-        next_step: "Push a commit that fixes the manifests, or [lift the quarantine](rollouts.md#quarantine).",
+        next_step: "Push a commit that fixes the manifests, or [allow the revision again](rollouts.md#quarantine).",
     },
     CatalogueEntry {
         name: conditions::RENDERING_CHANGED,
@@ -125,12 +125,12 @@ pub const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: LEASE_WARNING,
-        meaning: "The agent is running without a Lease.",
+        meaning: "The agent is running without a leader election Lease.",
         next_step: "Grant the agent [permission to use Leases](agent.md#without-permission-for-leases).",
     },
     CatalogueEntry {
         name: WRITES_BLOCKED,
         meaning: "The agent is connected, but may not write to the cluster.",
-        next_step: "Read the reason in the value, and see [failover](agent.md#failover).",
+        next_step: "Read the reason in the value of this field, and see [failover](agent.md#failover).",
     },
 ];

@@ -49,7 +49,7 @@ fn damage_is_reported_with_recovery_advice_and_nothing_is_changed() -> Result<()
         copy(&whole, &data)?;
         fs::remove_dir_all(data.join("store/journal"))?;
         copy(&other.join("store/journal"), &data.join("store/journal"))?;
-        refused(&dir, &data, &["belongs to another store", REMOVE]).await.context("the journal of another hub")?;
+        refused(&dir, &data, &["does not belong to the store", REMOVE]).await.context("the journal of another hub")?;
 
         // A torn write that was never acknowledged is normal after a crash, and must not prevent the start.
         copy(&whole, &data)?;

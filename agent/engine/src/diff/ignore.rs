@@ -124,7 +124,10 @@ pub(super) fn selected(expression: &str, object: &Value, extension: &dyn Extensi
         Ok(pointers) => pointers,
         // jq quotes its input, and the expression can put any part of the object into the error.
         Err(_) if windlass_protocol::manifest::is_secret(object) => {
-            return Err(format!("{IGNORE_FAILED}{expression:?}: failed; the error is not shown for a Secret"));
+            return Err(format!(
+                "{IGNORE_FAILED}{expression:?}: the jq expression failed; its error is hidden because \
+                 the resource is a Secret"
+            ));
         }
         Err(error) => return Err(format!("{IGNORE_FAILED}{expression:?}: {error}")),
     };

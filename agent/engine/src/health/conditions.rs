@@ -19,7 +19,7 @@ pub(super) fn generic(object: &Value) -> Option<Health> {
     let ready = condition(object, "Ready")?;
     let seen = [json::at(object, &["status", "observedGeneration"]), ready.get("observedGeneration")];
     if seen.into_iter().any(|seen| is_newest(object, seen) == Some(false)) {
-        return Some(progressing("Waiting for the newest generation to be observed"));
+        return Some(progressing("Waiting for the resource's controller to observe the newest generation"));
     }
     Some(if text(ready, &["status"]) == "True" {
         healthy(condition_message(ready))

@@ -161,7 +161,8 @@ impl Rule {
             let phase =
                 status.and_then(|status| PHASES.iter().map(|field| text(status, &[field])).find(|it| !it.is_empty()));
             let words = status.and_then(line::status_message).or_else(|| phase.map(str::to_owned));
-            health.message = words.unwrap_or_else(|| "Waiting for its controller to report".to_owned());
+            health.message =
+                words.unwrap_or_else(|| "Waiting for the resource's controller to report a status".to_owned());
         }
         health
     }

@@ -126,7 +126,10 @@ impl Metadata for Packed {
     }
 
     fn control_annotation(&self, key: &str) -> Option<&str> {
-        debug_assert!(is_control_annotation(key), "parse the object to read the annotation {key}");
+        debug_assert!(
+            is_control_annotation(key),
+            "{key} is not one of the annotations that are cached separately; parse the whole object to read it"
+        );
         let header = &self.0.header;
         let index = (ANNOTATIONS..header.ends.len()).step_by(2).find(|index| header.string(*index) == key)?;
         Some(header.string(index + 1))

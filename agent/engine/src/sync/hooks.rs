@@ -57,7 +57,10 @@ impl Reconciler {
                 }
                 TaskWork::Apply { .. } => {
                     task.state = TaskState::Failed;
-                    task.message = format!("{} was applied several times, but was deleted again each time", task.key);
+                    task.message = format!(
+                        "{} was applied several times, but another client deleted it again each time",
+                        task.key
+                    );
                 }
             }
         }

@@ -709,8 +709,8 @@ fn is_unknown_field(message: &str) -> bool {
 }
 
 /// The prune result for a pre-existing resource that an unverified revision had taken over.
-const UNTRACKED_MESSAGE: &str =
-    "untracked instead of pruned: the resource existed before this Application took it over";
+const UNTRACKED_MESSAGE: &str = "the resource is no longer managed, but was not pruned, because it existed before this Application took it \
+         over";
 /// The prune result for a resource that has moved to another Application.
 const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to another Application";
 /// The value of [`Task::replacing`] for a resource that must be deleted and recreated. It cannot be mistaken for a UID.

@@ -421,17 +421,18 @@ impl TaskPlanner<'_> {
                 _ if !self.prune => (Some(PruneSkipReason::NotRequested), "requires pruning"),
                 _ if (self.predates_restore)(key) => (
                     Some(PruneSkipReason::KeptAfterRestore),
-                    "kept because the hub was restored from a backup that may be older than it; sync with --prune to \
-                     delete it",
+                    "not pruned: the hub was restored from a backup that may be older than this resource; sync \
+                         with --prune to delete it",
                 ),
                 _ if (self.spares)(key) => (
                     Some(PruneSkipReason::KeptForRollback),
-                    "kept because the latest commit contains it or a rollback may need it; sync with --prune to \
-                     delete it",
+                    "not pruned: the latest commit contains this resource, or a rollback may need it; sync \
+                         with --prune to delete it",
                 ),
                 _ if !self.comparison.placed.complete => (
                     Some(PruneSkipReason::IncompleteBundle),
-                    "bundle is incomplete: a manifest or the resource exclusions in argocd-cm are invalid",
+                    "not pruned: a manifest or the resource exclusions in argocd-cm are invalid, so the \
+                         Application's manifest bundle is incomplete",
                 ),
                 _ if over => (Some(PruneSkipReason::NeedsApproval), needs_approval.as_str()),
                 PruneVerdict::NeedsConfirmation | PruneVerdict::Allowed => (None, ""),

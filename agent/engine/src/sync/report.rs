@@ -29,7 +29,8 @@ use crate::{
     tracking,
 };
 
-const UNMANAGED_SECRET: &str = "differs: the Secret exists, but this Application does not manage it yet";
+const UNMANAGED_SECRET: &str = "the Secret exists in the cluster, but this Application does not manage it yet, so it \
+     is reported as different";
 
 impl Reconciler {
     /// Returns the Application's current status.

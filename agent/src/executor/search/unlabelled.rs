@@ -62,8 +62,8 @@ async fn rendered_keys(checkpoint: &Checkpoint, assignment: &Assignment) -> Vec<
             None => tracing::warn!(
                 application = %assignment.application,
                 bundle = %digest.short(),
-                "cannot read the manifests of a deleted Application; only its resources with the owner label will \
-                 be deleted"
+                "cannot read the manifests of a deleted Application; only its resources with the label \
+                     windlass.io/owner will be deleted"
             ),
         }
     }

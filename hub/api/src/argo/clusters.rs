@@ -93,7 +93,10 @@ fn to_argo_cluster(cluster: &Value) -> Value {
     let phase = json::text(cluster, &["status", "phase"]);
     let message = match connection {
         _ if is_stale => {
-            format!("stale: the hub cannot reach a majority of the hubs; the agent's last known phase is {phase}")
+            format!(
+                "this status may be outdated, because the hub cannot reach a majority of the hubs; the agent's \
+                 last known phase is {phase}"
+            )
         }
         "Successful" => String::new(),
         _ => format!("the agent is {phase}"),

@@ -120,7 +120,9 @@ pub(super) async fn rollback(gate: &ArgoRequest<'_>, account: &str, name: &str, 
                 "" => format!("id {}", input.get("id").map(Value::to_string).unwrap_or_default()),
                 revision => format!("revision {revision}"),
             };
-            return Err(ArgoError::invalid(format!("application {name} does not have deployment with {what}")));
+            return Err(ArgoError::invalid(format!(
+                "application {name} does not have deployment with {what} in its sync history"
+            )));
         };
         let mut sync = json!({"revision": json::text(entry, &["revision"]), "syncStrategy": {"apply": {}}});
         for field in ["source", "sources", "revisions"] {

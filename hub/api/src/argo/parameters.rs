@@ -85,7 +85,7 @@ fn merge_scope(query: &mut Vec<(String, String)>, name: &str, value: &str) -> Re
     }
     if query.iter().any(|(key, other)| key == name && !other.is_empty() && other != value) {
         return Err(ArgoError::invalid(format!(
-            "the query parameter {name} contradicts the body: remove one of the two"
+            "the query parameter {name} contradicts the same field in the request body: remove one of the two"
         )));
     }
     query.retain(|(key, _)| key != name);
@@ -155,8 +155,10 @@ impl Checker {
         let hint = similar.map(|similar| format!("; did you mean `{similar}`?")).unwrap_or_default();
         let subject = format!("the {noun} `{}` is not supported on this route", shorten(name));
         if limits.is_some() {
-            let message =
-                format!("{subject}. Ignoring it could change more than you intended, so nothing was written{hint}");
+            let message = format!(
+                "{subject}. The request was refused, because ignoring this parameter could change more \
+                     than you intended{hint}"
+            );
             return Err(ArgoError::invalid(message));
         }
         self.warnings.push(format!("{subject} and has no effect{hint}"));

@@ -113,9 +113,9 @@ fn internal_request(
     query: &str,
     content: &'static str,
 ) -> Result<ApiRequest, ApiError> {
-    let uri: Uri = format!("/?{query}")
-        .parse()
-        .map_err(|_| ApiError::internal("failed to build the query of an internal request"))?;
+    let uri: Uri = format!("/?{query}").parse().map_err(|_| {
+        ApiError::internal("internal error: failed to build the query string of a request to the hub's own API")
+    })?;
     let mut headers = HeaderMap::new();
     if !content.is_empty() {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content));

@@ -83,7 +83,7 @@ const CLUSTERS: &[Column] = &[
         "integer",
         1,
         Cell::At(&["status", "generation"]),
-        "The generation of the desired state that the agent has stored on its disk.",
+        "The version number of the desired state that the agent has stored on its disk.",
     ),
     column("Hub", "integer", 1, Cell::At(&["status", "hub"]), "The node ID of the hub that the agent is connected to."),
     column(
@@ -115,7 +115,7 @@ const ROLLOUTS: &[Column] = &[
     column("Steps", "integer", 0, Cell::At(&["status", "steps"]), "Number of steps."),
     AGE,
     column(
-        "Proven",
+        "Verified",
         "integer",
         1,
         Cell::At(&["status", "proven"]),

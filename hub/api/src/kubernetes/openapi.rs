@@ -67,9 +67,11 @@ pub(crate) fn v2(headers: &HeaderMap) -> Result<Response<Body>, ApiError> {
     let is_json = |media: &media::MediaType<'_>| matches!(media.name, "application/json" | "*/*" | "application/*");
     match accepted.iter().find(|media| is_protobuf(media) || is_json(media)) {
         Some(media) if is_protobuf(media) => Ok(V2.1.response(headers, V2_PROTOBUF, REVALIDATE)),
-        None if !accepted.is_empty() => {
-            Err(ApiError::new(StatusCode::NOT_ACCEPTABLE, "NotAcceptable", "only JSON and protobuf are served"))
-        }
+        None if !accepted.is_empty() => Err(ApiError::new(
+            StatusCode::NOT_ACCEPTABLE,
+            "NotAcceptable",
+            "the OpenAPI document is available only as JSON or protobuf",
+        )),
         _ => Ok(V2.0.response(headers, JSON, REVALIDATE)),
     }
 }

@@ -27,7 +27,10 @@ impl Pace {
         let (least, most) = GATHER_MILLISECONDS.into_inner();
         let milliseconds = query.get("gatherMilliseconds").map_or(Ok(least), |text| {
             text.parse().ok().filter(|requested| GATHER_MILLISECONDS.contains(requested)).ok_or_else(|| {
-                ApiError::bad_request(format!("gatherMilliseconds: {text:?} is not a number from {least} to {most}"))
+                ApiError::bad_request(format!(
+                    "the query parameter gatherMilliseconds must be a number from {least} to {most}, not \
+                     {text:?}"
+                ))
             })
         })?;
         Ok(Self { milliseconds, is_behind: false, next: None })

@@ -145,7 +145,11 @@ impl ApiServer {
         let status = status.borrow();
         let majority = self.context.replica.raft().majority();
         if status.leader.is_none() {
-            return Some(if majority == Majority::Lost { MAJORITY_LOST } else { "no Raft leader is known" });
+            return Some(if majority == Majority::Lost {
+                MAJORITY_LOST
+            } else {
+                "this hub does not know of a Raft leader"
+            });
         }
         let is_member = status.voters.contains_key(&status.node) || status.learners.contains_key(&status.node);
         if !is_member {
@@ -166,7 +170,7 @@ impl ApiServer {
                 .sealer
                 .key_id()
                 .err()
-                .map(|_| "this hub does not have the hub cluster's current operator key"),
+                .map(|_| "this hub does not have the current operator key (the key that encrypts the hubs' data)"),
         }
     }
 

@@ -305,7 +305,7 @@ impl From<BackendError> for ApiError {
             BackendError::NotFound(message) => Self::new(StatusCode::NOT_FOUND, "NotFound", message),
             BackendError::Invalid(message) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message),
             BackendError::Unauthorized(message) => {
-                tracing::debug!(error = message, "the request failed authentication in the backend");
+                tracing::debug!(error = message, "the hub could not authenticate the request");
                 Self::unauthorized()
             }
             BackendError::Unavailable(message) => Self::unavailable(message),

@@ -108,7 +108,8 @@ fn with_delay_noted((at, deed): &(Instant, AuditEvent)) -> AuditEvent {
     if waited <= COMMIT_WAIT_MAX {
         return deed.clone();
     }
-    let detail = format!("(happened {} s before this record was written) {}", waited.as_secs(), deed.detail);
+    let detail =
+        format!("(the event happened {} s before this audit record was written) {}", waited.as_secs(), deed.detail);
     AuditEvent { detail: detail.trim_end().to_owned(), ..deed.clone() }
 }
 
@@ -170,14 +171,14 @@ impl AuditQueue {
                     sum(
                         &subject,
                         AuditOutcome::Denied,
-                        format!("{more} more denied requests were not recorded individually"),
+                        format!("{more} more denied requests were not recorded individually in the audit log"),
                     )
                 }));
             }
             let lost = std::mem::take(&mut self.lost);
             let detail = format!(
-                "{lost} requests were not recorded because the hubs had no majority; see the log of the hub that \
-                 served them"
+                "{lost} requests are missing from the audit log because the hubs had no majority; see the log \
+                     of the hub that served them"
             );
             self.waiting.extend((lost > 0).then(|| sum("hub", AuditOutcome::Allowed, detail)));
         }

@@ -2,7 +2,7 @@
 //! it. Argo CD's schema of an Application has no field for that, and clients must not match on messages.
 
 use axum::body::Body;
-use http::{Method, Response, StatusCode};
+use http::Response;
 use serde_json::{Value, json};
 use windlass_hub_core::ObjectKey;
 use windlass_protocol::{
@@ -14,9 +14,8 @@ use windlass_protocol::{
 use crate::{
     kubernetes::read::off_thread,
     server::{
-        entry::{ApiRequest, ApiServer, require_method},
+        entry::{ApiRequest, ApiServer},
         error::ApiError,
-        response,
     },
 };
 
@@ -27,17 +26,15 @@ impl ApiServer {
         namespace: &str,
         name: &str,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(request, &Method::GET)?;
         let key = ObjectKey::new(Kind::Application, namespace, name);
-        let (state, freshness) = self.read_state(None).await?;
-        let view = self.view_of(request, state);
-        let pending = off_thread(move || {
-            let record = view.state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
-            Ok(pending(&view.value(&key, record)?))
-        });
-        let mut response = response::json(StatusCode::OK, &json!({"pending": pending.await?}));
-        freshness.label(&mut response);
-        Ok(response)
+        let build = |state| {
+            let view = self.view_of(request, state);
+            off_thread(move || {
+                let record = view.state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
+                Ok(json!({"pending": pending(&view.value(&key, record)?)}))
+            })
+        };
+        self.read_subresource(request, build).await
     }
 }
 

@@ -2,11 +2,11 @@
 //! what would unblock it.
 
 use axum::body::Body;
-use http::{Method, Response, StatusCode};
+use http::Response;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_hub_core::{
-    ObjectKey,
+    ObjectKey, State,
     explain::{Explanation, explain},
     rollouts::{Outlook, RolloutView},
 };
@@ -16,9 +16,8 @@ use windlass_protocol::resource::Kind;
 use crate::{
     kubernetes::read::off_thread,
     server::{
-        entry::{ApiRequest, ApiServer, require_method},
+        entry::{ApiRequest, ApiServer},
         error::ApiError,
-        response,
     },
 };
 
@@ -38,22 +37,17 @@ impl ApiServer {
         namespace: &str,
         name: &str,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(request, &Method::GET)?;
         let key = ObjectKey::new(Kind::Rollout, namespace, name);
-        let (state, freshness) = self.read_state(None).await?;
-        let found = off_thread(move || {
-            let explanation =
-                explain(&state, &key.name, calendar::moment(&state)).ok_or_else(|| ApiError::not_found(&key))?;
-            let outlook = RolloutView::find(&state, &key.name).map(|view| view.outlook());
-            let status = ExplanationStatus { explanation: explanation.translated(), outlook };
-            let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
-            Ok(json!({
-                "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutExplanation", "metadata": metadata,
-                "status": status,
-            }))
-        });
-        let mut response = response::json(StatusCode::OK, &found.await?);
-        freshness.label(&mut response);
-        Ok(response)
+        self.read_subresource(request, |state| off_thread(move || body(&state, &key))).await
     }
+}
+
+fn body(state: &State, key: &ObjectKey) -> Result<Value, ApiError> {
+    let explanation = explain(state, &key.name, calendar::moment(state)).ok_or_else(|| ApiError::not_found(key))?;
+    let outlook = RolloutView::find(state, &key.name).map(|view| view.outlook());
+    let status = ExplanationStatus { explanation: explanation.translated(), outlook };
+    let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
+    Ok(
+        json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutExplanation", "metadata": metadata, "status": status}),
+    )
 }

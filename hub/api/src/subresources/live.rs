@@ -297,7 +297,7 @@ impl ApiServer {
             subject = api_request.subject,
             application = %NamespacedName::new(namespace, name),
             %object,
-            "deletion or patch of a live resource requested"
+            "a user requested to delete or patch a live resource"
         );
         let (key, subject) = (object.clone(), api_request.subject.clone());
         let request = |of| AskRequest::Change { of, object: key, change, subject };

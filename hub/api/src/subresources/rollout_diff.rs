@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use http::{Method, Response, StatusCode};
-use serde_json::json;
+use http::{Response, StatusCode};
+use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, State,
     access::Verb,
@@ -16,9 +16,8 @@ use windlass_protocol::{ids::Digest, resource::Kind};
 use crate::{
     kubernetes::read::off_thread,
     server::{
-        entry::{ApiRequest, ApiServer, require_method},
+        entry::{ApiRequest, ApiServer},
         error::ApiError,
-        response,
     },
 };
 
@@ -32,9 +31,11 @@ impl ApiServer {
         namespace: &str,
         name: &str,
     ) -> Result<Response<Body>, ApiError> {
-        require_method(request, &Method::GET)?;
         let key = ObjectKey::new(Kind::Rollout, namespace, name);
-        let (state, freshness) = self.read_state(None).await?;
+        self.read_subresource(request, |state| self.diff_body(request, state, key)).await
+    }
+
+    async fn diff_body(&self, request: &ApiRequest, state: Arc<State>, key: ObjectKey) -> Result<Value, ApiError> {
         state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
         if state.has_legacy_rollouts() {
             return Err(ApiError::conflict(&key, "the diff of a rollout is available once all hubs are upgraded"));
@@ -43,12 +44,8 @@ impl ApiServer {
         let changes = RolloutView::find(&state, &key.name).map(|view| view.pending_changes()).unwrap_or_default();
         self.authorize_manifests(request, &state, &changes)?;
         let diff = self.compare(state, changes).await?;
-        let metadata = json!({"namespace": namespace, "name": name});
-        let body =
-            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutDiff", "metadata": metadata, "status": diff});
-        let mut response = response::json(StatusCode::OK, &body);
-        freshness.label(&mut response);
-        Ok(response)
+        let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
+        Ok(json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutDiff", "metadata": metadata, "status": diff}))
     }
 
     /// Requires the permission that the `manifests` endpoint requires, for every Application in the diff.
@@ -64,7 +61,8 @@ impl ApiServer {
         });
         is_allowed.then_some(()).ok_or_else(|| {
             let (path, user) = (&request.path, &request.account);
-            let why = "the diff requires `applications, get` for every Application that changes";
+            let why = "the diff of a rollout requires the RBAC permission `applications, get` for every \
+                 Application that changes";
             let message = format!("{path} is forbidden: User {user:?}: permission denied: {why}");
             ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message)
         })

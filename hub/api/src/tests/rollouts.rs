@@ -114,7 +114,7 @@ async fn the_response_shows_the_rollout_after_the_decision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_by_the_leader_is_returned_as_an_error() {
     let answer = Hub::with_rollout().await.approve(Some(Refusal::Finished), "Superseded").await;
-    assert!(answer.code == 422 && answer.failure().contains("it has finished"), "{answer:?}");
+    assert!(answer.code == 422 && answer.failure().contains("it has finished with the phase "), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

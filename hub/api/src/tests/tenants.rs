@@ -194,8 +194,13 @@ async fn each_change_of_an_application_needs_its_own_action() {
     }
     hub.grant(&["applications, get, shop/*", "applications, sync, shop/*", "applications, rollback, *, deny"]).await;
     hub.refuses("PATCH", SHOP, &sync(json!({"revision": "old"})), "applications, rollback, shop/shop/web").await;
-    hub.refuses("PATCH", &format!("{SHOP}/status"), &json!({"status": {"history": []}}), "the hub writes the status")
-        .await;
+    hub.refuses(
+        "PATCH",
+        &format!("{SHOP}/status"),
+        &json!({"status": {"history": []}}),
+        "the hub writes an object's status",
+    )
+    .await;
     let forged =
         hub.allows("PATCH", SHOP, &json!({"operation": {"sync": {}, "initiatedBy": {"username": "admin"}}})).await;
     assert_eq!(forged["operation"]["initiatedBy"]["username"], "guest");

@@ -202,8 +202,8 @@ async fn generate(client: &Client, options: Generate, output: &mut Output) -> Re
     }
     if account.is_some() {
         let question = format!(
-            "This revokes and replaces the primary token of account '{name}' (use --id to add a token \
-                 instead). Are you sure?"
+            "This revokes and replaces the primary (non-expiring) token of account '{name}'; use --id to add a \
+                 token instead. Are you sure?"
         );
         if !options.yes && !output.confirm(&question)? {
             output.print_message("cancelled: the token was not replaced");
@@ -244,8 +244,8 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
     }
     if own == name {
         let message = format!(
-            "cannot delete the primary token of your own account '{name}', because that would lock you out: \
-                 log in with another account to delete it"
+            "cannot delete the primary (non-expiring) token of your own account '{name}', because that would \
+                 lock you out: log in with another account to delete it"
         );
         return Err(Failure::new(message).into());
     }

@@ -32,6 +32,9 @@ const RECORDS: &str = "/apis/windlass.io/v1alpha1/auditrecords?";
 const DECISIONS: &str = "/apis/windlass.io/v1alpha1/rolloutdecisions?";
 /// The polling interval of `export --follow`. Audit records cannot be watched.
 const FOLLOW_EVERY: Duration = Duration::from_secs(2);
+/// The verdict of a rollback that has started, as it is stored and as it is displayed.
+const STORED_ROLLING_BACK: &str = "GoesBack";
+const ROLLING_BACK: &str = "RollingBack";
 /// The number of consecutive failed polls that `export --follow` tolerates. This is one minute, enough for a leader
 /// election.
 const FAILURES_MAX: usize = 30;
@@ -115,6 +118,7 @@ async fn list(client: &Client, options: ListRecords, output: &mut Output) -> Res
             options.verdict.map(|word| match word.as_str() {
                 "deny" => "denied".to_owned(),
                 "allow" => "allowed".to_owned(),
+                _ if word.eq_ignore_ascii_case(ROLLING_BACK) => STORED_ROLLING_BACK.to_owned(),
                 _ => word,
             }),
         ),
@@ -129,8 +133,12 @@ async fn list(client: &Client, options: ListRecords, output: &mut Output) -> Res
     }
     let mut table = Table::new(&["NUMBER", "AT", "SUBJECT", "ADDRESS", "VERB", "OBJECT", "VERDICT", "DETAIL"]);
     for record in links.iter().map(flat) {
-        let fields = ["time", "subject", "address", "verb", "object", "verdict", "detail"]
-            .map(|field| wording::translate(json::text(&record, &[field])).into_owned());
+        let fields = ["time", "subject", "address", "verb", "object", "verdict", "detail"].map(|field| {
+            match (field, json::text(&record, &[field])) {
+                ("verdict", verdict) => verdict_label(verdict).to_owned(),
+                (_, text) => wording::translate(text).into_owned(),
+            }
+        });
         table.row(record.get("number").map(Value::to_string).into_iter().chain(fields));
     }
     output.table(&table)
@@ -206,7 +214,10 @@ fn verify(links: impl Iterator<Item = Result<Link>>, noted: Option<(u64, Digest)
         return output.line("the audit log has no records yet");
     };
     if let Some((number, _)) = noted.filter(|(number, _)| *number < first) {
-        output.print_message(format!("cannot check --noted: record {number} is older than the first available record"));
+        output.print_message(format!(
+            "cannot check the hash given with --noted: audit record {number} has expired and is \
+             no longer stored"
+        ));
     }
     output.line(format!("records {first} to {last} are intact"))?;
     output.line(format!("{last}:{hash}"))
@@ -244,7 +255,7 @@ fn parse_since(text: &str) -> Result<Millis, &'static str> {
     let ago = || Millis::parse_duration(text).map(|time| super::now().since(time));
     Millis::parse_rfc3339(text)
         .or_else(ago)
-        .ok_or("must be a duration such as 90m or 24h, or a time such as 2026-01-31T08:00:00Z")
+        .ok_or("the value must be a duration such as 90m or 24h, or a time such as 2026-01-31T08:00:00Z")
 }
 
 pub(super) fn table<'a>(links: impl Iterator<Item = &'a Link>) -> Table {
@@ -254,7 +265,7 @@ pub(super) fn table<'a>(links: impl Iterator<Item = &'a Link>) -> Table {
             number.to_string(),
             decision.at.rfc3339(),
             decision.rollout.to_string(),
-            decision.verdict.clone(),
+            verdict_label(&decision.verdict).to_owned(),
             decision.by.clone(),
             wording::translate(&decision.reason).into_owned(),
         ]);
@@ -262,9 +273,16 @@ pub(super) fn table<'a>(links: impl Iterator<Item = &'a Link>) -> Table {
     table
 }
 
+/// Returns the word that tables show for a verdict. JSON keeps the stored spelling, which is part of the record's hash.
+fn verdict_label(verdict: &str) -> &str {
+    if verdict == STORED_ROLLING_BACK { ROLLING_BACK } else { verdict }
+}
+
 fn parse_checkpoint(text: &str) -> Result<(u64, Digest), String> {
     let parsed = text.split_once(':').and_then(|(number, hash)| Some((number.parse().ok()?, hash.parse().ok()?)));
     parsed.ok_or_else(|| {
-        "must be a number, a colon and 64 hexadecimal digits, as `windlass audit verify` prints it".to_owned()
+        "the value must be a record number, a colon and a hash of 64 hexadecimal digits, as `windlass audit \
+             verify` prints them"
+            .to_owned()
     })
 }

@@ -80,7 +80,8 @@ async fn add(client: &Client, from: Option<&Path>, output: &mut Output) -> Resul
             let mut known = data.values().flat_map(|text| GpgKey::parse(text.as_bytes()).unwrap_or_default());
             if known.any(|known| key.drops_revocation(&known)) {
                 lines.push(format!(
-                    "Key {} unchanged: the stored key has a revocation that this export lacks",
+                    "Key {} was not updated: the stored copy of the key is revoked, and the imported copy is \
+                         not",
                     key.id()
                 ));
                 continue;

@@ -162,7 +162,7 @@ async fn status(client: &Client, options: &Status, output: &mut Output) -> Resul
     require_no_problems(&object)?;
     if status.get("leader").is_none_or(Value::is_null) {
         return Err(Failure::new(
-            "the hub has no leader: writes are blocked until a majority of the voting hubs is running",
+            "the hubs have no leader: writes are blocked until a majority of the voting hubs is running",
         )
         .into());
     }
@@ -235,9 +235,9 @@ async fn rotate_root(client: &Client, options: &RotateRoot, output: &mut Output)
         );
     } else {
         output.print_message(
-            "\nCertificates are now signed by the new root (the first pin above). Agents receive both roots and \
-             renew their certificates. Add both roots to your kubeconfigs, then run:\n  windlass hub rotate-root \
-             --finish",
+            "\nCertificates are now signed by the new root certificate (the first fingerprint above). Agents \
+                 receive both roots and renew their certificates. Add both roots to your kubeconfigs, then run:\n  \
+                 windlass hub rotate-root --finish",
         );
     }
     Ok(())
@@ -265,7 +265,10 @@ fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
     }
     output.print_message(match (newest == key, is_done) {
         (false, _) => {
-            format!("\nKey {newest} is newer. To re-encrypt all data with it, run:\n  windlass hub rotate-operator-key")
+            format!(
+                "\nThe key file contains the newer encryption key {newest}. To re-encrypt all data with it, \
+                 run:\n  windlass hub rotate-operator-key"
+            )
         }
         (true, false) => {
             "\nRe-encryption with this key has not finished: keep the older keys in the key files.".to_owned()

@@ -5,6 +5,7 @@ mod decide;
 mod diff;
 mod explain;
 mod history;
+mod labels;
 mod show;
 mod watch;
 
@@ -173,7 +174,10 @@ fn mention_others(candidates: &Candidates, shown: &Value, output: &mut Output) {
 
 /// Returns a Rollout's name, phase and message.
 fn summary(rollout: &Value) -> String {
-    let (phase, message) = (json::text(rollout, &["status", "phase"]), json::text(rollout, &["status", "message"]));
+    let status = rollout.get("status").unwrap_or(&Value::Null);
+    // `why` is the message without its commands.
+    let field = if labels::continues_automatically(status) { "why" } else { "message" };
+    let (phase, message) = (json::text(status, &["phase"]), json::text(status, &[field]));
     format!("{} is {phase}{}{message}", view::qualified(rollout), if message.is_empty() { "" } else { ": " })
 }
 

@@ -70,7 +70,7 @@ impl Fleet {
             clusters.create(&PostParams::default(), &cluster).await?;
             let path = format!("/apis/windlass.io/v1alpha1/clusters/{name}/token");
             let reply = self.hubs.request("POST", &path).await?;
-            let status = reply.get("status").context("the hub's join token has no status")?;
+            let status = reply.get("status").context("the hub's response to the join token request has no status")?;
             let token =
                 status.get("token").and_then(Value::as_str).context("the hub's response contains no join token")?;
             let (token, pin) = (Some(Token::new(token)), Some(self.hubs.pin().to_owned()));

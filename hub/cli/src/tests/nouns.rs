@@ -307,7 +307,7 @@ async fn deleting_the_only_copy_of_a_token_needs_confirmation() {
     for line in ["logout", "context windlass --delete"] {
         let ended = on(line).await;
         assert_eq!(ended.code, 2, "{line}: {ended:?}");
-        assert!(ended.error.contains("may be its only copy") && ended.error.contains("--yes"), "{}", ended.error);
+        assert!(ended.error.contains("may contain the only copy") && ended.error.contains("--yes"), "{}", ended.error);
         assert!(std::fs::read_to_string(&file).unwrap().contains(TOKEN), "{line}");
     }
     assert_eq!(on("logout --yes").await.stdout, "Logged out from 'windlass'\n");

@@ -264,7 +264,7 @@ async fn rollback_on_failure_has_an_exit_code_for_each_outcome() {
         (app("a", "Synced", "Healthy"), 0, ""),
         (held, 1, "not deployed again"),
         (failed(json!([entry(0, "1111111111"), entry(1, "2222222222")])), 1, "rolled back to 2222222222"),
-        (failed(json!([])), 2, "no earlier deployment"),
+        (failed(json!([])), 2, "no earlier entry"),
         (app("a", "OutOfSync", "Healthy"), 3, "timed out after 1 s"),
         (unread, 3, "timed out after 1 s"),
         (unreadable, 4, "a.yaml:1: no"),

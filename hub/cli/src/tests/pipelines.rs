@@ -130,7 +130,7 @@ async fn get_shows_the_revisions_of_each_step() {
     let ended = run(&hub, "rollout get shop").await;
     let rows: Vec<String> =
         ended.stdout.lines().map(|it| it.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-    assert!(rows.contains(&"fleet old (9) - new (argocd/r1, waits for Approval)".to_owned()), "{ended:?}");
+    assert!(rows.contains(&"fleet old (9) - new (argocd/r1, waits for an approval)".to_owned()), "{ended:?}");
     let set = json!({"metadata": {"name": "shop", "namespace": "argocd", "uid": "s"}, "spec": {}});
     hub.put("/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets/shop", set);
     let set = run(&hub, "appset get shop").await;

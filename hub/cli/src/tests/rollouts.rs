@@ -156,8 +156,8 @@ async fn watching_ends_with_the_rollout() {
         hub.put(&format!("{ROLLOUTS}/r2/explanation"), explanation(phase));
         let ended = run(&hub, "rollout watch shop").await;
         let line = format!(
-            "argocd/r2 {phase}, step fleet, 1 of 10 proven, argocd/z failed: step fleet waits for an approval: windlass rollout approve \
-             argocd/r2\n"
+            "argocd/r2 {phase}, step fleet, 1 of 10 verified, argocd/z failed: step fleet waits for an approval: \
+             run `windlass rollout approve argocd/r2`\n"
         );
         assert_eq!((ended.code, ended.stdout), (code, line));
     }
@@ -185,7 +185,7 @@ async fn watching_fails_when_a_newer_commit_is_blocked() {
                    mends it";
         assert_eq!(ended.code, 1);
         assert!(ended.error.contains(&format!("argocd/r2 is {phase}")) && ended.error.ends_with(why), "{ended:?}");
-        assert_eq!(ended.stdout, format!("argocd/r2 {phase}, 0 of 0 proven: {why}\n"));
+        assert_eq!(ended.stdout, format!("argocd/r2 {phase}, 0 of 0 verified: {why}\n"));
     }
     // If the user names the Rollout itself, newer commits are ignored.
     hub.put(&format!("{ROLLOUTS}/r2/explanation"), held("Succeeded"));

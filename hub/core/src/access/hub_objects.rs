@@ -39,7 +39,7 @@ pub enum HubObjectDenied {
     #[error("application {0} cannot contain itself")]
     Itself(NamespacedName),
     /// The nesting of Applications would exceed [`DEPTH_MAX`].
-    #[error("{child} would be nested more than {DEPTH_MAX} Applications deep: {path}")]
+    #[error("{child} would be nested more than {DEPTH_MAX} levels deep in the app-of-apps: {path}")]
     TooDeep {
         /// The child Application or ApplicationSet.
         child: NamespacedName,
@@ -73,8 +73,8 @@ pub enum HubObjectDenied {
     },
     /// An AppProject would gain a privilege that the parent's project lacks.
     #[error(
-        "{object} would gain '{pattern}' in the annotation {annotation}: first add that value to the same \
-         annotation of the parent's AppProject '{ours}'"
+        "{object} may not add '{pattern}' to its annotation {annotation}: first add that value to the same \
+             annotation of the parent Application's AppProject '{ours}'"
     )]
     Raise {
         /// The AppProject that the parent tried to write.
@@ -85,7 +85,7 @@ pub enum HubObjectDenied {
         ours: String,
     },
     /// A tenant's ApplicationSet would read data outside its project and namespace.
-    #[error("{0} cannot be created by an Application outside the control namespace: {1}")]
+    #[error("{0} cannot be created by an Application outside the namespace argocd: {1}")]
     Reach(ObjectKey, String),
 }
 

@@ -60,7 +60,10 @@ impl PolicyLines {
             let (action, object) = (Pattern::anything(), Pattern::anything());
             self.add(subject, PolicyRule { resources: Resource::ALL.to_vec(), action, object, effect: Effect::Deny });
         }
-        Some(format!("{problem}: the line's subject is denied everything until the line is fixed"))
+        Some(format!(
+            "{problem}: the user, group or role of this RBAC policy line is denied all access until the \
+             line is fixed"
+        ))
     }
 
     pub(super) fn add(&mut self, subject: &str, rule: PolicyRule) {
@@ -94,7 +97,9 @@ impl PolicyLines {
     fn take(&mut self, line: &str, mode: MatchMode, role: Option<&str>) -> Result<Option<String>, String> {
         let fields = fields(line)?;
         if let Some(field) = fields.iter().find(|field| field.is_empty() || field.ends_with(char::is_whitespace)) {
-            return Err(format!("the field {field:?} is empty or has a space before its comma"));
+            return Err(format!(
+                "in an RBAC policy line, the field {field:?} is empty or has a space before its comma"
+            ));
         }
         match (fields.iter().map(String::as_str).collect::<Vec<_>>().as_slice(), role) {
             (["g", _, role], None) if role.contains(" #") => {
@@ -111,8 +116,11 @@ impl PolicyLines {
                 self.add(subject, rule);
                 Ok(doubt)
             }
-            (["g", ..], None) => Err("the format must be `g, MEMBER, ROLE`".to_owned()),
-            _ => Err("the format must be `p, SUBJECT, RESOURCE, ACTION, OBJECT, allow|deny`".to_owned()),
+            (["g", ..], None) => Err("an RBAC role assignment must have the format `g, MEMBER, ROLE`".to_owned()),
+            _ => {
+                Err("an RBAC permission must have the format `p, SUBJECT, RESOURCE, ACTION, OBJECT, allow|deny`"
+                    .to_owned())
+            }
         }
     }
 }
@@ -152,7 +160,7 @@ impl PolicyRule {
         } else if is_word(object) && self.resources.iter().all(|resource| resource.is_always_in_project()) {
             format!("the object {object:?} does not have the form PROJECT/NAME")
         } else if object.contains(['\'', '‘', '’', '“', '”']) {
-            format!("the quotation marks are treated as part of the object {object}")
+            format!("the quotation marks in {object} are treated as part of the RBAC object name; remove them")
         } else {
             return None;
         };
@@ -162,7 +170,7 @@ impl PolicyRule {
 
 /// Splits a CSV line as Go's `encoding/csv` does with `TrimLeadingSpace`, including quoted fields.
 fn fields(mut rest: &str) -> Result<Vec<String>, String> {
-    let misplaced = || "a quotation mark is missing or is in the middle of a field".to_owned();
+    let misplaced = || "in an RBAC policy line, a quotation mark is missing or is in the middle of a field".to_owned();
     let mut fields = Vec::new();
     loop {
         rest = rest.trim_start();

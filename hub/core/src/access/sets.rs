@@ -59,7 +59,7 @@ impl Authorizer<'_> {
         let projects = projects(new);
         if projects.iter().any(|project| is_template(project)) {
             return Permission::administrators()
-                .because("the project is templated, so it could resolve to any project");
+                .because("the ApplicationSet's project is templated, so it could resolve to any project");
         }
         let each = generators(new).into_iter().map(|(kind, generator)| match kind {
             "list" | "matrix" | "merge" | "selector" => Permission::NONE,
@@ -74,7 +74,7 @@ impl Authorizer<'_> {
                  windlass.io/project-repositories-only is \"true\"",
             ),
             "scmProvider" | "pullRequest" => self.on_references(&name.namespace, generator),
-            _ => Permission::administrators().because(format!("the {kind} generator reads hub settings")),
+            _ => Permission::administrators().because(format!("the {kind} generator reads the hub's own settings")),
         });
         Permission::All(each.collect())
     }

@@ -96,7 +96,9 @@ impl Authorizer<'_> {
             (Kind::Application, application_status::path::OPERATION_PHASE) if change.new == "Terminating" => {
                 Some(self.on_operation(key, old, &Value::Null))
             }
-            (_, ["status", ..]) => Some(Permission::administrators().because("only the hub writes the status")),
+            (_, ["status", ..]) => {
+                Some(Permission::administrators().because("normally only the hub writes an object's status"))
+            }
             (_, ["metadata", "finalizers"]) => {
                 Some(self.on(Verb::Update, key, old).or(self.on(Verb::Delete, key, old)))
             }
@@ -170,15 +172,17 @@ impl Authorizer<'_> {
             .filter(|(_, record)| added.contains(&record.uid.as_str()));
         let mut all: Vec<_> = named
             .map(|(key, record)| {
-                self.on_record(Verb::Update, key, record)
-                    .concealed("metadata.ownerReferences: you may not update the owner")
+                self.on_record(Verb::Update, key, record).concealed(
+                    "metadata.ownerReferences: you lack the permission to update the object that is named \
+                         as the owner",
+                )
             })
             .collect();
         if !added.is_empty() && !old.is_null() {
-            all.push(
-                self.on(Verb::Delete, key, old)
-                    .because("metadata.ownerReferences: deleting the owner would delete this object"),
-            );
+            all.push(self.on(Verb::Delete, key, old).because(
+                "metadata.ownerReferences: an owner reference needs the delete permission, because \
+                         deleting the owner would delete this object",
+            ));
         }
         for annotation in [CHILD_PROJECTS, HUB_OBJECTS, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION] {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
@@ -236,7 +240,8 @@ fn on_widening(name: &str, old: &Value, new: &Value) -> Permission {
         Permission::administrators().because("spec.sourceNamespaces grants access to namespaces of the hub")
     } else if new.1.is_some() && new.1 != old.1 {
         Permission::administrators().because(
-            "the destination in-cluster includes the hub's own API: remove it, or exclude it with name: '!in-cluster'",
+            "the destination in-cluster lets the project write objects to the hub itself: remove that \
+                 destination, or exclude it with name: '!in-cluster'",
         )
     } else {
         Permission::NONE

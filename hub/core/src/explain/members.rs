@@ -66,11 +66,12 @@ impl MemberExplainer<'_> {
             return Wait::new(silence).and(exits);
         }
         if let Some(closed) = self.closed(application) {
-            let wait = Wait::new(format!("{closed}; the step's deadline is suspended meanwhile"));
+            let wait = Wait::new(format!("{closed}; the deadline of the rollout step does not run during this time"));
             return wait.or(format!("windlass proj windows list {}", self.project(application)), "shows the windows");
         }
         if awaits_consent(record) {
-            let wait = Wait::new(format!("{}; the step's deadline is suspended meanwhile", reported()));
+            let wait =
+                Wait::new(format!("{}; the deadline of the rollout step does not run during this time", reported()));
             return wait
                 .or(format!("windlass app confirm-deletion {}", application), "confirms the pruning")
                 .and(exits);

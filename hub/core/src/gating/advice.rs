@@ -88,10 +88,13 @@ impl ParsedStep {
     /// Returns the reason why this step can never have members after the `earlier` steps, if that is the case.
     pub(super) fn why_empty(&self, earlier: &[Self]) -> Option<String> {
         if self.take.is_some_and(|share| share.of(u64::MAX) == 0) {
-            return Some("takes no Applications, so the step is skipped".to_owned());
+            return Some("selects no Applications, so the rollout step is skipped".to_owned());
         }
         let before = earlier.iter().find(|earlier| earlier.leaves_nothing_for(self))?;
-        Some(format!("is always empty, because the earlier step {:?} takes all of its Applications", before.rules.name))
+        Some(format!(
+            "is always empty, because the earlier step {:?} already selects all of this step's Applications",
+            before.rules.name
+        ))
     }
 
     /// Returns whether this step takes every Application that `later` could select.
@@ -114,8 +117,8 @@ fn short_window(step: &ParsedStep) -> Option<String> {
     (soak > open).then(|| {
         let [open, soak] = [open, soak].map(explain::duration);
         format!(
-            "is open for {open}, but the step soaks for {soak}: the step continues, and may roll back, after the \
-             window has closed"
+            "is open for {open}, but the step must stay healthy for {soak} (soak): the step continues, and may \
+                 roll back, after the window has closed"
         )
     })
 }
@@ -126,8 +129,8 @@ fn short_deadline(step: &ParsedStep) -> Option<String> {
     (!step.rules.checks.is_empty() && deadline.0 <= CHECK_INTERVAL.0.saturating_mul(MISSED)).then(|| {
         let [deadline, interval] = [deadline, CHECK_INTERVAL].map(explain::duration);
         format!(
-            "{deadline} is short for checks, which run every {interval}: a few missed results pause the rollout \
-             until a user intervenes"
+            "{deadline} is a short deadline for a step with checks, which run every {interval}: a few missed \
+                 results stop the rollout until a user intervenes"
         )
     })
 }
@@ -136,7 +139,7 @@ fn short_deadline(step: &ParsedStep) -> Option<String> {
 fn last_take(step: &ParsedStep, earlier: &[ParsedStep]) -> Option<String> {
     let Some(Budget::Percent(share)) = step.take else { return None };
     if share == 100 {
-        return Some("is redundant: the step takes all remaining Applications without `take` too".to_owned());
+        return Some("is redundant: without `take`, the step also selects all remaining Applications".to_owned());
     }
     if step.selects() || earlier.iter().any(ParsedStep::selects) {
         return None;
@@ -145,12 +148,13 @@ fn last_take(step: &ParsedStep, earlier: &[ParsedStep]) -> Option<String> {
     let left = 100_u64.saturating_sub(taken.sum());
     match left.saturating_sub(share) {
         0 => Some(
-            "may not take all remaining Applications, because percentages are rounded down: any that are left \
-                 form an extra step `rest`"
+            "may not select all remaining Applications, because percentages are rounded down: any that are \
+                 left are updated in an extra step named `rest`"
                 .to_owned(),
         ),
         rest if rest < share => Some(format!(
-            "leaves {rest} % of the Applications for an extra step `rest`; remove `take` to include them in this step"
+            "leaves {rest} % of the Applications for an extra step named `rest`; remove `take` to include them \
+                 in this step"
         )),
         _ => None,
     }

@@ -55,8 +55,8 @@ impl<'a> Link<'a> {
                 Some(_) => {}
                 None => {
                     return Self::Inactive(
-                        "the Secret's Cluster was deleted. Remove the annotation windlass.io/cluster to create \
-                         the Cluster again",
+                        "the Cluster that was created from this Secret has been deleted. Remove the Secret's \
+                             annotation windlass.io/cluster to create the Cluster again",
                     );
                 }
             }
@@ -68,16 +68,17 @@ impl<'a> Link<'a> {
         match with_uid(&record.uid) {
             None => Self::Inactive("the Cluster named in the Secret is being deleted"),
             Some(_) if !is_from_secret(record) => Self::Inactive(
-                "a Cluster of that name exists and was not created from a Secret. Edit that Cluster instead",
+                "a Cluster with the name in this Secret already exists and was not created from a Secret. Edit \
+                     that Cluster instead",
             ),
             Some(_) if secret_of(state, record).is_some() => {
-                Self::Inactive("another Secret already describes the Cluster of that name")
+                Self::Inactive("another cluster Secret already defines a Cluster with the same name")
             }
             // Authorization checks the URL and the explicit name of a Secret, so only those may claim an existing Cluster.
             Some((name, record)) if has_server(record, secret) || is_named(record, name, secret) => {
                 Self::Lost(name, record)
             }
-            Some(_) => Self::Inactive("a Cluster of that name exists and has another URL"),
+            Some(_) => Self::Inactive("a Cluster with the name in this Secret already exists and has a different URL"),
         }
     }
 }
@@ -136,14 +137,19 @@ pub fn secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<S
     let own = match Link::find(state, json::text(value, &LINK), &secret) {
         Link::Inactive(reason) => return Some(format!("the cluster Secret has no effect: {reason}")),
         Link::Linked(name, _) if name != object_name(&secret) => {
-            return Some(format!("field name of a cluster Secret has no effect: Cluster {name} cannot be renamed"));
+            return Some(format!(
+                "changing the field `name` of a cluster Secret has no effect: Cluster {name} cannot be renamed"
+            ));
         }
         Link::Linked(_, cluster) | Link::Lost(_, cluster) => Some(cluster),
         Link::New => None,
     };
     let is_taken = own.is_none_or(|cluster| !has_server(cluster, &secret))
         && state.objects(Kind::Cluster, None).any(|(_, cluster)| has_server(cluster, &secret));
-    is_taken.then(|| "the cluster Secret has no effect: another Cluster has the URL in its field server".to_owned())
+    is_taken.then(|| {
+        "the cluster Secret has no effect: another Cluster already uses the URL in the Secret's field `server`"
+            .to_owned()
+    })
 }
 
 /// Returns a warning if a write changes a Cluster that a Secret describes.

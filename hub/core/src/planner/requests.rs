@@ -40,7 +40,10 @@ impl GitWait {
     }
 
     fn message(self) -> String {
-        format!("the operation waited {} s for Git (git.wait_seconds)", self.elapsed.as_secs())
+        format!(
+            "the operation timed out after waiting {} s for the Git server (git.wait_seconds)",
+            self.elapsed.as_secs()
+        )
     }
 
     /// Returns whether a sync to another revision still waits for the newest commit to be planned. A rollback does, so

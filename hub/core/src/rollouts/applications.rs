@@ -64,8 +64,9 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
     let is_whole = operation.resources.is_empty();
     if !(is_whole && is_target) && target.placement.cluster != record.cluster {
         return Some(format!(
-            "cannot sync: a move to another cluster is waiting for its rollout. Run `windlass app sync {application}` \
-             without a revision or resources to move the Application now"
+            "cannot sync: the Application's destination cluster has changed, and that change is waiting for \
+                 its rollout. Run `windlass app sync {application}` without a revision or resources to move the \
+                 Application now"
         ));
     }
     if operation.sync_options.iter().any(|option| option == OVERRIDE_OPTION) {
@@ -83,9 +84,10 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
         }
         _ => (&target.bundle.revision, track.block.filter(|block| block.cause != BlockCause::Aborted)?),
     };
-    let why = quarantine_reason(&RolloutView::new(state, id, scope, block.rollout)?, revision, block.cause);
+    let view = RolloutView::new(state, id, scope, block.rollout)?;
+    let (why, change) = (quarantine_reason(&view, revision, block.cause), view.change_to_fix());
     Some(format!(
-        "cannot sync: {why}. Fix or revert the commit, or run `windlass app sync {application} --override` to deploy it \
+        "cannot sync: {why}. Fix or revert {change}, or run `windlass app sync {application} --override` to deploy it \
          to this Application anyway"
     ))
 }
@@ -93,7 +95,9 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
 /// Returns the `Quarantined` or `RolloutPending` condition of an Application that does not run its target.
 pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
     let (id, scope, track) = state.ledger().track(application)?;
-    let target = track.pending()?;
+    // An Application that is being deleted gets no further change, and a manual sync of it is refused.
+    let is_deleting = state.object(&ObjectKey::application(application)).is_some_and(|object| object.deleting);
+    let target = track.pending().filter(|_| !is_deleting)?;
     let revision = &target.bundle.revision;
     let Some(block) = track.block else {
         let why = why_waiting(state, (id, scope, track), application, target);
@@ -101,9 +105,9 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
     };
     let view = RolloutView::new(state, id, scope, block.rollout)?;
     let (fix, sync) = match block.cause {
-        BlockCause::Aborted => ("Push a commit that changes the manifests", "sync manually"),
+        BlockCause::Aborted => ("Push a commit that changes the manifests".to_owned(), "sync manually"),
         BlockCause::Same | BlockCause::Repeats | BlockCause::Dependent => {
-            ("Fix or revert the commit", "sync manually with --override")
+            (format!("Fix or revert {}", view.change_to_fix()), "sync manually with --override")
         }
     };
     // `refusal` reads every member, which is too slow for a list of Applications.
@@ -125,11 +129,15 @@ pub(super) fn quarantine_reason(view: &RolloutView<'_>, revision: &str, cause: B
         BlockCause::Same => format!("revision {revision} failed or was rolled back in rollout {name}"),
         BlockCause::Repeats => {
             format!(
-                "revision {revision} still has every change of revision {failed}, which failed or was rolled back in rollout {name}"
+                "revision {revision} still contains all changes of revision {failed}, which failed or was \
+                     rolled back in rollout {name}"
             )
         }
         BlockCause::Dependent => {
-            format!("revision {revision} still has a change that failed on another Application in rollout {name}")
+            format!(
+                "revision {revision} still contains a change that failed on another Application in rollout \
+                 {name}"
+            )
         }
         BlockCause::Aborted => {
             format!("rollout {name} was aborted before revision {revision} reached this Application")
@@ -148,7 +156,7 @@ pub(super) fn why_waiting(
         scope.pause().and_then(|(rollout, it)| Some((RolloutView::new(state, id, scope, rollout)?, it)))
     {
         return format!(
-            "is blocked, because {} has paused its rollouts: run `{}`",
+            "is blocked, because {} has paused the Application's rollouts: run `{}`",
             pause.by,
             view.command(Decision::Resume)
         );
@@ -157,7 +165,9 @@ pub(super) fn why_waiting(
     let member = scope.member(track.last, application).filter(|member| member.deploys(target));
     match view.zip(member) {
         Some((view, member)) if member.state == MemberState::Deferred && view.rollout.offers(member.step) => {
-            "is deployed when the cluster is reachable and its step has room".to_owned()
+            "will be deployed when the cluster is reachable and the rollout step's maxUpdate allows another \
+                 update"
+                .to_owned()
         }
         Some((_, member)) if member.state == MemberState::Skipped => {
             format!("was skipped for this Application: run `windlass app sync {application}` to deploy it")
@@ -186,7 +196,9 @@ fn obstacle(state: &State, scope: &Scope, application: &NamespacedName) -> Strin
     let policies = PolicyIndex::of(state);
     match policies.policy_for(state, application) {
         Ok(_) if policies.of_application(state, application).is_none() => {
-            "is blocked, because the AppProject or ApplicationSet with its policy no longer exists".to_owned()
+            "is blocked, because the AppProject or ApplicationSet that named the RolloutPolicy no longer \
+                 exists"
+                .to_owned()
         }
         Err(why) => format!("is blocked: {why}"),
         Ok(policy) if labels.is_some_and(|labels| !policy.has_step_for(labels)) => format!(

@@ -45,7 +45,7 @@ pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Expla
     let accepts = |decision: &Decision| refusal(view.scope, view.id, Action::Decide(*decision)).is_none();
     Explanation {
         phase: view.phase().as_str(),
-        rollout: held.iter().fold(own.clone(), |wait, (_, held)| wait.and(held)),
+        rollout: held.iter().fold(view.with_hooks(own.clone()), |wait, (_, held)| wait.and(held)),
         held: held.map(|(revision, _)| revision),
         steps: view.shown_steps().into_iter().map(|step| step_report(view, step)).collect(),
         members,
@@ -64,9 +64,10 @@ fn with_opening(view: &RolloutView<'_>, hub: MemberExplainer<'_>, wait: Wait) ->
         Some(opening) if opening.problem.is_empty() => {
             Wait { why: format!("{}, which opens at {}", wait.why, opening.from.rfc3339()), ..wait }.until(opening.from)
         }
-        Some(opening) => {
-            Wait { why: format!("{}, whose next opening cannot be calculated: {}", wait.why, opening.problem), ..wait }
-        }
+        Some(opening) => Wait {
+            why: format!("{}, but the window's next opening time cannot be calculated: {}", wait.why, opening.problem),
+            ..wait
+        },
         None => wait,
     }
 }
@@ -88,7 +89,9 @@ const fn progress(member: &Member) -> MemberProgress {
 }
 
 fn cluster_name(view: &RolloutView<'_>, application: &NamespacedName) -> String {
-    let uid = view.state.assignment(application).map(|record| record.cluster.as_str()).unwrap_or_default();
+    let planned = || Some(view.scope.member(view.id, application)?.version.as_ref()?.placement.cluster.as_str());
+    let assigned = view.state.assignment(application).map(|record| record.cluster.as_str());
+    let uid = assigned.or_else(planned).unwrap_or_default();
     view.state.cluster(uid).map_or(uid, |cluster| &cluster.name).to_owned()
 }
 
@@ -133,22 +136,30 @@ fn member_wait(
                 .disconnection_message(&record.cluster)
                 .unwrap_or_else(|| "the Application cannot be updated now".to_owned());
             let is_offered = view.rollout.is_open() || view.rollout.offers(member.step);
-            Wait::new(if is_offered { format!("{why}: it gets the change later, without a new approval") } else { why })
+            Wait::new(if is_offered {
+                format!("{why}: the Application gets the change later, without a new approval")
+            } else {
+                why
+            })
         }
         MemberState::Skipped => Wait::new(format!("skipped by a user; {}", reported(view.state, name))),
         MemberState::Unrendered => {
-            look("cannot be rendered at this revision, so it stays on its current revision".to_owned())
+            look("the Application cannot be rendered at this revision, so it stays on its current revision".to_owned())
         }
-        MemberState::Excluded => {
-            Wait::new("no earlier step could verify its change; a new rollout deploys it when the cluster reconnects")
-        }
+        MemberState::Excluded => Wait::new(
+            "not updated, because no earlier step could test this Application's change; a new rollout \
+                 deploys the change when the cluster reconnects",
+        ),
         MemberState::Quarantined => {
             let block = view.scope.track(name).and_then(|track| track.block);
             let failed = block.and_then(|block| {
                 Some((RolloutView::new(view.state, view.scope_id, view.scope, block.rollout)?, block.cause))
             });
             look(failed.map_or_else(
-                || "not updated, because its change was blocked".to_owned(),
+                || {
+                    "not updated, because the Application's change failed or was rolled back in another rollout"
+                        .to_owned()
+                },
                 |(failed, cause)| quarantine_reason(&failed, &view.rollout.revision, cause),
             ))
         }
@@ -168,7 +179,7 @@ fn deadline(view: &RolloutView<'_>, member: &Member) -> String {
     let Some((since, rules)) = member.since.zip(rules) else { return String::new() };
     let degraded = member.degraded_since.map_or(Millis(u64::MAX), |since| since.plus(DEGRADED_MAX));
     let end = since.max(view.rollout.resumed_at).plus(rules.deadline).min(degraded);
-    format!("; it fails at {} unless it is healthy by then", view.wall_at(end).rfc3339())
+    format!("; the Application counts as failed unless it is healthy by {}", view.wall_at(end).rfc3339())
 }
 
 fn unreleased(view: &RolloutView<'_>, name: &NamespacedName, member: &Member, own: &Wait) -> Wait {
@@ -277,12 +288,23 @@ fn checks(view: &RolloutView<'_>) -> Vec<CheckReport> {
     reports
 }
 
+/// Returns the revision that an Application's agent last reported as applied. A disconnected agent can be behind the
+/// version that a rollout or a rollback has given it.
+fn applied_revision<'a>(view: &RolloutView<'a>, application: &NamespacedName) -> Option<&'a str> {
+    let (scope, applied) = (view.scope, view.state.assignment(application)?.receipt.as_ref()?.applied?);
+    let received = scope.track(application)?.history.iter().rev().map(|entry| &entry.version);
+    // A rollback removes the version that it undoes from the history.
+    let undone = scope.rollouts().rev().filter_map(|(id, _)| scope.member(id, application)?.version.as_ref());
+    let version = received.chain(undone).find(|version| version.bundle.digest == applied)?;
+    Some(&version.bundle.revision)
+}
+
 /// Returns, for each step, the revisions that its Applications run and the rollouts that are in it or waiting for it.
 fn pipeline(view: &RolloutView<'_>) -> Vec<PipelineStep> {
     let mut running: BTreeMap<usize, BTreeMap<&str, usize>> = BTreeMap::new();
     for (name, member) in view.members() {
-        if let Some(entry) = view.scope.track(name).and_then(|track| track.running()) {
-            *running.entry(member.step).or_default().entry(&entry.version.bundle.revision).or_default() += 1;
+        if let Some(revision) = applied_revision(view, name) {
+            *running.entry(member.step).or_default().entry(revision).or_default() += 1;
         }
     }
     let open = view.scope.rollouts().rev().filter(|(_, rollout)| rollout.is_open());

@@ -23,13 +23,22 @@ use crate::{
 
 /// The maximum number of characters of an agent's message that is stored for a failure.
 const DETAIL_CHARS_MAX: usize = 300;
-const FIX: &str = "fix or revert the commit";
 
 impl RolloutView<'_> {
     /// Returns what the rollout is doing or waiting for, followed by any newer commit that cannot start.
     #[must_use]
     pub fn message(&self) -> Wait {
-        self.held().into_iter().fold(self.wait(), |wait, (_, held)| wait.and(&held))
+        let own = self.with_hooks(self.wait());
+        self.held().into_iter().fold(own, |wait, (_, held)| wait.and(&held)).translated()
+    }
+
+    /// Adds the note about hooks that have not run to the message of a rollout that may still update Applications.
+    pub(super) fn with_hooks(&self, wait: Wait) -> Wait {
+        if self.rollout.is_open() { wait.and(&self.unverified_hooks()) } else { wait }
+    }
+
+    pub(super) fn fix(&self) -> String {
+        format!("fix or revert {}", self.change_to_fix())
     }
 
     /// Returns what the rollout is doing or waiting for.
@@ -81,7 +90,7 @@ impl RolloutView<'_> {
                     .without_earlier_revision()
                     .map(|names| format!("; the change stays on {names}, where no earlier revision was deployed"));
                 let exceptions: String = away.into_iter().chain(kept).collect();
-                let next = if is_blocking { format!("; {FIX}") } else { String::new() };
+                let next = if is_blocking { format!("; {}", self.fix()) } else { String::new() };
                 let done = if self.count(&[MemberState::RolledBack]) > 0 {
                     format!("rolled back{}", alone(cause))
                 } else {
@@ -129,11 +138,14 @@ impl RolloutView<'_> {
             }
             Reason::Busy(other) => match Self::new(self.state, self.scope_id, self.scope, *other) {
                 Some(other) => other.offer(
-                    Wait::new(format!("{step} waits for rollout {} to finish it", other.name)),
+                    Wait::new(format!(
+                        "{step} is busy with the earlier rollout {}, which must finish the step first",
+                        other.name
+                    )),
                     Decision::Abort,
                     "frees the step now",
                 ),
-                None => Wait::new(format!("{step} waits for another rollout to finish it")),
+                None => Wait::new(format!("{step} is busy with another rollout, which must finish the step first")),
             },
             Reason::EarlierStep | Reason::Updating => match unhealthy() {
                 Some(names) => {
@@ -155,27 +167,26 @@ impl RolloutView<'_> {
                 self.offer(wait, Decision::Promote, "ends the wait now")
             }
             Reason::Checks => {
-                let wait = Wait::new(format!("the soak of {step} is blocked: {}", self.stalled_check()));
+                let wait = Wait::new(format!("{step} is waiting for a passing check result: {}", self.stalled_check()));
                 self.offer(wait, Decision::Promote, "continues without waiting for the checks")
             }
             Reason::Disconnected => {
                 let why = format!(
                     "most healthy Applications of {step} are on disconnected clusters, so their health is unknown"
                 );
-                self.offer(Wait::new(why), Decision::Promote, "continues based on their last reported health")
+                self.offer(
+                    Wait::new(why),
+                    Decision::Promote,
+                    "continues the rollout based on the health that those Applications last reported",
+                )
             }
             Reason::Unhealthy => {
                 or_skip(format!("{}; the rollout continues when those Applications are healthy", self.failures()))
             }
             Reason::Misconfigured => or_skip(format!("{step}: {}", self.misconfiguration())),
-            Reason::Unverified(Unverified::TooFew { verified, of }) => or_skip(format!(
-                "{step}: only {verified} of {of} Applications are verified as healthy at the new revision{}",
-                self.unverified_hint()
-            )),
-            Reason::Unverified(Unverified::Input(name)) => or_skip(format!(
-                "{step} has not verified a changed input that {name} reads in a later step{}",
-                self.unverified_hint()
-            )),
+            Reason::Unverified(unverified) => {
+                or_skip(format!("{}{}", unverified_reason(&step, unverified), self.unverified_hint()))
+            }
         }
     }
 
@@ -193,8 +204,18 @@ impl RolloutView<'_> {
         let roll_back = |wait| self.offer(wait, Decision::Rollback, "rolls back the updated Applications");
         match halt {
             Halt::Failed => skip(roll_back(Wait::new(format!("{}; the policy has onFailure: pause", self.failures())))),
+            Halt::NothingToRestore if self.has_recovered() => {
+                let why = format!(
+                    "step {} stopped after a failure, but the failed Applications have recovered or were deleted",
+                    self.rollout.step_name()
+                );
+                let wait = self.offer(Wait::new(why), Decision::Retry, "starts a new rollout of the change");
+                self.offer(wait, Decision::Skip, "continues this rollout")
+            }
             Halt::NothingToRestore => {
-                skip(Wait::new(format!("{}; there is no earlier revision to roll back to, so {FIX}", self.failures())))
+                let why =
+                    format!("{}; there is no earlier revision to roll back to, so {}", self.failures(), self.fix());
+                skip(self.offer(Wait::new(why), Decision::Retry, "tries again if the cause was outside Git"))
             }
             Halt::Unrelated { failing, of } => roll_back(skip(Wait::new(format!(
                 "{}; {failing} of {of} Applications that do not have the change started to fail in the same way, so the \
@@ -217,10 +238,14 @@ impl RolloutView<'_> {
         let exceptions = some(self.exceptions());
         let exceptions =
             exceptions.map(|names| format!("completed without verifying that the new revision is healthy on {names}"));
+        Wait::new(exceptions.unwrap_or_default()).and(&self.unverified_hooks())
+    }
+
+    fn unverified_hooks(&self) -> Wait {
         let hooks = self
             .some(|member| member.has_unverified_hooks)
             .map(|names| format!("no sync was needed on {names}, so any changed hook has not run and is unverified"));
-        Wait::new(exceptions.unwrap_or_default()).and(&Wait::new(hooks.unwrap_or_default()))
+        Wait::new(hooks.unwrap_or_default())
     }
 
     pub(super) fn cause(&self, cause: &Cause) -> String {
@@ -257,7 +282,7 @@ impl RolloutView<'_> {
                 let deadline = self.rollout.rules(member.step).map(|rules| duration(rules.deadline));
                 format!("not healthy within {}: {}", deadline.unwrap_or_default(), failure.detail)
             }
-            FailureReason::RolledBackByUser => "a user rolled it back manually".to_owned(),
+            FailureReason::RolledBackByUser => "a user rolled the Application back manually".to_owned(),
             FailureReason::SyncFailed | FailureReason::Degraded | FailureReason::Check => failure.detail.clone(),
         }
     }
@@ -265,11 +290,12 @@ impl RolloutView<'_> {
     fn misconfiguration(&self) -> String {
         match self.rollout.steps.get(self.rollout.step).and_then(|step| step.misconfiguration.as_ref()) {
             Some(Misconfiguration::NoLabel { label }) => {
-                format!("no cluster has the label {label}, which the step's groupBy names")
+                format!("no cluster has the label {label}, by which the rollout step groups clusters (groupBy)")
             }
             Some(Misconfiguration::Order { label, unknown, omitted }) => {
                 format!(
-                    "the step's order lists {label}={unknown}, which no cluster has, and omits {omitted}; check it for a typo"
+                    "the step's `order` lists {label}={unknown}, which no cluster has, and omits {omitted}; \
+                         check `order` for a typo"
                 )
             }
             Some(Misconfiguration::NoCluster) | None => "no cluster matches the step's cluster selector".to_owned(),
@@ -287,10 +313,11 @@ impl RolloutView<'_> {
         let hints = reasons.into_iter().filter_map(|(state, why)| {
             Some(format!("; {} {why}", self.some(|member| member.step == self.rollout.step && member.state == state)?))
         });
-        let hints: String = hints.collect();
+        let failed = some(self.failed().filter(|(_, member)| member.step == self.rollout.step).map(|(name, _)| name));
+        let hints: String = hints.chain(failed.map(|names| format!("; {names} failed"))).collect();
         let draws = self.rollout.steps.get(self.rollout.step).is_some_and(|step| step.take.is_some());
         if hints.is_empty() && draws {
-            "; no suitable canary is reachable outside a deny window".to_owned()
+            "; every Application that could be the canary is disconnected or blocked by a sync window".to_owned()
         } else {
             hints
         }
@@ -301,7 +328,7 @@ impl RolloutView<'_> {
         let mut checked =
             self.members().filter(|(_, it)| it.step == self.rollout.step && it.state == MemberState::Verified);
         let found = checked.find_map(|(name, _)| Some(format!("{name}: {}", failing_check(self.state, name, checks)?)));
-        found.unwrap_or_else(|| "the checks have results again".to_owned())
+        found.unwrap_or_else(|| "the step's checks are returning results again".to_owned())
     }
 
     /// Returns a suffix that names the updated Applications whose agents have not applied the change yet. Pausing or
@@ -344,7 +371,7 @@ impl RolloutView<'_> {
                     ))
                 }
                 None if self.scope.pause().is_some() => {
-                    Wait::new(format!("commit {revision} waits for the end of the pause"))
+                    Wait::new(format!("commit {revision} waits until the rollouts are resumed"))
                 }
                 None => {
                     let wait = PolicyIndex::of(self.state).policy_for(self.state, name).err()?;
@@ -378,6 +405,20 @@ impl RolloutView<'_> {
 
     fn some(&self, is_wanted: impl Fn(&Member) -> bool) -> Option<String> {
         some(self.members().filter(|(_, member)| is_wanted(member)).map(|(name, _)| name))
+    }
+}
+
+fn unverified_reason(step: &str, unverified: &Unverified) -> String {
+    match unverified {
+        Unverified::TooFew { verified: 0, .. } => {
+            format!("{step}: no Application is verified as healthy at the new revision")
+        }
+        Unverified::TooFew { verified, of } => {
+            format!("{step}: only {verified} of {of} Applications are verified as healthy at the new revision")
+        }
+        Unverified::Input(name) => {
+            format!("{step} could not test a changed file or parameter that {name} uses in a later step")
+        }
     }
 }
 

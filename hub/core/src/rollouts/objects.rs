@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use windlass_protocol::{
     audit::Decision,
@@ -103,8 +104,11 @@ impl RolloutView<'_> {
     fn object(&self, new: Option<(String, String)>) -> Option<RolloutObject> {
         let stored = self.state.object(&ObjectKey { kind: Kind::Rollout, name: self.name.clone() });
         let stored = stored.map(|record| record.value()).or_else(|| new.as_ref().map(|_| Value::Null))?;
+        // The cause is derived from older records, which expire, so the first result is kept.
+        let cause = json::at(&stored, &["spec", "cause"]).and_then(|cause| RolloutCause::deserialize(cause).ok());
         let spec =
-            Some(serde_json::to_value(self.spec()).unwrap_or_default()).filter(|it| Some(it) != stored.get("spec"));
+            self.spec(cause.unwrap_or_else(|| if self.is_edit() { RolloutCause::Spec } else { RolloutCause::Commit }));
+        let spec = Some(serde_json::to_value(spec).unwrap_or_default()).filter(|it| Some(it) != stored.get("spec"));
         let mut status = self.status();
         if self.rollout.is_finished() {
             let is_same = json::at(&stored, &["status", "phase"]) == status.get("phase");
@@ -119,7 +123,7 @@ impl RolloutView<'_> {
         })
     }
 
-    fn spec(&self) -> RolloutSpec {
+    fn spec(&self, cause: RolloutCause) -> RolloutSpec {
         let shown = self.shown_steps();
         let mut steps = vec![RolloutStep::default(); shown.len()];
         let most = (LISTED_TOTAL_MAX / shown.len().max(1)).clamp(1, LISTED_MAX);
@@ -136,7 +140,7 @@ impl RolloutView<'_> {
             });
         }
         let (owner_kind, owner) = (self.scope_id.kind.clone(), self.scope_id.name.clone());
-        RolloutSpec { owner_kind, owner, cause: RolloutCause::Commit, revision: self.rollout.revision.clone(), steps }
+        RolloutSpec { owner_kind, owner, cause, revision: self.rollout.revision.clone(), steps }
     }
 
     fn status(&self) -> Value {
@@ -161,7 +165,7 @@ impl RolloutView<'_> {
             "failed": list(&mut self.failed().map(|(name, _)| name)),
             "released": rollout.has_released,
             // Watches and Events show this copy. A request gets the message for the moment at which it reads.
-            "message": self.wait().to_string(),
+            "message": self.wait().quoted(),
         });
         let mut set =
             |field: &str, value: Option<Value>| value.into_iter().for_each(|it| json::set(&mut status, &[field], it));

@@ -19,8 +19,11 @@ pub struct Outlook {
     pub waiting_for: Option<&'static str>,
     /// Whether a newer change of the scope is about to start a rollout without a user's help.
     pub newer_starting: bool,
-    /// Whether the change has failed or was rolled back, so that the next step is to fix or revert the commit.
+    /// Whether the change has failed or was rolled back, so that the next step is to fix or revert it.
     pub needs_fix: bool,
+    /// The advice to show if `needs_fix` is set, which names the commit or the edit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fix: Option<String>,
     /// The number of Applications that are rolling back or have been rolled back.
     pub undone: usize,
 }
@@ -28,11 +31,12 @@ pub struct Outlook {
 impl RolloutView<'_> {
     #[must_use]
     pub fn outlook(&self) -> Outlook {
-        let rollout = self.rollout;
+        let (rollout, needs_fix) = (self.rollout, self.needs_fix());
         Outlook {
             waiting_for: rollout.is_open().then(|| waiting_for(&rollout.stage, &rollout.wait)),
             newer_starting: self.is_newer_starting(),
-            needs_fix: self.needs_fix(),
+            needs_fix,
+            fix: needs_fix.then(|| self.fix()),
             undone: self.count(&[MemberState::RollingBack, MemberState::RolledBack]),
         }
     }
@@ -41,7 +45,7 @@ impl RolloutView<'_> {
         let is_blocking = || self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
         // A rollback that has failed is more urgent than the commit.
         let is_undone = self.rollout.rollback_cause().is_some() && self.count(&[MemberState::RollbackFailed]) == 0;
-        self.rollout.stage == Stage::Halted(Halt::NothingToRestore)
+        self.rollout.stage == Stage::Halted(Halt::NothingToRestore) && !self.has_recovered()
             || is_undone && is_blocking()
             || self.has_broken_step()
     }

@@ -9,22 +9,26 @@ impl RolloutView<'_> {
     pub(super) fn refusal_message(&self, action: Action, refusal: Refusal) -> String {
         let paused_by = self.scope.pause().map(|(_, pause)| pause.by.as_str()).unwrap_or("a user");
         let why = match refusal {
-            Refusal::Finished => "it has finished".to_owned(),
-            Refusal::Paused => format!("{paused_by} has paused it; run `{}` first", self.command(Decision::Resume)),
-            Refusal::NotPaused => "it is not paused".to_owned(),
-            Refusal::NoApprovalPending => "its current step is not waiting for an approval".to_owned(),
-            Refusal::NotRunning => "it has stopped or is rolling back".to_owned(),
+            Refusal::Finished => format!("it has finished with the phase {}", self.phase().as_str()),
+            Refusal::Paused => {
+                format!("{paused_by} has paused the rollout; run `{}` first", self.command(Decision::Resume))
+            }
+            Refusal::NotPaused => "the rollout is not paused".to_owned(),
+            Refusal::NoApprovalPending => "the rollout's current step is not waiting for an approval".to_owned(),
+            Refusal::NotRunning => "the rollout has stopped or is rolling back".to_owned(),
             Refusal::NothingStuck => "no Application in the current step is stuck".to_owned(),
-            Refusal::NothingFailed => "it has not failed".to_owned(),
+            Refusal::NothingFailed => "the rollout has not failed".to_owned(),
             Refusal::NothingToRetry => {
-                "no Application is waiting for its change: all have it, or Git has dropped it".to_owned()
+                "no Application is waiting for the rollout's change: all have it already, or it is no longer \
+                     in Git"
+                    .to_owned()
             }
-            Refusal::AlreadyRollingBack => "it is already rolling back".to_owned(),
+            Refusal::AlreadyRollingBack => "the rollout is already rolling back".to_owned(),
             Refusal::NothingToRollBack => {
-                "no Application that runs its change has an earlier revision to return to".to_owned()
+                "none of the updated Applications has an earlier revision to return to".to_owned()
             }
-            Refusal::Undone => "it was rolled back itself; choose an earlier rollout".to_owned(),
-            Refusal::NoLaterRollout => "no later rollout has been released".to_owned(),
+            Refusal::Undone => "that rollout was itself rolled back; choose an earlier rollout".to_owned(),
+            Refusal::NoLaterRollout => "no later rollout has updated an Application".to_owned(),
             Refusal::HistoryTooShort => format!(
                 "the hub keeps only the last {HISTORY_MAX} versions of each Application; revert the commits in Git instead"
             ),

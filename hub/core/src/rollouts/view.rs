@@ -6,9 +6,14 @@ use windlass_protocol::{
     ids::NamespacedName,
     resource::{Decision, Kind, RolloutPhase},
 };
-use windlass_rollout::{Action, Member, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Version, refusal};
+use windlass_rollout::{
+    Action, Halt, Member, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Stage, Version, refusal,
+};
 
 use crate::state::{ObjectKey, State};
+
+/// The maximum number of members that are searched for one with an earlier revision.
+const COMPARED_MEMBERS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub struct RolloutView<'a> {
@@ -106,6 +111,36 @@ impl<'a> RolloutView<'a> {
             Some(PendingChange { application: name.clone(), step: self.step_name(member.step).to_owned(), from, to })
         });
         changes.collect()
+    }
+
+    /// Returns whether an edit of an Application or ApplicationSet started the rollout: the manifests or the destination
+    /// changed, but the revision did not. One member is enough to tell, so this is cheap.
+    pub(super) fn is_edit(&self) -> bool {
+        let is_same_revision = |(name, member): (&NamespacedName, &Member)| {
+            let (version, track) = member.version.as_ref().zip(self.scope.track(name))?;
+            let earlier = track.history.iter().rfind(|it| it.rollout < self.id && !it.version.is_same(version))?;
+            Some(earlier.version.bundle.revision == version.bundle.revision)
+        };
+        self.members().take(COMPARED_MEMBERS_MAX).find_map(is_same_revision).unwrap_or(false)
+    }
+
+    /// Returns the object of the advice "fix or revert".
+    pub(super) fn change_to_fix(&self) -> &'static str {
+        let earlier =
+            || self.scope.rollouts().rev().filter(|(id, _)| *id < self.id).find_map(|(id, _)| self.scope.recipe(id));
+        if self.is_edit() {
+            "the edit of the Application or ApplicationSet"
+        } else if self.scope.recipe(self.id).zip(earlier()).is_some_and(|(own, earlier)| own.spec != earlier.spec) {
+            "the commit, or the edit of the ApplicationSet"
+        } else {
+            "the commit"
+        }
+    }
+
+    /// Returns whether the rollout stopped for failures that are gone, because the Applications recovered or were
+    /// deleted. It does not continue automatically.
+    pub(super) fn has_recovered(&self) -> bool {
+        self.rollout.stage == Stage::Halted(Halt::NothingToRestore) && self.failed().next().is_none()
     }
 
     /// Returns whether the Rollout object exists, so that commands can name it.

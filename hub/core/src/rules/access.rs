@@ -38,7 +38,7 @@ pub enum AccessDenied {
     #[error(transparent)]
     NotPermitted(#[from] NotPermitted),
     /// Impersonation is enabled, and the project names no service account for the destination.
-    #[error("{0}: add one to destinationServiceAccounts of the project")]
+    #[error("{0}: add a service account for this destination to the project's destinationServiceAccounts")]
     NoServiceAccount(String),
 }
 

@@ -65,7 +65,7 @@ const ADVICE: [(&str, &str); 6] = [
     ("accounts.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
     ("admin.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
     ("dex.config", "configure the identity provider in oidc.config"),
-    ("globalProjects", "write the rules into each project"),
+    ("globalProjects", "copy the global project's rules into each AppProject"),
     ("repositor", "register each repository as a Secret, for example with `windlass repo add`"),
     ("timeout.reconciliation", "set git.poll_seconds in the hub's configuration file"),
 ];
@@ -105,7 +105,7 @@ fn unsupported_parameter(key: &str) -> SettingWarning {
     let advice = if KEYS.iter().any(|(known, _)| *known == key) {
         "move it to argocd-cm"
     } else {
-        "hubs and agents read their own configuration files"
+        "Windlass hubs and agents read their settings from their own configuration files"
     };
     let message = format!("{PARAMETERS_CONFIG_MAP}: key {} is not supported and has no effect: {advice}", shorten(key));
     SettingWarning::unsupported(&[], message)

@@ -61,8 +61,11 @@ const LABELS: &[Entry] = &[
 ];
 /// Annotations that tune Argo CD, and the reason why Windlass does not need them.
 const UNNECESSARY: &[(&str, &str)] = &[
-    ("manifest-generate-paths", "Windlass tracks the files that each Application reads"),
-    ("ignore-resource-updates", "Windlass reacts only to changes that affect the comparison or the health"),
+    ("manifest-generate-paths", "Windlass detects automatically which files each Application reads"),
+    (
+        "ignore-resource-updates",
+        "Windlass already ignores resource updates that affect neither the sync status nor the health",
+    ),
 ];
 
 /// The rules for either `metadata.annotations` or `metadata.labels`.

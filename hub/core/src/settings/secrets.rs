@@ -40,7 +40,7 @@ const CLUSTER_FIELDS: &[Field] = &[("name", &[]), ("project", &[]), ("server", &
 const CLUSTER_ADVICE: [(&str, &str); 3] = [
     ("clusterResources", "limit cluster-scoped kinds in the AppProject or in the agent's RBAC"),
     ("config", "the agent connects to its cluster with its own credentials"),
-    ("namespaces", "all namespaces are deployed to unless the AppProject or the agent's RBAC limits them"),
+    ("namespaces", "Applications can deploy to all namespaces unless the AppProject or the agent's RBAC limits them"),
 ];
 
 /// Returns the field that holds the URL of a repository or cluster Secret, or `None` for any other Secret.

@@ -58,7 +58,7 @@ fn keys_of_argocd_cm_are_implemented_or_reported() {
         ("resource.customizations.ignoreResourceUpdates.all", "", &["is not needed"]),
         ("resource.compareoptions", "", &["resource.compareoptions is not supported"]),
         ("installationID", "one", &["installationID is not supported"]),
-        ("globalProjects", "", &["write the rules into each project"]),
+        ("globalProjects", "", &["copy the global project's rules into each AppProject"]),
         ("application.sync.impersonation.enabled", "True", &["must be true or false"]),
         ("windlass.audit-records", "90d", &["windlass.audit-records: must be a number"]),
     ] {

@@ -157,7 +157,9 @@ impl<'a> RollingView<'a> {
             return match operation {
                 Some(operation) if operation.phase == OperationPhase::Succeeded => (
                     Progress::Progressing,
-                    "The sync has succeeded, and the result has not been compared yet".to_owned(),
+                    "The sync has succeeded, but the live resources have not been compared with the manifests \
+                         yet"
+                    .to_owned(),
                 ),
                 Some(operation) => (
                     Progress::Progressing,

@@ -138,12 +138,14 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     (
         "incarnation {ours} of this agent was superseded by {newest}: another process runs with its identity",
-        "this agent process (incarnation {ours}) was superseded by another process with the same identity (incarnation {newest})",
+        "this agent process (start number {ours}) was superseded by another process with the same identity \
+             (start number {newest})",
     ),
     // Hubs, keys and versions (`apply.rs`, `apply/membership`).
     (
         "this needs state version {needed}, the group has {current}: upgrade every hub first",
-        "this operation needs state version {needed}, but the hub cluster is at version {current}; upgrade every hub first",
+        "this operation needs version {needed} of the hubs' replicated state, but the hub cluster is at \
+             version {current}; upgrade every hub first",
     ),
     (
         "node {node} understands state version {supported} only, not {version}: upgrade it first",
@@ -170,13 +172,15 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ("node {node} is the only hub of the group", "node {node} cannot be removed, because it is the only hub"),
     (
         "the trust bundle is at version {version}: look again",
-        "the trust bundle was changed concurrently and is now at version {version}; check its state and try again",
+        "the list of trusted root certificates was changed concurrently and is now at version {version}; check \
+             it and try again",
     ),
     (
         "the root or the operator key was just replaced: look again",
-        "the root certificate or the operator key was replaced concurrently; check their state and try again",
+        "the root certificate or the hubs' encryption key (operator key) was replaced concurrently; check \
+             which ones are current and try again",
     ),
-    ("these hubs do not hold the operator key {id}", "these hubs do not have the operator key {id}"),
+    ("these hubs do not hold the operator key {id}", "these hubs do not have the encryption key (operator key) {id}"),
     (
         "add it to the file of each, and try again a few seconds later",
         "add the key to the operator key file of each hub, wait a few seconds and try again",
@@ -192,7 +196,8 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     (
         "Required value: whom to ask for the path",
-        "Required value: a check with a path needs the endpoint to request it from",
+        "Required value: a check with a path also needs an endpoint, the server from which the path is \
+             requested",
     ),
     ("Required value: when it opens, such as~", "Required value: the cron schedule on which the window opens, such as"),
     (
@@ -206,7 +211,8 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     (
         "Invalid value: needs groupBy, whose values it orders",
-        "Invalid value: requires groupBy, because it orders the values of that label",
+        "Invalid value: `order` requires `groupBy`, because it orders the values of the label that `groupBy` \
+             names",
     ),
     (
         "Invalid value: must be longer than 0s: nobody is healthy at once",

@@ -34,14 +34,14 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ("a newer change took its place", "superseded by a newer change"),
     ("~releases nobody by itself (maxUpdate: 0)", "does not update Applications automatically (maxUpdate: 0)"),
     ("step {step}| is being released", "step {step} is updating its Applications"),
-    ("the soak of |step {step}| stands still", "the soak of step {step} is blocked"),
+    ("the soak of |step {step}| stands still", "step {step} is waiting for a passing check result"),
     (
         "~is healthy and |listens for its members| until {time}",
         "is healthy and waits until {time} for status reports from reconnected clusters",
     ),
-    ("and nobody knows when it opens", "whose next opening cannot be calculated"),
-    ("its sync is not over", "its sync has not finished"),
-    ("its agent has not applied it", "its agent has not applied the change"),
+    ("and nobody knows when it opens", "but the window's next opening time cannot be calculated"),
+    ("its sync is not over", "the Application's sync has not finished"),
+    ("its agent has not applied it", "the Application's agent has not applied the change"),
     ("windlass rollout |approve| {rollout}", "run `windlass rollout approve {rollout}`"),
     ("windlass rollout |resume| {rollout}", "run `windlass rollout resume {rollout}`"),
     // Reasons why a rollout stops or rolls back (`legacy/apply`).
@@ -53,6 +53,10 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     ("~was not healthy again in time", "did not become healthy in time after the rollback; reason for the rollback"),
     ("commit {revision} reverts it", "commit {revision} reverts the change"),
+    (
+        "only |0| of {applications_in_step} members have proven it",
+        "no Application is verified as healthy at the new revision",
+    ),
     (
         "only {verified} of {total} members have proven it",
         "only {verified} of {total} Applications are verified as healthy at the new revision",
@@ -66,8 +70,8 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
         "Applications that do not have the change started to fail in the same way, so the change may not be the cause",
     ),
     ("step {step} has stood still for {duration}", "step {step} has been blocked for {duration}"),
-    ("^{by} went back from it", "{by} rolled it back manually"),
-    ("~went back from it|)~", "rolled it back manually)"),
+    ("^{by} went back from it", "{by} rolled the Application back manually"),
+    ("~went back from it|)~", "rolled the Application back manually)"),
     (
         "~ended it: who has the change keeps it, the others get it with the next commit unless that reverts it",
         "aborted the rollout: updated Applications keep the change, and the remaining ones get it only when a later commit changes their manifests without reverting it",
@@ -94,11 +98,11 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ("no cluster has the labels that it selects", "no cluster matches the step's cluster selector"),
     (
         "no cluster has the label {label} of its groupBy",
-        "no cluster has the label {label}, which the step's groupBy names",
+        "no cluster has the label {label}, by which the rollout step groups clusters (groupBy)",
     ),
     (
         "its order names {label}, which no cluster has, and not {value}",
-        "the step's order lists {label}, which no cluster has, and omits {value}; check it for a typo",
+        "the step's `order` lists {label}, which no cluster has, and omits {value}; check `order` for a typo",
     ),
     ("the commit gives {application} no manifests", "the manifests of {application} cannot be rendered at this commit"),
     (
@@ -150,7 +154,7 @@ pub(super) const EFFECTS: &[(&str, &str, &str)] = &[
     (
         "windlass rollout |promote| {rollout}",
         "goes on with what they said last",
-        "continues based on their last reported health",
+        "continues the rollout based on the health that those Applications last reported",
     ),
     ("windlass rollout |promote| {rollout}", "ends that", "ends the wait now"),
     ("windlass rollout |retry| {rollout}", "begins anew", "starts a new rollout of the change"),

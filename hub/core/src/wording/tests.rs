@@ -65,7 +65,7 @@ fn effects_are_translated_without_their_command() {
 fn a_composed_message_is_translated_clause_by_clause() {
     let stored = "went back to what ran before: step canary failed on argocd/a (ann went back from it); a person has synced \
                   it to argocd/b and 12 more all the same: windlass rollout retry argocd/r1 tries it again";
-    let plain = "rolled back to the previous revision: step canary failed on argocd/a (ann rolled it back manually); a user \
+    let plain = "rolled back to the previous revision: step canary failed on argocd/a (ann rolled the Application back manually); a user \
                  has manually synced the change to argocd/b and 12 more anyway: `windlass rollout retry argocd/r1` retries \
                  the change";
     assert_eq!(translate(stored), plain);

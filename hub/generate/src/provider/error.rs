@@ -98,7 +98,10 @@ pub enum ProviderError {
         reason: String,
     },
     /// The query exceeded a limit on the number or size of its requests or results.
-    #[error("the query needs more than {limit} {name}: narrow the generator's scope")]
+    #[error(
+        "the query to the SCM provider needs more than {limit} {name}: make the generator select fewer \
+         repositories"
+    )]
     Limit {
         /// A plural description of the counted items, such as `branches`.
         name: &'static str,

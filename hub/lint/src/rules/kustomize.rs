@@ -66,7 +66,7 @@ pub(super) fn check(
     }
     if builder.left == 0 {
         notes.push(format!(
-            "some kustomizations were not checked: the limit of {} trial builds was reached",
+            "some kustomizations were not checked, because lint has reached its limit of {} Kustomize builds",
             limits.probes
         ));
     }
@@ -168,7 +168,7 @@ fn deprecated(builder: &mut TrialBuilder<'_>, document: Document<'_>, findings: 
             before.is_some() && before == builder.build_changed(&file.path, new)
         });
         let edits = new.map(|new| edit::difference(&file.text, &new));
-        findings.push(finding.fix(format!("use `{instead}`, which does not change the build output"), true, edits));
+        findings.push(finding.fix(format!("use `{instead}` instead; the build output stays the same"), true, edits));
     }
 }
 
@@ -229,7 +229,7 @@ fn unmatched_image(document: Document<'_>, index: usize, entry: &Value, manifest
         return finding.help("use the image name that the base's build output has, or delete the entry");
     };
     let edits = Some(vec![edit::replace(spot.value.place, near)]);
-    finding.help(format!("the base has renamed the image: write `name: {near}`")).fix(
+    finding.help(format!("the Kustomize base has renamed the image: write `name: {near}`")).fix(
         format!("match `{near}` instead, which deploys `{wanted}`"),
         false,
         edits,
@@ -310,7 +310,7 @@ fn lost_keys(builder: &mut TrialBuilder<'_>, document: Document<'_>, findings: &
                 super::summarize_names(lost)
             );
             let finding = Finding::new(&LOST_KEYS, document.file, place, message);
-            findings.push(finding.help("write `behavior: merge` to keep them"));
+            findings.push(finding.help("write `behavior: merge` to keep the keys that the base defines"));
         }
     }
 }

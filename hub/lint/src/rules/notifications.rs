@@ -35,8 +35,8 @@ static UNKNOWN_NAME: Rule = Rule::new(
 static WEBHOOK_RECIPIENT: Rule = Rule::new(
     "notifications/webhook-recipient",
     Severity::Warning,
-    "The recipient for `service.webhook.NAME` is `NAME`. For `webhook:NAME`, Argo CD looks for a service named \
-     `webhook`. Windlass accepts both forms.",
+    "To notify the webhook `service.webhook.NAME`, a subscription must name the recipient `NAME`. If it names \
+         `webhook:NAME`, Argo CD looks for a service named `webhook` instead. Windlass accepts both forms.",
 );
 static EMPTY_REQUEST: Rule = Rule::new(
     "notifications/empty-request",

@@ -20,14 +20,14 @@ static CLOSED_WINDOW: Rule = Rule::new(
 static EMPTY_STEP: Rule = Rule::new(
     "policy/empty-step",
     Severity::Warning,
-    "Each step selects from the Applications that earlier steps did not take. After a step that takes all of \
-     them, later steps are empty and their gates have no effect.",
+    "Each step of a RolloutPolicy selects from the Applications that earlier steps did not select. After a \
+         step that selects all of them, later steps are empty and their approvals and checks have no effect.",
 );
 static LAST_TAKE: Rule = Rule::new(
     "policy/last-take",
     Severity::Info,
-    "The last step's `take` covers almost all Applications. The remaining ones are updated in an extra step named \
-     `rest`.",
+    "The field `take` of a RolloutPolicy's last step selects almost all Applications. The remaining ones are \
+         updated in an extra step named `rest`.",
 );
 static SAME_NAME: Rule = Rule::new(
     "policy/same-name",
@@ -43,8 +43,8 @@ static SHORT_DEADLINE: Rule = Rule::new(
 static SHORT_WINDOW: Rule = Rule::new(
     "policy/short-window",
     Severity::Info,
-    "A window restricts only when a step starts. If the soak time is longer than the window, the rest of the step \
-     and any rollback run after the window has closed.",
+    "A RolloutPolicy window restricts only when a step starts. If the step must stay healthy (`soak`) for \
+         longer than the window is open, the rest of the step and any rollback run after the window has closed.",
 );
 pub(super) static RULES: &[&Rule] =
     &[&CLOSED_WINDOW, &EMPTY_STEP, &LAST_TAKE, &SAME_NAME, &SHORT_DEADLINE, &SHORT_WINDOW];

@@ -56,7 +56,8 @@ static REDUNDANT_POLICY: Rule = Rule::new(
 static NO_EFFECT: Rule = Rule::new(
     "project/deny-without-effect",
     Severity::Info,
-    "A deny list has no effect on kinds that the project's allow list already excludes.",
+    "An AppProject's list of denied kinds has no effect on kinds that its list of allowed kinds already \
+         excludes.",
 );
 pub(super) static RULES: &[&Rule] =
     &[&UNKNOWN, &SOURCE, &DESTINATION, &KIND, &ROLE_POLICY, &REDUNDANT_POLICY, &NO_EFFECT];
@@ -264,15 +265,17 @@ fn action(
         let place = spot.value.place;
         let alone = file.line(place.line).trim_start().starts_with("- ");
         let edits = alone.then(|| vec![edit::delete(&(place.line..=place.line))]);
-        return Some(finding.help("delete this policy: the role already has `get`, which allows listing").fix(
-            "delete the policy",
-            true,
-            edits,
-        ));
+        return Some(
+            finding.help("delete this policy: the role already has the action `get`, which also allows listing").fix(
+                "delete the policy",
+                true,
+                edits,
+            ),
+        );
     }
     let place = file.find("list", spot.value.place.line);
     Some(finding.help("`get` allows listing").fix(
-        "write `get`, which allows listing",
+        "use the action `get`, which also allows listing",
         true,
         Some(vec![edit::replace(place, "get")]),
     ))

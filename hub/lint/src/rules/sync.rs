@@ -86,7 +86,7 @@ pub(super) fn unknown_option(warning: &SettingWarning, file: &File, spot: YamlEn
     let is_entry = spot.key.is_none() && written.contains('=') && !written.contains(['{', ',']);
     let edits = is_entry.then(|| vec![edit::replace(spot.value.place, suggestion.clone())]);
     finding.help(format!("did you mean `{suggestion}`?")).fix(
-        format!("write `{suggestion}`, which then takes effect"),
+        format!("change the sync option to `{suggestion}`; the option then takes effect"),
         false,
         edits,
     )
@@ -129,8 +129,10 @@ fn waves(fleet: &Fleet<'_>, findings: &mut Findings) {
                 "in Argo CD, '{name}' (wave {wave}) starts as soon as {before} (wave {first}) exists, not when it is healthy"
             );
             let finding = Finding::new(&CHILD_WAVES, child.document.file, place, message);
-            findings
-                .push(finding.help(format!("for Argo CD, add `{HEALTH_KEY}` to argocd-cm; Windlass waits without it")));
+            findings.push(finding.help(format!(
+                "for Argo CD, add the health check `{HEALTH_KEY}` to argocd-cm; Windlass waits for \
+                     child Applications without it"
+            )));
         }
     }
 }

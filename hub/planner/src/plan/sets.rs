@@ -165,7 +165,8 @@ impl Planner {
                 return false;
             }
         }
-        tracing::error!(applicationset = %key.name, "ApplicationSet not generated: its generators requested yet another Git revision on every attempt");
+        tracing::error!(applicationset = %key.name, "the ApplicationSet was not generated: its generators needed one more \
+            Git revision after each fetch, until the attempts ran out");
         false
     }
 

@@ -57,7 +57,8 @@ impl Planner {
                     match self.sources.changes(&repositories.at(&key.0), &old, new).await {
                         Ok(paths) => changes.extend(paths.map(|paths| (old, paths))),
                         Err(error) => tracing::debug!(
-                            %error, "failed to compare two commits; planning all Applications that track this branch or tag"
+                            %error, "failed to compare two commits; re-evaluating all Applications that track this \
+                                 branch or tag"
                         ),
                     }
                 }

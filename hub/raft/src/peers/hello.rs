@@ -88,8 +88,8 @@ impl Hello {
         }
         match expected {
             PeerMembership::Known(known) if known.as_bytes() != store => Err(format!(
-                "node {node} has store ID {} instead of {known}, so its disk was wiped or replaced; remove it \
-                 with `windlass hub remove {node}` and join it again",
+                "node {node} has the data directory ID {} instead of {known}, so its disk was wiped or \
+                     replaced; remove it with `windlass hub remove {node}` and join it again",
                 StoreId::from_bytes(*store)
             )),
             PeerMembership::Impostor => Err(format!(

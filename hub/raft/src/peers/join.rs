@@ -73,7 +73,7 @@ fn refused(address: String, closed: Option<Closed>) -> JoinCallError {
     let reason = match closed {
         Some(Closed::Peer { reason, .. }) => reason,
         Some(other) => other.to_string(),
-        None => "the stream was closed without a response".to_owned(),
+        None => "the hub closed the stream without responding to the join request".to_owned(),
     };
     JoinCallError::Refused { address, reason }
 }

@@ -105,7 +105,7 @@ impl PeerSlot {
             addresses.good = None;
             drop(addresses);
             tracing::info!(peer = self.node, address, "peer has a new address");
-            self.redial("the peer has a new address");
+            self.redial("the other hub has a new address");
         }
     }
 

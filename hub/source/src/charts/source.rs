@@ -174,7 +174,9 @@ impl ChartClient<'_> {
         let keeping = tokio::task::spawn_blocking(move || {
             let digest = ArchiveDigest::of(&content);
             if let Some(expected) = expected.filter(|expected| *expected != digest) {
-                return Err(format!("its digest is sha256:{digest}, but the repository lists sha256:{expected}"));
+                return Err(format!(
+                    "the archive's digest is sha256:{digest}, but the repository lists sha256:{expected}"
+                ));
             }
             charts.store.add(ArchiveKey::new(&label, Archive::Chart(digest)), content, &config).map(|_| digest)
         });

@@ -169,9 +169,9 @@ impl Server<'_> {
                     false,
                 )))
             }
-            RepositoryLocation::Local(_) => {
-                Err(self.protocol_error("cannot fetch over the network from a repository on the hub's own disk"))
-            }
+            RepositoryLocation::Local(_) => Err(self.protocol_error(
+                "internal error: a network fetch was attempted for a repository on the hub's own disk",
+            )),
         }
     }
 

@@ -223,7 +223,7 @@ impl Job {
         if specs.len() > Self::MAX_REFS {
             return Err(SourceError::TooLarge {
                 repository: self.guard.label().to_owned(),
-                limit: "the number of references that are searched for a commit",
+                limit: "the number of Git branches and tags that are searched for a commit",
                 allowed: u64::try_from(Self::MAX_REFS).unwrap_or(u64::MAX),
             });
         }
@@ -249,7 +249,7 @@ impl Job {
             Err(error @ SourceError::Protocol { .. })
                 if self.guard.fault().is_none() && specs_name_refs(specs) && self.mirror.may_rebuild() =>
             {
-                tracing::warn!(repository = self.mirror.label(), %error, "fetch failed, cloning the mirror again");
+                tracing::warn!(repository = self.mirror.label(), %error, "the Git fetch failed; cloning the repository again");
                 // Every server supports a full clone.
                 let listed = self.clone_again(server, specs, Depth::Whole)?;
                 self.mirror.require_full_fetch();

@@ -56,7 +56,7 @@ async fn a_commit_needs_a_listed_key_that_is_valid() {
         it.expect("main", &key[24..], "good").await;
     }
     let ann = it.gpg.key("ann", "ed25519 cert never").unwrap();
-    it.expect("main", &ann, "the project does not list").await;
+    it.expect("main", &ann, "is not one of the signature keys").await;
     it.gpg.run(&format!("--quick-add-key {ann} rsa2048 sign")).unwrap();
     it.configure("digest-algo SHA1");
     it.commit(&ann, "weak");
@@ -133,7 +133,7 @@ async fn strict_mode_verifies_history_up_to_seal_commits() {
         it.expect("main", &ann, &format!("commit {unsigned}, in the history")).await;
         it.commit(&bob, "seal\n\nArgocd-gpg-seal: by an unlisted key");
         it.commit(&ann, "more");
-        it.expect("main", &ann, "does not list").await;
+        it.expect("main", &ann, "is not one of the signature keys").await;
         it.commit(&ann, "seal\n\nArgocd-gpg-seal: reviewed");
         it.work.git(&["checkout", "-qb", "early", unsigned.as_str()]);
         it.commit(&ann, "on a branch that bypasses the seal");

@@ -84,9 +84,9 @@ fn tampering_is_detected_even_with_a_valid_checksum() {
     let mut changed = file[..file.len() - 32].to_vec();
     let last = changed.len() - 1;
     changed[last] ^= 1;
-    check(&world, &resum(changed), &KEY, &["failed authentication"]);
+    check(&world, &resum(changed), &KEY, &["was modified after encryption"]);
     let moved = with_header(&file, |header| header.epoch.0 += 1);
-    check(&world, &moved, &KEY, &["failed authentication"]);
+    check(&world, &moved, &KEY, &["was modified after encryption"]);
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn reports_outcome(state: &State, cluster: &str, incarnation: Incarnation, up_to
     if record.incarnation > incarnation {
         let newest = record.incarnation;
         return Some(CommitOutcome::Refused(format!(
-            "a newer agent process (incarnation {newest}) has replaced this one (incarnation {incarnation})"
+            "a newer agent process (start number {newest}) has replaced this one (start number {incarnation})"
         )));
     }
     (record.incarnation == incarnation && record.receipts >= up_to).then_some(CommitOutcome::Committed)

@@ -97,7 +97,7 @@ impl Session {
                 Dismissal::OutdatedCertificate => "a newer certificate has replaced the agent's certificate",
                 _ => "another agent process has taken over",
             };
-            bail!("the agent is no longer admitted: {reason}");
+            bail!("the hub no longer accepts this agent: {reason}");
         }
         let hub = state.cluster(&self.cluster).and_then(|record| record.session);
         match hub.filter(|hub| *hub != self.gateway.node) {

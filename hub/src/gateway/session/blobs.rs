@@ -43,7 +43,7 @@ impl BlobStream {
     /// Waits until the current request has been served, then starts the next one. Cancel-safe.
     pub(super) async fn sent(&mut self) -> anyhow::Result<()> {
         let Some(sending) = &mut self.sending else { return std::future::pending().await };
-        let sender = sending.await.context("the task that sends blobs failed");
+        let sender = sending.await.context("the task that sends manifests to the agent failed");
         self.sending = None;
         self.idle = Some(sender??);
         self.next();

@@ -95,7 +95,7 @@ impl Bundles {
             let answer = self.send_request(group, from, &PeerBlobRequest::Get { digests, offset }, GET_TIMEOUT).await;
             let answer = match answer {
                 Ok(PeerBlobResponse::Pieces(pieces)) => incoming.take(pieces, &mut wanted, &mut fetched.absent),
-                Ok(_) => Err("the hub sent an unexpected type of response".to_owned()),
+                Ok(_) => Err("the other hub sent an unexpected type of response to a request for manifests".to_owned()),
                 Err(error) => Err(error.to_string()),
             };
             if let Err(reason) = answer {
@@ -171,7 +171,8 @@ impl Bundles {
             let (mut sound, mut wrong) = (Vec::new(), Vec::new());
             for (digest, content) in batch {
                 if let Err(error) = this.check(&digest, &content) {
-                    tracing::error!(%digest, %error, "discarding a blob from another hub: it does not match its digest or cannot be decrypted");
+                    tracing::error!(%digest, %error, "discarding a manifest from another hub: it does not match its digest or cannot be \
+                         decrypted");
                     wrong.push(digest);
                 } else {
                     sound.push((digest, content));
@@ -218,7 +219,7 @@ impl FetchBuffer {
         let mut progress = false;
         for piece in pieces {
             let Some(digest) = wanted.front().copied() else {
-                return Err("the hub sent more blobs than were requested".to_owned());
+                return Err("the other hub sent more manifests than were requested".to_owned());
             };
             let Piece::Part { total, content } = piece else {
                 self.partial.clear();
@@ -230,8 +231,8 @@ impl FetchBuffer {
             let total = usize::try_from(total).unwrap_or(usize::MAX);
             if total > windlass_protocol::session::BLOB_BYTES_MAX || self.partial.len() + content.len() > total {
                 return Err(format!(
-                    "the hub announced a blob of {total} bytes, which exceeds the size limit or is less than the \
-                     data that it sent"
+                    "the other hub announced a manifest of {total} bytes, which exceeds the size limit or is \
+                         less than the data that it sent"
                 ));
             }
             progress |= !content.is_empty() || total == 0;
@@ -243,7 +244,11 @@ impl FetchBuffer {
                 wanted.pop_front();
             }
         }
-        if progress { Ok(()) } else { Err("the hub sent an empty response".to_owned()) }
+        if progress {
+            Ok(())
+        } else {
+            Err("the other hub sent an empty response to a request for manifests".to_owned())
+        }
     }
 }
 

@@ -41,7 +41,8 @@ impl SnapshotGate for Bundles {
                     if !brought.lost.is_empty() {
                         tracing::error!(
                             lost = brought.lost.len(),
-                            "installing a snapshot that references manifests that no hub has"
+                            "installing a Raft snapshot although some of the manifests that it refers to are \
+                                 missing on all hubs"
                         );
                     }
                     return Ok(());

@@ -41,7 +41,8 @@ impl Bundles {
         if !given_up.is_empty() {
             tracing::warn!(
                 limit = KEPT_DIGESTS_MAX,
-                "too many newly replicated blobs are protected from garbage collection; releasing the oldest early"
+                "too many newly replicated manifests are waiting to be committed; the oldest are no longer \
+                     protected from garbage collection"
             );
         }
     }

@@ -64,7 +64,7 @@ impl Bundles {
             if attempts >= READ_ATTEMPTS || !self.recover(missed).await {
                 return Err(BundleError::Content {
                     digest: first,
-                    message: "the blob was not found on any reachable hub".to_owned(),
+                    message: "the stored manifest or status report was not found on any reachable hub".to_owned(),
                 });
             }
         }

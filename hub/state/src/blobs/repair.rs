@@ -116,7 +116,9 @@ impl Bundles {
                 let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
                 Ok(Completeness { revision, missing: count(missing), lost: count(lost) })
             }
-            _ => Err(LinkError::Refused("the hub sent an unexpected type of response".to_owned())),
+            _ => Err(LinkError::Refused(
+                "the other hub sent an unexpected type of response to a request for missing manifests".to_owned(),
+            )),
         }
     }
 
@@ -178,7 +180,7 @@ impl Bundles {
                     continue;
                 }
                 Err(error @ BundleError::Content { .. }) => {
-                    tracing::error!(%error, "cannot decode the index of a set of rendered manifests");
+                    tracing::error!(%error, "cannot decode the list of an Application's rendered manifests");
                     absent.insert(*bundle);
                     continue;
                 }

@@ -175,7 +175,11 @@ impl Bundles {
             let left = deadline.saturating_duration_since(Instant::now());
             let reason = match self.send_request(group, node, &request, left).await {
                 Ok(PeerBlobResponse::Held) => return Ok(()),
-                Ok(_) => return Err("the hub sent an unexpected type of response".to_owned()),
+                Ok(_) => {
+                    return Err(
+                        "the other hub sent an unexpected type of response during manifest replication".to_owned()
+                    );
+                }
                 Err(error) => error.to_string(),
             };
             if left <= PAUSE {

@@ -21,8 +21,8 @@ impl Bundles {
     pub async fn serve_peer(&self, from: NodeId, request: Bytes) -> Result<Bytes, String> {
         let request: PeerBlobRequest = codec::from_bytes(&request, MESSAGE_BYTES_MAX).map_err(|error| {
             format!(
-                "cannot decode the blob request ({error}); if the hubs run different Windlass versions, upgrade \
-                 the older hub"
+                "cannot decode another hub's request for manifests ({error}); if the hubs run different \
+                     Windlass versions, upgrade the older hub"
             )
         })?;
         let group = self.group().ok_or("this hub is starting; try again")?;
@@ -46,7 +46,7 @@ impl Bundles {
     /// temporarily protected from garbage collection.
     async fn hold_for(&self, group: &Group, from: NodeId, digests: Vec<Digest>) -> Result<PeerBlobResponse, String> {
         if digests.len() > HOLD_DIGESTS_MAX {
-            return Err(format!("the request lists {} blobs, but the limit is {HOLD_DIGESTS_MAX}", digests.len()));
+            return Err(format!("the request lists {} manifests, but the limit is {HOLD_DIGESTS_MAX}", digests.len()));
         }
         // Take the lease first, so that a blob found present cannot be garbage-collected afterwards.
         self.lease_temporarily(&digests);
@@ -55,7 +55,8 @@ impl Bundles {
         match fetched.absent.first() {
             None => Ok(PeerBlobResponse::Held),
             Some(digest) => Err(format!(
-                "cannot replicate blob {digest}: node {from} requested this but did not supply a valid copy"
+                "cannot replicate the manifest {digest}: node {from} requested the replication but did not \
+                     supply a valid copy"
             )),
         }
     }

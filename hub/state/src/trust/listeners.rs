@@ -42,7 +42,7 @@ pub async fn follow_trust_bundle(
         if let Err(error) = follow(&trust, &sealer, &replica, &listeners) {
             tracing::error!(
                 error = format!("{error:#}"),
-                "failed to update this hub's certificates to the hub cluster's current trust bundle"
+                "failed to renew this hub's certificates under the hub cluster's current root certificates"
             );
         }
         let deadline = tokio::time::Instant::now() + PERIOD;
@@ -79,7 +79,7 @@ fn follow(trust: &Trust, sealer: &Sealer, replica: &Replica, listeners: &Listene
     }
     tracing::info!(
         version = state.trust().version,
-        "updated this hub's certificates to the hub cluster's new trust bundle"
+        "renewed this hub's certificates under the hub cluster's new root certificates"
     );
     Ok(())
 }

@@ -64,7 +64,7 @@ impl std::fmt::Debug for TrustMaterial {
 /// # Errors
 /// Returns [`TrustError::Seal`] if this hub lacks the operator key that encrypted the root key.
 pub fn root_material(sealer: &Sealer, known: &TrustRecord) -> Result<TrustMaterial, TrustError> {
-    let root_key = open_key(known, sealer, "the root key in the state")?;
+    let root_key = open_key(known, sealer, "the stored private key of the root certificate")?;
     Ok(TrustMaterial { roots: known.roots.clone(), root_key })
 }
 
@@ -79,7 +79,7 @@ pub fn change_key(
     (id, names): (KeyId, DerivedKeyPolicy),
     away: Vec<u64>,
 ) -> Result<Option<KeyChange>, TrustError> {
-    let seal = |cause| TrustError::Seal { path: "the root key in the state".into(), cause };
+    let seal = |cause| TrustError::Seal { path: "the stored private key of the root certificate".into(), cause };
     let Some(key) = sealer.next_group_key(id, names).map_err(seal)? else { return Ok(None) };
     let root_key = sealer.reseal(id, ROOT_KEY_FILE.as_bytes(), &known.sealed_root_key).map_err(seal)?;
     Ok(Some(KeyChange {

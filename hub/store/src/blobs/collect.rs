@@ -157,7 +157,7 @@ impl BlobStore {
             match pack::read(path, location)? {
                 Some(content) => drop(contents.insert(*digest, renew(digest, content))),
                 None => {
-                    tracing::error!(%digest, pack = %path.display(), "cannot copy a damaged blob to a new pack file")
+                    tracing::error!(%digest, pack = %path.display(), "cannot copy a damaged manifest while compacting the manifest store")
                 }
             }
         }

@@ -87,38 +87,40 @@ impl Pack {
         let mut file = File::open(path).map_err(failed())?;
         let file_bytes = file.metadata().map_err(failed())?.len();
         if file_bytes < HEADER_BYTES + TRAILER_BYTES {
-            return Ok(Err("the blob pack file is truncated"));
+            return Ok(Err("a file of the hub's manifest store is truncated"));
         }
         let mut head = vec![0; HEADER_BYTES_USIZE];
         file.read_exact(&mut head).map_err(failed())?;
         if head != header() {
-            return Ok(Err("the blob pack file's header is invalid or has an unsupported version"));
+            return Ok(Err("a file of the hub's manifest store has an invalid header or an unsupported version"));
         }
         let mut trailer = [0; TRAILER_BYTES_USIZE];
         file.read_exact_at(&mut trailer, file_bytes - TRAILER_BYTES).map_err(failed())?;
         let (count, rest) = trailer.split_at(4);
         let (sum, magic) = rest.split_at(32);
         if magic != TRAILER_MAGIC {
-            return Ok(Err("the blob pack file's trailer is missing"));
+            return Ok(Err("a file of the hub's manifest store has no end marker"));
         }
         let entries = u64::from(count.try_into().map_or(0, u32::from_be_bytes));
         let Some(start) =
             (file_bytes - TRAILER_BYTES).checked_sub(entries * ENTRY_BYTES).filter(|s| *s >= HEADER_BYTES)
         else {
-            return Ok(Err("the blob pack file's footer is larger than the file"));
+            return Ok(Err("a file of the hub's manifest store has an index that is larger than the file"));
         };
         let mut footer = Vec::new();
         file.seek(SeekFrom::Start(start)).map_err(failed())?;
         file.take(entries * ENTRY_BYTES + 4).read_to_end(&mut footer).map_err(failed())?;
         if blake3::hash(&footer).as_bytes() != sum {
-            return Ok(Err("the blob pack file's footer checksum does not match"));
+            return Ok(Err("a file of the hub's manifest store has an index that does not match its checksum"));
         }
         let located: Option<Vec<_>> = footer
             .chunks_exact(ENTRY_BYTES_USIZE)
             .map(|entry| decode(entry, number).filter(|(_, l)| l.offset + u64::from(l.length) <= start))
             .collect();
         let Some(located) = located else {
-            return Ok(Err("the blob pack file's footer lists a blob outside the content area"));
+            return Ok(Err(
+                "a file of the hub's manifest store has an index entry that points outside the file's content",
+            ));
         };
         Ok(Ok((Self { number, path: path.into(), file_bytes, live_bytes: 0, live_blobs: 0 }, located)))
     }

@@ -76,7 +76,7 @@ impl RecoveredJournal {
             this.take(number, &found, number == newest, &mut is_first)?;
         }
         if is_first {
-            return Err(this.damaged("the journal contains no commits"));
+            return Err(this.damaged("the store's write-ahead log (journal) contains no completed write"));
         }
         Ok(Some(this))
     }
@@ -99,7 +99,8 @@ impl RecoveredJournal {
         }
         if let Some(end) = self.torn_at {
             let path = super::segment_path(&self.directory, self.active);
-            tracing::warn!(segment = %path.display(), end, "discarding an incomplete journal write from a crash; it was never acknowledged");
+            tracing::warn!(segment = %path.display(), end, "discarding an incomplete write that a crash left in the store's journal; the write \
+                 was never acknowledged");
             let file = File::options().write(true).open(&path).map_err(StoreError::io("open", &path))?;
             file.set_len(end).and_then(|()| file.sync_all()).map_err(StoreError::io("truncate", &path))?;
         }
@@ -132,7 +133,9 @@ impl RecoveredJournal {
         if found.head != SegmentHead::Whole {
             let lost = frame::is_followed(&found.bytes, 0, self.sequence, seal);
             if !newest || lost || *is_first {
-                return Err(self.damaged(&format!("the header of journal segment {number:016x} is invalid")));
+                return Err(
+                    self.damaged(&format!("the header of file {number:016x} of the store's journal is invalid"))
+                );
             }
             // A crash interrupted the creation of this segment, so it contains no acknowledged writes.
             self.leftovers.push(found.path.clone());
@@ -146,7 +149,9 @@ impl RecoveredJournal {
         while let Some(frame) = frame::read_frame(&found.bytes, at, seal) {
             if !*is_first && (frame.sequence != self.sequence + 1 || frame.previous != self.previous) {
                 let (expected, found) = (self.sequence + 1, frame.sequence);
-                return Err(self.damaged(&format!("journal frame {expected} is missing before frame {found}")));
+                return Err(
+                    self.damaged(&format!("record {expected} of the store's journal is missing before record {found}"))
+                );
             }
             self.last_frame = (number, u64::try_from(at).unwrap_or(u64::MAX), frame.end - at);
             at = frame.end;
@@ -156,9 +161,9 @@ impl RecoveredJournal {
         if at < found.bytes.len() {
             if !newest || frame::is_followed(&found.bytes, at, self.sequence, seal) {
                 let next = self.sequence + 1;
-                return Err(
-                    self.damaged(&format!("journal frame {next} in segment {number:016x} is corrupt or truncated"))
-                );
+                return Err(self.damaged(&format!(
+                    "record {next} in file {number:016x} of the store's journal is corrupt or truncated"
+                )));
             }
             self.torn_at = Some(u64::try_from(at).unwrap_or(u64::MAX));
         }

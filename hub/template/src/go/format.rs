@@ -121,7 +121,9 @@ impl<'s> Printer<'s> {
                 self.text(name.as_bytes())
             }
             (Value::List(_) | Value::Map(_), 'p') => {
-                Err("pointers are not available, since equal input must give equal output".into())
+                Err("the format verb %p is not supported, because a template must produce the same output on every \
+                     rendering"
+                    .into())
             }
             _ => self.value(value, verb, 0),
         }

@@ -219,7 +219,10 @@ impl Session {
     pub fn now_millis(&self) -> Result<i64, Error> {
         let now = self.circumstances.map(|circumstances| circumstances.now_millis);
         now.ok_or_else(|| {
-            Error::from("the current time is not available here, since equal input must give equal output")
+            Error::from(
+                "the current time is not available in this template, because it must produce the same \
+                 output on every rendering",
+            )
         })
     }
 
@@ -233,7 +236,10 @@ impl Session {
             return Ok(());
         }
         let seed = self.circumstances.map(|circumstances| circumstances.seed);
-        let seed = seed.ok_or("random values are not available here, since equal input must give equal output")?;
+        let seed = seed.ok_or(
+            "random values are not available in this template, because it must produce the same \
+             output on every rendering",
+        )?;
         let mut stream = blake3::Hasher::new_keyed(&seed).finalize_xof();
         stream.set_position(self.drawn.get());
         stream.fill(bytes);

@@ -77,7 +77,7 @@ impl Clone for KeyMaterial {
     fn clone(&self) -> Self {
         let der = PrivatePkcs8KeyDer::from(self.pair.serialized_der());
         let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256)
-            .expect("a key pair reads back its own serialisation");
+            .expect("a key pair that was just serialized can always be parsed again");
         Self { pair }
     }
 }

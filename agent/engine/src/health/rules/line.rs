@@ -127,7 +127,7 @@ impl Line {
         let is_about_generation =
             |test: &Test| matches!(test.subject, Subject::Stale | Subject::Unseen | Subject::Outdated);
         if self.tests.iter().any(|test| !test.is_negated && is_about_generation(test)) {
-            return "The newest change is not observed yet".to_owned();
+            return "The resource's controller has not observed the newest change yet".to_owned();
         }
         let mut all: Vec<String> = Vec::new();
         for words in
@@ -380,6 +380,7 @@ fn is_empty(value: &Value) -> bool {
 
 const OPERATORS: [char; 4] = ['=', '!', '<', '>'];
 const BRACES: &str = "in a built-in health rule, a brace is not closed, or does not contain a valid field path";
-const INVALID_PATH: &str = "invalid field path; expected .name.name, with [] after a list";
+const INVALID_PATH: &str =
+    "in a built-in health rule, a field path is invalid; expected .name.name, with [] after a list";
 /// The fields in which controllers explain their status, in order of preference.
 const MESSAGE_FIELDS: [&str; 4] = ["message", "errorMessage", "error", "reason"];

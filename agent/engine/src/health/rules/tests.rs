@@ -66,7 +66,12 @@ fn conditions_are_matched_by_type_status_and_reason() {
     check(lines, &kiln("Hot", "False", "VentOpen"), HealthStatus::Suspended, "VentOpen");
     check(lines, &kiln("Hot", "Unknown", "NoFuel"), HealthStatus::Degraded, "NoFuel");
     check(lines, &kiln("Cracked", "False", ""), HealthStatus::Unknown, "Cracked: False");
-    check(lines, &kiln("Lit", "True", ""), HealthStatus::Progressing, "Waiting for its controller to report");
+    check(
+        lines,
+        &kiln("Lit", "True", ""),
+        HealthStatus::Progressing,
+        "Waiting for the resource's controller to report a status",
+    );
     check("  *(!NoFuel)=False -> Degraded\n  -> Healthy", &kiln("Hot", "False", "NoFuel"), HealthStatus::Healthy, "");
 }
 
@@ -126,7 +131,7 @@ fn outdated_generations_are_detected() {
         json!({"metadata": {"generation": 3}, "status": {"observedGeneration": observed,
             "conditions": [{"type": "Ready", "status": "True", "observedGeneration": 2}]}})
     };
-    let behind = "The newest change is not observed yet";
+    let behind = "The resource's controller has not observed the newest change yet";
     check(
         "  stale -> Progressing\n  Ready=True -> Healthy ready",
         &object(json!(2)),

@@ -31,7 +31,7 @@ pub(super) enum PluginFailure {
     Start(String),
     #[error("did not finish within {} s", RUN_DEADLINE.as_secs())]
     Timeout,
-    #[error("failed ({0}); its error output is in the agent's log")]
+    #[error("exited with an error ({0}); the plugin's error output is in the agent's log")]
     Exit(String),
     #[error("returned no usable ExecCredential: {0}")]
     Output(&'static str),

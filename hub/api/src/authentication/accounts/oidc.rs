@@ -227,7 +227,10 @@ impl Provider {
         // A session's ID token appears in the sign-out URL, and so in the browser history. It must not work as a
         // credential.
         if json::text(&claims, &["nonce"]).starts_with(NONCE_PREFIX) {
-            return Err(refused("the ID token was issued for a Windlass session and cannot be used as a bearer token"));
+            return Err(refused(
+                "this ID token was issued for a browser or CLI login to Windlass, and cannot be used \
+                 as a bearer token",
+            ));
         }
         Ok(Grant::new(claims, Frontend::Web, now))
     }

@@ -36,7 +36,7 @@ pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: Cancellation
             if vault.replica.is_leader()
                 && let Err(error) = pass(&vault, &mut swept).await
             {
-                tracing::debug!(%error, "failed to delete expired sessions or orphaned tokens; retrying in the next pass");
+                tracing::debug!(%error, "failed to delete expired login sessions or the tokens of removed accounts; will retry");
             }
         }
     };

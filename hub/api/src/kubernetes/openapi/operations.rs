@@ -62,7 +62,7 @@ impl Operations<'_> {
             parameters.push(self.parameter("name", "path", "string", &format!("name of the {}", self.info.name)));
         }
         if self.info.namespaced && place != PathScope::AllNamespaces {
-            let description = "object name and auth scope, such as for teams and projects";
+            let description = "the namespace of the objects";
             parameters.push(self.parameter("namespace", "path", "string", description));
         }
         let mut path = json!({"parameters": parameters});

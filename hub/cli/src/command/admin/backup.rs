@@ -199,7 +199,7 @@ fn verify(options: Verify, output: &mut Output) -> Result<()> {
     output.field("Size", &format!("{} ({} bytes)", size(outside.bytes), outside.bytes))?;
     print(&outside.header, output)?;
     output.print_message(
-        "The backup file is intact. Pass --operator-key-file to also decrypt it and verify its state hash.",
+        "The backup file is intact. Pass --operator-key-file to also decrypt it and verify its contents.",
     );
     Ok(())
 }

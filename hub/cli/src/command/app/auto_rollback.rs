@@ -211,7 +211,7 @@ async fn roll_back(
     let Ok(entry) = history::find(&app, None) else {
         return Ok(Failure::with_code(
             NO_EARLIER_DEPLOYMENT,
-            format!("{name}: {why}; there is no earlier deployment to roll back to"),
+            format!("{name}: {why}; the sync history has no earlier entry to roll back to"),
         ));
     };
     let revision = json::text(entry, &["revision"]);

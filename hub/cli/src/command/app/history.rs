@@ -126,7 +126,7 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
     let entry = find(&app, options.to.as_deref())?;
     if options.to.is_none() {
         let (name, revision) = (view::qualified(&app), json::text(entry, &["revision"]));
-        output.print_message(format!("{name}: rolling back to deployment {}, revision {revision}", id(entry)));
+        output.print_message(format!("{name}: rolling back to history ID {}, revision {revision}", id(entry)));
     }
     let mut sync = json!({"revision": json::text(entry, &["revision"]), "syncStrategy": {"apply": {}}});
     for field in ["source", "sources", "revisions"] {
@@ -166,8 +166,8 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
         let first = entries.iter().position(|entry| Some(source(entry)) == now);
         let before = first.and_then(|first| first.checked_sub(1)).and_then(|index| entries.get(index).copied());
         let message = format!(
-            "application '{name}' has no deployment older than the current one to roll back to; run `windlass app \
-             history {name}` to choose a deployment ID"
+            "application '{name}' has no history entry older than the current one to roll back to; run \
+                 `windlass app history {name}` to choose an ID"
         );
         return before.ok_or_else(|| Failure::new(message).into());
     };

@@ -200,8 +200,8 @@ fn warn_skipped(app: &Value, output: &mut Output) {
     let name = view::qualified(app);
     output.print_message(if is_held {
         format!(
-            "Warning: skipping {name}: its ApplicationSet no longer generates it, and it is held for undelete \
-             (see `windlass appset undelete`)"
+            "Warning: skipping {name}: its ApplicationSet no longer generates it, and it will be deleted after \
+                 a delay (`windlass appset undelete` restores it)"
         )
     } else {
         format!(

@@ -455,7 +455,7 @@ fn timed_out(
                 )
             }
             Some(None) => "the Application does not exist".to_owned(),
-            None => "the hub has not returned its status".to_owned(),
+            None => "the hub has not returned the Application's status".to_owned(),
         };
         message.push_str(&format!("\n  {}/{}: {state}", key.0, key.1));
     }

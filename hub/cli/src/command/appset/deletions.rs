@@ -76,7 +76,7 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
         for item in view::items(&answer, &["items"]) {
             let application = json::text(item, &["application"]);
             let text = match json::text(item, &["state"]) {
-                "Restored" => "restored; its resources were not affected",
+                "Restored" => "deletion cancelled; the Application's resources were not affected",
                 "Recreated" => {
                     "recreated from the manifests that it last ran; its deleted resources are being created again"
                 }
@@ -112,8 +112,8 @@ fn default_applications(known: &Value, all: bool) -> Result<Vec<String>, String>
         (true, ..) => Ok(held.into_iter().chain(gone).collect()),
         (false, false, _) => Ok(held),
         (false, true, false) => Err(format!(
-            "no deleted Application still has running resources. To recreate these Applications from their last \
-             manifests, name them or pass --all: {}",
+            "no deletion can be cancelled any more, because the resources are already deleted. To recreate \
+                 these Applications from their last manifests, name them or pass --all: {}",
             gone.join(", ")
         )),
     }

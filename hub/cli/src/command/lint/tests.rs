@@ -108,8 +108,8 @@ fn the_reach_of_a_policy_is_reported_but_is_not_a_finding() {
     fs::write(folder.path().join("policy.yaml"), policy).unwrap();
     let (code, text) = lint(&folder, "policy.yaml", &["--strict"]);
     assert_eq!(code, 0, "{text}");
-    let headline = "policy.yaml:3: RolloutPolicy argocd/careful: Applications that a quickly failing commit can reach: at \
-         most 1\n";
+    let headline = "policy.yaml:3: RolloutPolicy argocd/careful: a bad commit whose failure shows immediately reaches \
+         at most this many Applications: 1\n";
     assert!(text.contains(headline), "{text}");
     assert!(text.contains("\n  fleet   100 %    20 %           100 %\n"), "{text}");
     let json: Value = serde_json::from_str(&lint(&folder, "policy.yaml", &["-o", "json"]).1).unwrap();

@@ -61,8 +61,8 @@ fn reach(run: &Run, policy: &PolicyReach, output: &mut Output) -> Result<()> {
     let of = if among.is_empty() { String::new() } else { format!(" of {members} ({})", clean(among)) };
     let file = clean(&run.shown(file));
     output.line(format!(
-        "{file}:{line}: RolloutPolicy {name}: Applications that a quickly failing commit can reach: at most \
-             {reached}{of}"
+        "{file}:{line}: RolloutPolicy {name}: a bad commit whose failure shows immediately reaches at most \
+             this many Applications: {reached}{of}"
     ))?;
     let mut table = Table::new(&["  STEP", "MEMBERS", "NEVER HEALTHY", "HEALTHY AT FIRST"]);
     for BlastRadius { step, members, never_healthy, healthy_at_first } in steps {

@@ -104,7 +104,9 @@ async fn handle_callback(mut stream: TcpStream, state: String) -> Option<String>
     let query = query.filter(|query| parameter(query, "state").as_ref() == Some(&state));
     let (status, text) = match query {
         Some(_) => ("200 OK", "You can close this page and go back to the terminal."),
-        None => ("404 Not Found", "This request does not belong to the login that windlass is waiting for."),
+        None => {
+            ("404 Not Found", "This browser request does not belong to the `windlass login` command that is running.")
+        }
     };
     let head = format!("Content-Type: text/plain\r\nContent-Length: {}\r\nConnection: close", text.len());
     // The authorization code is valid even if the browser has already disconnected.

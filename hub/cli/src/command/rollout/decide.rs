@@ -59,8 +59,8 @@ pub(super) async fn rollback(client: &Client, Rollback { of, to }: Rollback, out
     let target = matching.rollback_target().ok_or_else(|| no_rollout(client, &of.name))?;
     if !is_numbered(target) {
         return Err(Failure::new(format!(
-            "cannot roll back to rollout {}: it has no steps, or it ran on a hub that is too old for --to. Revert the \
-             later commits in Git instead",
+            "cannot roll back to rollout {}: it had no policy or steps, or it ran on a hub that is too old for \
+                 --to. Revert the later commits in Git instead",
             view::qualified(target)
         ))
         .into());
@@ -70,7 +70,7 @@ pub(super) async fn rollback(client: &Client, Rollback { of, to }: Rollback, out
         all.iter().filter(|it| number_of(it) > number_of(target) && repository(it) == repository(target)).collect();
     let before = undone(client, &later).await;
     send(client, target, Action::RollBackTo).await?;
-    output.line(clean(&format!("the rollouts after {} are undone", label(target))))?;
+    output.line(clean(&format!("rolling back all rollouts after {}", label(target))))?;
     report_undone(before, undone(client, &later).await, output)
 }
 

@@ -81,7 +81,10 @@ fn print_group(group: &Value, most: usize, output: &mut Output) -> Result<()> {
         output.line(format!("and {left} more{}", if most < usize::MAX { " (--all)" } else { "" }))?;
     }
     if size(group) > 1 {
-        output.line(clean(&format!("Names and unchanged lines are those of {}.", json::text(group, &["example"]))))?;
+        output.line(clean(&format!(
+            "The diff shows the resource names and unchanged lines of {} as an example.",
+            json::text(group, &["example"])
+        )))?;
     }
     let states = |of: &Value| ["before", "after"].map(|field| of.get(field).cloned().unwrap_or_default());
     if let Some(destination) = group.get("destination") {

@@ -13,7 +13,7 @@ use windlass_protocol::{
     status::conditions,
 };
 
-use super::{address, candidates, mention_others, owner_and_applications, owner_text};
+use super::{address, candidates, labels, mention_others, owner_and_applications, owner_text};
 use crate::{
     client::{ApiError, Client, path},
     failure::Failure,
@@ -102,8 +102,9 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
     let status = explanation.get("status").unwrap_or(&Value::Null);
     let revision: String = view::brief(json::text(rollout, &["spec", "revision"]));
     let phase = json::text(status, &["phase"]);
+    let change = if json::text(rollout, &["spec", "cause"]) == "Spec" { "spec edit at commit" } else { "commit" };
     let mut lines =
-        vec![format!("{} of {} (commit {revision}) is {phase}", view::qualified(rollout), owner_text(rollout))];
+        vec![format!("{} of {} ({change} {revision}) is {phase}", view::qualified(rollout), owner_text(rollout))];
     let whole = status.get("rollout").unwrap_or(&Value::Null);
     if !json::text(whole, &["why"]).is_empty() {
         lines.push(clean(json::text(whole, &["why"])));
@@ -117,7 +118,7 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
         lines.extend(checks.render(false).lines().map(str::to_owned));
         lines.extend((left > 0).then(|| format!("and {left} more (--all)")));
     }
-    let members = members(status, most);
+    let members = members(rollout, status, most);
     if !members.is_empty() {
         lines.push(String::new());
         lines.extend(members);
@@ -131,15 +132,13 @@ pub(crate) fn lines(rollout: &Value, explanation: &Value, most: usize) -> Vec<St
 
 /// Returns one recommended action, followed by the other commands that the hub suggests.
 fn actions(status: &Value) -> Vec<String> {
-    let (phase, waiting_for) = (json::text(status, &["phase"]), json::text(status, &["waitingFor"]));
-    // An older hub does not report `needsFix`.
+    let phase = json::text(status, &["phase"]);
+    // An older hub reports neither `needsFix` nor `fix`.
     let needs_fix = status.get("needsFix").and_then(Value::as_bool).unwrap_or(phase == "RolledBack");
-    let fix = needs_fix.then(|| "fix or revert the commit".to_owned());
+    let fix = needs_fix.then(|| clean(status.get("fix").and_then(Value::as_str).unwrap_or("fix or revert the commit")));
     let mut actions = fix.into_iter().chain(suggested_commands(status.get("rollout").unwrap_or(&Value::Null)));
     let Some(first) = actions.next() else { return Vec::new() };
-    // The commands for a rollout that continues automatically only cut it short, so they are no recommendation.
-    let continues = matches!((phase, waiting_for), ("Progressing", "Health" | "Soak") | ("Pending", "Rollout"));
-    let is_optional = continues && status.get("held").is_none();
+    let is_optional = labels::continues_automatically(status);
     let mut lines =
         vec![format!("{}: {first}", if is_optional { "No action is needed. Optional" } else { "Recommended" })];
     let others: Vec<String> = actions.map(|action| format!("    {action}")).collect();
@@ -159,7 +158,8 @@ fn suggested_commands(wait: &Value) -> impl Iterator<Item = String> {
 
 /// Returns a table with the progress of each rollout step.
 pub(super) fn steps(status: &Value) -> Table {
-    let mut table = Table::new(&["STEP", "STATE", "MEMBERS", "PROVEN", "ON THE WAY", "FAILED", "LEFT OUT", "GATES"]);
+    let mut table =
+        Table::new(&["STEP", "STATE", "APPLICATIONS", "VERIFIED", "IN PROGRESS", "FAILED", "LEFT OUT", "GATES"]);
     for step in view::items(status, &["steps"]) {
         let number = |field: &str| step.get(field).and_then(Value::as_u64).unwrap_or_default().to_string();
         let text = |field: &str| json::text(step, &[field]).to_owned();
@@ -190,7 +190,8 @@ pub(super) fn checks(status: &Value, most: usize) -> (Option<Table>, usize) {
             continue;
         }
         *count += 1;
-        table.row(["check", "application", "value", "limits", "state"].map(|field| text(field).to_owned()));
+        let cells = ["check", "application", "value", "limits"].map(text);
+        table.row(cells.into_iter().chain([labels::state(text("state"))]).map(str::to_owned));
     }
     ((!shown.is_empty()).then_some(table), left)
 }
@@ -199,7 +200,7 @@ pub(super) fn checks(status: &Value, most: usize) -> (Option<Table>, usize) {
 ///
 /// Each group names at most `most` Applications. A reason that was already printed for the whole rollout is not
 /// repeated.
-fn members(status: &Value, most: usize) -> Vec<String> {
+fn members(rollout: &Value, status: &Value, most: usize) -> Vec<String> {
     let whole = json::text(status, &["rollout", "why"]);
     let mut groups: Vec<(String, &str, Vec<&Value>)> = Vec::new();
     let is_unfinished = |member: &&Value| !SETTLED.contains(&json::text(member, &["state"]));
@@ -217,7 +218,7 @@ fn members(status: &Value, most: usize) -> Vec<String> {
         let named = same
             .iter()
             .take(most)
-            .map(|member| format!("{} on {}", json::text(member, &["application"]), json::text(member, &["cluster"])));
+            .map(|member| format!("{} on {}", json::text(member, &["application"]), labels::cluster(rollout, member)));
         let left = same.len().saturating_sub(most);
         let more = if left > 0 { format!(" and {left} more (--all)") } else { String::new() };
         lines.push(clean(&format!("{title}: {}{more}", named.collect::<Vec<_>>().join(", "))));

@@ -9,7 +9,7 @@ use kube::api::{WatchEvent, WatchParams};
 use serde_json::Value;
 use windlass_protocol::{json, resource::Kind};
 
-use super::{candidates_or_fail, explain, mention_others, name_of, no_rollout, number, owner_text};
+use super::{candidates_or_fail, explain, labels, mention_others, name_of, no_rollout, number, owner_text};
 use crate::{
     client::{Client, Query},
     command::list::{self, Columns, GetOptions, ListOptions},
@@ -19,7 +19,7 @@ use crate::{
 };
 
 const COLUMNS: Columns = Columns {
-    narrow: &["NAME", "OWNER", "PHASE", "STEP", "PROVEN", "CAUSE", "REVISION"],
+    narrow: &["NAME", "OWNER", "PHASE", "STEP", "VERIFIED", "CAUSE", "REVISION"],
     wide: &["CREATED", "MANUAL", "SUPERSEDED", "FAILED"],
 };
 
@@ -192,8 +192,8 @@ async fn page(client: &Client, rollout: &Value, output: &mut Output) -> Result<(
     if !message.is_empty() {
         output.field("Message", message)?;
     }
-    output.field("Proven", &format!("{} of {}", number(rollout, "proven"), number(rollout, "members")))?;
-    output.field("Manual", &number(rollout, "manual"))?;
+    output.field("Verified", &format!("{} of {}", number(rollout, "proven"), number(rollout, "members")))?;
+    output.field("Manual sync", &number(rollout, "manual"))?;
     output.field("Superseded", &number(rollout, "superseded"))?;
     let failed: Vec<&str> = view::items(rollout, &["status", "failed"]).filter_map(Value::as_str).collect();
     output.field("Failed", if failed.is_empty() { "<none>" } else { "" })?;
@@ -230,7 +230,7 @@ fn pipeline(explanation: &Value) -> Option<Table> {
                 view::items(step, &["rollouts"]).filter(|one| one.get("started") == Some(&Value::Bool(started)));
             let describe = |one: &Value| {
                 let [name, wait] = ["rollout", "waitingFor"].map(|field| json::text(one, &[field]));
-                format!("{} ({name}, waits for {wait})", revision(one))
+                format!("{} ({name}, waits for {})", revision(one), labels::awaited(wait))
             };
             cell(found.map(describe).collect())
         };
@@ -242,13 +242,14 @@ fn pipeline(explanation: &Value) -> Option<Table> {
 /// Prints the Applications of a Rollout, and the checks of its current step.
 async fn members(client: &Client, rollout: &Value, explanation: &Value, output: &mut Output) -> Result<()> {
     let clusters = super::empty_if_forbidden(client.list(Kind::Cluster, None, &Query::default()).await)?;
-    let cluster = |uid: &str| {
+    let cluster = |uid: &str, explained: &Value| {
         let known = clusters.iter().find(|cluster| json::text(cluster, &["metadata", "uid"]) == uid);
-        known.map_or_else(|| uid.to_owned(), list::plain_name)
+        let explained = || Some(labels::cluster(rollout, explained)).filter(|name| !name.is_empty());
+        known.map_or_else(|| explained().unwrap_or(uid).to_owned(), list::plain_name)
     };
     let names: Vec<&str> = view::items(rollout, &["status", "stepNames"]).filter_map(Value::as_str).collect();
-    let states: BTreeMap<&str, &str> = view::items(explanation, &["status", "members"])
-        .map(|member| (json::text(member, &["application"]), json::text(member, &["state"])))
+    let explained: BTreeMap<&str, &Value> = view::items(explanation, &["status", "members"])
+        .map(|member| (json::text(member, &["application"]), member))
         .collect();
     let mut table = Table::new(&["STEP", "APPLICATION", "CLUSTER", "STATE", "DIGEST", "PREVIOUS"]);
     for (step, members) in view::items(rollout, &["spec", "steps"]).enumerate() {
@@ -258,12 +259,12 @@ async fn members(client: &Client, rollout: &Value, explanation: &Value, output: 
         for member in view::items(members, &["members"]) {
             let short = |field: &str| json::text(member, &[field]).chars().take(19).collect::<String>();
             let application = name_of(member.get("application"));
-            let state = states.get(application.as_str()).copied().unwrap_or_default();
+            let explained = explained.get(application.as_str()).copied().unwrap_or(&Value::Null);
             table.row([
                 step.clone(),
                 application,
-                cluster(json::text(member, &["cluster"])),
-                state.to_owned(),
+                cluster(json::text(member, &["cluster"]), explained),
+                labels::state(json::text(explained, &["state"])).to_owned(),
                 short("digest"),
                 short("previous"),
             ]);

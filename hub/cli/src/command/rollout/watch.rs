@@ -15,7 +15,7 @@ use windlass_protocol::{
 };
 
 use super::{
-    TERMINAL_PHASES, candidates, candidates_or_fail, choice::is_numbered, explain, is_finished, no_rollout,
+    TERMINAL_PHASES, candidates, candidates_or_fail, choice::is_numbered, explain, is_finished, labels, no_rollout,
     owner_and_applications,
 };
 use crate::{
@@ -173,7 +173,7 @@ async fn end(
     let held = |status: &Value| {
         let name = view::qualified(rollout);
         Some(Err(Failure::new(format!(
-            "rollout {name} is {phase}, but a newer commit is blocked until a user acts: {}",
+            "rollout {name} is {phase}, but a newer commit is blocked and needs your attention: {}",
             why(status)
         ))))
     };
@@ -308,7 +308,7 @@ fn line(name: &str, status: &Value) -> String {
     let current = steps.iter().find(|step| json::text(step, &["state"]) == "Current");
     let step = current.map(|step| format!(", step {}", json::text(step, &["name"]))).unwrap_or_default();
     let mut line =
-        format!("{name} {}{step}, {} of {} proven", json::text(status, &["phase"]), sum("proven"), sum("members"));
+        format!("{name} {}{step}, {} of {} verified", json::text(status, &["phase"]), sum("proven"), sum("members"));
     let mut failed = view::items(status, &["members"]).filter(|member| json::text(member, &["state"]) == "Failed");
     if let Some(first) = failed.next() {
         let more = failed.count();
@@ -325,8 +325,12 @@ fn line(name: &str, status: &Value) -> String {
 /// Returns the reason why a rollout is waiting, followed by the commands that resolve it.
 fn why(status: &Value) -> String {
     let whole = status.get("rollout").unwrap_or(&Value::Null);
-    let ways = view::items(whole, &["ways"]).map(|way| ["command", "effect"].map(|field| json::text(way, &[field])));
-    let ways: Vec<String> = ways.map(|way| way.join(" ").trim_end().to_owned()).collect();
+    let ways = view::items(whole, &["ways"]).filter(|_| !labels::continues_automatically(status));
+    let ways = ways.map(|way| match ["command", "effect"].map(|field| json::text(way, &[field])) {
+        [command, ""] => format!("run `{command}`"),
+        [command, effect] => format!("`{command}` {effect}"),
+    });
+    let ways: Vec<String> = ways.collect();
     let parts = [json::text(whole, &["why"]).to_owned(), ways.join(", ")];
     clean(&parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": "))
 }

@@ -32,7 +32,12 @@ const CHECKS_MAX: usize = 30;
 
 impl Transaction {
     pub(in crate::apply) fn transition_command(&mut self, command: &Command) -> Result<(), Rejection> {
-        let stale = |scope: &ScopeId| Rejection::Precondition(format!("the rollouts of {} have changed", scope.name));
+        let stale = |scope: &ScopeId| {
+            Rejection::Precondition(format!(
+                "the rollouts of {} changed while the leader was evaluating them",
+                scope.name
+            ))
+        };
         match command {
             Command::StageTransition { scope, attempt, index, part } => {
                 self.stage_part(scope, attempt, *index, part)?.then_some(()).ok_or_else(|| stale(scope))
@@ -49,7 +54,7 @@ impl Transaction {
                 let is_next = self.state.gated_rollouts.pending.get(scope).is_some_and(|it| it.next == Some(*index));
                 is_next.then(|| self.store_part(scope, *index)).ok_or_else(|| stale(scope))
             }
-            _ => Err(Rejection::Invalid("the command is not a transition".to_owned())),
+            _ => Err(Rejection::Invalid("internal error: the Raft command is not a rollout update".to_owned())),
         }
     }
 
@@ -63,7 +68,9 @@ impl Transaction {
     ) -> Result<bool, Rejection> {
         within_limit(part.writes.len() + part.objects.len())?;
         if index >= PARTS_MAX {
-            return Err(Rejection::Invalid(format!("a transition can have at most {PARTS_MAX} parts")));
+            return Err(Rejection::Invalid(format!(
+                "a rollout update can be split into at most {PARTS_MAX} Raft log entries"
+            )));
         }
         let state = &mut self.state.gated_rollouts;
         match state.pending.get(scope).cloned() {
@@ -243,16 +250,20 @@ impl Transaction {
         };
         let (name, text) = (&key.name, text.as_str().unwrap_or_default());
         let action = Action::parse(text).ok_or_else(|| {
-            Rejection::Invalid(format!("metadata.annotations.{DECISION_ANNOTATION}: {text:?} is not a decision"))
+            Rejection::Invalid(format!(
+                "metadata.annotations.{DECISION_ANNOTATION}: {text:?} is not a rollout decision, such \
+                 as approve or pause"
+            ))
         })?;
         let (scope, known, rollout) = self.state.ledger().find(name).ok_or_else(|| {
             Rejection::Invalid(format!(
-                "cannot {text} rollout {name}: it follows no rollout policy, so it has no gates"
+                "cannot {text} rollout {name}: it has no RolloutPolicy or steps, so it updates all \
+                     Applications at once"
             ))
         })?;
         if known.requests().len() >= REQUESTS_MAX {
             return Err(Rejection::Precondition(format!(
-                "{REQUESTS_MAX} decisions are waiting for the leader: try again later"
+                "{REQUESTS_MAX} rollout decisions are already waiting for the leader hub: try again later"
             )));
         }
         let (scope, by) = (scope.clone(), self.subject.strip_prefix("user:").unwrap_or(&self.subject).to_owned());

@@ -100,7 +100,7 @@ fn a_closed_sync_window_is_named() {
     hub.project(&windows);
     hub.commit("v2");
     let (_, why) = hub.why("a");
-    let expected = "blocked by sync window until 1970-01-01T09:00:00Z; the step's deadline is suspended meanwhile: windlass proj windows list default";
+    let expected = "blocked by sync window until 1970-01-01T09:00:00Z; the deadline of the rollout step does not run during this time: windlass proj windows list default";
     assert!(why.starts_with(expected), "{why}");
 }
 

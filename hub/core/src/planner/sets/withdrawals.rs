@@ -19,8 +19,8 @@ const PART_BYTES_MAX: usize = 600 * 1024;
 /// The maximum number of Applications that a condition names.
 const NAMED_MAX: usize = 50;
 /// The warning that is shown to the user who approves a move.
-const MOVE: &str = "after which pruning can delete their resources in an old namespace, including PersistentVolumeClaims, \
-     and their resources on an old cluster are left unmanaged";
+const MOVE: &str = "after which pruning can delete those Applications' resources in the old namespace, including \
+     PersistentVolumeClaims, and their resources on the old cluster are left unmanaged";
 
 /// All deletions and moves of one generator run. A single approval covers them.
 #[derive(Debug)]

@@ -72,5 +72,5 @@ fn a_manual_sync_moves_one_application_ahead_of_its_step() {
 #[test]
 fn a_sync_of_an_older_revision_is_rejected_while_a_move_to_another_cluster_waits() {
     let mut site = moving(APPROVAL, MOVES[2]);
-    assert!(site.operate("c", Site::operation(Some("v0"), false)).unwrap().contains("move to another cluster"));
+    assert!(site.operate("c", Site::operation(Some("v0"), false)).unwrap().contains("destination cluster has changed"));
 }

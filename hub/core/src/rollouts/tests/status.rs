@@ -1,6 +1,6 @@
 //! Tests of what users see and can do: statuses, messages, conditions, decisions and audit records.
 
-use windlass_protocol::message::Operation;
+use windlass_protocol::message::{AssignmentReceipt, Operation, Receipt};
 
 use super::*;
 use crate::{
@@ -123,6 +123,80 @@ fn a_step_that_the_commit_has_broken_needs_a_fix_instead_of_a_skip() {
     let mut site = site(&CANARY.replace(r#""soak": "60s""#, r#""maxFailures": 1"#));
     site.commit("bad");
     site.work(60);
-    assert!(site.message().contains("only 0 of 1"), "{}", site.message());
+    assert!(
+        site.message().contains("no Application is verified as healthy at the new revision; argocd/a failed"),
+        "{}",
+        site.message()
+    );
     assert!(RolloutView::find(site.state(), &site.newest()).unwrap().outlook().needs_fix);
+}
+
+#[test]
+fn the_status_message_quotes_its_commands() {
+    let mut site = site(CANARY);
+    site.commit("v2");
+    let command = format!(": `windlass rollout rollback {}` rolls back", site.newest());
+    let object = site.object(&site.newest());
+    assert!(object["status"]["message"].as_str().unwrap().contains(&command), "{object}");
+}
+
+#[test]
+fn a_revision_is_running_once_the_agent_has_applied_it() {
+    let mut site = site(CANARY);
+    let running = |site: &Site| site.explain(&site.newest()).pipeline[0].running[0].revision.clone();
+    site.commit("v2");
+    assert_eq!((site.content("a"), running(&site).as_str()), ("v2", "commit-of-v1"));
+    site.agents_report();
+    assert_eq!(running(&site), "commit-of-v2");
+    site.decide("rollback");
+    assert_eq!((site.content("a"), running(&site).as_str()), ("v1", "commit-of-v2"));
+}
+
+#[test]
+fn a_change_without_a_new_revision_is_reported_as_an_edit() {
+    let committed = after_a_failure();
+    assert_eq!(committed.object(&committed.newest())["spec"]["cause"], "Commit");
+    let mut site = site(CANARY);
+    site.git.values_mut().for_each(|change| change.namespace = "moved".to_owned());
+    site.plan();
+    site.run();
+    site.decide("rollback");
+    site.work(30);
+    assert_eq!(site.object(&site.newest())["spec"]["cause"], "Spec");
+    assert!(site.message().contains("fix or revert the edit"), "{}", site.message());
+}
+
+#[test]
+fn a_first_deployment_that_recovers_late_can_be_continued() {
+    let mut site = site(CANARY);
+    ["e", "f"].into_iter().for_each(|name| site.add(name));
+    site.edit(Kind::Application, "e", |value| value["metadata"]["labels"]["ring"] = json!("canary"));
+    site.push(&["e", "f"], "bad");
+    site.run();
+    site.work(60);
+    let needs_fix = |site: &Site| RolloutView::find(site.state(), &site.newest()).unwrap().outlook().needs_fix;
+    assert!(site.message().contains("no earlier revision") && needs_fix(&site), "{}", site.message());
+    site.report("e", Healthy);
+    assert!(site.message().contains("were deleted: windlass rollout retry NAME"), "{}", site.message());
+    assert!(!needs_fix(&site));
+    site.try_suggestions();
+}
+
+#[test]
+fn an_application_that_is_being_deleted_is_not_advised_to_sync() {
+    let mut site = after_a_failure();
+    site.edit(Kind::Application, "a", |value| value["metadata"]["finalizers"] = json!(["example.com/keep"]));
+    site.delete(Kind::Application, "a");
+    assert_eq!(crate::rollouts::condition(site.state(), &app("a")), None);
+}
+
+#[test]
+fn hooks_that_have_not_run_are_reported_before_the_approval() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    let receipt = AssignmentReceipt { operation: None, ..site.receipt("a", Healthy) };
+    site.send("a", Receipt::V1(receipt));
+    site.run();
+    site.wait(20);
+    assert!(site.message().contains("an approval; no sync was needed on argocd/a"), "{}", site.message());
 }

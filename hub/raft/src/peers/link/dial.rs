@@ -96,7 +96,7 @@ impl PeerSlot {
         });
         let connection = match established {
             Ok((connection, _)) if up => connection,
-            Ok((connection, _)) => return connection.close(CloseCode::DONE, "the peer has a new address"),
+            Ok((connection, _)) => return connection.close(CloseCode::DONE, "the other hub has a new address"),
             Err(error) if ours => return shared.problem_log.report(Direction::Out, self.node, &error.to_string()),
             Err(_) => return,
         };

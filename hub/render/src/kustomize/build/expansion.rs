@@ -37,8 +37,9 @@ impl Build<'_, '_> {
             return Ok(());
         }
         let message = format!(
-            "its bases and components expand to {builds} kustomizations, which exceeds the limit `steps` of {steps} ({} kustomizations); \
-             include shared bases fewer times, or split the Application",
+            "the kustomization's bases and components expand to {builds} kustomizations, which exceeds the \
+                 limit `steps` of {steps} ({} kustomizations); include shared bases fewer times, or split \
+                 the Application",
             steps / KUSTOMIZATION
         );
         Err(Problem::new(ProblemKind::Limit, message).in_file(&top.file).into())

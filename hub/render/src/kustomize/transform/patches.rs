@@ -153,7 +153,7 @@ fn apply_json(
         .map_err(|error| Problem::object(error.kind.to_string()).at_line(error.line))?;
     patch.apply(&mut value, reader)?;
     if !value.is_object() {
-        return Err(Problem::patch("the patched object is no longer an object"));
+        return Err(Problem::patch("after the patch, the resource is no longer a YAML mapping"));
     }
     if resource.origin.is_some() && value.pointer("/metadata/annotations").is_none() {
         // Kustomize stores the origin in the annotations, which the patch removed. The next transformer becomes the

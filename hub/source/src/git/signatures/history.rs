@@ -96,8 +96,8 @@ impl SignatureVerifier<'_> {
         self.guard.check().map_err(VerifyError::Failed)?;
         if count > COMMITS_MAX {
             return Err(VerifyError::Refused(format!(
-                "more than {COMMITS_MAX} commits would have to be verified; add a signed commit with an \
-                 Argocd-gpg-seal trailer"
+                "verifying the commit history would take more than {COMMITS_MAX} signature checks; add a \
+                     signed commit with an Argocd-gpg-seal trailer, at which verification stops"
             )));
         }
         let mut found =

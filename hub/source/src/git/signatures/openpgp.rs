@@ -158,7 +158,9 @@ impl Signers<'_> {
                 continue;
             }
             if !is_among(&key.0, self.listed) && !subkey.is_some_and(|subkey| is_among(subkey, self.listed)) {
-                outcome = outcome.map_err(|_| SignatureError::Key(key.id(), "the project does not list"));
+                outcome = outcome.map_err(|_| {
+                    SignatureError::Key(key.id(), "is not one of the signature keys that the AppProject lists")
+                });
                 continue;
             }
             // Check every copy of the key, so that an old copy cannot override a revocation.
