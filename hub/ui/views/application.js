@@ -49,7 +49,10 @@ const CONDITIONS = {
   InvalidSpecError: ["The spec is invalid or not permitted by the project", "Edit the Application, or edit its project under Settings."],
   SyncError: ["A sync failed", "The Operation tab shows which resource failed. Push a fix, or sync again."],
   DeletionError: ["The deletion is blocked", ""],
-  Quarantined: ["The latest revision was rolled back", "It will not be synced automatically. Fix or revert the commit or edit that failed."],
+  Quarantined: [
+    "The latest revision was rolled back",
+    "It will not be synced automatically. Fix or revert the commit or edit that failed.",
+  ],
   RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the diff, then sync."],
   RolloutPending: ["A change is waiting to be rolled out", ""],
   SyncPending: ["A sync is waiting to start", ""],
