@@ -26,6 +26,7 @@ mod hub_problems;
 mod kubectl;
 mod live_queries;
 mod metrics;
+mod monitoring;
 mod new_clusters;
 mod on_demand_sync;
 mod operator_key;
