@@ -19,6 +19,7 @@
 
 mod action;
 mod checks;
+mod cursor;
 mod facts;
 mod ledger;
 mod member;
@@ -31,6 +32,7 @@ mod version;
 pub use self::{
     action::{Action, Refusal, Request, refusal},
     checks::{CHECK_RESULTS_MAX, CheckOutcome, CheckProgress, CheckRules, CheckState},
+    cursor::Cursor,
     facts::{Comparison, Facts, Fleet, Link, Repetition, Report},
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
     member::{Failure, FailureReason, Hold, Member, MemberState},

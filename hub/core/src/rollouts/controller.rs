@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_protocol::{ids::NamespacedName, message::ResourceRef, resource::Kind, time::Millis};
-use windlass_rollout::{Comparison, Decided, JoinRender, Recipe, Repetition, RolloutId, ScopeId, decide};
+use windlass_rollout::{Comparison, Cursor, Decided, JoinRender, Recipe, Repetition, RolloutId, ScopeId, decide};
 
 use super::{
     fleet::{HubFleet, Surroundings},
@@ -174,12 +174,14 @@ impl Controller {
             (self.context, self.policies) = (context, PolicyIndex::of(state));
             self.applications.clear();
         }
-        let mut count = 0;
+        let (mut count, mut changed, mut known) = (0, Vec::new(), Cursor::new(&self.applications));
         for (key, object) in state.objects(Kind::Application, None).filter(|(_, object)| !object.deleting) {
             count += 1;
-            if self.applications.get(&key.name).is_some_and(|entry| entry.object.revision == object.revision) {
-                continue;
+            if known.seek(&key.name).is_none_or(|entry| entry.object.revision != object.revision) {
+                changed.push((key, object));
             }
+        }
+        for (key, object) in changed {
             let owner = self.policies.of_application(state, &key.name).map(|(owner, _)| ScopeId::from(&owner));
             let owner = owner.or_else(|| orphaned_scope(state, key, object));
             let is_read = owner.is_some() || state.is_tracked(&key.name);

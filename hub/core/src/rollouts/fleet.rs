@@ -10,8 +10,8 @@ use windlass_protocol::{
     time::Millis,
 };
 use windlass_rollout::{
-    CheckProgress, CheckRules, CheckState, Comparison, Facts, Fleet, Inputs, JoinRender, Link, Plan, Recipe, Render,
-    Repetition, Report, RolloutId, ScopeId, Track, Version,
+    CheckProgress, CheckRules, CheckState, Comparison, Cursor, Facts, Fleet, Inputs, JoinRender, Link, Plan, Recipe,
+    Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
 };
 
 use super::{
@@ -55,8 +55,14 @@ impl<'a> HubFleet<'a> {
         scope: &'a ScopeId,
         members: &[(&NamespacedName, &ApplicationEntry)],
     ) -> Self {
-        let mut denied = BTreeMap::new();
-        let facts = members.iter().map(|(name, entry)| ((*name).clone(), hub.facts(name, entry, &mut denied)));
+        let ledger = hub.state.ledger();
+        let (mut denied, mut tracks) =
+            (BTreeMap::new(), Cursor::new(ledger.scope(scope).into_iter().flat_map(Scope::tracks)));
+        let facts = members.iter().map(|(name, entry)| {
+            // An Application that is moving to this scope still has its track in another.
+            let track = tracks.seek(name).map(|it| &**it).or_else(|| ledger.track(name).map(|(.., track)| track));
+            ((*name).clone(), hub.facts(name, entry, track, &mut denied))
+        });
         Self { hub, scope, applications: facts.collect(), is_consistent: OnceCell::new() }
     }
 
@@ -78,12 +84,19 @@ impl<'a> HubFleet<'a> {
 }
 
 impl Surroundings<'_> {
-    fn facts(&self, name: &NamespacedName, entry: &ApplicationEntry, denied: &mut BTreeMap<Windows, bool>) -> Facts {
+    fn facts(
+        &self,
+        name: &NamespacedName,
+        entry: &ApplicationEntry,
+        track: Option<&Track>,
+        denied: &mut BTreeMap<Windows, bool>,
+    ) -> Facts {
         let (state, object) = (self.state, &*entry.object);
-        let record = state.assignment(name).filter(|record| record.uid == object.uid);
-        let track = state.ledger().track(name).map(|(_, _, track)| track);
+        let assignment = state.assignment(name).map(|record| &**record);
+        let record = assignment.filter(|record| record.uid == object.uid);
+
         let mut render = with_migrated_inputs(self.renders.render(name, object), track);
-        if let Some(record) = record.filter(|_| state.has_held_target(name)) {
+        if let Some(record) = record.filter(|record| state.is_target_held(name, record)) {
             // Manifests that only an upgrade has changed are not a change.
             let released = || {
                 Some(Version {
@@ -102,7 +115,8 @@ impl Surroundings<'_> {
             link = Link::Connected;
         }
         let is_moving = target.zip(record).is_some_and(|(target, record)| target.placement.cluster != record.cluster);
-        if entry.is_skipped || !is_moving && PausedCluster::of_application(state, name).is_some() {
+        let is_paused = |record: &AssignmentRecord| PausedCluster::with_uid(state, &record.cluster).is_some();
+        if entry.is_skipped || !is_moving && assignment.is_some_and(is_paused) {
             link = Link::Paused;
         }
         let is_pinned = record.and_then(|record| record.target.as_ref()).is_some_and(|target| {
@@ -110,7 +124,7 @@ impl Surroundings<'_> {
         });
         let is_quiet = track
             .is_some_and(|it| !it.is_unsettled() && !it.is_rolled_back && target.is_none_or(|target| it.runs(target)));
-        let report = record.map_or(Report::NONE, |record| report(record, observation(state, name)));
+        let report = record.map_or(Report::NONE, |record| report(record, observation_of(state, name, record)));
         let awaits_children = |record: &AssignmentRecord| {
             record.cluster == app_of_apps::CLUSTER
                 && report.health != HealthStatus::Degraded
@@ -163,8 +177,11 @@ fn with_migrated_inputs(render: Render, track: Option<&Track>) -> Render {
 
 /// Returns the facts that the agent has reported about an Application's current release.
 pub(super) fn observation<'a>(state: &'a State, application: &NamespacedName) -> Option<&'a Observation> {
-    let ordinal = state.assignment(application)?.ordinal;
-    state.gated_rollouts.observations.get(application).map(|it| &**it).filter(|it| it.ordinal == ordinal)
+    observation_of(state, application, state.assignment(application)?)
+}
+
+fn observation_of<'a>(state: &'a State, name: &NamespacedName, record: &AssignmentRecord) -> Option<&'a Observation> {
+    state.gated_rollouts.observations.get(name).map(|it| &**it).filter(|it| it.ordinal == record.ordinal)
 }
 
 fn report(record: &AssignmentRecord, observation: Option<&Observation>) -> Report {

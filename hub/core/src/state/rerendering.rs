@@ -53,7 +53,11 @@ impl State {
 
     /// Returns whether the target of an Application waits for a manual sync because only an upgrade changed it.
     pub(crate) fn has_held_target(&self, application: &NamespacedName) -> bool {
-        let Some(record) = self.assignment(application) else { return false };
+        self.assignment(application).is_some_and(|record| self.is_target_held(application, record))
+    }
+
+    /// Returns [`Self::has_held_target`] for an assignment that the caller has already looked up.
+    pub(crate) fn is_target_held(&self, application: &NamespacedName, record: &super::AssignmentRecord) -> bool {
         record.target.as_ref().is_some_and(|target| {
             self.is_held_rendering(application, &record.uid, &target.digest)
                 && record.released.as_ref().is_none_or(|released| released.digest != target.digest)

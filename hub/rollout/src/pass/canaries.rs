@@ -1,6 +1,9 @@
 //! Chooses the members of a step with `take`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use windlass_protocol::ids::NamespacedName;
 
@@ -36,22 +39,26 @@ impl Pass<'_> {
                 clusters.insert(version.placement.cluster.clone());
             }
         }
-        let candidates = self.candidates(id, step);
-        if candidates.is_empty() {
-            return;
-        }
-        let shared = self.shared_inputs(id);
+        let has_leader = self.scope.members(id).any(|(_, member)| member.step == step && member.is_first);
+        let shared = LazyCell::new(|| self.shared_inputs(id));
         // Only the old values of an Application without a render are known.
         let broken = self.scope.members(id).filter(|(_, member)| member.state == MemberState::Unrendered);
         let old: Inputs = broken.flat_map(|(_, member)| member.change.iter()).collect();
+        let adds_input = |member: &Member, covered: &BTreeSet<Input>| {
+            let mut inputs = member.changed_inputs().chain(member.change.iter().filter(|it| old.contains(*it)));
+            inputs.any(|it| !covered.contains(&it) && shared.contains(&it))
+        };
+        // A full step only needs the candidates that add something, which saves reading the facts about the others.
+        let missing = take.of(fleet).saturating_sub(size);
+        let is_useful = |it: &Member| missing > 0 || it.is_first && !has_leader || adds_input(it, &covered);
+        let candidates = self.candidates(id, step, is_useful);
         let mut by_cluster: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, (_, member)) in candidates.iter().enumerate() {
             by_cluster.entry(cluster(member)).or_default().push(index);
         }
         // An Application that an earlier change broke leads the step, even if the step was drawn before it broke.
-        let has_leader = self.scope.members(id).any(|(_, member)| member.step == step && member.is_first);
         let needs_leader = !has_leader && candidates.first().is_some_and(|(_, member)| member.is_first);
-        let wanted = take.of(fleet).saturating_sub(size).max(usize::from(needs_leader)).min(candidates.len());
+        let wanted = missing.max(usize::from(needs_leader)).min(candidates.len());
         let mut drawn: BTreeSet<usize> = (0..wanted).collect();
         for (_, member) in candidates.iter().take(wanted) {
             covered.extend(exercised(member));
@@ -62,11 +69,7 @@ impl Pass<'_> {
         queue.extend(clusters.iter().filter_map(|it| by_cluster.remove(it.as_str())).flatten().rev());
         while let Some(index) = queue.pop() {
             let Some((_, member)) = candidates.get(index) else { continue };
-            if member
-                .changed_inputs()
-                .chain(member.change.iter().filter(|it| old.contains(*it)))
-                .any(|it| shared.contains(&it) && !covered.contains(&it))
-            {
+            if adds_input(member, &covered) {
                 drawn.insert(index);
                 covered.extend(exercised(member));
                 queue.extend(by_cluster.remove(cluster(member)).into_iter().flatten().rev());
@@ -78,8 +81,8 @@ impl Pass<'_> {
     }
 
     /// Returns the members that a step could draw now, best first.
-    fn candidates(&self, id: RolloutId, step: usize) -> Members {
-        let mut candidates = self.members(id, |member| member.step > step && member.selection.contains(&step));
+    fn candidates(&self, id: RolloutId, step: usize, is_useful: impl Fn(&Member) -> bool) -> Members {
+        let mut candidates = self.members(id, |it| it.step > step && it.selection.contains(&step) && is_useful(it));
         candidates.retain(|(name, member)| self.is_suitable(name, member));
         // An Application that an earlier change broke has nothing to lose. The sort is stable, so names break ties.
         candidates.sort_by_key(|(_, member)| (!member.is_first, member.was_unhealthy));

@@ -9,8 +9,8 @@ impl Pass<'_> {
     pub(super) fn update_guards(&mut self) {
         let scope = self.scope.clone();
         for (name, track) in scope.tracks() {
-            self.note_unobserved_health(name, track);
-            let Some(track) = self.scope.track(name) else { continue };
+            let edited = self.note_unobserved_health(name, track).then(|| self.scope.track(name)).flatten();
+            let track = edited.unwrap_or(track);
             let (guard, block) = (self.guard(name, track), track.pending().and_then(|it| self.block(name, it, None)));
             if (&guard, block) != (&track.guard, track.block) {
                 self.edit_track(name, |track| (track.guard, track.block) = (guard, block));
@@ -18,9 +18,10 @@ impl Pass<'_> {
         }
     }
 
-    /// Records the health of a version that no step is verifying, such as one that a user synced or skipped.
-    fn note_unobserved_health(&mut self, application: &NamespacedName, track: &Track) {
-        let Some(running) = track.running().filter(|entry| !entry.is_settled) else { return };
+    /// Records the health of a version that no step is verifying, such as one that a user synced or skipped. Returns
+    /// whether it has edited the track.
+    fn note_unobserved_health(&mut self, application: &NamespacedName, track: &Track) -> bool {
+        let Some(running) = track.running().filter(|entry| !entry.is_settled) else { return false };
         let rollout = self.scope.rollout(track.reached);
         let member = self.scope.member(track.reached, application).filter(|member| member.deploys(&running.version));
         let has_succeeded = member.is_some() && rollout.is_some_and(|rollout| rollout.has_succeeded());
@@ -30,7 +31,8 @@ impl Pass<'_> {
         let has_failed =
             member.is_some_and(|member| member.failure.is_some() || member.hold.is_some()) && !has_succeeded;
         let is_news = has_succeeded || !running.is_healthy;
-        if is_news && !is_observed && !has_failed && self.report(application).is_healthy() {
+        let is_healthy = is_news && !is_observed && !has_failed && self.report(application).is_healthy();
+        if is_healthy {
             self.edit_track(application, |track| {
                 track
                     .history
@@ -39,6 +41,7 @@ impl Pass<'_> {
                     .for_each(|it| (it.is_healthy, it.is_settled) = (true, has_succeeded));
             });
         }
+        is_healthy
     }
 
     fn guard(&self, application: &NamespacedName, track: &Track) -> Guard {
@@ -51,7 +54,9 @@ impl Pass<'_> {
         if rollout.or_else(newest).is_some_and(|rollout| rollout.is_plain()) {
             return Guard { last_good, ..Guard::default() };
         }
-        let member = self.scope.member(track.reached, application).filter(|member| member.deploys(&running.version));
+        let is_observing = rollout.is_some_and(|rollout| !rollout.is_finished() || rollout.has_late_members);
+        let member = is_observing.then(|| self.scope.member(track.reached, application)).flatten();
+        let member = member.filter(|member| member.deploys(&running.version));
         let verifying = rollout.zip(member).filter(|(rollout, member)| {
             let is_released =
                 matches!(member.state, MemberState::Updating | MemberState::Verified | MemberState::Failed);

@@ -27,7 +27,8 @@ impl Pass<'_> {
     pub(super) fn observe_members(&mut self) {
         let scope = self.scope.clone();
         for (id, rollout) in scope.rollouts().filter(|(_, it)| !it.is_finished() || it.has_late_members) {
-            for (name, member) in scope.members(id).filter(|(_, member)| !rollout.is_finished() || member.is_late) {
+            let is_observed = |it: &Member| it.state != MemberState::Waiting && (!rollout.is_finished() || it.is_late);
+            for (name, member) in scope.members(id).filter(|(_, member)| is_observed(member)) {
                 let Some((facts, rules)) = self.facts(name).zip(rollout.rules(member.step)) else { continue };
                 let it = Observed { id, rollout, rules, name, member, facts };
                 match member.state {

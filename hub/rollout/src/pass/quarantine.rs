@@ -3,7 +3,7 @@
 //! A quarantine is not a list of versions. Each question is answered from the failed members, by comparing what they
 //! would get now with what failed, so a fix lifts the quarantine for everyone at once.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
 
 use windlass_protocol::ids::NamespacedName;
 
@@ -179,7 +179,15 @@ impl Pass<'_> {
     /// Takes the members out of open rollouts that must not be updated any more.
     pub(super) fn withhold_members(&mut self) {
         let scope = self.scope.clone();
-        for id in self.rollouts(Rollout::is_open) {
+        let is_any_held = LazyCell::new(|| {
+            scope.rollouts().any(|(_, rollout)| rollout.quarantine.is_some())
+                || self.fleet.applications().values().any(|facts| facts.is_held)
+        });
+        let reached = LazyCell::new(|| scope.tracks().map(|(_, track)| track.reached).max());
+        let mut open = self.rollouts(Rollout::is_open);
+        // Usually nothing is withheld, and that is much cheaper to establish for the scope than for each member.
+        open.retain(|id| *is_any_held || *reached > Some(*id));
+        for id in open {
             for (name, member) in scope.members(id).filter(|(_, member)| member.state == MemberState::Waiting) {
                 let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { continue };
                 let is_held = self.facts(name).is_some_and(|facts| facts.is_held);

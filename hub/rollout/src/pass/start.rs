@@ -12,7 +12,8 @@ use windlass_protocol::{ids::NamespacedName, status::HealthStatus, time::Millis}
 
 use super::{EventKind, Pass};
 use crate::{
-    Cause, Input, Inputs, Link, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Track, Version, Write,
+    Cause, Cursor, Input, Inputs, Link, Member, MemberState, Outcome, Render, Rollout, RolloutId, Stage, Track,
+    Version, Write,
 };
 
 /// The longest time for which a change waits for the other Applications of its scope to be rendered.
@@ -69,19 +70,24 @@ impl<'a> Pass<'a> {
     /// Returns the Applications that need a new rollout, with those first whose target is new.
     fn seeds(&self) -> Vec<NamespacedName> {
         let mut seeds = Vec::new();
+        let newest = self.scope.header().newest;
+        let (mut applications, mut members) =
+            (Cursor::new(self.fleet.applications()), Cursor::new(self.scope.members(newest)));
         for (name, track) in self.scope.tracks().filter(|(_, track)| !track.is_joining) {
-            let Some((facts, target)) = self.facts(name).zip(track.target.as_ref()) else { continue };
+            let Some((facts, target)) = applications.seek(name).zip(track.target.as_ref()) else { continue };
             let is_eligible = facts.is_governed && !facts.is_held && matches!(facts.render, Render::Done(_));
-            let last = self.scope.member(track.last, name);
+            let last = if track.last == newest { members.seek(name) } else { self.scope.member(track.last, name) };
             let is_new = last.is_none_or(|member| !member.deploys(target));
             if !is_eligible || facts.link == Link::Paused {
                 continue;
             }
-            if track.runs(target) && self.is_abandoned(name, track) || self.is_awaited(name, track) {
+            if track.runs(target) && self.is_abandoned(name, track) || last.is_some_and(|it| self.is_awaited(track, it))
+            {
                 seeds.push((true, name.clone()));
                 continue;
             }
-            if track.runs(target) && !is_new {
+            let is_promised = |member: &Arc<Member>| track.last >= track.reached && self.promises(track.last, member);
+            if !is_new && (track.runs(target) || last.is_some_and(is_promised)) {
                 continue;
             }
             let promised = self.promised(name, track).or_else(|| track.running().map(|entry| &entry.version));
@@ -97,9 +103,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns whether an Application's newest rollout is blocked and lacks the render that has arrived since.
-    fn is_awaited(&self, application: &NamespacedName, track: &Track) -> bool {
-        let is_unrendered =
-            self.scope.member(track.last, application).is_some_and(|it| it.state == MemberState::Unrendered);
+    fn is_awaited(&self, track: &Track, last: &Member) -> bool {
+        let is_unrendered = last.state == MemberState::Unrendered;
         let is_blocked = |rollout: &Arc<Rollout>| rollout.stage == Stage::Running && rollout.wait.is_blocked();
         is_unrendered && self.scope.rollout(track.last).is_some_and(is_blocked) && self.fleet.is_consistent()
     }
@@ -131,14 +136,17 @@ impl<'a> Pass<'a> {
     /// Returns the newest version that an existing rollout has yet to deploy to an Application.
     fn promised(&self, application: &NamespacedName, track: &Track) -> Option<&Arc<Version>> {
         let rollouts = self.scope.rollouts().rev().skip_while(|(id, _)| *id > track.last);
-        rollouts.take_while(|(id, _)| *id >= track.reached).find_map(|(id, rollout)| {
-            let member = self.scope.member(id, application)?;
-            let is_promised = match member.state {
-                MemberState::Waiting => rollout.is_open(),
-                MemberState::Deferred | MemberState::Skipped => rollout.is_open() || rollout.offers(member.step),
-                _ => false,
-            };
-            member.version.as_ref().filter(|_| is_promised)
+        rollouts.take_while(|(id, _)| *id >= track.reached).find_map(|(id, _)| {
+            self.scope.member(id, application).filter(|member| self.promises(id, member))?.version.as_ref()
+        })
+    }
+
+    /// Returns whether a rollout is still going to deploy a member's version.
+    fn promises(&self, id: RolloutId, member: &Member) -> bool {
+        self.scope.rollout(id).is_some_and(|rollout| match member.state {
+            MemberState::Waiting => rollout.is_open(),
+            MemberState::Deferred | MemberState::Skipped => rollout.is_open() || rollout.offers(member.step),
+            _ => false,
         })
     }
 

@@ -5,18 +5,23 @@ use std::sync::Arc;
 use windlass_protocol::ids::NamespacedName;
 
 use super::{EventKind, Pass};
-use crate::{Entry, Facts, MemberState, Outcome, Render, Rollout, RolloutId, Track, Version, Write};
+use crate::{Cursor, Entry, Facts, MemberState, Outcome, Render, Rollout, RolloutId, Track, Version, Write};
 
 impl Pass<'_> {
     pub(super) fn update_tracks(&mut self) {
+        let mut applications = Cursor::new(self.fleet.applications());
+        let mut known = Vec::new();
         for (name, track) in self.before.tracks() {
-            if self.facts(name).is_none_or(|facts| facts.uid != track.uid) {
-                self.remove_track(name);
+            match applications.seek(name).filter(|facts| facts.uid == track.uid) {
+                Some(facts) => known.push((track, facts)),
+                None => self.remove_track(name),
             }
         }
         let has_recipe = self.scope.rollouts().any(|(id, _)| self.scope.recipe(id).is_some());
+        let mut known = known.into_iter().peekable();
         for (name, facts) in self.fleet.applications() {
-            match self.scope.track(name) {
+            let track = known.next_if(|(_, own)| std::ptr::eq(*own, facts)).map(|(track, _)| track);
+            match track {
                 None if facts.is_governed => self.adopt(name, facts, has_recipe),
                 None => continue,
                 Some(track) if track.ordinal != facts.ordinal || self.has_lost_release(name, track, facts) => {
@@ -24,7 +29,12 @@ impl Pass<'_> {
                 }
                 Some(_) => {}
             }
-            if let Render::Done(version) = &facts.render {
+            let Render::Done(version) = &facts.render else { continue };
+            // The commit is not compared, because most commits change none of an Application's inputs.
+            let is_known = |target: &Arc<Version>| {
+                Arc::ptr_eq(target, version) || target.is_same(version) && target.inputs == version.inputs
+            };
+            if !track.and_then(|track| track.target.as_ref()).is_some_and(is_known) {
                 self.set_target(name, version);
             }
         }
@@ -73,11 +83,6 @@ impl Pass<'_> {
     }
 
     fn set_target(&mut self, application: &NamespacedName, version: &Arc<Version>) {
-        // The commit is not compared, because most commits change none of an Application's inputs.
-        let is_known = |target: &Arc<Version>| target.is_same(version) && target.inputs == version.inputs;
-        if self.scope.track(application).is_some_and(|track| track.target.as_ref().is_some_and(is_known)) {
-            return;
-        }
         self.edit_track(application, |track| {
             let revision = track.target.as_ref().filter(|target| target.is_same(version)).map(|it| it.bundle.clone());
             let with = |bundle| Arc::new(Version { bundle, ..(**version).clone() });

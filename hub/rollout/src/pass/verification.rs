@@ -42,15 +42,14 @@ impl Pass<'_> {
     }
 
     fn too_few(&self, id: RolloutId, rollout: &Rollout, has_later: bool) -> Option<Unverified> {
-        let (mut verified, mut silent, mut unrendered, mut candidates) = (0, 0, 0, 0);
+        let (mut verified, mut silent, mut unrendered, mut has_candidate) = (0, 0, 0, false);
         for (name, member) in self.scope.members(id) {
             match member.state {
                 MemberState::Waiting if member.step > rollout.step && member.selection.contains(&rollout.step) => {
-                    candidates += usize::from(!self.is_unchanged(name, member));
+                    has_candidate = has_candidate || !self.is_unchanged(name, member);
                 }
                 MemberState::Unrendered if member.step > rollout.step && member.selection.contains(&rollout.step) => {
-                    candidates +=
-                        usize::from(has_later && self.scope.track(name).is_some_and(|it| it.settled().is_none()));
+                    has_candidate |= has_later && self.scope.track(name).is_some_and(|it| it.settled().is_none());
                 }
                 _ if member.step != rollout.step => {}
                 MemberState::Verified => verified += 1,
@@ -66,7 +65,7 @@ impl Pass<'_> {
         let is_canary = |member: &Member| member.step < rollout.step && origin(member.step) == origin(rollout.step);
         let draws = rollout.steps.get(rollout.step).and_then(|step| step.take).is_some_and(|take| take.of(1) > 0)
             && !self.scope.members(id).any(|(_, member)| is_canary(member));
-        let is_unverified = verified == 0 && (silent > 0 || draws && candidates > 0);
+        let is_unverified = verified == 0 && (silent > 0 || draws && has_candidate);
         let is_minority = unrendered > verified + silent || rollout.is_plain() && silent > verified;
         let of = (verified + silent + unrendered).max(usize::from(draws));
         (is_unverified || is_minority).then_some(Unverified::TooFew { verified, of })
@@ -75,6 +74,9 @@ impl Pass<'_> {
     /// Returns the members of later steps with a changed input that this step reads too, but has not verified.
     fn uncovered(&self, id: RolloutId, rollout: &Rollout) -> Vec<NamespacedName> {
         let missing = self.unverified_inputs(id, rollout, rollout.step);
+        if missing.is_empty() {
+            return Vec::new();
+        }
         let later = self.scope.members(id).filter(|(_, it)| it.step > rollout.step && it.state == MemberState::Waiting);
         let uncovered = later.filter(|(name, it)| it.change.overlaps(&missing) && !self.is_unchanged(name, it));
         uncovered.map(|(name, _)| name.clone()).collect()
@@ -83,8 +85,22 @@ impl Pass<'_> {
     /// Returns the changed inputs that a step reads and has not verified. An Application that could not be rendered
     /// contributes their old values.
     pub(super) fn unverified_inputs(&self, id: RolloutId, rollout: &Rollout, step: usize) -> Inputs {
+        // Usually the step has verified everything, even if the members that already run their version are ignored.
+        if self.inputs_without_evidence(id, rollout, step, |_, _| false).is_empty() {
+            return Inputs::default();
+        }
+        self.inputs_without_evidence(id, rollout, step, |name, member| self.is_unchanged(name, member))
+    }
+
+    fn inputs_without_evidence(
+        &self,
+        id: RolloutId,
+        rollout: &Rollout,
+        step: usize,
+        is_unchanged: impl Fn(&NamespacedName, &Member) -> bool,
+    ) -> Inputs {
         let is_drawing = rollout.steps.get(step).is_some_and(|step| step.take.is_some());
-        let (mut needed, mut witnesses, mut has_unknown) = (BTreeSet::<Input>::new(), Vec::new(), false);
+        let (mut needed, mut verifiers, mut has_unknown) = (BTreeSet::<Input>::new(), Vec::new(), false);
         let mut has_late = false;
         let shared = LazyCell::new(|| self.shared_inputs(id));
         for (name, member) in self.scope.members(id).filter(|(_, member)| member.state != MemberState::Gone) {
@@ -93,8 +109,8 @@ impl Pass<'_> {
                 continue;
             }
             let is_verified = member.step == step && member.state == MemberState::Verified;
-            if is_verified || member.state == MemberState::Unchanged || self.is_unchanged(name, member) {
-                witnesses.push((name, member));
+            if is_verified || member.state == MemberState::Unchanged || is_unchanged(name, member) {
+                verifiers.push((name, member));
             } else {
                 needed.extend(member.changed_inputs().filter(|input| !is_candidate || shared.contains(input)));
                 has_unknown |= member.version.is_none();
@@ -107,7 +123,7 @@ impl Pass<'_> {
         for (_, member) in self.scope.members(id).filter(|(name, _)| has_late || has_unknown && is_new(name)) {
             needed.extend(member.changed_inputs().filter(|_| member.version.is_some() && member.step > step));
         }
-        for (name, member) in witnesses {
+        for (name, member) in verifiers {
             let Some(version) = member.version.as_ref().filter(|_| !needed.is_empty()) else { continue };
             // An Application that once read an old value has verified the value that replaces it.
             let earlier = self.scope.track(name).into_iter().flat_map(|track| track.inputs());
