@@ -6,6 +6,7 @@
 mod backup;
 mod export;
 mod hub_binary;
+mod notifications;
 mod rbac;
 mod settings;
 
@@ -28,6 +29,11 @@ pub(crate) enum Admin {
     Export(export::Export),
     /// Create or update objects from a file that `windlass admin export` wrote
     Import(export::Import),
+    /// Show and test notification triggers and templates
+    ///
+    /// With --config-map and a file that contains the Application, these commands need no hub. They cannot read Git, so
+    /// repo.GetCommitMetadata fails.
+    Notifications(notifications::Notifications),
     /// Test resource customizations and RBAC policies before you apply them
     #[command(subcommand)]
     Settings(settings::Settings),
@@ -54,6 +60,7 @@ pub(crate) async fn run(global: &Global, command: Admin, output: &mut Output) ->
         Admin::Backup(options) => backup::run(global, options, output).await,
         Admin::Export(options) => export::export(&Client::new(global).await?, options, output).await,
         Admin::Import(options) => export::import(&Client::new(global).await?, options, output).await,
+        Admin::Notifications(options) => Box::pin(notifications::run(global, options, output)).await,
         Admin::Settings(settings::Settings::ResourceOverrides(command)) => settings::run(&command, output),
         Admin::Settings(settings::Settings::Rbac(command)) => rbac::run(global, &command, output).await,
         Admin::Restore(options) => {
