@@ -135,7 +135,7 @@ async fn run_check<'a>(
     let answer = match endpoints.get(question.endpoint.as_str()) {
         Some(Ok(endpoint)) => endpoint.check(question).await,
         Some(Err(why)) => CheckResult::unanswered(why),
-        None => CheckResult::unanswered("the check's endpoint is not configured in the agent"),
+        None => CheckResult::unanswered("the rollout check's endpoint is not configured in the agent"),
     };
     (question, answer)
 }

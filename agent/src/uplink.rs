@@ -191,7 +191,9 @@ impl Uplink {
                     return Ok(record);
                 }
                 Err(error) if matches!(error.downcast_ref(), Some(RecordError::Replaced)) => {
-                    tracing::info!("another agent replica is enrolling; this replica will use its identity");
+                    tracing::info!(
+                        "another agent replica is enrolling; this replica will use the identity that the other replica receives"
+                    );
                     sleep(backoff.next_delay(self.number())).await;
                 }
                 Err(error) => return Err(error),
@@ -280,7 +282,7 @@ impl Uplink {
             }
             SessionEnd::Away(reason) => {
                 let reason = match reason {
-                    GoAway::NoQuorum => "the hub has not known a Raft leader for too long",
+                    GoAway::NoQuorum => "the hub has been without a Raft leader for too long",
                     GoAway::Drain => "the hub is shutting down",
                     GoAway::Rebalance => "the agent should reconnect to another hub that has fewer agents",
                 };

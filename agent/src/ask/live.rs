@@ -104,7 +104,8 @@ impl Live {
                 // A sync makes some changes that one apply rejects, such as a new port number, in two steps. Predict
                 // them locally.
                 // Only the status code is logged: the message may quote a Secret.
-                tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed; predicting the result locally");
+                tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed; predicting \
+                     the result locally by merging the manifest into the live resource");
                 let mut laid = live?;
                 merge::overlay(&mut laid, target);
                 Some(laid)

@@ -85,11 +85,13 @@ fn address(endpoint: &Url, question: &CheckDefinition) -> Result<Url, String> {
     let own = endpoint.path().trim_end_matches('/');
     let is_below = url.path().strip_prefix(own).is_some_and(|rest| rest.starts_with('/'));
     if url.origin() != endpoint.origin() || !is_below {
-        return Err(format!("check path {path:?} points outside the endpoint's URL"));
+        return Err(format!("the rollout check path {path:?} points outside the endpoint's URL"));
     }
     // A policy must not override a parameter of the endpoint, such as its tenant.
     if let Some((name, _)) = url.query_pairs().find(|(name, _)| endpoint.query_pairs().any(|(own, _)| own == *name)) {
-        return Err(format!("check path {path:?} sets the query parameter {name}, which the endpoint already sets"));
+        return Err(format!(
+            "the rollout check path {path:?} sets the query parameter {name}, which the endpoint already sets"
+        ));
     }
     if endpoint.query().is_some() {
         url.query_pairs_mut().extend_pairs(endpoint.query_pairs());

@@ -85,8 +85,9 @@ impl Usage {
 /// The error for a bundle that does not fit into the agent's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the manifests do not fit into the agent's memory: with them it needs about {} MiB and is limited to {} MiB. \
-     Raise the agent's memory limit (on its container, or limits.memory_bytes), or make the Application smaller",
+    "the manifests do not fit into the agent's memory: with these manifests, the agent needs about {} MiB and is \
+     limited to {} MiB. Raise the agent's memory limit (on its container, or limits.memory_bytes), or make the \
+     Application smaller",
     .needed.div_ceil(MIB), .limit / MIB
 )]
 pub(super) struct MemoryExceeded {

@@ -63,8 +63,8 @@ impl Uplink {
             .root_pin
             .as_deref()
             .context(
-                "cannot enrol without the pin of the hub's root certificate: pass --root-pin with the value that \
-                 was printed with the join token",
+                "cannot enrol without the pin (SHA-256 fingerprint) of the hub's root certificate: pass --root-pin \
+                 with the value that was printed with the join token",
             )?
             .parse()?;
         if self.config.hubs.is_empty() {

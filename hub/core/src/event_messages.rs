@@ -38,8 +38,8 @@ impl EventContent {
     #[must_use]
     pub fn earlier_revision_failed(revision: &str, why: &str) -> Self {
         let message = format!(
-            "The new Application cannot be rendered at revision {revision}, which the other Applications run, \
-                 so it waits for the rollout of the newest revision: {why}"
+            "The new Application cannot be rendered at revision {revision}, which the other Applications of its \
+             ApplicationSet run, so the new Application waits for the rollout of the newest revision: {why}"
         );
         Self::warning("EarlierCommitFailed", message)
     }

@@ -96,8 +96,8 @@ fn own_kind(reference: &str, api_version: &str, plural: &str) -> Result<&'static
             KINDS.iter().filter(|info| info.status || matches!(info.kind, Kind::ConfigMap | Kind::PlacementDecision));
         let kinds: Vec<String> = kinds.map(|info| format!("{} {}", info.api_version(), info.plural)).collect();
         decision(format!(
-            "ConfigMap {reference:?}: the hub has no kind {plural:?} of {api_version:?}. Use one of these kinds, \
-             for example by writing the decisions to a ConfigMap: {}",
+            "ConfigMap {reference:?}: the hub has no kind {plural:?} of {api_version:?}. Use one of these kinds, for \
+             example by writing the cluster decisions to a ConfigMap: {}",
             kinds.join(", ")
         ))
     })

@@ -135,7 +135,7 @@ impl Table {
             .ok_or("a built-in health rule must begin with a line that names its group and kinds")?;
         if line.starts_with(NESTED) {
             let Some(RuleStep::Each(_, lines)) = rule.steps.last_mut() else {
-                return Err("in a built-in health rule, an indented line must follow `each`");
+                return Err("in a built-in health rule, an indented line must follow a line that starts with `each`");
             };
             lines.push(Line::parse(line)?);
         } else {

@@ -128,7 +128,8 @@ impl Metadata for Packed {
     fn control_annotation(&self, key: &str) -> Option<&str> {
         debug_assert!(
             is_control_annotation(key),
-            "{key} is not one of the annotations that are cached separately; parse the whole object to read it"
+            "{key} is not one of the annotations that are cached separately from the packed object; parse the whole \
+             object to read this annotation"
         );
         let header = &self.0.header;
         let index = (ANNOTATIONS..header.ends.len()).step_by(2).find(|index| header.string(*index) == key)?;

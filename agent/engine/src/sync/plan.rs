@@ -426,13 +426,13 @@ impl TaskPlanner<'_> {
                 ),
                 _ if (self.spares)(key) => (
                     Some(PruneSkipReason::KeptForRollback),
-                    "not pruned: the latest commit contains this resource, or a rollback may need it; sync \
-                         with --prune to delete it",
+                    "not pruned: this resource is not in the revision being synced, but the latest commit contains \
+                     it, or a rollback may need it; sync with --prune to delete it",
                 ),
                 _ if !self.comparison.placed.complete => (
                     Some(PruneSkipReason::IncompleteBundle),
                     "not pruned: a manifest or the resource exclusions in argocd-cm are invalid, so the \
-                         Application's manifest bundle is incomplete",
+                     Application's manifest bundle is incomplete and may lack resources that are still in Git",
                 ),
                 _ if over => (Some(PruneSkipReason::NeedsApproval), needs_approval.as_str()),
                 PruneVerdict::NeedsConfirmation | PruneVerdict::Allowed => (None, ""),

@@ -198,7 +198,8 @@ fn advice(set: &Value, pods: &[Arc<Value>]) -> Option<String> {
     })?;
     let (name, namespace) = (text(pod, &["metadata", "name"]), text(set, &["metadata", "namespace"]));
     Some(format!(
-        "run `kubectl delete pod {name} -n {namespace}`: Kubernetes does not replace an unready pod of another revision"
+        "run `kubectl delete pod {name} -n {namespace}`: Kubernetes does not replace an unready pod that runs an \
+         outdated revision of the StatefulSet"
     ))
 }
 

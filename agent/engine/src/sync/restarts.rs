@@ -182,7 +182,8 @@ fn find_early_restart(pod: &Value, min_ready: Millis) -> Option<String> {
         let exit = exits.find(|exit| run_time(exit) <= min_ready)?;
         let code = json::at(exit, &["exitCode"]).and_then(Value::as_i64).unwrap_or_default();
         Some(format!(
-            "container {} of Pod {} restarted within minReady ({} s): it exited with code {code} after {} s",
+            "container {} of Pod {} restarted within minReady ({} s), the time for which a rollout watches for \
+             restarts: it exited with code {code} after {} s",
             text(container, &["name"]),
             text(pod, &["metadata", "name"]),
             min_ready.as_secs(),

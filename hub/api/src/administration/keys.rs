@@ -60,9 +60,9 @@ impl ApiServer {
             tracing::info!(from = %present, to = %newest, after_theft, "rotated the operator key");
         } else if matches!(names, DerivedKeyPolicy::Renewed) {
             return Err(ApiError::bad_request(format!(
-                "the operator key (the hubs' encryption key) was not rotated: {newest}, the newest key in this \
-                     hub's key file, is already in use. If that key was stolen, first add a new key to the key \
-                     file of every hub"
+                "the operator key (the hubs' encryption key) was not rotated: {newest}, the newest key in this hub's \
+                 key file, is already the current operator key. If that key was stolen, first add a new key to the \
+                 key file of every hub"
             )));
         }
         self.key_status().await

@@ -18,10 +18,11 @@ use crate::server::context::ApiContext;
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The message for a lost Raft majority. It is also the body of `/readyz` in that case.
-pub(crate) const MAJORITY_LOST: &str = "this hub cannot reach a majority of the voting hubs: writes fail, nothing new is \
-    deployed, and the data that it serves is stale. Start the stopped hubs or repair the network between them (`windlass hub \
-    members`). If they seem lost for good, first check with `windlass hub members` against another hub that this hub \
-    was not removed. Only if it was not, run `windlass admin backup` on this hub and restore that backup";
+pub(crate) const MAJORITY_LOST: &str = "this hub cannot reach a majority of the voting hubs: writes fail, nothing \
+     new is deployed, and the data that it serves is stale. Start the stopped hubs or repair the network between \
+     them (`windlass hub members`). If the other hubs seem lost for good, first run `windlass hub members` against \
+     another hub to check that this hub was not removed. Only if this hub is still a member, run `windlass admin \
+     backup` on this hub and restore that backup";
 
 /// A problem of one hub that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

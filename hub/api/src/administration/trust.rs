@@ -44,9 +44,9 @@ impl ApiServer {
                 let (names, count) = trust::unready_clusters(&state).map_err(refused)?;
                 if count > 0 && !forced && trust::is_rotating(state.trust()) {
                     return Err(conflict(format!(
-                        "cannot finish the rotation: {count} connected agents do not yet have the new root \
-                         certificate or a certificate issued under it: {}. Wait until they have renewed, or use \
-                         --force, which disconnects them and makes them renew when they reconnect",
+                        "cannot finish the rotation of the root certificate: {count} connected agents do not yet \
+                         have the new root certificate or a certificate issued under it: {}. Wait until they have \
+                         renewed, or use --force, which disconnects them and makes them renew when they reconnect",
                         names.join(", ")
                     )));
                 }

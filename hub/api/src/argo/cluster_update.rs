@@ -81,11 +81,11 @@ fn refuse_unsupported(current: &Value, changes: &Map<String, Value>) -> Result<(
     let text = |field: &str| changes.get(field).and_then(Value::as_str).unwrap_or_default().trim_end_matches('/');
     let own = |path: &[&str]| json::text(current, path).trim_end_matches('/');
     let problem = if changes.get("namespaces").is_some_and(|namespaces| !is_unset(namespaces)) {
-        "the field namespaces is not supported. Limit namespaces in the AppProject or in the agent's RBAC"
+        "the cluster field `namespaces` is not supported. Limit namespaces in the AppProject or in the agent's RBAC"
     } else if !["", own(&["name"]), own(&["annotations", CLUSTER_ALIAS_ANNOTATION])].contains(&text("name")) {
         "a cluster cannot be renamed, because its agent's certificate contains the name. Add it again under the new name"
     } else if !["", own(&["server"])].contains(&text("server")) {
-        "the field server differs from the cluster's URL. Change URLs with `windlass cluster set --server-url`"
+        "the field `server` differs from the cluster's URL. Change URLs with `windlass cluster set --server-url`"
     } else {
         return Ok(());
     };

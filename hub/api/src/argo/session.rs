@@ -156,8 +156,8 @@ pub(super) async fn accounts(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
             let name = Some(json::text(&input, &["name"])).filter(|name| !name.is_empty()).or(own);
             let name = name.ok_or_else(|| {
                 ArgoError::invalid(
-                    "the field name is required: you are not signed in with a local account, and only local accounts \
-                 have passwords",
+                    "the field `name` (the account whose password to change) is required: you are not signed in with \
+                     a local account, and only local accounts have passwords",
                 )
             })?;
             gate.put(&at(name, "/password"), &input).await?

@@ -91,7 +91,12 @@ async fn generate(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     json::set(&mut set, &["apiVersion"], json!(info.api_version()));
     let path = format!("{}/generate", collection(Kind::ApplicationSet, &namespace));
     let response = gate.send(Method::POST, &path, "application/json", set.to_string()).await?;
-    let unreadable = |error: String| ArgoError::new(Code::Internal, format!("the preview could not be read: {error}"));
+    let unreadable = |error: String| {
+        ArgoError::new(
+            Code::Internal,
+            format!("the preview of the ApplicationSet's Applications could not be read: {error}"),
+        )
+    };
     let list = response.into_body().collect().await.map_err(|error| unreadable(error.to_string()))?.to_bytes();
     // The items are passed on without a copy, so they stay within the memory limit of previews.
     let RawList { items } = serde_json::from_slice(&list).map_err(|error| unreadable(error.to_string()))?;

@@ -259,8 +259,8 @@ impl ApiServer {
         match (named.len(), primary_id(&settings, &all.holder).filter(|primary| *primary == id)) {
             (0, None) => return Err(absent(format!("token with id '{id}' does not exist"))),
             (0, Some(ADMIN_ACCOUNT)) => {
-                let message = "the primary token of admin cannot be deleted; to replace it, run `windlass account \
-                     generate-token -a admin`";
+                let message = "the primary (non-expiring) token of the account admin cannot be deleted; to replace \
+                     it, run `windlass account generate-token -a admin`";
                 return Err(ApiError::bad_request(message));
             }
             (0, Some(name)) => vault.edit(author(request), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,

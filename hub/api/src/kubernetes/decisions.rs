@@ -96,8 +96,8 @@ impl ApiServer {
 fn still_queued(key: &ObjectKey, action: Action) -> ApiError {
     let (name, seconds) = (&key.name, DECISION_TIME_MAX.as_secs());
     ApiError::timeout(format!(
-        "the decision {} is queued for rollout {name}, but the leader hub has not processed it within \
-             {seconds} s. It can still take effect: run `windlass rollout get {name}` before you send it again",
+        "the decision {} is queued for rollout {name}, but the leader hub has not processed it within {seconds} s. \
+         It can still take effect: run `windlass rollout get {name}` before you repeat the request",
         action.as_str()
     ))
     .without_retry()

@@ -163,7 +163,7 @@ impl ApiServer {
         match majority {
             Majority::Lost => Some(MAJORITY_LOST),
             Majority::Pending => {
-                Some("this hub has just started, and no majority of the voting hubs has confirmed it yet")
+                Some("this hub has just started, and has not been in contact with a majority of the voting hubs yet")
             }
             Majority::Confirmed => self
                 .context

@@ -268,7 +268,7 @@ impl ApiServer {
         require_kind_and_name(&object)?;
         if action.is_empty() {
             return Err(ApiError::bad_request(
-                "the field action is required; a GET request to the same path lists the available actions",
+                "the field `action` is required; a GET request to the same path lists the available actions",
             ));
         }
         tracing::info!(
@@ -347,7 +347,8 @@ fn refuse_secret_reads(object: &ResourceKey, change: &ObjectChange) -> Result<()
         return Ok(());
     }
     Err(ApiError::bad_request(format!(
-        "cannot patch {object}: copy, move and test could reveal the values of a Secret. Use add, replace or remove"
+        "cannot patch {object}: the JSON patch operations copy, move and test could reveal the values of a Secret. \
+         Use add, replace or remove"
     )))
 }
 

@@ -153,8 +153,8 @@ fn confirm_credential_removal(config: &Value, name: &str, file: &Path, output: &
         return Ok(true);
     }
     let question = format!(
-        "`windlass login` did not write the token of context '{name}', so {} may contain the only copy of that \
-             token. Delete the token?",
+        "The token of context '{name}' was not saved by `windlass login`, so {} may contain the only copy of that \
+         token. Delete the token?",
         file.display()
     );
     let agreed = output.confirm(&question)?;

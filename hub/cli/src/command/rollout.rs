@@ -162,7 +162,10 @@ async fn candidates_or_fail(client: &Client, named: &str) -> Result<Candidates> 
 
 fn no_rollout(client: &Client, named: &str) -> Failure {
     let (namespace, name) = client.qualified(named);
-    Failure::new(format!("no rollout found with the name or owner {namespace}/{name}: see `windlass rollout list`"))
+    Failure::new(format!(
+        "no rollout found with the name {namespace}/{name}, or for an ApplicationSet, AppProject or \
+         Application with that name: see `windlass rollout list`"
+    ))
 }
 
 /// Names the unfinished rollouts other than the one that a command shows.

@@ -64,7 +64,7 @@ impl Authorizer<'_> {
     pub fn on_agent_request(&self, application: &NamespacedName) -> Permission {
         if crate::rules::deletions::is_at_forbidden_destination(self.state, &ObjectKey::application(application)) {
             return Permission::administrators()
-                .because("the Application runs at a destination that its project does not permit");
+                .because("the Application is deployed to a destination that its project does not permit");
         }
         Permission::NONE
     }

@@ -237,7 +237,10 @@ fn on_widening(name: &str, old: &Value, new: &Value) -> Permission {
         (spec.source_namespaces, is_open.then_some((at_hub, kinds)))
     });
     if new.0.iter().any(|namespace| !old.0.contains(namespace)) {
-        Permission::administrators().because("spec.sourceNamespaces grants access to namespaces of the hub")
+        Permission::administrators().because(
+            "spec.sourceNamespaces grants access to namespaces of the hub, because \
+             it lets Applications there use this project",
+        )
     } else if new.1.is_some() && new.1 != old.1 {
         Permission::administrators().because(
             "the destination in-cluster lets the project write objects to the hub itself: remove that \

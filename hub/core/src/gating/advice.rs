@@ -81,7 +81,11 @@ fn source(spec: &Value, index: usize, field: &str) -> String {
 
 fn same_name(name: &str, first: usize, index: usize, written: usize) -> String {
     let other = if index < written { format!("step {}", index + 1) } else { "the implicit final step".to_owned() };
-    format!("{name:?} is the name of both step {} and {other}, so messages cannot distinguish them", first + 1)
+    format!(
+        "{name:?} is the name of both step {} and {other}, so the rollout's status messages cannot distinguish \
+         the two steps",
+        first + 1
+    )
 }
 
 impl ParsedStep {

@@ -105,7 +105,7 @@ impl<C: Clone + Display> ResolvedSources<C> {
 /// meanwhile.
 pub(super) fn unreadable_message(error: &str, last: Option<&impl Display>) -> String {
     let stays = match last {
-        Some(commit) => format!("; until it succeeds, the hub keeps using the last fetched revision, {commit}"),
+        Some(commit) => format!("; until a fetch succeeds, the hub keeps using the last fetched revision, {commit}"),
         None => String::new(),
     };
     format!("{error}; {UNREAD}{stays}")

@@ -127,8 +127,9 @@ fn member_wait(
             let checks =
                 view.rollout.rules(member.step).filter(|_| member.step == view.rollout.step && view.rollout.is_open());
             let check = checks.and_then(|rules| failing_check(view.state, name, &rules.checks));
-            let hooks =
-                member.has_unverified_hooks.then(|| "no sync was needed, so any changed hook is unverified".to_owned());
+            let hooks = member
+                .has_unverified_hooks
+                .then(|| "no sync was needed, so any changed hook has not run and is unverified".to_owned());
             Wait::new(check.or(hooks).unwrap_or_default())
         }
         MemberState::Deferred => {

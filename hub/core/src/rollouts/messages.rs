@@ -172,7 +172,8 @@ impl RolloutView<'_> {
             }
             Reason::Disconnected => {
                 let why = format!(
-                    "most healthy Applications of {step} are on disconnected clusters, so their health is unknown"
+                    "most Applications of {step} that were healthy are now on disconnected clusters, so their health \
+                     is unknown"
                 );
                 self.offer(
                     Wait::new(why),
@@ -215,7 +216,11 @@ impl RolloutView<'_> {
             Halt::NothingToRestore => {
                 let why =
                     format!("{}; there is no earlier revision to roll back to, so {}", self.failures(), self.fix());
-                skip(self.offer(Wait::new(why), Decision::Retry, "tries again if the cause was outside Git"))
+                skip(self.offer(
+                    Wait::new(why),
+                    Decision::Retry,
+                    "retries the same change; use this if the cause was outside Git",
+                ))
             }
             Halt::Unrelated { failing, of } => roll_back(skip(Wait::new(format!(
                 "{}; {failing} of {of} Applications that do not have the change started to fail in the same way, so the \
@@ -417,7 +422,7 @@ fn unverified_reason(step: &str, unverified: &Unverified) -> String {
             format!("{step}: only {verified} of {of} Applications are verified as healthy at the new revision")
         }
         Unverified::Input(name) => {
-            format!("{step} could not test a changed file or parameter that {name} uses in a later step")
+            format!("{step} could not test a changed file or parameter that Application {name} uses in a later step")
         }
     }
 }

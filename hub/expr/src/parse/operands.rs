@@ -69,7 +69,9 @@ impl<'t> Parser<'t> {
         let token = self.advance();
         let invalid = |problem: &str| Err(Fault::syntax(token.offset, format!("{} {problem}", token.text)));
         let pointer = match (token.text, self.loops.last()) {
-            (_, None) => return invalid("is allowed only in a predicate"),
+            (_, None) => {
+                return invalid("is allowed only in a predicate, such as the second argument of filter, map or all");
+            }
             ("#", _) => Pointer::Element,
             ("#index", _) => Pointer::Index,
             ("#acc", Some(LoopKind::Reduce)) => Pointer::Accumulator,

@@ -189,8 +189,8 @@ impl AgentResponse {
     pub(super) fn log_lines(self) -> BoxStream<'static, Result<LogLine, AskError>> {
         let Self { parts, application, placement, replica } = self;
         let message = format!(
-            "the log stream was closed because Application {application} moved to another project or cluster, \
-                 or its project changed: request the logs again"
+            "the log stream was closed because Application {application} moved to another project or cluster, or the \
+             permissions of its AppProject changed: request the logs again"
         );
         let is_unchanged = move || Placement::of(&replica.state(), &application).as_ref() == Some(&placement);
         while_valid(Records::of(parts).stream(), is_unchanged, AskError::new(AskFailure::Forbidden, message))

@@ -146,8 +146,8 @@ impl Create {
             self.spec.apply(&mut spec, None)?;
         } else if !self.spec.is_empty() {
             return Err(Failure::usage(
-                "spec flags cannot be combined with a file that has spec.sources: create the Application first, \
-                 then change it with `windlass app set`",
+                "flags that set spec fields cannot be combined with a file that has spec.sources: create the \
+                 Application first, then change it with `windlass app set`",
             )
             .into());
         }

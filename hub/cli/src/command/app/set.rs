@@ -196,7 +196,7 @@ pub(super) async fn add_source(client: &Client, options: AddSource, output: &mut
     update(client, &key, |app| {
         // As in Argo CD, a single-source Application is not converted to `spec.sources`.
         let Some(Value::Array(sources)) = app.get_mut("spec").and_then(|spec| spec.get_mut("sources")) else {
-            let message = "cannot append: the Application does not have multiple sources (spec.sources)";
+            let message = "cannot append a source: the Application does not have multiple sources (spec.sources)";
             return Err(Failure::new(message).into());
         };
         sources.push(source.clone());

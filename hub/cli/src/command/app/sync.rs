@@ -205,8 +205,8 @@ fn warn_skipped(app: &Value, output: &mut Output) {
         )
     } else {
         format!(
-            "Warning: skipping {name}: it is being deleted. Run `windlass app get {name}` to see what the \
-             deletion is waiting for, or `windlass app delete {name} --cascade=false` to finish it and keep the \
+            "Warning: skipping {name}: it is being deleted. Run `windlass app get {name}` to see what the deletion \
+             is waiting for, or `windlass app delete {name} --cascade=false` to finish the deletion and keep the \
              resources"
         )
     });

@@ -78,7 +78,8 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
             let text = match json::text(item, &["state"]) {
                 "Restored" => "deletion cancelled; the Application's resources were not affected",
                 "Recreated" => {
-                    "recreated from the manifests that it last ran; its deleted resources are being created again"
+                    "recreated from the manifests that were last deployed; its deleted resources are being created \
+                     again"
                 }
                 "Deleting" => {
                     left.push(application.to_owned());

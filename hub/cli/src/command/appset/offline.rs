@@ -276,7 +276,9 @@ impl Repositories {
         };
         let shown = directory.display();
         let root = std::fs::canonicalize(directory).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        let note = format!("reading {repo_url} at {revision} from {shown}, because it cannot be fetched: {problem}");
+        let note = format!(
+            "reading {repo_url} at {revision} from {shown}, because the repository cannot be fetched: {problem}"
+        );
         self.notes.lock().unwrap_or_else(PoisonError::into_inner).push(note);
         let (disk, start) = Disk::containing(&root, Limits::default().source_file_bytes);
         Ok((Arc::new(disk), start))

@@ -59,7 +59,9 @@ async fn mount(url: &str, mounted: &mut MountedTree) -> Result<Option<TempDir>> 
             Err(_) => {}
         }
     }
-    let Some(directory) = directory else { bail!("the URL is neither an HTTP file nor a Git repository") };
+    let Some(directory) = directory else {
+        bail!("the URL points neither to a file on an HTTP server nor to a Git repository")
+    };
     if mounted.refer(url, &directory) {
         return Ok(None);
     }

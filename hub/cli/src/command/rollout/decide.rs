@@ -59,8 +59,8 @@ pub(super) async fn rollback(client: &Client, Rollback { of, to }: Rollback, out
     let target = matching.rollback_target().ok_or_else(|| no_rollout(client, &of.name))?;
     if !is_numbered(target) {
         return Err(Failure::new(format!(
-            "cannot roll back to rollout {}: it had no policy or steps, or it ran on a hub that is too old for \
-                 --to. Revert the later commits in Git instead",
+            "cannot roll back to rollout {}: that rollout had no RolloutPolicy or steps, or it ran on a hub version \
+             that does not support --to. Revert the later commits in Git instead",
             view::qualified(target)
         ))
         .into());

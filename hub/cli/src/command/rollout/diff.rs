@@ -82,7 +82,8 @@ fn print_group(group: &Value, most: usize, output: &mut Output) -> Result<()> {
     }
     if size(group) > 1 {
         output.line(clean(&format!(
-            "The diff shows the resource names and unchanged lines of {} as an example.",
+            "These Applications have the same change. The diff uses the resource names and unchanged lines of {} as \
+             an example.",
             json::text(group, &["example"])
         )))?;
     }

@@ -78,8 +78,9 @@ impl<'a> Inputs<'a> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
-        let client =
-            Client::new(self.global).await.context("failed to connect to the hub for inputs that are not files")?;
+        let client = Client::new(self.global)
+            .await
+            .context("failed to connect to the hub to read the objects that were not given as files")?;
         Ok(self.client.insert(client).clone())
     }
 
@@ -161,7 +162,8 @@ impl<'a> Inputs<'a> {
         let project = self.project_on_hub(name).await;
         if let Err(error) = &project {
             output.print_message(format!(
-                "warning: appProject is empty: add the AppProject {name} to the Application's file ({error:#})"
+                "warning: the variable appProject is empty: add the AppProject {name} to the Application's file \
+                 ({error:#})"
             ));
         }
         project.ok()

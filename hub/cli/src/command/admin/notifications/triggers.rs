@@ -27,7 +27,7 @@ pub(super) async fn run(
     let conditions = trigger.into_iter().flat_map(|trigger| trigger.conditions());
     let source: String = conditions.map(|condition| condition.when.as_str()).collect();
     if !inputs.has_secret() && source.contains("secrets") {
-        output.print_message(format!("warning: secrets is empty, because {SECRET_ADVICE}"));
+        output.print_message(format!("warning: the trigger's variable `secrets` is empty, because {SECRET_ADVICE}"));
     }
     let application = inputs.application(&trial.application, output).await?;
     let project = inputs.project(&application, &source, output).await;
