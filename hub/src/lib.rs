@@ -9,6 +9,7 @@
 //! | [`backup`] | Backups to files and S3, and restores |
 //! | `app_of_apps` | Syncing of Applications whose destination is the hub's own API |
 //! | `metrics` | The Prometheus metrics of this hub |
+//! | `notifications` | The evaluation of triggers and the delivery of their messages, on the leader |
 //! | `api_backend` | The implementation of the API's `Backend` trait |
 //!
 //! This crate never changes the replicated state except by proposing a command, and never depends on the agent.
@@ -23,6 +24,7 @@ pub mod group;
 pub mod init;
 mod metrics;
 pub mod node;
+mod notifications;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;

@@ -20,12 +20,13 @@ use self::{
     notifications::NotificationMetrics,
     raft::{Leadership, StateRole},
 };
-use crate::{api_backend::NodeBackend, config::Config};
+use crate::{api_backend::NodeBackend, config::Config, notifications::NotificationCounters};
 
 /// The components that the metrics are read from.
 pub(crate) struct HubComponents {
     pub(crate) backend: Arc<NodeBackend>,
     pub(crate) api: ApiLoad,
+    pub(crate) notifications: NotificationCounters,
     pub(crate) agents: ListenerControl,
 }
 
@@ -80,7 +81,8 @@ impl Exporter for HubExporter {
         backend.renderer.metrics().write(out, &state, |cluster| {
             if settings.aggregates_only { Some(String::new()) } else { server_of(&state, cluster).map(str::to_owned) }
         })?;
-        self.notifications.write(out, (role == StateRole::Leader).then(|| state.notifications().pending()))?;
+        let pending = (role == StateRole::Leader).then(|| state.notifications().pending());
+        self.notifications.write(out, &self.hub.notifications, pending)?;
         let help = "Whether the operator key file has the key that this hub needs for its next start.";
         out.gauge("windlass_operator_key_file_ok", help, backend.sealer.require_in_file().is_ok())?;
         out.certificates(&backend.trust.expiries())?;

@@ -53,6 +53,7 @@ use crate::{
         members,
     },
     metrics::{self, HubComponents},
+    notifications::{NotificationCounters, Notifier},
 };
 
 /// How long shutdown waits for sessions, requests and background tasks to finish.
@@ -182,6 +183,7 @@ struct Components {
     backend: Arc<NodeBackend>,
     sealer: Arc<Sealer>,
     backups: Option<Backups>,
+    notifications: NotificationCounters,
 }
 
 impl Components {
@@ -254,7 +256,8 @@ impl Components {
             webhook_secret: webhook_secret(config)?,
         });
         let gateway = Gateway::new(replica.clone(), Arc::clone(trust), bundles.clone(), registry, node, hubs);
-        Ok(Self { replica: replica.clone(), gateway, bundles, planner, backend, sealer: Arc::clone(sealer), backups })
+        let (replica, sealer, notifications) = (replica.clone(), Arc::clone(sealer), NotificationCounters::default());
+        Ok(Self { replica, gateway, bundles, planner, backend, sealer, backups, notifications })
     }
 
     fn group_service(&self) -> GroupService {
@@ -278,8 +281,12 @@ impl Components {
         let api =
             || api_backend::api(config, self.replica.clone(), Arc::clone(&self.sealer), Arc::clone(&self.backend));
         let server = api();
-        let measured =
-            HubComponents { backend: Arc::clone(&self.backend), api: server.load(), agents: listener.control() };
+        let measured = HubComponents {
+            backend: Arc::clone(&self.backend),
+            api: server.load(),
+            notifications: self.notifications.clone(),
+            agents: listener.control(),
+        };
         metrics::spawn(config, measured, tasks, shutdown)?;
         tasks.spawn(self.gateway.run(listener, shutdown.clone()));
         tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
@@ -297,6 +304,8 @@ impl Components {
             Arc::clone(&self.sealer),
             shutdown.clone(),
         ));
+        let (backend, addresses) = (Arc::clone(&self.backend), config.addresses.clone());
+        tasks.spawn(Notifier::new(backend, addresses, config.agent_silence, self.notifications).run(shutdown.clone()));
         if let Some(backups) = self.backups {
             tasks.spawn(backups.run(shutdown.clone()));
         }

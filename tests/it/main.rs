@@ -28,6 +28,7 @@ mod live_queries;
 mod metrics;
 mod monitoring;
 mod new_clusters;
+mod notifications;
 mod on_demand_sync;
 mod operator_key;
 mod outage;

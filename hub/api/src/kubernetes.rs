@@ -12,6 +12,7 @@ pub(crate) mod discovery;
 pub(crate) mod encoded_events;
 pub(crate) mod list_stream;
 pub(crate) mod multiplex;
+pub(crate) mod notification_settings;
 pub(crate) mod object;
 pub(crate) mod openapi;
 pub(crate) mod pace;

@@ -128,6 +128,11 @@ pub(crate) enum Command {
     /// The audit log records requests to the hub and decisions about rollouts.
     #[command(subcommand)]
     Audit(command::audit::Audit),
+    /// Show which notifications were delivered, have failed or are queued
+    ///
+    /// To test triggers and templates, use `windlass admin notifications`.
+    #[command(subcommand, visible_alias = "notification")]
+    Notifications(command::notifications::Notifications),
     /// Inspect and manage the hubs, the servers of Windlass
     #[command(subcommand)]
     Hub(command::hub::Hub),

@@ -15,6 +15,7 @@ pub(crate) mod helm;
 pub(crate) mod hub;
 pub(crate) mod lint;
 pub(crate) mod login;
+pub(crate) mod notifications;
 pub(crate) mod proj;
 pub(crate) mod render;
 pub(crate) mod repo;
@@ -69,6 +70,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Cluster(command) => cluster::run(&client().await?, command, output).await,
         Command::Rollout(command) => rollout::run(&client().await?, command, output).await,
         Command::Audit(command) => audit::run(&global, command, output).await,
+        Command::Notifications(command) => notifications::run(&client().await?, command, output).await,
         Command::Admin(command) => admin::run(&global, command, output).await,
         Command::Hub(command) => hub::run(&client().await?, command, output).await,
         Command::Apply(command) => apply::run(&client().await?, command, output).await,

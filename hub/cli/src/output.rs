@@ -227,7 +227,9 @@ impl fmt::Debug for Output {
 /// Returns the colour for a status such as `Healthy`, or `None` for any other text.
 fn colour_of(word: &str) -> Option<Colour> {
     match word {
-        "Synced" | "Healthy" | "Succeeded" | "Connected" | "Completed" | "Successful" | "Active" => Some(Colour::Green),
+        "Synced" | "Healthy" | "Succeeded" | "Connected" | "Completed" | "Successful" | "Active" | "Delivered" => {
+            Some(Colour::Green)
+        }
         "OutOfSync" | "Progressing" | "Suspended" | "Missing" | "Running" | "Pending" | "Paused" | "Terminating"
         | "PruneSkipped" => Some(Colour::Yellow),
         "Degraded" | "Failed" | "Error" | "SyncFailed" | "Disconnected" | "Revoked" | "RolledBack" | "Aborted" => {

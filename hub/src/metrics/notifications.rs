@@ -4,6 +4,8 @@ use std::fmt;
 
 use windlass_metrics::{Counters, Exposition};
 
+use crate::notifications::NotificationCounters;
+
 /// The notifier's counts, with the time at which a scrape first had each series.
 #[derive(Debug, Default)]
 pub(super) struct NotificationMetrics {
@@ -13,7 +15,21 @@ pub(super) struct NotificationMetrics {
 
 impl NotificationMetrics {
     /// Writes the metrics. `pending` is `None` on a hub that does not export the replicated state.
-    pub(super) fn write(&self, out: &mut Exposition<'_>, pending: Option<usize>) -> fmt::Result {
+    pub(super) fn write(
+        &self,
+        out: &mut Exposition<'_>,
+        counters: &NotificationCounters,
+        pending: Option<usize>,
+    ) -> fmt::Result {
+        let counts = counters.snapshot();
+        for ((trigger, service, succeeded), count) in &counts.deliveries {
+            self.deliveries.set([trigger, service, &succeeded.to_string()], *count);
+        }
+        for ((name, triggered), count) in &counts.evaluations {
+            self.evaluations.set([name, &triggered.to_string()], *count);
+        }
+        out.counters("windlass_notifications_abandoned_total", "The notifications that were given up.")?
+            .add(&[], counts.abandoned)?;
         let (help, labels) = ("The attempts to deliver a notification.", ["trigger", "service", "succeeded"]);
         self.deliveries.write(out, "argocd_notifications_deliveries_total", help, labels)?;
         let (help, labels) = ("The evaluations of a notification trigger.", ["name", "triggered"]);

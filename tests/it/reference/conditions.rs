@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Result, ensure};
 use regex::Regex;
-use windlass_hub_core::status::RECONCILE_SKIPPED;
+use windlass_hub_core::{notifications::NOTIFICATION_WARNING, status::RECONCILE_SKIPPED};
 use windlass_protocol::{
     resource::{ClusterPhase, KINDS, RolloutPhase},
     status::catalogue::{APPLICATION_CONDITIONS, CLUSTER_WARNINGS, CatalogueEntry},
@@ -23,11 +23,18 @@ const fn entry(name: &'static str, meaning: &'static str, next_step: &'static st
 }
 
 /// The Application condition types that the hub crates define.
-const HUB_CONDITIONS: &[CatalogueEntry] = &[entry(
-    RECONCILE_SKIPPED,
-    "The Application or its Cluster is paused, so the Application is not compared, synced or self-healed.",
-    "To resume, remove the annotation `argocd.argoproj.io/skip-reconcile`.",
-)];
+const HUB_CONDITIONS: &[CatalogueEntry] = &[
+    entry(
+        NOTIFICATION_WARNING,
+        "A subscription of the Application is invalid, or a notification could not be delivered.",
+        "Correct the setting that the message names. See [Failures](../concepts/notifications.md#failures).",
+    ),
+    entry(
+        RECONCILE_SKIPPED,
+        "The Application or its Cluster is paused, so the Application is not compared, synced or self-healed.",
+        "To resume, remove the annotation `argocd.argoproj.io/skip-reconcile`.",
+    ),
+];
 
 /// The words with which the message of a `DeletionError` condition can begin.
 const DELETION_REASONS: &[CatalogueEntry] = &[

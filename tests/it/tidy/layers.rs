@@ -82,6 +82,7 @@ const ALLOWED: [(&str, &[&str]); 28] = [
             "windlass-engine",
             "windlass-interpreter",
             "windlass-hub-state",
+            "windlass-notify",
         ],
     ),
     (
@@ -102,6 +103,8 @@ const ALLOWED: [(&str, &[&str]); 28] = [
             "windlass-hub-state",
             "windlass-hub-planner",
             "windlass-hub-api",
+            "windlass-notify",
+            "windlass-delivery",
         ],
     ),
     (

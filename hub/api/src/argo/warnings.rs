@@ -12,7 +12,7 @@ use super::{
     ArgoResult,
     request::{self, ArgoRequest},
 };
-use crate::kubernetes::{object::View, read::off_thread};
+use crate::kubernetes::{notification_settings, object::View, read::off_thread};
 
 const KINDS: [Kind; 5] = [Kind::ConfigMap, Kind::Secret, Kind::AppProject, Kind::ApplicationSet, Kind::Cluster];
 /// The maximum number of distinct warnings in a response.
@@ -36,7 +36,8 @@ fn collect(view: &View) -> Value {
         // A Secret that cannot be decrypted is reported wherever it is used.
         let Ok(object) = view.stored(key, record) else { continue };
         let link = cluster_secrets::secret_warning(&view.state, key, &object);
-        for message in settings::warnings(key, &object).into_iter().chain(link) {
+        let notifications = notification_settings::warnings(&view.state, key, &object);
+        for message in settings::warnings(key, &object).into_iter().chain(link).chain(notifications) {
             if by_message.len() >= WARNINGS_MAX && !by_message.contains_key(&message) {
                 is_truncated = true;
                 continue;

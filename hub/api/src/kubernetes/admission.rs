@@ -169,9 +169,11 @@ fn ineffective_settings(
     new: &Value,
     old: Option<&Value>,
 ) -> Vec<String> {
-    let mut warnings = settings::warnings(key, new);
+    let all =
+        |object| [settings::warnings(key, object), super::notification_settings::warnings(state, key, object)].concat();
+    let mut warnings = all(new);
     if let Some(old) = old.filter(|_| !warnings.is_empty() && !matches!(key.kind, Kind::ConfigMap | Kind::Secret)) {
-        let before: BTreeSet<String> = settings::warnings(key, old).into_iter().collect();
+        let before: BTreeSet<String> = all(old).into_iter().collect();
         warnings.retain(|warning| !before.contains(warning));
     }
     let link = match (key.kind, old) {

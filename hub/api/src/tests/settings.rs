@@ -182,3 +182,19 @@ async fn settings_without_effect_are_reported_on_write_and_afterwards() {
     let guest = super::fixture::read(hub.send(request.body(axum::body::Body::empty()).unwrap()).await).await;
     assert_eq!(guest.body["items"], json!([]));
 }
+
+#[tokio::test]
+async fn a_bad_notification_key_is_stored_and_reported() {
+    let hub = Hub::start().await;
+    let settings = |data: Value| json!({"metadata": {"name": "argocd-notifications-cm"}, "data": data});
+    let data = json!({"trigger.broken": "- when: app.(\n  send: [t]", "template.t": "message: text"});
+    let answer = hub.post(&format!("{CONTROL}/configmaps"), &settings(data)).await;
+    assert_warns(&answer, "trigger.broken");
+    assert!(!warnings(&answer).concat().contains("template.t"));
+    assert!(hub.get("/api/v1/settings/warnings").await.body.to_string().contains("trigger.broken"));
+    assert_warns(&hub.post("/api/v1/namespaces/default/configmaps", &settings(json!({}))).await, "selfservice.enabled");
+
+    let mut subscribed = application("shop");
+    subscribed["metadata"]["annotations"] = json!({"notifications.argoproj.io/subscriptions": "not: a list"});
+    assert_warns(&hub.post(APPLICATIONS, &subscribed).await, "notifications.argoproj.io/subscriptions");
+}

@@ -1,0 +1,225 @@
+//! Sends notifications while this hub is the leader.
+//!
+//! ```text
+//! object changes ── Evaluator ──> Outbox ── one Raft command ──> replicated queue ── Pacer ──> Courier ──> service
+//!                                   ^                                                            │
+//!                                   └──────────────────── result of the attempt ─────────────────┘
+//! ```
+//!
+//! An event is marked as announced in the same command that queues its message, and a message leaves the queue only
+//! after the service has accepted it. A message is therefore repeated only if the leader changes between those two steps.
+
+mod counters;
+mod courier;
+mod evaluator;
+mod fleet;
+mod hubs;
+mod outbox;
+mod pacing;
+mod settings;
+mod sources;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::{
+    task::{self, JoinSet},
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+use windlass_delivery::{Addresses, Sender};
+use windlass_hub_core::{State, feature::Feature, notifications::Subject};
+use windlass_hub_state::replica::{CommandError, Replica, millis};
+use windlass_protocol::resource::Kind;
+
+pub(crate) use self::counters::NotificationCounters;
+use self::{
+    courier::Courier,
+    evaluator::{Evaluator, Inputs, RecentChanges},
+    hubs::HubProbe,
+    outbox::{Attempt, AttemptResult, Outbox},
+    pacing::Pacer,
+    sources::HubSources,
+};
+use crate::api_backend::NodeBackend;
+
+/// The longest pause between two passes. It is the resolution of retries and rate limits.
+const PERIOD: Duration = Duration::from_millis(100);
+/// The longest pause between two passes while no message is queued.
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
+/// The time for which changes are collected into one batch.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
+
+/// The task that evaluates triggers and delivers their messages.
+#[derive(Debug)]
+pub(crate) struct Notifier {
+    replica: Replica,
+    sources: Arc<HubSources>,
+    courier: Courier,
+    counters: NotificationCounters,
+    /// The time without a response after which another hub is reported as down.
+    hub_timeout: Duration,
+}
+
+/// The attempts of one leadership term. Dropping them cancels the requests in progress.
+#[derive(Default)]
+struct Attempts {
+    pacer: Pacer,
+    tasks: JoinSet<AttemptResult>,
+    running: BTreeMap<task::Id, Attempt>,
+    /// The attempts whose results are not stored yet.
+    finished: Vec<(Attempt, AttemptResult)>,
+}
+
+impl Notifier {
+    pub(crate) fn new(
+        backend: Arc<NodeBackend>,
+        addresses: Addresses,
+        hub_timeout: Duration,
+        counters: NotificationCounters,
+    ) -> Self {
+        let (replica, sources) = (backend.replica.clone(), Arc::new(HubSources::new(backend)));
+        let courier = Courier { sender: Arc::new(Sender::new(addresses)), repository: Arc::clone(&sources) as _ };
+        Self { replica, sources, courier, counters, hub_timeout }
+    }
+
+    /// Runs until shutdown.
+    pub(crate) async fn run(self, shutdown: CancellationToken) {
+        let mut status = self.replica.raft().status();
+        let terms = async {
+            loop {
+                let leading =
+                    status.wait_for(|status| status.leader == Some(status.node)).await.map(|status| status.term);
+                let Ok(term) = leading else { return };
+                tokio::select! {
+                    _ = status.wait_for(|status| status.leader != Some(status.node) || status.term != term) => {}
+                    () = Box::pin(self.lead()) => {}
+                }
+            }
+        };
+        shutdown.run_until_cancelled(terms).await;
+    }
+
+    async fn lead(&self) {
+        // The previous leader's last batch must be applied, or its deliveries would be repeated.
+        while self.replica.read_barrier().await.is_err() || !self.replica.state().has(Feature::Notifications) {
+            sleep(IDLE_PERIOD).await;
+        }
+        let (start, mut revisions) = (Instant::now(), self.replica.live().revision());
+        let (mut attempts, mut hubs) = (Attempts::default(), HubProbe::new(self.replica.clone(), self.hub_timeout));
+        let mut evaluator = None;
+        loop {
+            revisions.mark_unchanged();
+            evaluator = self.pass(evaluator, &mut attempts, &hubs, start).await;
+            let Some(current) = &evaluator else {
+                sleep(IDLE_PERIOD).await;
+                continue;
+            };
+            let state = self.replica.state();
+            self.start_attempts(&state, current, &mut attempts, start);
+            hubs.poll(current.is_subscribed());
+            if current.is_behind() || !attempts.finished.is_empty() {
+                continue;
+            }
+            let changed = async {
+                if revisions.changed().await.is_ok() { sleep(BATCH_DELAY).await } else { sleep(IDLE_PERIOD).await }
+            };
+            tokio::select! {
+                () = changed => {}
+                () = sleep(if state.notifications().pending() > 0 { PERIOD } else { IDLE_PERIOD }) => {}
+                Some(joined) = attempts.tasks.join_next_with_id() => self.collect(&mut attempts, joined),
+            }
+        }
+    }
+
+    /// Stores one batch of results and evaluations. Returns `None` if it may not have been stored, so that the next pass
+    /// starts again from the replicated records.
+    async fn pass(
+        &self,
+        evaluator: Option<Evaluator>,
+        attempts: &mut Attempts,
+        hubs: &HubProbe,
+        start: Instant,
+    ) -> Option<Evaluator> {
+        while let Some(joined) = attempts.tasks.try_join_next_with_id() {
+            self.collect(attempts, joined);
+        }
+        let state = self.replica.state();
+        let mut outbox = Outbox::new(state.notifications(), state.meta().now, self.replica.time_of_day());
+        let exists = |subject: &Subject, uid: &str| match subject {
+            Subject::Object(key) => key.kind == Kind::Application && state.object(key).is_some_and(|it| it.uid == uid),
+            Subject::Hub(_) | Subject::Backup => false,
+        };
+        let mut recorded = 0;
+        while let Some((attempt, result)) = attempts.finished.get(recorded).filter(|_| !outbox.is_full()) {
+            outbox.finish(attempt, result, &exists);
+            recorded += 1;
+        }
+        outbox.expire(|destination| attempts.pacer.is_busy(destination), &exists);
+        let mut evaluator = evaluator.unwrap_or_else(|| Evaluator::new(&state, self.counters.clone()));
+        let inputs = Inputs {
+            changes: self.replica.live().with_events(|ring| RecentChanges::read(ring, evaluator.cursor(), &state)),
+            state: Arc::clone(&state),
+            sources: Arc::clone(&self.sources) as _,
+            hubs: hubs.liveness(),
+            now: millis(start.elapsed()),
+        };
+        let evaluating = task::spawn_blocking(move || {
+            evaluator.run(&inputs, &mut outbox);
+            (evaluator, outbox.abandoned(), outbox.into_command())
+        });
+        let (evaluator, abandoned, command) =
+            evaluating.await.inspect_err(|error| tracing::error!(%error, "failed to evaluate notifications")).ok()?;
+        if let Some(command) = command {
+            match self.replica.propose("hub", "notifications", Vec::new(), command).await {
+                Ok(_) => self.counters.count_abandoned(abandoned),
+                // The same batch would fail again and block all later notifications.
+                Err(error @ CommandError::Encoding(_)) => tracing::error!(%error, "dropped a batch of notifications"),
+                Err(error) => {
+                    tracing::debug!(%error, "failed to store a batch of notifications; will retry");
+                    return None;
+                }
+            }
+        }
+        for (attempt, result) in attempts.finished.drain(..recorded) {
+            attempts.pacer.release(&attempt, &result, millis(start.elapsed()));
+        }
+        Some(evaluator)
+    }
+
+    fn start_attempts(&self, state: &Arc<State>, evaluator: &Evaluator, attempts: &mut Attempts, start: Instant) {
+        let settings = evaluator.settings();
+        for attempt in attempts.pacer.start(state.notifications(), millis(start.elapsed()), |to| settings.audience(to))
+        {
+            let sending = self.courier.clone().send(
+                Arc::clone(state),
+                settings.of(&attempt.destination).cloned(),
+                attempt.clone(),
+            );
+            attempts.running.insert(attempts.tasks.spawn(sending).id(), attempt);
+        }
+    }
+
+    fn collect(&self, attempts: &mut Attempts, joined: Result<(task::Id, AttemptResult), task::JoinError>) {
+        let (id, result) = joined.unwrap_or_else(|error| {
+            (error.id(), AttemptResult::Rejected { reason: "the hub failed while sending the message".to_owned() })
+        });
+        let Some(attempt) = attempts.running.remove(&id) else { return };
+        let state = self.replica.state();
+        let (to, is_sent) = (&attempt.destination, matches!(result, AttemptResult::Sent { .. }));
+        let headers = || state.notifications().queue(to).take(attempt.messages).map(|(_, message)| &message.header);
+        headers().for_each(|header| self.counters.count_delivery(&header.trigger, &to.service, is_sent));
+        if let (Some(header), AttemptResult::Unavailable { reason, .. } | AttemptResult::Rejected { reason }) =
+            (headers().next(), &result)
+        {
+            let application = match &header.subject {
+                Subject::Object(key) if key.kind == Kind::Application => Some(key.name.to_string()),
+                _ => None,
+            };
+            let (trigger, attempt) = (&header.trigger, attempt.earlier + 1);
+            tracing::warn!(application, trigger, destination = %to, attempt, reason, "failed to deliver a notification");
+        }
+        attempts.finished.push((attempt, result));
+    }
+}

@@ -1,0 +1,95 @@
+//! Makes one attempt: renders queued messages with the current settings and sends the result.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use windlass_delivery::Sender;
+use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_state::replica::{millis, wall_clock};
+use windlass_notify::{Notification, PrepareError, Prepared, Repository, Settings, services::Outcome};
+use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
+use windlass_source::TLS_CERTS_CONFIG_MAP;
+
+use super::{
+    outbox::{Attempt, AttemptResult},
+    settings::data,
+    sources::LOOKUP_TIME_MAX,
+};
+
+/// The interval at which a template that waits for a commit is rendered again.
+const LOOKUP_POLL: Duration = Duration::from_millis(200);
+
+#[derive(Clone)]
+pub(super) struct Courier {
+    pub(super) sender: Arc<Sender>,
+    pub(super) repository: Arc<dyn Repository>,
+}
+
+impl std::fmt::Debug for Courier {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Courier").finish_non_exhaustive()
+    }
+}
+
+impl Courier {
+    pub(super) async fn send(
+        self,
+        state: Arc<State>,
+        settings: Option<Arc<Settings>>,
+        attempt: Attempt,
+    ) -> AttemptResult {
+        let (to, records) = (&attempt.destination, state.notifications().clone());
+        let certificates = ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, TLS_CERTS_CONFIG_MAP);
+        let certificates = data(state.object(&certificates).map(|record| &**record));
+        // A slow service must not keep the old versions of all objects in memory.
+        drop(state);
+        let contents =
+            records.queue(to).take(attempt.messages).map(|(_, message)| Arc::clone(&message.content)).collect();
+        let prepared = match self.prepare(settings, contents).await {
+            Ok(prepared) => prepared,
+            Err(result) => return result,
+        };
+        let key = prepared.message.state_key(prepared.service.kind(), &prepared.recipient);
+        let thread = key.as_ref().and_then(|key| records.thread(to, key)).map(|thread| thread.value.clone());
+        drop(records);
+        match Box::pin(self.sender.send(&prepared.delivery(thread.as_deref()), &certificates)).await {
+            Outcome::Sent { state } => AttemptResult::Sent { thread: key.map(|key| (key, state)) },
+            Outcome::Retry { reason, retry_after } => {
+                AttemptResult::Unavailable { reason, retry_after: retry_after.map(millis) }
+            }
+            Outcome::Failed { reason } => AttemptResult::Rejected { reason },
+        }
+    }
+
+    /// Renders one message, or a summary of several.
+    async fn prepare(
+        &self,
+        settings: Option<Arc<Settings>>,
+        contents: Arc<[Arc<str>]>,
+    ) -> Result<Prepared, AttemptResult> {
+        let rejected = |reason: String| AttemptResult::Rejected { reason };
+        let settings =
+            settings.ok_or_else(|| rejected("the namespace no longer has self-service settings".to_owned()))?;
+        let deadline = Instant::now() + LOOKUP_TIME_MAX * 2;
+        loop {
+            let (settings, contents, repository) =
+                (Arc::clone(&settings), Arc::clone(&contents), Arc::clone(&self.repository));
+            let rendering = tokio::task::spawn_blocking(move || {
+                let mut all: Vec<Notification> =
+                    contents.iter().filter_map(|text| serde_json::from_str(text).ok()).collect();
+                let notification = if all.len() > 1 { Notification::summarize(&all) } else { all.pop() }?;
+                Some(settings.prepare(&notification, wall_clock(), repository))
+            });
+            match rendering.await {
+                Ok(Some(Ok(prepared))) => return Ok(prepared),
+                Ok(Some(Err(PrepareError::Pending))) if Instant::now() < deadline => sleep(LOOKUP_POLL).await,
+                Ok(Some(Err(error @ PrepareError::Pending))) => {
+                    return Err(AttemptResult::Unavailable { reason: error.to_string(), retry_after: None });
+                }
+                Ok(Some(Err(error))) => return Err(rejected(error.to_string())),
+                Ok(None) => return Err(rejected("this Windlass version cannot read the queued message".to_owned())),
+                Err(_) => return Err(rejected("the hub failed while rendering the message".to_owned())),
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Evaluates the triggers of one state of an Application, and queues their notifications.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, notifications::Subject, wording};
+use windlass_notify::{ApplicationInput, Mode, NOTIFIED_ANNOTATION, Problem, ProblemKind, StringMap};
+use windlass_protocol::{
+    application_status::ApplicationStatus,
+    json, manifest,
+    resource::{CONTROL_NAMESPACE, Kind},
+    time::Millis,
+};
+
+use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX};
+use crate::notifications::{
+    outbox::{Outbox, WARNINGS_MAX, shorten},
+    settings::strings,
+};
+
+const OPERATION: [&str; 2] = ["status", "operationState"];
+
+/// One state of an Application.
+#[derive(Clone, Copy)]
+struct Snapshot<'a> {
+    key: &'a ObjectKey,
+    record: &'a ObjectRecord,
+    /// A change to the object that turns it into the state to evaluate.
+    adjust: &'a dyn Fn(&mut Value),
+    mode: Mode,
+    clears_failures: bool,
+}
+
+impl Evaluator {
+    pub(super) fn follow_application(&mut self, inputs: &Inputs, change: &Change, outbox: &mut Outbox) {
+        let (key, record) = (&change.key, &*change.object);
+        let snapshot = Snapshot { key, record, adjust: &|_| {}, mode: Mode::Send, clears_failures: false };
+        let Some(previous) = &change.previous else { return self.evaluate(inputs, snapshot, outbox) };
+        if outbox.progress_mut().baseline.is_some_and(|baseline| previous.revision <= baseline) {
+            self.evaluate(inputs, Snapshot { record: previous, mode: Mode::Baseline, ..snapshot }, outbox);
+        }
+        if change.change == ChangeType::Deleted {
+            // An Application without finalizers is removed at once, and never has a deletion timestamp.
+            let time = json!(outbox.wall.rfc3339());
+            let adjust = |object: &mut Value| json::set(object, &["metadata", "deletionTimestamp"], time.clone());
+            if !record.deleting {
+                self.evaluate(inputs, Snapshot { adjust: &adjust, ..snapshot }, outbox);
+            }
+            return;
+        }
+        let (before, after) = (previous.value(), record.value());
+        if has_skipped_running(&before, &after) {
+            self.evaluate(
+                inputs,
+                Snapshot { adjust: &|object| rewind_to_running(object, &before), ..snapshot },
+                outbox,
+            );
+        }
+        let clears_failures = subscriptions(&before) != subscriptions(&after);
+        self.evaluate(inputs, Snapshot { clears_failures, ..snapshot }, outbox);
+    }
+
+    pub(super) fn visit_application(
+        &mut self,
+        inputs: &Inputs,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        mode: Mode,
+        outbox: &mut Outbox,
+    ) {
+        // A change after the upgrade has already been compared with the state before it.
+        let is_old = outbox.progress_mut().baseline.is_some_and(|baseline| record.revision <= baseline);
+        let mode = if is_old || self.gap.is_some() { mode } else { Mode::Send };
+        let snapshot = Snapshot { key, record, adjust: &|_| {}, mode, clears_failures: self.clears_failures };
+        self.evaluate(inputs, snapshot, outbox);
+    }
+
+    fn evaluate(&mut self, inputs: &Inputs, snapshot: Snapshot<'_>, outbox: &mut Outbox) {
+        let Snapshot { key, record, adjust, mode, clears_failures } = snapshot;
+        let (subject, namespace) = (Subject::Object(key.clone()), key.name.namespace.as_str());
+        let mut stored = outbox.subject(&subject, &record.uid);
+        let project = inputs.state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, record.project()));
+        let (plain, project) = (record.value(), project.map(|project| project.value()));
+        let (rules, annotations) =
+            (self.settings.rules(namespace), |it: &Value| strings(it, &["metadata", "annotations"]));
+        let of_project = project.as_ref().map(annotations).unwrap_or_default();
+        let is_subscribed = rules.has_application_subscribers(&record.labels, &annotations(&plain), &of_project);
+        if clears_failures || !is_subscribed {
+            stored.failures.clear();
+        }
+        if !is_subscribed {
+            // The keys stay, so that recreating the ConfigMap does not announce the whole fleet again.
+            stored.problems.clear();
+            return outbox.set_subject(&subject, stored);
+        }
+        let evaluate = |mut object: Value| {
+            adjust(&mut object);
+            normalize(&mut object);
+            let repository = Arc::clone(&inputs.sources) as _;
+            let input = ApplicationInput {
+                application: &object,
+                project: project.as_ref(),
+                now: outbox.wall,
+                mode,
+                repository,
+            };
+            rules.evaluate(&input, &stored.keys)
+        };
+        // The details are in a file, which is read only if a trigger or a message can need them.
+        let quick = (!self.settings.reads_details(namespace)).then(|| evaluate(translated(plain)));
+        let quick = quick.filter(|evaluation| evaluation.notifications.is_empty());
+        let mut evaluation = quick.unwrap_or_else(|| evaluate(inputs.sources.application(&inputs.state, key, record)));
+        let about = About { subject: &subject, uid: &record.uid, project: record.project() };
+        for notification in &evaluation.notifications {
+            if !self.enqueue(about, notification, outbox) {
+                match stored.keys.get(&notification.key) {
+                    Some(time) => evaluation.keys.insert(notification.key.clone(), *time),
+                    None => evaluation.keys.remove(&notification.key),
+                };
+            }
+        }
+        evaluation.triggers.iter().for_each(|(trigger, is_true)| self.counters.count_evaluation(trigger, *is_true));
+        if evaluation.is_incomplete {
+            self.deferred.insert(subject.clone());
+        }
+        let is_shown =
+            |problem: &&Problem| problem.is_error() || matches!(problem.kind, ProblemKind::MissingSecret { .. });
+        let errors = evaluation.problems.iter().filter(is_shown).take(WARNINGS_MAX);
+        stored.problems = errors.map(|problem| shorten(&problem.to_string())).collect();
+        stored.keys = evaluation.keys;
+        outbox.set_subject(&subject, stored);
+    }
+}
+
+fn translated(mut object: Value) -> Value {
+    wording::translate_status(Kind::Application, &mut object);
+    object
+}
+
+fn subscriptions(object: &Value) -> StringMap {
+    let mut annotations = strings(object, &["metadata", "annotations"]);
+    annotations.retain(|name, _| name.starts_with(SUBSCRIPTION_PREFIX));
+    annotations
+}
+
+/// Removes the differences from Argo CD's status that would make a trigger fire or wait by mistake.
+fn normalize(object: &mut Value) {
+    let has = |path: &[&str]| json::at(object, path).is_some();
+    // Argo CD has no status until the first comparison, where the hub has Unknown.
+    let is_new = json::text(object, &["status", "sync", "status"]) == "Unknown"
+        && !has(&["status", "sync", "comparedTo"])
+        && !has(&["status", "conditions"])
+        && !has(&OPERATION);
+    if is_new {
+        json::set(object, &["status"], json!({}));
+    }
+    // Agents report the health together with the end of an operation, so the health is never older than that end.
+    let time = |path: &[&str]| Millis::parse_rfc3339(json::text(object, path));
+    let (finished, reconciled) = (time(&["status", "operationState", "finishedAt"]), time(&["status", "reconciledAt"]));
+    if let Some(finished) = finished.filter(|finished| Some(*finished) > reconciled) {
+        json::set(object, &["status", "reconciledAt"], json!(finished.rfc3339()));
+    }
+}
+
+/// Returns whether a whole operation has run between two states. Agents merge the reports of a fast sync, but triggers
+/// such as `phase == 'Succeeded'` must be false in between to fire again.
+fn has_skipped_running(before: &Value, after: &Value) -> bool {
+    let fields = ["/startedAt", "/syncResult/revision", "/syncResult/revisions"];
+    let [old, new] = [before, after].map(|it| json::at(it, &OPERATION).map(|state| fields.map(|at| state.pointer(at))));
+    // The operation in an imported status has run long ago.
+    let is_imported = old.is_none() && manifest::annotation(after, NOTIFIED_ANNOTATION).is_some();
+    let is_running = |object| ApplicationStatus::of(object).operation_state().is_in_progress();
+    new.is_some() && new != old && !is_imported && !is_running(before) && !is_running(after)
+}
+
+/// Turns an Application whose operation has finished into the Application at the start of that operation.
+fn rewind_to_running(object: &mut Value, before: &Value) {
+    for field in ["health", "sync"] {
+        if let Some(earlier) = json::at(before, &["status", field]) {
+            json::set(object, &["status", field], earlier.clone());
+        }
+    }
+    json::set(object, &["status", "operationState", "phase"], json!("Running"));
+    json::remove(object, &["status", "operationState", "finishedAt"]);
+    json::remove(object, &["status", "operationState", "message"]);
+}

@@ -1,0 +1,149 @@
+//! Announces each fleet event once to each of its destinations.
+
+use serde_json::Value;
+use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, notifications::Subject, rollouts::RolloutView};
+use windlass_notify::{EventSubject, FleetEvent, Mode, Notification};
+use windlass_protocol::{ids::NamespacedName, json, resource::Kind, time::Millis};
+
+use super::{About, Evaluator, Inputs, destination};
+use crate::notifications::{
+    fleet::{self, Signal},
+    outbox::{MESSAGE_AGE_MAX, Outbox},
+};
+
+/// A subject of fleet events, with the metadata that selects its subscribers.
+struct Watched<'a> {
+    about: About<'a>,
+    namespace: &'a str,
+    metadata: &'a dyn Fn() -> EventSubject,
+    mode: Mode,
+}
+
+impl Evaluator {
+    pub(super) fn follow_rollout(&mut self, inputs: &Inputs, change: &Change, outbox: &mut Outbox) {
+        if change.change == ChangeType::Deleted {
+            return;
+        }
+        let (key, record) = (&change.key, &*change.object);
+        let before = change.previous.as_ref().map(|previous| (previous, previous.value()));
+        if let Some((previous, object)) = &before
+            && outbox.progress_mut().baseline.is_some_and(|baseline| previous.revision <= baseline)
+        {
+            let signal = fleet::rollout(&inputs.state, &key.name, object, false);
+            self.announce_object(inputs, (key, previous, object), signal, Mode::Baseline, outbox);
+        }
+        let object = record.value();
+        let is_new_phase = before.is_none_or(|(_, before)| phase(&before) != phase(&object));
+        let signal = fleet::rollout(&inputs.state, &key.name, &object, is_new_phase);
+        self.announce_object(inputs, (key, record, &object), signal, Mode::Send, outbox);
+    }
+
+    pub(super) fn visit_object(
+        &mut self,
+        inputs: &Inputs,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        mode: Mode,
+        outbox: &mut Outbox,
+    ) {
+        let object = record.value();
+        let signal = match key.kind {
+            Kind::Rollout => {
+                let finished_at = Millis::parse_rfc3339(json::text(&object, &["status", "finishedAt"]));
+                let is_recent = finished_at.is_some_and(|at| outbox.wall.since(at) < MESSAGE_AGE_MAX);
+                let was_missed = self.gap.is_some_and(|gap| record.revision > gap);
+                let is_unfinished = self.unfinished_rollouts.remove(&key.name);
+                fleet::rollout(&inputs.state, &key.name, &object, is_recent && (was_missed || is_unfinished))
+            }
+            Kind::Cluster => fleet::cluster(&inputs.state, &key.name.name, &record.uid),
+            _ => fleet::application_set(&key.name, &object),
+        };
+        self.announce_object(inputs, (key, record, &object), signal, mode, outbox);
+    }
+
+    /// Evaluates a hub or the backups.
+    pub(super) fn visit_hubs(&mut self, inputs: &Inputs, subject: &Subject, mode: Mode, outbox: &mut Outbox) {
+        let signal = match subject {
+            Subject::Hub(node) => fleet::hub(&inputs.state, *node, inputs.hubs.get(node).copied()),
+            _ => fleet::backup(&inputs.state),
+        };
+        let about = About { subject, uid: "", project: "" };
+        self.announce(
+            inputs,
+            &Watched { about, namespace: "", metadata: &EventSubject::default, mode },
+            signal,
+            outbox,
+        );
+    }
+
+    fn announce_object(
+        &mut self,
+        inputs: &Inputs,
+        (key, record, object): (&ObjectKey, &ObjectRecord, &Value),
+        signal: Signal,
+        mode: Mode,
+        outbox: &mut Outbox,
+    ) {
+        let about = About { subject: &Subject::Object(key.clone()), uid: &record.uid, project: "" };
+        let metadata = &|| fleet::event_subject(&inputs.state, key, object);
+        let watched = Watched { about, namespace: &key.name.namespace, metadata, mode };
+        if !self.announce(inputs, &watched, signal, outbox) && key.kind == Kind::Rollout {
+            self.unfinished_rollouts.insert(key.name.clone());
+        }
+    }
+
+    /// Returns whether all notifications had room in the queue.
+    fn announce(&mut self, inputs: &Inputs, watched: &Watched<'_>, signal: Signal, outbox: &mut Outbox) -> bool {
+        let About { subject, uid, .. } = watched.about;
+        let mut stored = outbox.subject(subject, uid);
+        let (id, mut event, has_ended) = match signal {
+            Signal::Active { id, event } => (format!("{id}\n"), event, false),
+            Signal::Ended(Some(event)) if !stored.keys.is_empty() => ("ended\n".to_owned(), event, true),
+            Signal::Ended(_) => {
+                outbox.forget(subject);
+                return true;
+            }
+            Signal::Unchanged => return true,
+        };
+        stored.keys.retain(|key, _| key.starts_with(&id));
+        let key_of = |notification: &Notification| {
+            let to = destination(notification);
+            format!("{id}{}/{to}", to.tenant.as_deref().unwrap_or_default())
+        };
+        let (rules, metadata) = (self.settings.rules(watched.namespace), (watched.metadata)());
+        let unsent = |event: &FleetEvent| {
+            let mut notifications = rules.announce(event, &metadata, outbox.wall).notifications;
+            notifications.retain(|notification| !stored.keys.contains_key(&key_of(notification)));
+            notifications
+        };
+        let mut notifications = unsent(&event);
+        // Comparing manifests is expensive, so it is done only for a message that will be sent.
+        if let FleetEvent::ApprovalNeeded { rollout, changes, .. } = &mut event
+            && !notifications.is_empty()
+        {
+            let view = RolloutView::find(&inputs.state, &NamespacedName::new(&rollout.namespace, &rollout.name));
+            *changes = inputs.sources.summarize(&view.map(|view| view.pending_changes()).unwrap_or_default());
+            notifications = unsent(&event);
+        }
+        let mut is_complete = true;
+        for notification in &notifications {
+            if watched.mode == Mode::Baseline || self.enqueue(watched.about, notification, outbox) {
+                stored.keys.insert(key_of(notification), outbox.wall.as_secs());
+            } else {
+                is_complete = false;
+            }
+        }
+        if has_ended && is_complete {
+            stored.keys.clear();
+        } else if has_ended {
+            // The record must not be empty, or the rest of the recovery would never be announced.
+            stored.keys.insert(id, outbox.wall.as_secs());
+        }
+        outbox.set_subject(subject, stored);
+        is_complete
+    }
+}
+
+fn phase(rollout: &Value) -> &str {
+    json::text(rollout, &["status", "phase"])
+}

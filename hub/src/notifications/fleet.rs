@@ -1,0 +1,197 @@
+//! Derives the fleet events from the replicated state: of rollouts, ApplicationSets, clusters, hubs and backups.
+//!
+//! This module does no I/O and reads no clock.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use serde_json::Value;
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State,
+    rollouts::{ResourceDiff, RolloutView},
+    wording,
+};
+use windlass_notify::{EventSubject, FleetEvent, RolloutInfo};
+use windlass_protocol::{
+    ids::NamespacedName,
+    json,
+    resource::{CONTROL_NAMESPACE, Kind, RolloutPhase, WITHHELD_ANNOTATION},
+};
+
+use super::settings::strings;
+use crate::backup::BACKUP_OBJECT;
+
+/// The maximum number of resources that the summary of an approval names.
+const RESOURCES_LISTED_MAX: usize = 10;
+
+/// The current situation of one subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Signal {
+    /// `event` is announced once to each destination, for as long as `id` stays the same.
+    Active { id: String, event: FleetEvent },
+    /// The situation has ended. The event is announced if the situation was.
+    Ended(Option<FleetEvent>),
+    /// There is nothing to announce and nothing to forget.
+    Unchanged,
+}
+
+impl Signal {
+    fn incident(is_active: bool, problem: FleetEvent, recovery: FleetEvent) -> Self {
+        if is_active { Self::Active { id: String::new(), event: problem } } else { Self::Ended(Some(recovery)) }
+    }
+}
+
+/// Returns the situation of a Rollout. The end of a rollout is news only if `has_just_ended`.
+pub(super) fn rollout(state: &State, name: &NamespacedName, object: &Value, has_just_ended: bool) -> Signal {
+    let status = |field| json::text(object, &["status", field]);
+    let has_ended_as = |phase: RolloutPhase| has_just_ended && status("phase") == phase.as_str();
+    let info = || rollout_info(state, name, object);
+    let (id, event) = if status("waitingFor") == "Approval" {
+        let step = status("stepName").to_owned();
+        (format!("approval {step}"), FleetEvent::ApprovalNeeded { rollout: info(), step, changes: String::new() })
+    } else if has_ended_as(RolloutPhase::RolledBack) {
+        let cause = wording::translate(status("message")).into_owned();
+        ("rolled back".to_owned(), FleetEvent::RolloutRolledBack { rollout: info(), cause })
+    // A Rollout also succeeds if all its Applications wait for a manual sync, although it has deployed nothing.
+    } else if has_ended_as(RolloutPhase::Succeeded) && count(object, "proven") > 0 {
+        ("succeeded".to_owned(), FleetEvent::RolloutSucceeded { rollout: info() })
+    } else {
+        return Signal::Unchanged;
+    };
+    Signal::Active { id, event }
+}
+
+fn count(rollout: &Value, field: &str) -> u64 {
+    json::at(rollout, &["status", field]).and_then(Value::as_u64).unwrap_or_default()
+}
+
+fn rollout_info(state: &State, name: &NamespacedName, object: &Value) -> RolloutInfo {
+    let gated = RolloutView::find(state, name).into_iter().flat_map(|view| view.members());
+    let gated = gated.filter_map(|(_, member)| Some(&member.version.as_ref()?.placement.cluster));
+    let steps = state.rollout(name).into_iter().flat_map(|record| &record.spec.steps);
+    let clusters: BTreeSet<&String> = steps.flat_map(|step| &step.members).map(|it| &it.cluster).chain(gated).collect();
+    RolloutInfo {
+        namespace: name.namespace.clone(),
+        name: name.name.clone(),
+        owner: json::text(object, &["spec", "owner", "name"]).to_owned(),
+        revision: json::text(object, &["spec", "revision"]).to_owned(),
+        applications: count(object, "members"),
+        clusters: u64::try_from(clusters.len()).unwrap_or(u64::MAX),
+    }
+}
+
+pub(super) fn application_set(name: &NamespacedName, set: &Value) -> Signal {
+    let id = json::text(set, &["metadata", "annotations", WITHHELD_ANNOTATION]).to_owned();
+    if id.is_empty() {
+        return Signal::Ended(None);
+    }
+    let mut conditions = json::at(set, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
+    let error = conditions.find(|condition| json::text(condition, &["type"]) == "ErrorOccurred");
+    let reason = wording::translate(error.map_or("", |condition| json::text(condition, &["message"]))).into_owned();
+    let NamespacedName { namespace, name } = name.clone();
+    Signal::Active { id, event: FleetEvent::DeletionAwaitingApproval { namespace, name, reason } }
+}
+
+pub(super) fn cluster(state: &State, name: &str, uid: &str) -> Signal {
+    let cluster = || name.to_owned();
+    let is_down = state.silent(uid).is_some();
+    // A cluster whose agent was revoked is no longer marked, but it has not reconnected either.
+    if !is_down && state.cluster(uid).is_none_or(|record| record.session.is_none()) {
+        return Signal::Unchanged;
+    }
+    let problem = FleetEvent::ClusterDisconnected { cluster: cluster() };
+    Signal::incident(is_down, problem, FleetEvent::ClusterReconnected { cluster: cluster() })
+}
+
+pub(super) fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {
+    let Some(record) = state.hub(node).filter(|record| !record.removed) else { return Signal::Ended(None) };
+    let hub = || if record.name.is_empty() { node.to_string() } else { format!("{node} ({})", record.name) };
+    is_up.map_or(Signal::Unchanged, |is_up| {
+        Signal::incident(!is_up, FleetEvent::HubDown { hub: hub() }, FleetEvent::HubRecovered { hub: hub() })
+    })
+}
+
+pub(super) fn backup_key() -> ObjectKey {
+    ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, BACKUP_OBJECT)
+}
+
+pub(super) fn backup(state: &State) -> Signal {
+    let Some(status) = state.object(&backup_key()).map(|record| record.value()) else { return Signal::Unchanged };
+    let error = json::text(&status, &["data", "lastError"]).to_owned();
+    Signal::incident(!error.is_empty(), FleetEvent::BackupFailed { error }, FleetEvent::BackupRecovered)
+}
+
+/// Returns the labels and annotations that subscribe to an object's events: its own and those of its project. A Rollout
+/// uses those of its owner.
+pub(super) fn event_subject(state: &State, key: &ObjectKey, object: &Value) -> EventSubject {
+    let owner = (key.kind == Kind::Rollout).then(|| owner_of(state, object)).flatten().map(ObjectRecord::value);
+    let object = owner.as_ref().unwrap_or(object);
+    let paths = ["/spec/project", "/spec/template/spec/project"];
+    let project = paths.into_iter().find_map(|path| object.pointer(path)?.as_str());
+    let project = project.and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, name)));
+    let annotations = |object: &Value| strings(object, &["metadata", "annotations"]);
+    EventSubject {
+        labels: strings(object, &["metadata", "labels"]),
+        annotations: std::iter::once(annotations(object)).chain(project.map(|it| annotations(&it.value()))).collect(),
+    }
+}
+
+fn owner_of<'a>(state: &'a State, rollout: &Value) -> Option<&'a ObjectRecord> {
+    let kinds = [Kind::ApplicationSet, Kind::AppProject, Kind::Application];
+    let kind = kinds.into_iter().find(|kind| kind.info().name == json::text(rollout, &["spec", "ownerKind"]))?;
+    let [namespace, name] = ["namespace", "name"].map(|field| json::text(rollout, &["spec", "owner", field]));
+    state.object(&ObjectKey::new(kind, namespace, name)).map(|record| &**record)
+}
+
+/// The names of the resources that an approval would change. It contains none of their values.
+#[derive(Debug)]
+pub(super) struct ChangeSummary {
+    applications: usize,
+    compared: usize,
+    /// The number of Applications for each kind, name and type of change.
+    resources: BTreeMap<(String, String, &'static str), usize>,
+}
+
+impl ChangeSummary {
+    pub(super) const fn new(applications: usize) -> Self {
+        Self { applications, compared: 0, resources: BTreeMap::new() }
+    }
+
+    /// Adds the diff that a number of Applications share.
+    pub(super) fn add(&mut self, resources: &[ResourceDiff], applications: usize) {
+        self.compared += applications;
+        let describe = |ResourceDiff { key, states, .. }: &ResourceDiff| {
+            let change = match (states.before.is_null(), states.after.is_null()) {
+                (true, _) => "added",
+                (_, true) => "removed",
+                _ => "changed",
+            };
+            (key.kind.clone(), key.name.clone(), change)
+        };
+        for resource in resources.iter().map(describe).collect::<BTreeSet<_>>() {
+            *self.resources.entry(resource).or_default() += applications;
+        }
+    }
+}
+
+impl fmt::Display for ChangeSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let applications = |count| format!("{count} Application{}", if count == 1 { "" } else { "s" });
+        let mut resources: Vec<_> = self.resources.iter().collect();
+        // Removals come first, because they are the changes that a reviewer must not overlook.
+        resources.sort_by_key(|((.., change), count)| (*change != "removed", std::cmp::Reverse(**count)));
+        let listed = resources.iter().take(RESOURCES_LISTED_MAX);
+        let mut lines: Vec<String> = listed
+            .map(|((kind, name, change), count)| format!("{kind} {name}: {change} in {}", applications(**count)))
+            .collect();
+        if resources.len() > RESOURCES_LISTED_MAX {
+            lines.push(format!("and {} more resources", resources.len() - RESOURCES_LISTED_MAX));
+        }
+        if self.compared < self.applications {
+            lines.push(format!("not compared: {}", applications(self.applications - self.compared)));
+        }
+        f.write_str(&lines.join("\n"))
+    }
+}

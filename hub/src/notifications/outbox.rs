@@ -1,0 +1,332 @@
+//! Decides how the replicated records change when a message is queued, delivered or given up, and enforces their limits.
+//!
+//! This module does no I/O and reads no clock.
+
+use std::collections::BTreeMap;
+
+use windlass_hub_core::{
+    Command,
+    command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
+    notifications::{
+        DeliveryRecord, Destination, MessageHeader, NotificationProgress, NotificationWrite, Notifications, QueueSize,
+        QueuedMessage, Subject, SubjectRecord, ThreadRecord,
+    },
+};
+use windlass_notify::services::StateChange;
+use windlass_protocol::{codec, resource::Kind, time::Millis};
+
+const MIB: usize = 1024 * 1024;
+/// The maximum size of the whole queue.
+const QUEUE_MAX: QueueSize = QueueSize { messages: 20_000, bytes: 64 * MIB };
+/// The maximum share of one central service, so that a service that is down leaves room for the others.
+const SERVICE_QUEUE_MAX: QueueSize = QueueSize { messages: 4_000, bytes: 16 * MIB };
+/// The maximum share of all self-service destinations of one namespace.
+const TENANT_QUEUE_MAX: QueueSize = QueueSize { messages: 500, bytes: 2 * MIB };
+/// The factor by which fleet events may exceed these limits. A storm of Application messages must not displace them.
+const FLEET_HEADROOM: usize = 2;
+/// The size from which a batch takes no further decision. The rest of a command is left for the one in progress.
+const BATCH_BYTES_MAX: usize = ENVELOPE_BYTES_MAX / 2;
+/// The number of attempts for a message that fails in a way that may be temporary.
+pub(super) const ATTEMPTS_MAX: u32 = 12;
+/// The number of attempts for a message that the service rejects. It is low, because later messages wait for it.
+pub(super) const REJECTED_ATTEMPTS_MAX: u32 = 3;
+/// The time after which a queued message is given up.
+pub(super) const MESSAGE_AGE_MAX: Millis = Millis::from_secs(3_600);
+/// The number of successful deliveries that are kept, and separately the number of failed ones.
+pub(super) const DELIVERIES_MAX: usize = 500;
+/// The maximum number of remembered Slack threads and open incidents.
+const THREADS_MAX: usize = 10_000;
+/// The maximum number of conditions about one Application's subscriptions, and separately about its failed deliveries.
+pub(super) const WARNINGS_MAX: usize = 10;
+/// The maximum length of a stored error, in characters.
+const ERROR_CHARS_MAX: usize = 500;
+
+/// The part of the queue that has its own limits: a central service, or a tenant's namespace.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Share {
+    Service(String),
+    Tenant(String),
+}
+
+impl Share {
+    pub(super) fn of(destination: &Destination) -> Self {
+        destination.tenant.clone().map_or_else(|| Self::Service(destination.service.clone()), Self::Tenant)
+    }
+}
+
+/// The reason why a message was not queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoRoom {
+    /// The message fits into the next batch.
+    Batch,
+    Queue,
+}
+
+/// The oldest messages of one destination, which are sent as one request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Attempt {
+    pub(super) destination: Destination,
+    /// The number of the oldest message.
+    pub(super) first: u64,
+    /// The number of messages. More than one are sent as a summary.
+    pub(super) messages: usize,
+    /// The number of earlier attempts for the oldest message.
+    pub(super) earlier: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum AttemptResult {
+    /// The service accepted the message. `thread` is the key of the message's thread, and the change to it.
+    Sent { thread: Option<(String, StateChange)> },
+    /// The attempt failed in a way that may be temporary.
+    Unavailable { reason: String, retry_after: Option<Millis> },
+    /// The service rejected the message, or the message cannot be rendered.
+    Rejected { reason: String },
+}
+
+/// A working copy of the records, and the writes that turn the replicated records into it.
+#[derive(Debug)]
+pub(super) struct Outbox {
+    records: Notifications,
+    writes: Vec<NotificationWrite>,
+    bytes: usize,
+    progress: NotificationProgress,
+    /// The size of each share of the queue, and of the whole queue under `None`. It is computed on first use.
+    sizes: Option<BTreeMap<Option<Share>, QueueSize>>,
+    /// The number of messages that this batch gives up.
+    abandoned: u64,
+    /// The replicated clock.
+    now: Millis,
+    pub(super) wall: Millis,
+}
+
+impl Outbox {
+    pub(super) fn new(records: &Notifications, now: Millis, wall: Millis) -> Self {
+        let (records, progress) = (records.clone(), records.progress());
+        Self { records, writes: Vec::new(), bytes: 0, progress, sizes: None, abandoned: 0, now, wall }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= BATCH_BYTES_MAX || self.writes.len() >= ENVELOPE_OBJECTS_MAX
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    pub(super) const fn abandoned(&self) -> u64 {
+        self.abandoned
+    }
+
+    pub(super) const fn progress_mut(&mut self) -> &mut NotificationProgress {
+        &mut self.progress
+    }
+
+    /// Returns the command that stores the batch, or `None` if nothing has changed.
+    pub(super) fn into_command(mut self) -> Option<Command> {
+        if self.writes.is_empty() && self.progress == self.records.progress() {
+            return None;
+        }
+        self.trim_deliveries();
+        self.trim_threads();
+        self.writes.push(NotificationWrite::Progress(self.progress));
+        Some(Command::Notifications { serial: self.progress.serial, writes: self.writes })
+    }
+
+    /// Returns the record of a subject. It is empty if there is none, or if it belongs to an earlier object of that name.
+    pub(super) fn subject(&self, subject: &Subject, uid: &str) -> SubjectRecord {
+        let stored = self.records.subject(subject).filter(|record| record.uid == uid).cloned();
+        stored.unwrap_or_else(|| SubjectRecord { uid: uid.to_owned(), ..SubjectRecord::default() })
+    }
+
+    pub(super) fn has_subject(&self, subject: &Subject) -> bool {
+        self.records.subject(subject).is_some()
+    }
+
+    /// Stores the record of a subject if it has changed. An empty record is removed.
+    pub(super) fn set_subject(&mut self, subject: &Subject, record: SubjectRecord) {
+        let record = Some(record).filter(|record| !record.keys.is_empty() || record.warnings().next().is_some());
+        if self.records.subject(subject) != record.as_ref() {
+            self.write(NotificationWrite::Subject(subject.clone(), record));
+        }
+    }
+
+    pub(super) fn forget(&mut self, subject: &Subject) {
+        self.set_subject(subject, SubjectRecord::default());
+    }
+
+    /// Appends a message to the queue of its destination.
+    pub(super) fn enqueue(&mut self, to: Destination, header: MessageHeader, content: &str) -> Result<(), NoRoom> {
+        let is_about_application = matches!(&header.subject, Subject::Object(key) if key.kind == Kind::Application);
+        let factor = if is_about_application { 1 } else { FLEET_HEADROOM };
+        let share_max = if to.tenant.is_some() { TENANT_QUEUE_MAX } else { SERVICE_QUEUE_MAX };
+        let limits = [(None, QUEUE_MAX), (Some(Share::of(&to)), share_max)];
+        let is_batch_full = self.is_full();
+        let sizes = self.sizes.get_or_insert_with(|| sizes(&self.records));
+        let fits = |(share, most): &(Option<Share>, QueueSize)| {
+            let size = sizes.get(share).copied().unwrap_or_default();
+            size.messages < most.messages * factor && size.bytes + content.len() <= most.bytes * factor
+        };
+        if !limits.iter().all(fits) {
+            return Err(NoRoom::Queue);
+        }
+        if is_batch_full {
+            return Err(NoRoom::Batch);
+        }
+        for (share, _) in limits {
+            add(sizes.entry(share).or_default(), QueueSize { messages: 1, bytes: content.len() });
+        }
+        let message = QueuedMessage { header, queued_at: self.now, content: content.into() };
+        let number = self.next_number();
+        self.write(NotificationWrite::Message(to, number, Some(message)));
+        Ok(())
+    }
+
+    /// Records the result of an attempt. It has no effect if the result is already recorded. `exists` tests whether an
+    /// Application still exists with a UID.
+    pub(super) fn finish(&mut self, attempt: &Attempt, result: &AttemptResult, exists: Exists<'_>) {
+        let to = &attempt.destination;
+        let queue = self.records.queue(to).take(attempt.messages);
+        let mut messages: Vec<(u64, QueuedMessage)> = queue.map(|(number, it)| (number, it.clone())).collect();
+        let Some((_, oldest)) = messages
+            .first_mut()
+            .filter(|(number, it)| *number == attempt.first && it.header.attempts == attempt.earlier)
+        else {
+            return;
+        };
+        oldest.header.attempts += 1;
+        let (reason, attempts_max) = match result {
+            AttemptResult::Sent { thread } => {
+                oldest.header.error.clear();
+                thread.iter().for_each(|(key, change)| self.change_thread(to, key, change));
+                return self.retire(to, messages, exists);
+            }
+            AttemptResult::Unavailable { reason, .. } => (reason, ATTEMPTS_MAX),
+            AttemptResult::Rejected { reason } => (reason, REJECTED_ATTEMPTS_MAX),
+        };
+        // An empty error would mark the delivery as successful.
+        oldest.header.error = shorten(if reason.is_empty() { "unknown error" } else { reason });
+        if oldest.header.attempts < attempts_max {
+            self.write(NotificationWrite::Message(to.clone(), attempt.first, Some(oldest.clone())));
+        } else {
+            self.retire(to, messages, exists);
+        }
+    }
+
+    /// Gives up the messages that have waited for too long, except at destinations with an attempt in progress.
+    pub(super) fn expire(&mut self, is_busy: impl Fn(&Destination) -> bool, exists: Exists<'_>) {
+        let (records, now) = (self.records.clone(), self.now);
+        for (to, _) in records.destinations().filter(|(to, _)| !is_busy(to)) {
+            for (number, message) in records.queue(to).take_while(|(_, it)| now.since(it.queued_at) > MESSAGE_AGE_MAX) {
+                if self.is_full() {
+                    return;
+                }
+                let mut message = message.clone();
+                let (minutes, last) = (MESSAGE_AGE_MAX.as_secs() / 60, &message.header.error);
+                let cause = if last.is_empty() { "earlier messages to this destination were delayed" } else { last };
+                message.header.error = shorten(&format!("not delivered within {minutes} minutes: {cause}"));
+                self.retire(to, vec![(number, message)], exists);
+            }
+        }
+    }
+
+    /// Moves messages from the queue to the list of deliveries. They have failed if the first one has an error.
+    fn retire(&mut self, to: &Destination, messages: Vec<(u64, QueuedMessage)>, exists: Exists<'_>) {
+        let Some(header) = messages.first().map(|(_, message)| message.header.clone()) else { return };
+        let (count, error) = (u32::try_from(messages.len()).unwrap_or(u32::MAX), header.error.clone());
+        let record = DeliveryRecord { header, destination: to.clone(), messages: count, finished_at: self.wall };
+        self.abandoned += if record.has_failed() { u64::from(count) } else { 0 };
+        let number = self.next_number();
+        self.write(NotificationWrite::Delivery(number, Some(record)));
+        self.sizes = None;
+        for (number, QueuedMessage { header, .. }) in messages {
+            self.write(NotificationWrite::Message(to.clone(), number, None));
+            // The records of all Applications in a large summary may not fit. The delivery record covers the rest.
+            if self.bytes < BATCH_BYTES_MAX && exists(&header.subject, &header.uid) {
+                self.set_failure(to, &header, &error);
+            }
+        }
+    }
+
+    /// Sets the condition about a destination, or clears it if `error` is empty.
+    fn set_failure(&mut self, to: &Destination, header: &MessageHeader, error: &str) {
+        let mut record = self.subject(&header.subject, &header.uid);
+        record.failures.remove(to);
+        if !error.is_empty() && record.failures.len() < WARNINGS_MAX {
+            let trigger = &header.trigger;
+            let message = format!(
+                "The notification {trigger} was not delivered to {to}: {error}. Check the service's settings, and run \
+                 `windlass notifications list --status failed` for details"
+            );
+            record.failures.insert(to.clone(), message);
+        }
+        self.set_subject(&header.subject, record);
+    }
+
+    fn change_thread(&mut self, to: &Destination, key: &str, change: &StateChange) {
+        let known = self.records.thread(to, key).map(|thread| thread.value.clone());
+        let value = match change {
+            StateChange::Keep => known.clone(),
+            StateChange::Set(value) => Some(value.clone()),
+            StateChange::Remove => None,
+        };
+        if known.is_some() || value.is_some() {
+            let record = value.map(|value| ThreadRecord { value, used_at: self.now });
+            self.write(NotificationWrite::Thread(to.clone(), key.to_owned(), record));
+        }
+    }
+
+    fn trim_deliveries(&mut self) {
+        let records = self.records.clone();
+        for has_failed in [false, true] {
+            let same = records.deliveries().rev().filter(|(_, record)| record.has_failed() == has_failed);
+            same.skip(DELIVERIES_MAX).for_each(|(number, _)| self.write(NotificationWrite::Delivery(number, None)));
+        }
+    }
+
+    fn trim_threads(&mut self) {
+        let records = self.records.clone();
+        let excess = records.threads().len().saturating_sub(THREADS_MAX);
+        if excess == 0 {
+            return;
+        }
+        let mut threads: Vec<_> = records.threads().collect();
+        threads.select_nth_unstable_by_key(excess, |(_, thread)| thread.used_at);
+        for ((to, key), _) in threads.into_iter().take(excess) {
+            self.write(NotificationWrite::Thread(to.clone(), key.clone(), None));
+        }
+    }
+
+    const fn next_number(&mut self) -> u64 {
+        self.progress.next_number += 1;
+        self.progress.next_number - 1
+    }
+
+    fn write(&mut self, write: NotificationWrite) {
+        self.bytes += codec::to_bytes(&write, ENVELOPE_BYTES_MAX).map_or(ENVELOPE_BYTES_MAX, |bytes| bytes.len());
+        self.records.write(write.clone());
+        self.writes.push(write);
+    }
+}
+
+/// A test of whether a subject is an Application that exists with a UID. Only such a subject gets conditions.
+pub(super) type Exists<'a> = &'a dyn Fn(&Subject, &str) -> bool;
+
+/// Cuts a message to the length that is stored.
+pub(super) fn shorten(text: &str) -> String {
+    text.chars().take(ERROR_CHARS_MAX).collect()
+}
+
+fn sizes(records: &Notifications) -> BTreeMap<Option<Share>, QueueSize> {
+    let mut sizes = BTreeMap::new();
+    for (destination, size) in records.destinations() {
+        add(sizes.entry(None).or_default(), size);
+        add(sizes.entry(Some(Share::of(destination))).or_default(), size);
+    }
+    sizes
+}
+
+const fn add(sum: &mut QueueSize, size: QueueSize) {
+    sum.messages += size.messages;
+    sum.bytes += size.bytes;
+}

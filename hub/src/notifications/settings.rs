@@ -1,0 +1,176 @@
+//! Reads the notification settings from the replicated state, and parses them again only when they change.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::Value;
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, notifications::Destination};
+use windlass_hub_state::sealing::Sealer;
+use windlass_notify::{
+    CONFIG_MAP, Rules, SECRET, Scope, Secrets, Settings, StringMap, is_self_service_enabled, services::ServiceKind,
+};
+use windlass_protocol::{
+    ids::StateRevision,
+    json,
+    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+};
+
+use super::pacing::Audience;
+
+const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
+
+/// The resource versions of the ConfigMap and the Secret of one namespace.
+type Versions = [Option<StateRevision>; 2];
+
+/// The settings of one namespace.
+#[derive(Debug)]
+struct Parsed {
+    versions: Versions,
+    settings: Arc<Settings>,
+    has_global_subscriptions: bool,
+    reads_details: bool,
+    reads_clock: bool,
+}
+
+/// The central settings and those of the tenants.
+#[derive(Debug)]
+pub(super) struct SettingsCache {
+    /// The resource versions of the two ConfigMaps that `is_self_service` and `url` come from.
+    general_versions: Versions,
+    is_self_service: bool,
+    url: String,
+    central: Parsed,
+    tenants: BTreeMap<String, Parsed>,
+}
+
+impl Default for SettingsCache {
+    fn default() -> Self {
+        let central = Parsed::new(Scope::Central { self_service: false }, &StringMap::new(), &Secrets::new(), "");
+        let tenants = BTreeMap::new();
+        Self { general_versions: [None; 2], is_self_service: false, url: String::new(), central, tenants }
+    }
+}
+
+impl SettingsCache {
+    /// Brings the settings up to date, and returns whether they have changed.
+    pub(super) fn refresh(&mut self, state: &State, sealer: &Sealer) -> bool {
+        let general = [PARAMETERS_CONFIG_MAP, SETTINGS_CONFIG_MAP]
+            .map(|name| state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, name)));
+        let general_versions = general.map(|record| record.map(|record| record.revision));
+        let mut is_all_new = false;
+        if std::mem::replace(&mut self.general_versions, general_versions) != general_versions {
+            let [parameters, mut settings] = general.map(|record| data(record.map(|record| &**record)));
+            let new = (is_self_service_enabled(&parameters), settings.remove("url").unwrap_or_default());
+            is_all_new = (new.0, &new.1) != (self.is_self_service, &self.url);
+            (self.is_self_service, self.url) = new;
+        }
+        let mut has_changed = is_all_new || self.central.versions != versions(state, CONTROL_NAMESPACE);
+        if has_changed {
+            self.central = self.parse(state, sealer, CONTROL_NAMESPACE);
+        }
+        let mut known = std::mem::take(&mut self.tenants);
+        let is_self_service = self.is_self_service;
+        let config_maps = state.objects(Kind::ConfigMap, None).take_while(|_| is_self_service);
+        for (key, _) in config_maps.filter(|(key, _)| key.name.name == CONFIG_MAP) {
+            let namespace = &key.name.namespace;
+            if namespace != CONTROL_NAMESPACE {
+                let current =
+                    known.remove(namespace).filter(|it| !is_all_new && it.versions == versions(state, namespace));
+                has_changed |= current.is_none();
+                let parsed = current.unwrap_or_else(|| self.parse(state, sealer, namespace));
+                self.tenants.insert(namespace.clone(), parsed);
+            }
+        }
+        has_changed || !known.is_empty()
+    }
+
+    fn parse(&self, state: &State, sealer: &Sealer, namespace: &str) -> Parsed {
+        let scope = match namespace {
+            CONTROL_NAMESPACE => Scope::Central { self_service: self.is_self_service },
+            _ => Scope::Tenant { namespace: namespace.to_owned() },
+        };
+        let [config_map, secret] = objects(state, namespace);
+        let secrets = secret.map(|record| decrypt(sealer, namespace, record)).unwrap_or_default();
+        Parsed { versions: versions(state, namespace), ..Parsed::new(scope, &data(config_map), &secrets, &self.url) }
+    }
+
+    /// Returns the settings that apply to an object in `namespace`.
+    pub(super) fn rules(&self, namespace: &str) -> Rules<'_> {
+        Rules { central: &self.central.settings, tenant: self.tenants.get(namespace).map(|it| &*it.settings) }
+    }
+
+    /// Returns the settings that define a destination's service, unless the tenant's settings no longer apply.
+    pub(super) fn of(&self, destination: &Destination) -> Option<&Arc<Settings>> {
+        let parsed = destination.tenant.as_ref().map_or(Some(&self.central), |namespace| self.tenants.get(namespace));
+        parsed.map(|parsed| &parsed.settings)
+    }
+
+    pub(super) fn audience(&self, destination: &Destination) -> Audience {
+        use ServiceKind::{Email, GoogleChat, Mattermost, Slack, Teams, Telegram};
+
+        match self.of(destination).and_then(|settings| settings.service(&destination.service)).map(|it| it.kind()) {
+            Some(Email | GoogleChat | Mattermost | Slack | Teams | Telegram) => Audience::People,
+            _ => Audience::Programs,
+        }
+    }
+
+    pub(super) fn has_global_subscriptions(&self) -> bool {
+        self.all().any(|parsed| parsed.has_global_subscriptions)
+    }
+
+    /// Returns whether a trigger for `namespace` may read a status field that is added when an Application is read.
+    pub(super) fn reads_details(&self, namespace: &str) -> bool {
+        self.central.reads_details || self.tenants.get(namespace).is_some_and(|parsed| parsed.reads_details)
+    }
+
+    /// Returns whether a trigger can become true although the Application does not change.
+    pub(super) fn reads_clock(&self) -> bool {
+        self.all().any(|parsed| parsed.reads_details || parsed.reads_clock)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Parsed> {
+        std::iter::once(&self.central).chain(self.tenants.values())
+    }
+}
+
+impl Parsed {
+    fn new(scope: Scope, data: &StringMap, secrets: &Secrets, url: &str) -> Self {
+        let settings = Arc::new(Settings::parse(scope, data, secrets).with_default_url(url));
+        let rules = Rules { central: &settings, tenant: None };
+        Self {
+            versions: [None; 2],
+            has_global_subscriptions: data.contains_key("subscriptions"),
+            reads_details: rules.reads_details(),
+            reads_clock: rules.reads_clock(),
+            settings,
+        }
+    }
+}
+
+fn objects<'a>(state: &'a State, namespace: &str) -> [Option<&'a ObjectRecord>; 2] {
+    [(Kind::ConfigMap, CONFIG_MAP), (Kind::Secret, SECRET)]
+        .map(|(kind, name)| state.object(&ObjectKey::new(kind, namespace, name)).map(|record| &**record))
+}
+
+fn versions(state: &State, namespace: &str) -> Versions {
+    objects(state, namespace).map(|record| record.map(|record| record.revision))
+}
+
+/// Returns the data of a ConfigMap.
+pub(super) fn data(record: Option<&ObjectRecord>) -> StringMap {
+    record.map(|record| strings(&record.value(), &["data"])).unwrap_or_default()
+}
+
+/// Returns the string entries of the map at `path`.
+pub(super) fn strings(object: &Value, path: &[&str]) -> StringMap {
+    let entries = json::at(object, path).and_then(Value::as_object).into_iter().flatten();
+    entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+}
+
+fn decrypt(sealer: &Sealer, namespace: &str, record: &ObjectRecord) -> Secrets {
+    let mut secret = record.value();
+    if let Some(Err(error)) = record.sealed.as_ref().map(|sealed| sealer.join_secret(&mut secret, sealed)) {
+        tracing::error!(%error, namespace, "cannot decrypt {SECRET}; notifications that need its keys will fail");
+    }
+    strings(&secret, &["data"]).into_iter().filter_map(|(key, text)| Some((key, STANDARD.decode(text).ok()?))).collect()
+}

@@ -1,0 +1,210 @@
+//! The data that notifications read from outside the replicated state: commits, manifests and agents' reports.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use serde_json::Value;
+use tokio::{
+    runtime::Handle,
+    time::{Instant, timeout},
+};
+use windlass_hub_api::{Backend as _, application_with_status};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State,
+    planner::PreparedApplication,
+    rollouts::{PendingChange, changed_resources},
+};
+use windlass_hub_state::{repositories::Repositories, sealing::Sealer};
+use windlass_notify::{AppDetails, CommitMetadata, LookupError, Repository};
+use windlass_protocol::{
+    application,
+    ids::{Digest, NamespacedName},
+    json, manifest,
+    resource::{ApplicationSource, parse},
+    sources,
+};
+
+use super::fleet::ChangeSummary;
+use crate::api_backend::NodeBackend;
+
+/// The time limit for reading a commit, which the hub may have to fetch first.
+pub(super) const LOOKUP_TIME_MAX: Duration = Duration::from_secs(20);
+/// The maximum number of commits that are read at the same time.
+const LOOKUPS_MAX: usize = 8;
+/// The maximum number of remembered commits.
+const COMMITS_MAX: usize = 1_000;
+/// The time for which a failed lookup is not repeated.
+const FAILURE_MEMORY: Duration = Duration::from_secs(30);
+/// The maximum length of a commit message, in characters.
+const COMMIT_MESSAGE_CHARS_MAX: usize = 10_000;
+/// The maximum number of pairs of bundles that are compared for the summary of an approval.
+const COMPARISONS_MAX: usize = 50;
+/// The time limit for that summary. No other trigger is evaluated in the meantime.
+const COMPARISON_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The inputs of an evaluation that are not in the replicated state. The methods may block.
+pub(super) trait Sources: Repository {
+    fn sealer(&self) -> &Sealer;
+
+    /// Returns an Application with the status that API clients see.
+    fn application(&self, state: &State, key: &ObjectKey, record: &ObjectRecord) -> Value;
+
+    /// Returns a summary of the resources that change.
+    fn summarize(&self, changes: &[PendingChange]) -> String;
+
+    /// Returns a number that increases whenever a lookup in a repository finishes.
+    fn finished_lookups(&self) -> u64;
+}
+
+/// The project, repository URL and revision of a commit. The project selects the credentials.
+type CommitKey = (String, String, String);
+
+#[derive(Debug)]
+struct Lookup {
+    started: Instant,
+    result: Result<CommitMetadata, LookupError>,
+}
+
+#[derive(Debug, Default)]
+struct Lookups {
+    commits: Mutex<BTreeMap<CommitKey, Lookup>>,
+    finished: AtomicU64,
+}
+
+impl Lookups {
+    fn commits(&self) -> MutexGuard<'_, BTreeMap<CommitKey, Lookup>> {
+        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The [`Sources`] of a running hub.
+#[derive(Debug)]
+pub(super) struct HubSources {
+    backend: Arc<NodeBackend>,
+    runtime: Handle,
+    lookups: Arc<Lookups>,
+}
+
+impl HubSources {
+    pub(super) fn new(backend: Arc<NodeBackend>) -> Self {
+        Self { backend, runtime: Handle::current(), lookups: Arc::default() }
+    }
+
+    /// Returns whether the Application's project permits its sources. Otherwise a template could read the commits of
+    /// any repository that the hub has credentials for.
+    fn is_permitted(&self, application: &Value) -> bool {
+        let state = self.backend.replica.state();
+        let name = NamespacedName::new(manifest::namespace(application), manifest::name(application));
+        let repositories = Repositories::new(&state, &self.backend.sealer);
+        let prepared = repositories.applications(&state).prepare(&name, &ObjectRecord::unstored(application));
+        matches!(prepared, PreparedApplication::Render(_))
+    }
+
+    fn start_lookup(&self, key: CommitKey, source: ApplicationSource) {
+        let (backend, lookups) = (Arc::clone(&self.backend), Arc::clone(&self.lookups));
+        self.runtime.spawn(async move {
+            let (project, _, revision) = &key;
+            let result = match timeout(LOOKUP_TIME_MAX, backend.authorship(project, &source, revision)).await {
+                Ok(Ok(Some(commit))) => Ok(CommitMetadata {
+                    message: commit.message.chars().take(COMMIT_MESSAGE_CHARS_MAX).collect(),
+                    author: commit.author,
+                    date: commit.at.unwrap_or_default(),
+                    tags: Vec::new(),
+                }),
+                Ok(Ok(None)) => Err(format!("{revision:?} is not the full ID of a Git commit")),
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(_) => Err("timed out waiting for the repository".to_owned()),
+            };
+            lookups
+                .commits()
+                .insert(key, Lookup { started: Instant::now(), result: result.map_err(LookupError::Failed) });
+            lookups.finished.fetch_add(1, Ordering::Relaxed);
+        });
+    }
+}
+
+impl Repository for HubSources {
+    fn commit_metadata(&self, application: &Value, revision: &str) -> Result<CommitMetadata, LookupError> {
+        let source = git_source(application, revision)
+            .ok_or_else(|| LookupError::Failed("the Application has no Git source".to_owned()))?;
+        if !self.is_permitted(application) {
+            return Err(LookupError::Failed("the Application is invalid or not permitted by its project".to_owned()));
+        }
+        let url = json::text(source, &["repoURL"]);
+        let key = (application::project(application).to_owned(), url.to_owned(), revision.to_owned());
+        let mut commits = self.lookups.commits();
+        commits.retain(|_, lookup| lookup.result.is_ok() || lookup.started.elapsed() < FAILURE_MEMORY);
+        if let Some(lookup) = commits.get(&key) {
+            return lookup.result.clone();
+        }
+        if commits.values().filter(|lookup| lookup.result == Err(LookupError::Pending)).count() < LOOKUPS_MAX {
+            let source =
+                parse::<ApplicationSource>("source", source).map_err(|it| LookupError::Failed(it.to_string()))?;
+            let oldest = commits.iter().min_by_key(|(_, lookup)| lookup.started).map(|(key, _)| key.clone());
+            if let Some(oldest) = oldest.filter(|_| commits.len() >= COMMITS_MAX) {
+                commits.remove(&oldest);
+            }
+            commits.insert(key.clone(), Lookup { started: Instant::now(), result: Err(LookupError::Pending) });
+            self.start_lookup(key, source.value);
+        }
+        Err(LookupError::Pending)
+    }
+
+    fn app_details(&self, application: &Value) -> Result<AppDetails, LookupError> {
+        Ok(AppDetails::from_source(application, ""))
+    }
+}
+
+/// Returns the source that is at `revision`, or else the first Git source.
+fn git_source<'a>(application: &'a Value, revision: &str) -> Option<&'a Value> {
+    let all = sources::of_application(application);
+    let lists = ["/status/sync/revisions", "/status/operationState/syncResult/revisions"];
+    let index =
+        lists.into_iter().find_map(|path| application.pointer(path)?.as_array()?.iter().position(|it| it == revision));
+    index
+        .and_then(|index| all.get(index))
+        .or_else(|| all.iter().find(|source| json::text(source, &["chart"]).is_empty()))
+}
+
+impl Sources for HubSources {
+    fn sealer(&self) -> &Sealer {
+        &self.backend.sealer
+    }
+
+    fn application(&self, state: &State, key: &ObjectKey, record: &ObjectRecord) -> Value {
+        application_with_status(state, &*self.backend, key, record)
+    }
+
+    fn summarize(&self, changes: &[PendingChange]) -> String {
+        let mut pairs: BTreeMap<(Option<Digest>, Digest), usize> = BTreeMap::new();
+        for change in changes {
+            *pairs
+                .entry((change.from.as_ref().map(|from| from.bundle.digest), change.to.bundle.digest))
+                .or_default() += 1;
+        }
+        let mut summary = ChangeSummary::new(changes.len());
+        let deadline = Instant::now() + COMPARISON_TIME_MAX;
+        let read = |digest: Digest| {
+            self.runtime
+                .block_on(async { tokio::time::timeout_at(deadline, self.backend.bundle(&digest)).await.ok()?.ok() })
+        };
+        for ((from, to), applications) in
+            pairs.into_iter().take(COMPARISONS_MAX).take_while(|_| Instant::now() < deadline)
+        {
+            if let Some((before, after)) = from.map_or_else(|| Some(Vec::new()), &read).zip(read(to)) {
+                summary.add(&changed_resources(before, after, &[]), applications);
+            }
+        }
+        summary.to_string()
+    }
+
+    fn finished_lookups(&self) -> u64 {
+        self.lookups.finished.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests of the queue and of the evaluation.
+
+mod evaluation;
+mod queue;

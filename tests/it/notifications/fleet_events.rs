@@ -1,0 +1,111 @@
+//! Tests that a rollout over several clusters, a blocked deletion and a lost cluster each cause one message.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey,
+    command::{Part, Write},
+    rollouts::RolloutView,
+};
+use windlass_protocol::{
+    json,
+    resource::{DECISION_ANNOTATION, Kind, ROLLOUT_POLICY_ANNOTATION},
+};
+use windlass_tests::{GitServer, Workdir, scenario};
+
+use super::{MockService, config_map};
+use crate::embedded::Fleet;
+
+async fn edit(fleet: &Fleet, key: ObjectKey, path: &[&str], value: Value) -> Result<()> {
+    let mut object = fleet.node.replica.state().object(&key).context("the object does not exist")?.value();
+    json::set(&mut object, path, value);
+    fleet.write(Write::Replace { key, part: Part::Main, body: object.to_string(), sealed: None }).await
+}
+
+async fn approve(fleet: &Fleet) -> Result<()> {
+    let name = RolloutView::all(&fleet.node.replica.state()).last().context("there is no rollout")?.name.clone();
+    let path = ["metadata", "annotations", DECISION_ANNOTATION];
+    edit(fleet, ObjectKey { kind: Kind::Rollout, name }, &path, json!("approve")).await
+}
+
+/// Waits for the message with this number, and checks that it contains all `facts`.
+async fn expect(mock: &MockService, number: usize, facts: &[&str]) -> Result<()> {
+    let body = mock.until("/hook", number).await?.pop().context("no request")?.body;
+    ensure!(facts.iter().all(|fact| body.contains(fact)), "{body} lacks one of {facts:?}");
+    Ok(())
+}
+
+fn application_set(url: &str) -> Value {
+    let elements = json!([{"name": "east"}, {"name": "west"}]);
+    json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
+        "metadata": {"name": "shop", "annotations": {"windlass.io/deletion-budget": "0"}},
+        "spec": {
+            "generators": [{"list": {"elements": elements}}],
+            "template": {"metadata": {"name": "{{name}}"}, "spec": {
+                "project": "default", "source": {"repoURL": url, "path": "web", "targetRevision": "main"},
+                "destination": {"name": "{{name}}", "namespace": "default"},
+                "syncPolicy": {"automated": {}, "retry": {"limit": 1, "backoff": {"duration": "100ms"}}},
+            }},
+        },
+    })
+}
+
+#[test]
+fn each_fleet_event_is_one_message() -> Result<()> {
+    scenario(async {
+        let (poll, silence) = (Duration::from_millis(200), Duration::from_secs(4));
+        let fleet = Fleet::start_with(|config| (config.git_poll, config.agent_silence) = (poll, silence)).await?;
+        let (mock, repositories) = (MockService::start().await?, Workdir::new("repositories")?);
+        let triggers = "[on-approval-needed, on-rollout-succeeded, on-rollout-rolled-back, on-deletion-awaiting-approval, \
+                        on-cluster-disconnected]";
+        let settings = json!({
+            "context": "argocdUrl: https://hub.example",
+            "service.webhook.hook": format!("url: {}/hook", mock.url),
+            "subscriptions": format!("- recipients: [hook]\n  triggers: {triggers}"),
+        });
+        fleet.create(Kind::ConfigMap, &config_map(&settings)).await?;
+        let mut agents = [fleet.join(1, "east", "https://east").await?, fleet.join(2, "west", "https://west").await?];
+        let git = GitServer::start(repositories.path()).await?;
+        let repository = git.create("shop")?;
+        let commit = |name: &str| {
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
+            repository.write(&format!("web/{name}.yaml"), &map.to_string())?;
+            repository.commit_and_push(name).map(drop)
+        };
+        commit("one")?;
+        fleet.create(Kind::ApplicationSet, &application_set(repository.url())).await?;
+        expect(&mock, 1, &["on-rollout-succeeded"]).await?;
+
+        let spec = json!({"approval": true, "minReady": "0s"});
+        let policy = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "asked"}, "spec": spec});
+        fleet.create(Kind::RolloutPolicy, &policy).await?;
+        let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "shop");
+        edit(&fleet, set.clone(), &["metadata", "annotations", ROLLOUT_POLICY_ANNOTATION], json!("asked")).await?;
+        commit("two")?;
+        let link = "https://hub.example/rollouts/argocd/shop";
+        expect(&mock, 2, &["on-approval-needed", link, "ConfigMap two: added in 2 Applications"]).await?;
+        approve(&fleet).await?;
+        expect(&mock, 3, &["on-rollout-succeeded", r#""clusters":2"#]).await?;
+
+        agents
+            .iter()
+            .for_each(|agent| agent.cluster.with(|cluster| cluster.faults.reject("ConfigMap", "three", "over quota")));
+        commit("three")?;
+        expect(&mock, 4, &["on-approval-needed"]).await?;
+        approve(&fleet).await?;
+        expect(&mock, 5, &["on-rollout-rolled-back", "over quota"]).await?;
+
+        agents[1].stop();
+        expect(&mock, 6, &["on-cluster-disconnected", "west"]).await?;
+        fleet.restart(&mut agents[1]);
+        expect(&mock, 7, &["on-cluster-reconnected", "west"]).await?;
+
+        edit(&fleet, set, &["spec", "generators"], json!([{"list": {"elements": [{"name": "east"}]}}])).await?;
+        expect(&mock, 8, &["on-deletion-awaiting-approval", "windlass appset approve"]).await?;
+        fleet.stop().await;
+        Ok(())
+    })
+}
