@@ -192,7 +192,8 @@ impl Uplink {
                 }
                 Err(error) if matches!(error.downcast_ref(), Some(RecordError::Replaced)) => {
                     tracing::info!(
-                        "another agent replica is enrolling; this replica will use the identity that the other replica receives"
+                        "another agent replica is enrolling; this replica will use the identity that the other \
+                         replica receives"
                     );
                     sleep(backoff.next_delay(self.number())).await;
                 }
