@@ -46,6 +46,7 @@ mod sign_in;
 mod size;
 mod sources;
 mod tidy;
+mod trigger_conditions;
 mod tutorials;
 mod unauthenticated;
 mod upgrade;
