@@ -3,6 +3,7 @@
 mod http;
 mod mailpit;
 mod mock;
+mod recorded;
 #[path = "../../../tests/harness/skip.rs"]
 mod skip;
 mod smtp;
