@@ -17,8 +17,8 @@ use crate::config::LogFormat;
 /// The log filter that applies if `RUST_LOG` is not set: info for the agent, and warnings for libraries. The
 /// Kubernetes client and the certificate verifier are off, because they log every failed request, and the agent reports
 /// these failures itself. The client's TLS warnings, such as a CA bundle that cannot be reloaded, stay on.
-const FILTER_DEFAULT: &str =
-    "warn,windlass_agent=info,kube_client::client=off,kube_client::client::tls=warn,rustls_platform_verifier=off";
+const FILTER_DEFAULT: &str = "warn,windlass_agent=info,windlass_metrics=info,\
+    kube_client::client=off,kube_client::client::tls=warn,rustls_platform_verifier=off";
 
 /// The name of the agent's cluster as a JSON string, once the agent has read its identity.
 static CLUSTER: Mutex<Option<String>> = Mutex::new(None);
@@ -83,6 +83,7 @@ mod tests {
             assert!(!enabled!(target: "kube_client::client::builder", Level::ERROR));
             assert!(!enabled!(target: "rustls_platform_verifier::verification::others", Level::ERROR));
             assert!(enabled!(target: "kube_client::client::tls::rustls_tls", Level::WARN));
+            assert!(enabled!(target: "windlass_metrics::listener", Level::INFO));
         });
     }
 }
