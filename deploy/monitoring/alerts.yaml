@@ -212,7 +212,7 @@ spec:
             summary: 'The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30 days.'
             runbook: deploy/docs/how-to/runbooks.md#windlasscertificateexpiring
         - alert: WindlassLimitNearlyReached
-          expr: windlass_limit_used{limit!~"renderers|api_requests|event_queue"} / windlass_limit > 0.8
+          expr: windlass_limit_used{limit!~"renderers|api_requests|event_queue|hubs"} / windlass_limit > 0.8
           for: 15m
           labels:
             severity: warning
