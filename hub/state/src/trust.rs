@@ -55,8 +55,8 @@ const ROOT_LIFE: Millis = Millis::from_secs(10 * 365 * 24 * 3600);
 const ROOT_KEY_FILE: &str = "root.key.sealed";
 /// Lifetime of the certificate for a hub's issuing key (its intermediate CA).
 const ISSUER_LIFE: Millis = Millis::from_secs(5 * 365 * 24 * 3600);
-/// How long a hub's own certificate is valid both before and after it is issued, which happens at each start. This
-/// tolerates a clock that is a year off. The total stays below 825 days, the most that some clients accept.
+/// How long a hub's own certificate is valid both before and after it is issued. This tolerates a clock that is a
+/// year off. The total stays below 825 days, the most that some clients accept.
 const HUB_LIFE: Millis = Millis::from_secs(400 * 24 * 3600);
 
 /// The part of the hub's configuration that concerns keys and certificates.
@@ -249,6 +249,11 @@ impl Trust {
         let identity = Identity::new(&keys.presented_chain(&chain), key)?;
         self.hub_expiry.store(identity.describe().not_after_unix, Ordering::Relaxed);
         Ok(identity)
+    }
+
+    /// Returns whether the hub's own certificate expires within half of [`HUB_LIFE`].
+    pub(crate) fn is_renewal_due(&self, now: Millis) -> bool {
+        self.hub_expiry.load(Ordering::Relaxed) <= now.as_secs().saturating_add(HUB_LIFE.as_secs() / 2)
     }
 
     /// Returns the name and the expiry in Unix seconds of each certificate that this hub depends on.

@@ -1,4 +1,4 @@
-//! Updates the TLS configuration of a running hub's listeners when the trusted roots in the state change.
+//! Updates the TLS configuration of a running hub's listeners when the trusted roots change or its certificate ages.
 
 use std::{sync::Arc, time::Duration};
 
@@ -64,7 +64,7 @@ pub async fn follow_trust_bundle(
 fn follow(trust: &Trust, sealer: &Sealer, replica: &Replica, listeners: &Listeners) -> anyhow::Result<()> {
     let state = replica.state();
     let (node, now) = (replica.raft().identity().node, replica.time_of_day());
-    if !trust.follow(state.trust(), sealer, node, now, replica.new_serial()?)? {
+    if !trust.follow(state.trust(), sealer, node, now, replica.new_serial()?)? && !trust.is_renewal_due(now) {
         return Ok(());
     }
     let identity = trust.hub_identity(node, &listeners.names, now, replica.new_serial()?)?;
@@ -77,9 +77,6 @@ fn follow(trust: &Trust, sealer: &Sealer, replica: &Replica, listeners: &Listene
             .set_tls(&PeerTls { certificate, bundle: trust.bundle() })
             .context("cannot update the TLS certificate of the hub-to-hub listener")?;
     }
-    tracing::info!(
-        version = state.trust().version,
-        "renewed this hub's certificates under the hub cluster's new root certificates"
-    );
+    tracing::info!(version = state.trust().version, "renewed this hub's TLS certificates");
     Ok(())
 }

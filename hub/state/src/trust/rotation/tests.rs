@@ -73,6 +73,10 @@ fn a_node_follows_a_rotation_and_survives_a_restart_in_between() {
     assert!(!trust.follow(&begun, &sealer, 1, NOW, 9).unwrap(), "the files are already up to date");
     let identity = trust.hub_identity(1, &[], NOW, 10).unwrap();
     assert_eq!(identity.root_among(&trust.bundle()), Some(new));
+    let day = |days: u64| NOW.plus(Millis::from_secs(days * 24 * 3_600));
+    assert_eq!([199, 200, 500].map(|days| trust.is_renewal_due(day(days))), [false, true, true]);
+    trust.hub_identity(1, &[], day(200), 14).unwrap();
+    assert!(!trust.is_renewal_due(day(399)), "a renewed certificate has a full lifetime");
     assert_eq!(split_certificates(identity.chain_pem()).len(), 4);
 
     let finished = finish(&begun).unwrap();
