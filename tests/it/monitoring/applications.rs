@@ -8,7 +8,7 @@ use std::fs;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_protocol::yaml;
-use windlass_tests::{GitRepo, Workdir, scenario, skip};
+use windlass_tests::{GitRepo, WAIT_DEADLINE, Workdir, scenario, skip, wait_until};
 
 use super::{
     dashboards,
@@ -44,6 +44,7 @@ fn faults_of_applications_fire_their_alerts_and_fill_the_dashboards() -> Result<
         fixture.expect(&[], &DISCONNECTED).await?;
         fixture.break_rollouts().await?;
         fixture.break_applications().await?;
+        fixture.forget_application().await?;
         fixture.break_sets().await?;
         fixture.stop_agent().await?;
         fixture.check_logs()?;
@@ -127,14 +128,27 @@ impl Fixture {
 
         let names = (1..RESOURCES_MAX).map(|number| format!("map-{number}"));
         self.create_application("large", &config_maps(names), |_| ()).await?;
-        self.expect(&["WindlassLimitNearlyReached"], &[]).await?;
+        self.expect(&["WindlassLimitNearlyReached"], &[]).await
+    }
 
-        let skip =
+    /// Checks the showcase's alert for an Application that has not been reconciled for a day.
+    async fn forget_application(&mut self) -> Result<()> {
+        if !self.has_showcase {
+            return Ok(());
+        }
+        let pause =
             |it: &mut Value| it["metadata"]["annotations"] = json!({"argocd.argoproj.io/skip-reconcile": "true"});
-        self.create_application("forgotten", "", skip).await?;
-        let backdate = |it: &mut Value| it["status"]["reconciledAt"] = json!("2020-01-01T00:00:00Z");
-        self.installation.update(&format!("{ARGO}/applications/forgotten"), "/status", backdate).await?;
-        self.expect(&["ArgoCDAppNotSynced"], &[]).await
+        self.create_application("forgotten", &config_maps(["forgotten"]), pause).await?;
+        let path = format!("{ARGO}/applications/forgotten");
+        // The write is repeated, because the hub may still write the first status of the new Application.
+        wait_until(WAIT_DEADLINE, "the alert ArgoCDAppNotSynced", async || {
+            let backdate = |it: &mut Value| it["status"] = json!({"reconciledAt": "2020-01-01T00:00:00Z"});
+            self.installation.update(&path, "/status", backdate).await?;
+            Ok(self.prometheus.has_data(r#"ALERTS{alertname="ArgoCDAppNotSynced"}"#).await?.then_some(()))
+        })
+        .await?;
+        self.installation.update(&path, "", |it| it["metadata"]["annotations"] = json!({})).await?;
+        self.expect(&[], &["ArgoCDAppNotSynced"]).await
     }
 
     async fn break_sets(&mut self) -> Result<()> {
