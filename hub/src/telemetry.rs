@@ -2,7 +2,15 @@
 
 use std::io::IsTerminal as _;
 
-use tracing_subscriber::{EnvFilter, fmt, layer::SubscriberExt as _, util::SubscriberInitExt as _};
+use serde_json::{Map, Value};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::{
+    EnvFilter,
+    fmt::{self, FmtContext, FormatEvent, FormatFields, format::Writer},
+    layer::SubscriberExt as _,
+    registry::LookupSpan,
+    util::SubscriberInitExt as _,
+};
 
 use crate::config::LogFormat;
 
@@ -15,11 +23,50 @@ pub fn install(format: LogFormat) {
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let result = match format {
         LogFormat::Text => registry.with(fmt::layer().with_writer(std::io::stderr).with_ansi(colour)).try_init(),
-        // The fields are at the top level, as in the agent's log, so that one query finds the lines of both.
         LogFormat::Json => {
-            registry.with(fmt::layer().json().flatten_event(true).with_writer(std::io::stderr)).try_init()
+            let layer = fmt::layer().json().map_event_format(WithTopLevelFields);
+            registry.with(layer.with_writer(std::io::stderr)).try_init()
         }
     };
     // This fails only if a test or the demo has already installed a subscriber.
     drop(result);
+}
+
+/// A JSON log format that repeats the members of `fields` at the top level. Agents log them there, so one query finds
+/// the lines of both, and queries that read `fields` keep working.
+struct WithTopLevelFields<Format>(Format);
+
+impl<S, N, Format> FormatEvent<S, N> for WithTopLevelFields<Format>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    Format: FormatEvent<S, N>,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> std::fmt::Result {
+        let mut line = String::new();
+        self.0.format_event(context, Writer::new(&mut line), event)?;
+        writeln!(out, "{}", with_top_level_fields(&line).as_deref().unwrap_or_else(|| line.trim_end()))
+    }
+}
+
+fn with_top_level_fields(line: &str) -> Option<String> {
+    let line: Map<String, Value> = serde_json::from_str(line).ok()?;
+    let mut merged = line.get("fields")?.as_object()?.clone();
+    merged.extend(line);
+    Some(Value::Object(merged).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_json_line_has_its_fields_in_both_places() {
+        let fields = json!({"message": "synced", "cluster": "east", "level": "own"});
+        let line = with_top_level_fields(&json!({"level": "INFO", "fields": fields}).to_string()).unwrap();
+        let expected = json!({"level": "INFO", "message": "synced", "cluster": "east", "fields": fields});
+        assert_eq!(serde_json::from_str::<Value>(&line).unwrap(), expected);
+    }
 }
