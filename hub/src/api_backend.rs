@@ -90,7 +90,7 @@ pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backen
     if object_bytes > OBJECT_BYTES_MAX {
         tracing::warn!(
             limit = OBJECT_BYTES_MAX,
-            "limits.object_bytes exceeds the size of a Raft log entry; using the maximum instead"
+            "limits.object_bytes exceeds the maximum size of a Raft log entry; using that maximum"
         );
     }
     let object_bytes = object_bytes.min(OBJECT_BYTES_MAX);
@@ -384,7 +384,7 @@ impl Backend for NodeBackend {
             self.backups.stream().await.map_err(|error| match error {
                 BackupError::Busy { .. } => BackendError::Unavailable(error.to_string()),
                 BackupError::Seal(SealError::KeyFile(_)) => BackendError::Unavailable(format!(
-                    "no backup was made, because it might be impossible to decrypt: {error}"
+                    "no backup was made, because it might be impossible to decrypt the backup later: {error}"
                 )),
                 _ => BackendError::Internal(error.to_string()),
             })

@@ -145,7 +145,8 @@ impl Syncer {
         for (object, application) in hub_objects::managed_settings(&port.replica.state()) {
             let annotation = app_of_apps::HUB_OBJECTS;
             tracing::warn!(%object, %application, annotation, "an Application manages a ConfigMap or Secret with hub settings without explicit \
-                 permission; list the object in the annotation shown here on the Application's AppProject");
+                 permission; list the object in the annotation windlass.io/hub-objects of the Application's \
+                 AppProject");
         }
         Some(syncer)
     }

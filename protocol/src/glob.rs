@@ -379,7 +379,9 @@ impl Compiler {
         loop {
             let low = match self.next().ok_or(UNCLOSED)? {
                 ']' if !ranges.is_empty() => return Ok(ranges),
-                ']' | '-' if self.dialect == Dialect::GoPath => return Err("has `]` or `-` where a character belongs"),
+                ']' | '-' if self.dialect == Dialect::GoPath => {
+                    return Err("has `]` or `-` where an ordinary character is expected");
+                }
                 '\\' => self.next().ok_or(UNCLOSED)?,
                 c => c,
             };

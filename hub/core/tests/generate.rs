@@ -240,7 +240,7 @@ fn ambiguous_input_gets_a_warning() {
     assert_eq!(
         run_again(spec, &Repository(files)).warnings,
         [
-            "a/b.yaml:4: mapping key \"y\" is replaced by the `<<` that comes after it",
+            "a/b.yaml:4: mapping key \"y\" is replaced by the merge key `<<` that comes after it",
             "a/b.yaml:2: mapping key \"x\" already defined at line 1; the last value is used",
             "directories: the path \"./b\" excludes nothing: remove any ./, // or trailing /",
         ]

@@ -72,7 +72,7 @@ impl<'a> Sets<'a> {
         for (name, ..) in self.0.values() {
             samples.add(&identity(name), sizes.get(name).copied().unwrap_or(0))?;
         }
-        let help = "Whether the deletion safeguard of an ApplicationSet waits for an approval.";
+        let help = "Whether an ApplicationSet is waiting for approval to delete Applications.";
         let mut samples = out.gauges("windlass_appset_deletions_pending_approval", help)?;
         self.0.values().try_for_each(|(name, _, fields)| samples.add(&identity(name), fields.awaits_approval))
     }

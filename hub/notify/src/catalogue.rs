@@ -65,7 +65,7 @@ const EVENT_TRIGGERS: [(&str, &str); 10] = [
     (event::APPROVAL_NEEDED, "A rollout is waiting for approval."),
     (event::ROLLOUT_SUCCEEDED, "A rollout has succeeded."),
     (event::ROLLOUT_ROLLED_BACK, "A rollout was rolled back."),
-    (event::DELETION_AWAITING_APPROVAL, "The deletions of an ApplicationSet are waiting for approval."),
+    (event::DELETION_AWAITING_APPROVAL, "An ApplicationSet is waiting for approval to delete Applications."),
     (event::CLUSTER_DISCONNECTED, "The agent of a cluster has disconnected."),
     (event::CLUSTER_RECONNECTED, "The agent of a cluster has reconnected."),
     (event::HUB_DOWN, "A hub is unreachable."),

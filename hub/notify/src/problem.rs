@@ -99,7 +99,11 @@ impl fmt::Display for ProblemKind {
             Self::Ignored { reason } => f.write_str(reason),
             Self::MissingSecret { name } => {
                 let name = shorten(name);
-                write!(f, "${name} is not replaced. Add the key \"{name}\" to the Secret argocd-notifications-secret")
+                write!(
+                    f,
+                    "${name} is not replaced with a secret value. Add the key \"{name}\" to the Secret \
+                    argocd-notifications-secret"
+                )
             }
             Self::Undefined { kind, name, suggestion } => write!(
                 f,

@@ -52,7 +52,7 @@ impl std::fmt::Debug for Prepared {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrepareError {
     /// A repository lookup is in progress, so a later attempt can succeed.
-    #[error("a template is waiting for a repository lookup")]
+    #[error("a template is waiting for data from the Application's repository")]
     Pending,
     /// The service or a template is undefined or disabled, or the recipient is invalid.
     #[error("{0}")]

@@ -90,7 +90,10 @@ impl Trigger {
         let reads_application = trigger.programs().any(|program| program.reads("app"));
         trigger.is_for_events = has_event_name && !reads_application;
         if trigger.is_for_events && trigger.conditions.iter().any(|condition| !condition.once_per.is_empty()) {
-            warnings.push("oncePer has no effect, because each fleet event is sent once. Remove it".to_owned());
+            warnings.push(
+                "oncePer has no effect, because each fleet event (such as a finished rollout) is sent once. Remove it"
+                    .to_owned(),
+            );
         }
         Ok(trigger)
     }

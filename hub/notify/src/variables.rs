@@ -76,7 +76,9 @@ impl Lookups {
         lookup: impl FnOnce(&dyn Repository, &serde_json::Value) -> Result<T, LookupError>,
     ) -> Result<T, go::Error> {
         if self.application.is_null() {
-            return Err("a fleet event has no Application, so its repository is unknown".into());
+            return Err("a fleet event (such as a finished rollout) has no Application, so there is no repository to \
+                look up"
+                .into());
         }
         self.count.set(self.count.get().saturating_add(1));
         if self.count.get() > LOOKUPS_MAX {

@@ -137,8 +137,8 @@ impl JoinRenderer {
         }
         Err(JoinFailure::new(
             "",
-            &"cannot generate the Applications: the generators needed one more Git revision after \
-             each fetch, until the attempts ran out",
+            &"cannot generate the Applications: the generators kept requesting further Git revisions, and the hub \
+                reached its limit of fetch attempts",
         ))
     }
 

@@ -114,7 +114,7 @@ impl PlannerMetrics {
             state.object(&key).is_some().then_some([key.name.namespace, key.name.name])
         })?;
         self.renders.write(out, "windlass_renders_total", "The renderings of Applications.", ["result"])?;
-        let metric = ("windlass_render_duration_seconds", "The time that a worker spent on one rendering.");
+        let metric = ("windlass_render_duration_seconds", "The time that a worker spent rendering manifests once.");
         self.render_times.write(out, metric, [], Some)
     }
 }

@@ -340,8 +340,8 @@ fn wait(Postponement { slow, wait }: &Postponement) -> AttemptError {
     let slow = if slow.is_empty() { "other Applications in the project".to_owned() } else { slow.join(", ") };
     let seconds = wait.as_secs().max(1);
     AttemptError::Hub(format!(
-        "rendering is postponed for {seconds} s and will then be retried with a longer timeout. The timeout of \
-             this project was reduced because rendering {slow} took longer than limits.render_seconds"
+        "rendering is postponed for {seconds} s and will then be retried with a longer timeout. The hub had reduced \
+         the render timeout for this project, because rendering {slow} took longer than limits.render_seconds"
     ))
 }
 

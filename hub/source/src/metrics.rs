@@ -59,7 +59,7 @@ impl SourceMetrics {
         self.requests.write(out, "argocd_git_request_total", "The requests to Git repositories.", labels)?;
         let durations = ("argocd_git_request_duration_seconds", "The duration of requests to Git repositories.");
         self.durations.write(out, durations, labels, Some)?;
-        let help = "The failed attempts to update a revision of a Git repository.";
+        let help = "The failed attempts to resolve or fetch a Git revision.";
         self.failures.write(out, "argocd_git_fetch_fail_total", help, ["repo", "revision"])?;
         let help = "The Git operations that are running or waiting.";
         self.pending.write(out, "argocd_repo_pending_request_total", help, ["repo"])

@@ -159,7 +159,7 @@ fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, WebhookError> {
 fn parse_push(body: &[u8]) -> Result<Event, WebhookError> {
     let PushBody { reference, repository, project } = read(body)?;
     if reference.is_empty() || reference.len() > 1024 {
-        return Err(WebhookError::Body("ref is empty or longer than 1024 bytes".to_owned()));
+        return Err(WebhookError::Body("the field ref is empty or longer than 1024 bytes".to_owned()));
     }
     push(repository, project, reference)
 }

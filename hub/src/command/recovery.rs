@@ -106,12 +106,13 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     }
     writeln!(
         talk,
-        "\nWarning: any Application can return to the manifests in the backup, for example while it waits for a rollout \
-         step or while Git is unreachable. With `prune`, it then deletes resources that were added after the backup. \
-         Agents keep resources that may contain data, such as PersistentVolumeClaims, unless the agent is an older \
-         version or has lost its checkpoint. To prevent all deletions, first start the hub with a temporary \
-         --listen-agents address, and turn off `prune` for all Applications. Turn it on again when each Application is \
-         Synced to its newest commit. The manual's page \"Back up and restore\" has the commands.\n\n\
+        "\nWarning: any Application may be synced to the older manifests in the backup, for example while it waits \
+         for a rollout step or while Git is unreachable. With `prune`, it then deletes resources that were added \
+         after the backup. Agents keep resources that may contain data, such as PersistentVolumeClaims, unless the \
+         agent is an older version or has lost its checkpoint (its saved state). To prevent all deletions, first \
+         start the hub with a temporary --listen-agents address, and turn off `prune` for all Applications. Turn it \
+         on again when each Application is Synced to its newest commit. The manual's page \"Back up and restore\" \
+         has the commands.\n\n\
          Then start the hub at an address that the agents already use:"
     )?;
     writeln!(talk, "  {serve}")?;

@@ -18,7 +18,7 @@ impl MetricsFile {
         const APPLICATION_LABELS: &str = "metrics.application_labels";
         if self.aggregates_only && !self.application_labels.is_empty() {
             let message =
-                "needs a series for each Application, which metrics.aggregates_only disables: remove one of the keys";
+                "needs per-Application metrics, which metrics.aggregates_only disables: remove one of the keys";
             return Err(ConfigError::Value { name: APPLICATION_LABELS, message: message.to_owned() });
         }
         let keys = |name, keys: &[String]| {

@@ -50,7 +50,8 @@ pub async fn publish_clock(replica: Replica, shutdown: CancellationToken) {
             tracing::error!(
                 clock = now.rfc3339(),
                 others = others.rfc3339(),
-                "this hub's clock differs from the other hubs, whose time is used instead; correct the system clock"
+                "this hub's clock differs from the other hubs' clocks, so their time is used; correct this hub's \
+                 system clock"
             );
         }
         is_wrong = others.is_some();

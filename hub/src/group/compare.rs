@@ -80,7 +80,7 @@ fn differs(replica: &Replica, hashes: &Hashes) -> Option<String> {
         format!(
             "this hub's state differs from the majority after {applied} commands (hash {own}, expected \
              {majority}): run `windlass hub remove {}`, keep a copy of the data directory for a bug report, then \
-             empty it and join again",
+             empty the directory and join again",
             replica.raft().identity().node
         )
     })

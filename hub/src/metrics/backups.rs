@@ -23,6 +23,6 @@ pub(super) fn write(out: &mut Exposition<'_>, state: &State, is_scheduled: bool)
     let help = "The Unix time at which the next backup is due, or 0.";
     out.gauge("windlass_backup_next_timestamp_seconds", help, time("nextDue"))?;
     out.gauge("windlass_backup_last_size_bytes", "The size of the last scheduled backup.", number("lastBytes"))?;
-    let help = "The failed attempts since the last scheduled backup.";
+    let help = "The failed backup attempts since the last successful scheduled backup.";
     out.gauge("windlass_backup_consecutive_failures", help, number("attempts"))
 }

@@ -71,7 +71,11 @@ pub(super) fn write(out: &mut Exposition<'_>, replica: &Replica, state: &State, 
     let node = status.node.to_string();
     let labels = [("node", node.as_str()), ("name", name(status.node)), ("version", env!("CARGO_PKG_VERSION"))];
     out.gauges("windlass_hub_info", "Information about this hub.")?.add(&labels, true)?;
-    out.gauge("windlass_state_version", "The state version of the hub cluster.", u64::from(state.meta().version))?;
+    out.gauge(
+        "windlass_state_version",
+        "The format version of the hubs' replicated state.",
+        u64::from(state.meta().version),
+    )?;
     let is_leader = role == StateRole::Leader;
     out.gauge("windlass_raft_is_leader", "Whether this hub is the leader.", is_leader)?;
     let has_leader =
@@ -91,12 +95,12 @@ pub(super) fn write(out: &mut Exposition<'_>, replica: &Replica, state: &State, 
     }
     let others = || status.voters.keys().chain(status.learners.keys()).copied().filter(|node| *node != status.node);
     let links = replica.peers().map(|peers| peers.status()).unwrap_or_default();
-    let mut samples = out.gauges("windlass_raft_peer_up", "Whether the leader is connected to another hub.")?;
+    let mut samples = out.gauges("windlass_raft_peer_up", "Whether the leader is connected to the named hub.")?;
     for node in others() {
         let is_up = links.iter().any(|link| link.node == node && link.connected);
         samples.add(&[("node", &node.to_string()), ("name", name(node))], is_up)?;
     }
-    let mut samples = out.gauges("windlass_raft_peer_lag_entries", "The log entries that another hub lacks.")?;
+    let mut samples = out.gauges("windlass_raft_peer_lag_entries", "The Raft log entries that the named hub lacks.")?;
     others().try_for_each(|node| {
         let replicated = status.replicated.get(&node).copied().flatten().unwrap_or(0);
         samples.add(&[("node", &node.to_string()), ("name", name(node))], last_log.saturating_sub(replicated))

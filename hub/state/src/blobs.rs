@@ -284,8 +284,8 @@ impl Bundles {
         for bundle in &bundles {
             let Some(resources) = self.index(bundle)? else {
                 // Without the index, this bundle's manifests cannot be distinguished from garbage.
-                tracing::info!(%bundle, "not deleting unused manifests until a missing list of an Application's manifests has \
-                     been fetched from another hub");
+                tracing::info!(%bundle, "the list of an Application's manifests is missing on this hub; unused \
+                    manifests are not deleted until the list is fetched from another hub");
                 self.shared.repair_needed.notify_one();
                 return Ok(CollectionStats::default());
             };

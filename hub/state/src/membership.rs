@@ -112,7 +112,7 @@ pub async fn yield_leadership(replica: &Replica, to: Option<u64>) -> Result<(), 
         .ok_or("cannot transfer leadership: this hub was started without a network connection to other hubs")?;
     let campaign = async {
         if let Err(error) = send_request(peers, successor, &PeerRequest::Campaign, STATUS_TIME_MAX).await {
-            tracing::debug!(successor, %error, "failed to make the hub that should become the leader start an election");
+            tracing::debug!(successor, %error, "failed to request an election from the intended new leader");
         }
     };
     let yielded = replica.raft().yield_leadership(campaign).await;

@@ -42,9 +42,9 @@ pub enum StoreError {
          was wiped. {RECOVERY_ADVICE}", directory.display())]
     Wiped { directory: PathBuf, store: StoreId },
     /// The identity file and the journal belong to different stores.
-    #[error("{}: the write-ahead log (journal) does not belong to the store that the STORE file names, so files \
-         from different data directories were mixed. Put the original files back if you have them. \
-         {RECOVERY_ADVICE}", directory.display())]
+    #[error("{}: the write-ahead log (journal) does not belong to the store whose ID is in the file STORE, so files \
+        from different data directories were mixed. Put the original files back if you have them. \
+        {RECOVERY_ADVICE}", directory.display())]
     Swapped { directory: PathBuf },
     /// The journal lacks commits that were already acknowledged.
     #[error("{}: the write-ahead log (journal) is damaged or truncated: it ends at write {found}, but write \

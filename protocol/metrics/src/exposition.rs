@@ -108,7 +108,7 @@ impl Exposition<'_> {
     pub fn limits(&mut self, limits: &[LimitUse]) -> fmt::Result {
         let mut samples = self.gauges("windlass_limit", "The value of a limit.")?;
         limits.iter().try_for_each(|it| samples.add(&[("limit", it.name)], it.limit))?;
-        let mut samples = self.gauges("windlass_limit_used", "The use of a limit, in the unit of the limit.")?;
+        let mut samples = self.gauges("windlass_limit_used", "The current usage, in the same unit as the limit.")?;
         limits.iter().try_for_each(|it| samples.add(&[("limit", it.name)], it.used))
     }
 

@@ -59,7 +59,8 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: conditions::QUARANTINED,
-        meaning: "The target revision was rolled back, or its rollout was aborted. It is not synced automatically.",
+        meaning: "The target revision was rolled back, or its rollout was aborted. That revision is not synced \
+            automatically.",
         next_step: "Push a commit that fixes the manifests, or [allow the revision again](rollouts.md#quarantine).",
     },
     CatalogueEntry {
@@ -130,7 +131,7 @@ pub const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: WRITES_BLOCKED,
-        meaning: "The agent is connected, but may not write to the cluster.",
+        meaning: "The agent is connected, but is currently not allowed to write to the cluster.",
         next_step: "Read the reason in the value of this field, and see [failover](agent.md#failover).",
     },
 ];

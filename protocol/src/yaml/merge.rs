@@ -53,7 +53,8 @@ pub(super) fn replace_earlier(entries: &mut [(Scalar, Node)], merges: &[Merge], 
             let is_set_again = later.iter().any(|(other, _)| other.text == key.text);
             let new = brought.iter().find_map(|map| map.get(&key.text)).filter(|_| !is_set_again);
             if let Some(new) = new.filter(|new| *new != value) {
-                let message = format!("mapping key \"{}\" is replaced by the `<<` that comes after it", key.text);
+                let message =
+                    format!("mapping key \"{}\" is replaced by the merge key `<<` that comes after it", key.text);
                 warnings.push(Warning { line: key.line, message });
                 *value = new.clone();
             }

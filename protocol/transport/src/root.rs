@@ -67,8 +67,11 @@ async fn fetch(address: &str, pin: RootPin) -> Result<Vec<u8>, RootError> {
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let root = chain.iter().find(|der| RootPin::of_der(der).as_ref() == Ok(&pin));
     // The verifier has already found the root in this chain, so this cannot fail.
-    root.map(|der| der.to_vec())
-        .ok_or_else(|| refused("the hub's certificate chain contains no root that matches the pin".to_owned()))
+    root.map(|der| der.to_vec()).ok_or_else(|| {
+        refused(
+            "the hub's certificate chain contains no root that matches the pin (the expected root CA hash)".to_owned(),
+        )
+    })
 }
 
 /// Returns the message of a handshake error. Errors from this crate's verifier are unwrapped from the layers that

@@ -102,7 +102,7 @@ impl Plugin {
         if let Some((call, ())) = self.calls.take(id) {
             self.parameters = response.read::<PluginResponse>(&call)?.output.parameters;
             if Size::of(&self.input).memory.saturating_mul(self.parameters.len()) > INPUT_COPIES_BYTES_MAX {
-                let name = "bytes of memory for the copies of the plugin generator's input in all parameter sets";
+                let name = "bytes of memory to copy the plugin generator's input into every parameter set";
                 return Err(ProviderError::Limit { name, limit: INPUT_COPIES_BYTES_MAX });
             }
         }

@@ -40,7 +40,8 @@ static NAMESPACE_OVERRIDE: Rule = Rule::new(
 static MISSING_PATH: Rule = Rule::new(
     "application/missing-path",
     Severity::Warning,
-    "An Application's source path does not exist in this repository, although most paths with the same `repoURL` do.",
+    "An Application's source path does not exist in this repository. Lint assumes that a `repoURL` refers to this \
+     repository if most source paths with that URL exist here.",
 );
 static NO_FINALIZER: Rule = Rule::new(
     "application/no-finalizer",
@@ -129,14 +130,19 @@ fn overlay(
         let (names, other) = (super::summarize_names(both.iter().copied()), &overlay.file.path);
         let message = format!("{other} also sets {names} in `{field}`, and Argo CD refuses to override existing keys");
         let finding = Finding::new(&OVERLAY_CLASH, application.document.file, place, message);
-        let finding = finding.help(format!("set it in one place only, or add `{force}: true`"));
+        let finding =
+            finding.help(format!("set each key in the Application or in the overlay only, or add `{force}: true`"));
         let spot = application.at_source(source, &["kustomize", field]);
         let line = spot.key.and_then(|key| {
             let line = edit::comment_start(application.document.file, key.place.line);
             let is_block = edit::is_block(application.document.file, spot.value);
             is_block.then(|| vec![edit::insert_before(line, &[edit::sibling_line(key, &format!("{force}: true"))])])
         });
-        findings.push(finding.fix(format!("add `{force}: true`, which matches the behavior of Windlass"), true, line));
+        findings.push(finding.fix(
+            format!("add `{force}: true`, so that Argo CD uses the Application's value, as Windlass does"),
+            true,
+            line,
+        ));
     }
     let theirs = overlay.text(&["namespace"]);
     if !options.namespace.is_empty() && !theirs.is_empty() && options.namespace != theirs {

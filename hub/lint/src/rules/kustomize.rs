@@ -226,7 +226,7 @@ fn unmatched_image(document: Document<'_>, index: usize, entry: &Value, manifest
         format!("no container uses the image `{name}`, so `{wanted}` is never applied; the build has {deployed}");
     let finding = Finding::new(&IMAGE, document.file, spot.place(), message);
     let Some(near) = near.map(|near| image_name(near)) else {
-        return finding.help("use the image name that the base's build output has, or delete the entry");
+        return finding.help("use the image name as it appears after the base is built, or delete the `images` entry");
     };
     let edits = Some(vec![edit::replace(spot.value.place, near)]);
     finding.help(format!("the Kustomize base has renamed the image: write `name: {near}`")).fix(

@@ -61,7 +61,7 @@ static REPEATED: Rule = Rule::new(
 static NOT_SELECTED: Rule = Rule::new(
     "notifications/not-selected",
     Severity::Info,
-    "No subscription selects an Application, so no notification is sent when it fails.",
+    "An Application is not selected by any subscription, so no notification is sent when that Application fails.",
 );
 pub(super) static RULES: &[&Rule] = &[
     &INVALID_SETTING,

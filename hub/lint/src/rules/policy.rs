@@ -26,8 +26,8 @@ static EMPTY_STEP: Rule = Rule::new(
 static LAST_TAKE: Rule = Rule::new(
     "policy/last-take",
     Severity::Info,
-    "The field `take` of a RolloutPolicy's last step selects almost all Applications. The remaining ones are \
-         updated in an extra step named `rest`.",
+    "The field `take` limits how many Applications a RolloutPolicy step updates. If the last step takes almost all \
+     Applications, the remaining ones are updated in an extra step named `rest`.",
 );
 static SAME_NAME: Rule = Rule::new(
     "policy/same-name",
@@ -37,8 +37,8 @@ static SAME_NAME: Rule = Rule::new(
 static SHORT_DEADLINE: Rule = Rule::new(
     "policy/short-deadline",
     Severity::Warning,
-    "Agents run each check every 15 s. If a check returns no result before the deadline, for example while \
-     Prometheus restarts, the rollout stops until a user intervenes.",
+    "Agents run each check of a RolloutPolicy, such as a Prometheus query, every 15 s. If a check returns no result \
+     before the step's `deadline`, for example while Prometheus restarts, the rollout stops until a user intervenes.",
 );
 static SHORT_WINDOW: Rule = Rule::new(
     "policy/short-window",

@@ -27,8 +27,8 @@ static UNKNOWN: Rule = Rule::new(
 static SOURCE: Rule = Rule::new(
     "project/source",
     Severity::Error,
-    "The project does not allow an Application's repository, or the source is incomplete, so the Application is \
-     not deployed.",
+    "The project does not allow an Application's repository, or the Application's source lacks a required field or is \
+     invalid, so the Application is not deployed.",
 );
 static DESTINATION: Rule = Rule::new(
     "project/destination",
@@ -128,9 +128,10 @@ fn denials(
             _ => String::new(),
         };
         let finding = match project.filter(|_| !entry.is_empty()) {
-            Some(project) => {
-                finding.help(format!("to allow it, edit {} and add to {entry}", project.document.file.path))
-            }
+            Some(project) => finding.help(format!(
+                "to allow the Application, edit the AppProject in {} and add to {entry}",
+                project.document.file.path
+            )),
             None => finding,
         };
         findings.push_for(application, finding);

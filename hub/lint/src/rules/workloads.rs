@@ -93,7 +93,10 @@ fn service_accounts(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
         let message =
             format!("no manifest defines the ServiceAccount '{name}', so pods cannot start (Applications: {users})");
         let finding = Finding::new(&SERVICE_ACCOUNT, file, place, message);
-        findings.push(finding.help("add a ServiceAccount to the manifests, or delete the line to use `default`"));
+        findings
+            .push(finding.help(
+                "add a ServiceAccount to the manifests, or delete this line to use the ServiceAccount `default`",
+            ));
     }
 }
 

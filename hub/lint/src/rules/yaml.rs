@@ -67,7 +67,7 @@ fn duplicates(document: Document<'_>, node: &Outline, findings: &mut Findings) {
         let edits = edits.filter(|edits| !merged || keeps_meaning(file, edits));
         let finding = Finding::new(&DUPLICATE_KEY, file, key.place, message).severity(severity);
         let finding = finding.help(format!("merge both values into one `{name}`"));
-        findings.push(finding.fix(format!("merge it into `{name}` on line {line}"), merged, edits));
+        findings.push(finding.fix(format!("merge the duplicate into `{name}` on line {line}"), merged, edits));
     }
 }
 

@@ -203,7 +203,10 @@ async fn send_deployment(
         api.write("POST", "deployments", &body).await?
     };
     let id = found.get("id").and_then(Value::as_u64).ok_or_else(|| {
-        Failure::permanent("GitHub created no deployment, which happens after an automatic merge; set autoMerge: false")
+        Failure::permanent(
+            "GitHub created no deployment, probably because it auto-merged the default branch instead; \
+            set autoMerge: false",
+        )
     })?;
     let body = json!({
         "state": deployment.text("state"),

@@ -83,7 +83,7 @@ fn alert(delivery: &Delivery<'_>, alias: Option<&str>) -> Result<Value, Failure>
             alert.insert("message".to_owned(), truncate(message.headline(), TITLE_CHARS_MAX).into());
             alert.insert("description".to_owned(), message.text.as_str().into());
         } else if !part.is_empty() {
-            return Err(Failure::permanent("the template's opsgenie part has no description; add one"));
+            return Err(Failure::permanent("the template's opsgenie section has no description; add one"));
         }
     }
     alert.extend(alias.map(|alias| ("alias".to_owned(), alias.into())));

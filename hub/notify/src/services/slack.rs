@@ -15,7 +15,7 @@ pub(super) const SETTINGS: &[Field] = &[
     ("icon", Shape::Literal),
     ("apiURL", Shape::Literal),
     ("disableUnfurl", Shape::Flag),
-    ("channels", Shape::Unused("the recipients of a subscription are the channels")),
+    ("channels", Shape::Unused("specify the channels as recipients in each subscription")),
     ("signingSecret", Shape::Unused("Windlass receives no requests from Slack")),
 ];
 
@@ -225,7 +225,7 @@ fn check_result(result: Value) -> Result<Value, Failure> {
     let advice = match code {
         // Servers that imitate Slack's API do not all send `ok`.
         "" if result.is_object() && result.get("ok") != Some(&Value::Bool(false)) => return Ok(result),
-        "" => return Err(Failure::permanent("the response is not a result of Slack's API; check apiURL")),
+        "" => return Err(Failure::permanent("the response does not have the format of Slack's API; check apiURL")),
         "channel_not_found" | "not_in_channel" => "; check the recipient, and invite the Slack app to the channel",
         "invalid_auth" | "not_authed" | "token_revoked" | "token_expired" => "; check the token",
         "missing_scope" => "; the token needs the scope chat:write",

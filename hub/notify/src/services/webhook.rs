@@ -63,7 +63,9 @@ impl Webhook {
         }
         let url = match part.non_empty("path") {
             Some(path) if leaves_base(path) => {
-                return Err(Failure::permanent("the template's path has a `..` segment, which would leave the URL"));
+                return Err(Failure::permanent(
+                    "the template's path has a `..` segment, which could point outside the webhook's configured URL",
+                ));
             }
             Some(path) => join_url(&self.url, path),
             None => self.url.clone(),

@@ -71,7 +71,10 @@ pub(super) fn substitute(value: &mut Value, secrets: &Secrets) -> Result<BTreeSe
             if let Some(secret) = secrets.get(name).filter(|_| !name.is_empty()) {
                 inserted = inserted.saturating_add(secret.len());
                 if inserted > INSERTED_BYTES_MAX {
-                    return Err(format!("the references to the Secret insert more than {INSERTED_BYTES_MAX} bytes"));
+                    return Err(format!(
+                        "the $KEY references to argocd-notifications-secret expand to more than \
+                        {INSERTED_BYTES_MAX} bytes"
+                    ));
                 }
                 replaced.push_str(&String::from_utf8_lossy(secret));
                 replaced.push_str(rest);

@@ -110,7 +110,7 @@ impl Planner {
                 url,
                 older = older.len(),
                 elapsed_ms = since.elapsed().as_millis(),
-                "polling the other branches and tags of a repository, because one of them has a new commit"
+                "a branch or tag has a new commit; polling the repository's other branches and tags too"
             );
             // Their pollers normally reuse the same listing. Trigger a poll only if they have missed it.
             if since.elapsed() > SHARED_WITHIN {

@@ -41,7 +41,7 @@ impl Planner {
             Precondition::Object { key: key.clone(), uid: secret.uid.clone(), revision: Some(secret.revision) };
         let result = self.replica.propose("hub", "clusters", vec![unchanged], Command::Write { writes }).await;
         let Err(error) = result else { return false };
-        tracing::warn!(secret = %key, %error, "failed to update the Cluster of a Secret");
+        tracing::warn!(secret = %key, %error, "failed to update a Cluster object from its cluster Secret");
         matches!(error, CommandError::Rejected(_))
     }
 }

@@ -44,7 +44,8 @@ impl Planner {
         for (application, revision, reason) in unrendered {
             tracing::info!(
                 %application, revision, reason,
-                "failed to render the last rolled-out revision for a new Application; it waits for the newest commit"
+                "failed to render the last rolled-out revision for a new Application; the Application waits for the \
+                 rollout of the newest commit"
             );
             events::write_event(
                 &self.replica,
@@ -73,7 +74,9 @@ impl Planner {
                 return Err("the Application's spec is invalid or not permitted by its project".to_owned());
             };
             let revisions = sources::requested_revisions(render.sources.len(), &newcomer.revision, &[]);
-            let revisions = revisions.map_err(|_| "the revision does not match the Application's number of sources")?;
+            let revisions = revisions.map_err(
+                |_| "the rolled-out revision does not list one revision for each of the Application's sources",
+            )?;
             let mut commits = Vec::new();
             let named = SourceRef::with_revisions(&render, &revisions, repositories);
             for (one, revision) in named.iter().zip(revisions) {

@@ -165,8 +165,8 @@ impl Planner {
                 return false;
             }
         }
-        tracing::error!(applicationset = %key.name, "the ApplicationSet was not generated: its generators needed one more \
-            Git revision after each fetch, until the attempts ran out");
+        tracing::error!(applicationset = %key.name, "the ApplicationSet was not generated: its generators kept \
+            requesting further Git revisions, and the hub reached its limit of fetch attempts");
         false
     }
 
@@ -281,7 +281,7 @@ impl Planner {
     async fn propose_for(&self, seen: &Precondition, command: Command) -> bool {
         let proposed = self.replica.propose("hub", "applicationset", vec![seen.clone()], command).await;
         if let Err(error) = &proposed {
-            tracing::info!(%error, "failed to commit the result of an ApplicationSet; it will be generated again");
+            tracing::info!(%error, "failed to store the result of an ApplicationSet's generators; they will run again");
         }
         proposed.is_ok()
     }

@@ -18,7 +18,7 @@ pub enum JoinCallError {
     #[error("cannot open a socket to connect to other hubs")]
     Socket(#[from] EndpointError),
     /// The address is unreachable, or the server's certificate does not chain to the pinned root.
-    #[error("cannot connect to the hub to join")]
+    #[error("cannot connect to the existing hub to join its hub cluster")]
     Dial(#[from] DialError),
     /// The request exceeds the size limit.
     #[error("the join request is {size} bytes, which exceeds the limit of {JOIN_REQUEST_BYTES_MAX}")]

@@ -117,8 +117,8 @@ fn files_layer(layers: &[Layer]) -> Result<Archive, String> {
             Ok(if layer.media_type == CHART_TYPE { Archive::Chart(digest) } else { Archive::Files(digest) })
         }
         found => Err(format!(
-            "the artifact has {} layers of files, but exactly one is required; push a directory with the media \
-             type {}",
+            "the artifact has {} layers that contain files, but exactly one is required; push a directory with the \
+             media type {}",
             found.len(),
             FILE_TYPES[0]
         )),

@@ -266,8 +266,8 @@ impl Exchange {
             } else if status == StatusCode::UNAUTHORIZED && self.next_authorization() {
                 tracing::debug!(
                     repository = self.guard.label(),
-                    "the Git server returned HTTP 401; retrying with the next Authorization header for these \
-                     credentials"
+                    "the Git server returned HTTP 401; retrying with the same credentials in another form of \
+                     Authorization header"
                 );
             } else {
                 return Err(self.guard.fail(status_error(

@@ -231,8 +231,8 @@ impl FetchBuffer {
             let total = usize::try_from(total).unwrap_or(usize::MAX);
             if total > windlass_protocol::session::BLOB_BYTES_MAX || self.partial.len() + content.len() > total {
                 return Err(format!(
-                    "the other hub announced a manifest of {total} bytes, which exceeds the size limit or is \
-                         less than the data that it sent"
+                    "the other hub announced a manifest of {total} bytes, but that size exceeds the limit, or the hub \
+                     sent more data than it announced"
                 ));
             }
             progress |= !content.is_empty() || total == 0;

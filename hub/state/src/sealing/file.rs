@@ -54,8 +54,9 @@ impl fmt::Display for KeyFileProblem {
             Self::LacksDiskKey(key) => {
                 return write!(
                     f,
-                    "lacks the previous key {key}, which the hub's disk still needs. Do not stop the hub until it has \
-                     re-encrypted its disk (`windlass hub operator-key` shows when), or put that key back"
+                    "lacks the previous key {key}, which the hub's disk still needs for decryption. Do not stop the \
+                     hub until it has re-encrypted its disk (`windlass hub operator-key` shows when), or put that key \
+                     back"
                 );
             }
         };

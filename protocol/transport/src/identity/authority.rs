@@ -173,7 +173,10 @@ impl IssuingAuthority {
     pub fn from_pem(chain_pem: &str, key: KeyMaterial) -> Result<Self, IdentityError> {
         let certificates = certificates_from_pem(chain_pem)?;
         let [issuer, root] = certificates.as_slice() else {
-            return Err(IdentityError::malformed("issuer chain", "expected the issuer's and the root's certificate"));
+            return Err(IdentityError::malformed(
+                "issuer chain",
+                "expected two certificates: the issuing CA and the root CA",
+            ));
         };
         check_key(issuer, &key)?;
         let trust_domain = root_domain(issuer)?;

@@ -97,7 +97,7 @@ impl SignatureVerifier<'_> {
         if count > COMMITS_MAX {
             return Err(VerifyError::Refused(format!(
                 "verifying the commit history would take more than {COMMITS_MAX} signature checks; add a \
-                     signed commit with an Argocd-gpg-seal trailer, at which verification stops"
+                     signed commit with an Argocd-gpg-seal trailer, so that the commits before it are not verified"
             )));
         }
         let mut found =
