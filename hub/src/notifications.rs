@@ -218,7 +218,7 @@ impl Notifier {
                 _ => None,
             };
             let (trigger, attempt) = (&header.trigger, attempt.earlier + 1);
-            tracing::warn!(application, trigger, destination = %to, attempt, reason, "failed to deliver a notification");
+            tracing::warn!(application, trigger, recipient = %to, attempt, reason, "failed to deliver a notification");
         }
         attempts.finished.push((attempt, result));
     }

@@ -141,7 +141,7 @@ fn a_new_leader_continues_the_queue_and_the_thread_and_reports_the_lost_hub() ->
             "trigger.synced": "- when: app.status.operationState.phase == 'Succeeded'\n  send: [commit]",
             "subscriptions": "- recipients: [pager]\n  triggers: [on-hub-down]",
         });
-        mock.answer("/gone", 404);
+        mock.answer("/gone", 410);
         create(&group, &format!("{CONTROL}/configmaps"), &config_map(&settings)).await?;
         let (delivery, site) = (Delivery::new(&group, "blue")?, Site::join(&group, "east").await?);
         let subscribe = |name: &str| format!("notifications.argoproj.io/subscribe.{name}");
@@ -159,7 +159,7 @@ fn a_new_leader_continues_the_queue_and_the_thread_and_reports_the_lost_hub() ->
         let failed =
             run("windlass", &kubeconfig, &["notifications", "list", "--status", "failed"])?.expect_success()?;
         ensure!(
-            failed.contains("Application argocd/east") && failed.contains("404") && !failed.contains("slack"),
+            failed.contains("Application argocd/east") && failed.contains("410") && !failed.contains("slack"),
             "{failed}"
         );
 
