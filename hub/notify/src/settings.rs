@@ -138,7 +138,7 @@ impl Settings {
 
     /// Returns the value of the variable `secrets`, if templates and conditions may read it.
     pub(crate) fn visible_secrets(&self) -> Option<&Secrets> {
-        (self.scope == Scope::Central { self_service: false }).then_some(&self.secrets.0)
+        (self.scope == Scope::Central { self_service: false }).then_some(&*self.secrets.0)
     }
 
     fn build(scope: Scope, data: &StringMap, secrets: Option<&Secrets>) -> Self {
@@ -151,7 +151,7 @@ impl Settings {
             default_triggers: Vec::new(),
             service_default_triggers: BTreeMap::new(),
             context: StringMap::new(),
-            secrets: SecretValues(secrets.cloned().unwrap_or_default()),
+            secrets: SecretValues(Arc::new(secrets.cloned().unwrap_or_default())),
             problems: Vec::new(),
         };
         for (key, text) in data {
@@ -245,7 +245,7 @@ impl Settings {
         match Service::parse(type_name, name, &value) {
             Ok(checked) => {
                 warnings.extend(checked.warnings);
-                *entry = Some(Arc::new(checked.value));
+                *entry = Some(Arc::new(checked.value.hiding(self.secrets.clone())));
                 Ok(())
             }
             // Without the Secret, a field with a reference cannot be validated.

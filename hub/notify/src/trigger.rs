@@ -67,6 +67,18 @@ impl Trigger {
         &self.conditions
     }
 
+    /// Returns whether the trigger is evaluated for fleet events instead of Applications.
+    #[must_use]
+    pub const fn is_for_events(&self) -> bool {
+        self.is_for_events
+    }
+
+    /// Returns whether the trigger fires only after an incident, which its conditions do not show.
+    #[must_use]
+    pub fn is_recovery(&self) -> bool {
+        self.conditions.iter().any(|condition| matches!(condition.repetition, Repetition::Recovery { .. }))
+    }
+
     /// Returns whether the trigger comes from the catalogue, and not from the ConfigMap.
     #[must_use]
     pub const fn is_built_in(&self) -> bool {

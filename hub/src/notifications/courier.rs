@@ -69,7 +69,7 @@ impl Courier {
     ) -> Result<Prepared, AttemptResult> {
         let rejected = |reason: String| AttemptResult::Rejected { reason };
         let settings =
-            settings.ok_or_else(|| rejected("the namespace no longer has self-service settings".to_owned()))?;
+            settings.ok_or_else(|| unavailable("the namespace no longer has self-service settings".to_owned()))?;
         let deadline = Instant::now() + LOOKUP_TIME_MAX * 2;
         loop {
             let (settings, contents, repository) =
@@ -83,13 +83,41 @@ impl Courier {
             match rendering.await {
                 Ok(Some(Ok(prepared))) => return Ok(prepared),
                 Ok(Some(Err(PrepareError::Pending))) if Instant::now() < deadline => sleep(LOOKUP_POLL).await,
-                Ok(Some(Err(error @ PrepareError::Pending))) => {
-                    return Err(AttemptResult::Unavailable { reason: error.to_string(), retry_after: None });
-                }
-                Ok(Some(Err(error))) => return Err(rejected(error.to_string())),
+                Ok(Some(Err(error))) => return Err(failure(&error)),
                 Ok(None) => return Err(rejected("this Windlass version cannot read the queued message".to_owned())),
                 Err(_) => return Err(rejected("the hub failed while rendering the message".to_owned())),
             }
         }
+    }
+}
+
+const fn unavailable(reason: String) -> AttemptResult {
+    AttemptResult::Unavailable { reason, retry_after: None }
+}
+
+/// Classifies a failure to render. A message was queued under valid settings, so invalid ones are usually an edit that
+/// is about to be corrected.
+fn failure(error: &PrepareError) -> AttemptResult {
+    match error {
+        PrepareError::Pending | PrepareError::Settings(_) => unavailable(error.to_string()),
+        PrepareError::Template { .. } => AttemptResult::Rejected { reason: error.to_string() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_notify::{Destination, NoRepository, Scope, Secrets};
+    use windlass_protocol::time::Millis;
+
+    use super::*;
+
+    #[test]
+    fn a_message_outlasts_a_typo_in_its_service() {
+        let data = [("service.webhook.ops".to_owned(), "url: [oops".to_owned())].into();
+        let settings = Settings::parse(Scope::Central { self_service: false }, &data, &Secrets::new());
+        let (to, templates) = (Destination::parse("ops"), vec!["app-created".to_owned()]);
+        let notification = Notification::manual(to, templates, &serde_json::json!({}), None, Millis(0));
+        let error = settings.prepare(&notification, Millis(0), Arc::new(NoRepository)).err().unwrap();
+        assert!(matches!(failure(&error), AttemptResult::Unavailable { .. }));
     }
 }

@@ -36,7 +36,7 @@ fn collect(view: &View) -> Value {
         // A Secret that cannot be decrypted is reported wherever it is used.
         let Ok(object) = view.stored(key, record) else { continue };
         let link = cluster_secrets::secret_warning(&view.state, key, &object);
-        let notifications = notification_settings::warnings(&view.state, key, &object);
+        let notifications = notification_settings::warnings(&view.state, &view.sealer, key, &object);
         for message in settings::warnings(key, &object).into_iter().chain(link).chain(notifications) {
             if by_message.len() >= WARNINGS_MAX && !by_message.contains_key(&message) {
                 is_truncated = true;

@@ -13,7 +13,7 @@ use windlass_hub_core::{
     windows::{self, Moment},
     wording,
 };
-use windlass_hub_state::{calendar, replica::wall_clock};
+use windlass_hub_state::{calendar, replica::wall_clock, sealing::Sealer};
 use windlass_protocol::{
     ids::StateRevision,
     json,
@@ -102,7 +102,7 @@ pub(crate) fn restrict_to_project(request: &ApiRequest, set: &mut Value) {
 
 /// Validates an object and removes its unknown fields. Returns the warnings, or an error if the object is invalid.
 pub(crate) fn check(
-    (request, state): (&ApiRequest, &State),
+    (request, state, sealer): (&ApiRequest, &State, &Sealer),
     key: &ObjectKey,
     part: TargetPart,
     value: &mut Value,
@@ -133,7 +133,7 @@ pub(crate) fn check(
         return Err(ApiError::invalid(key, &errors));
     }
     // `kubectl --validate=false` turns off schema checks, not the warnings about settings.
-    let ineffective = ineffective_settings(request, state, key, value, old);
+    let ineffective = ineffective_settings(request, (state, sealer), key, value, old);
     if policy == FieldValidation::Ignore {
         return Ok(ineffective);
     }
@@ -164,13 +164,14 @@ pub(crate) fn check(
 /// because it has no status that could show them. Other kinds get only the new warnings.
 fn ineffective_settings(
     request: &ApiRequest,
-    state: &State,
+    (state, sealer): (&State, &Sealer),
     key: &ObjectKey,
     new: &Value,
     old: Option<&Value>,
 ) -> Vec<String> {
-    let all =
-        |object| [settings::warnings(key, object), super::notification_settings::warnings(state, key, object)].concat();
+    let all = |object| {
+        [settings::warnings(key, object), super::notification_settings::warnings(state, sealer, key, object)].concat()
+    };
     let mut warnings = all(new);
     if let Some(old) = old.filter(|_| !warnings.is_empty() && !matches!(key.kind, Kind::ConfigMap | Kind::Secret)) {
         let before: BTreeSet<String> = all(old).into_iter().collect();

@@ -4,16 +4,21 @@
 
 use serde_json::Value;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_notify::{CONFIG_MAP, Settings, StringMap, check_annotations, is_self_service_enabled};
+use windlass_hub_state::sealing::Sealer;
+use windlass_notify::{
+    CONFIG_MAP, SECRET, Scope, Secrets, Settings, StringMap, check_annotations, is_self_service_enabled,
+};
 use windlass_protocol::{
     json,
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
+use crate::authentication::accounts::vault;
+
 const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
 
 /// Returns the warnings about `argocd-notifications-cm`, or about the subscription annotations of another object.
-pub(crate) fn warnings(state: &State, key: &ObjectKey, object: &Value) -> Vec<String> {
+pub(crate) fn warnings(state: &State, sealer: &Sealer, key: &ObjectKey, object: &Value) -> Vec<String> {
     let problems = match key.kind {
         Kind::ConfigMap if key.name.name == CONFIG_MAP => {
             if key.name.namespace != CONTROL_NAMESPACE && !allows_self_service(state) {
@@ -22,7 +27,14 @@ pub(crate) fn warnings(state: &State, key: &ObjectKey, object: &Value) -> Vec<St
                      \"true\" in {PARAMETERS_CONFIG_MAP}"
                 )];
             }
-            Settings::check(&strings(object, &["data"]))
+            let data = strings(object, &["data"]);
+            // Without the Secret, references are not checked, because it is often applied right after the ConfigMap.
+            match secrets(state, sealer, &key.name.namespace) {
+                Some(secrets) => {
+                    Settings::parse(Scope::Central { self_service: false }, &data, &secrets).problems().to_vec()
+                }
+                None => Settings::check(&data),
+            }
         }
         Kind::Application | Kind::ApplicationSet | Kind::AppProject | Kind::Cluster => {
             check_annotations(&strings(object, &["metadata", "annotations"]))
@@ -30,6 +42,11 @@ pub(crate) fn warnings(state: &State, key: &ObjectKey, object: &Value) -> Vec<St
         _ => Vec::new(),
     };
     problems.iter().map(ToString::to_string).collect()
+}
+
+fn secrets(state: &State, sealer: &Sealer, namespace: &str) -> Option<Secrets> {
+    let values = vault::texts(sealer, state.object(&ObjectKey::new(Kind::Secret, namespace, SECRET))?).ok()?;
+    Some(values.into_iter().map(|(key, value)| (key, value.into_bytes())).collect())
 }
 
 fn allows_self_service(state: &State) -> bool {

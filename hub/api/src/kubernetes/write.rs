@@ -64,7 +64,14 @@ impl ApiServer {
             }
             set_defaults(request, &key, &mut value);
             let state = self.context.replica.state();
-            let warnings = check((request, &state), &key, TargetPart::Whole, &mut value, None, &document.duplicates)?;
+            let warnings = check(
+                (request, &state, &self.context.sealer),
+                &key,
+                TargetPart::Whole,
+                &mut value,
+                None,
+                &document.duplicates,
+            )?;
             record_field_manager(request, &key, TargetPart::Whole, None, &mut value)?;
             match self.create_at(request, &key, value.clone(), &warnings).await? {
                 Ok(response) => return Ok(response),
@@ -122,7 +129,7 @@ impl ApiServer {
         if key.kind == Kind::Secret {
             cluster_secrets::keep_link(&old, &mut value);
         }
-        let warnings = check((request, &state), key, part, &mut value, Some(&old), &duplicates)?;
+        let warnings = check((request, &state, &self.context.sealer), key, part, &mut value, Some(&old), &duplicates)?;
         record_field_manager(request, key, part, Some(&old), &mut value)?;
         // Without a `resourceVersion`, a concurrent write may change a Secret's data, so always send the encrypted
         // data.
@@ -203,7 +210,7 @@ impl ApiServer {
         }
         unchanged_identity(key, &old, &new)?;
         set_defaults(request, key, &mut new);
-        let warnings = check((request, &state), key, part, &mut new, Some(&old), duplicates)
+        let warnings = check((request, &state, &self.context.sealer), key, part, &mut new, Some(&old), duplicates)
             .map_err(|error| as_patch_error(key, patch, error))?;
         if new == old {
             return Ok(self.object_response(request, StatusCode::OK, key, record, &warnings).await?);

@@ -96,7 +96,7 @@ impl Hub {
 async fn a_decision_without_effect_is_rejected_before_it_is_queued() {
     let hub = Hub::with_rollout().await;
     for path in [ROLLOUT.to_owned(), format!("{ROLLOUT}?dryRun=All")] {
-        for (text, why) in [("resume", "it is not paused"), ("aprove", "emergency, rollback-to")] {
+        for (text, why) in [("resume", "is not paused"), ("aprove", "emergency, rollback-to")] {
             let answer = hub.merge(&path, &decision(text)).await;
             assert!(answer.code == 422 && answer.failure().contains(why), "{answer:?}");
         }

@@ -198,3 +198,16 @@ async fn a_bad_notification_key_is_stored_and_reported() {
     subscribed["metadata"]["annotations"] = json!({"notifications.argoproj.io/subscriptions": "not: a list"});
     assert_warns(&hub.post(APPLICATIONS, &subscribed).await, "notifications.argoproj.io/subscriptions");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn notification_services_are_checked_with_their_secret() {
+    let hub = Hub::start().await;
+    let secret = json!({"metadata": {"name": "argocd-notifications-secret"}, "stringData": {"url": "not a URL"}});
+    assert_eq!(hub.post(&format!("{CONTROL}/secrets"), &secret).await.code, 201);
+    let data = json!({"service.slack": "token: $absent", "service.webhook.ops": "url: $url"});
+    let settings = json!({"metadata": {"name": "argocd-notifications-cm"}, "data": data});
+    let answer = hub.post(&format!("{CONTROL}/configmaps"), &settings).await;
+    assert_warns(&answer, "absent");
+    assert_warns(&answer, "service.webhook.ops");
+    assert!(!warnings(&answer).concat().contains("not a URL"));
+}

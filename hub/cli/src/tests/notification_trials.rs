@@ -92,6 +92,8 @@ async fn errors_exit_with_1_and_name_their_cause() {
         ("trigger run ready secret.yaml", "contains no Application"),
         ("trigger run ready app.yaml --secret app.yaml", "contains no Secret named argocd-notifications-secret"),
         ("trigger get", "trigger.broken"),
+        ("trigger run on-approval-needed app.yaml", "fleet event"),
+        ("template notify cluster-disconnected app.yaml", "fleet event"),
         ("trigger get absent", "has no key trigger.absent"),
         ("template notify absent app.yaml", "absent"),
         ("template notify hello app.yaml --recipient slack:ops", "slack"),

@@ -168,7 +168,7 @@ async fn watching_ends_with_the_rollout() {
 
 /// Returns the explanation of a finished rollout whose next commit is blocked.
 fn held(phase: &str) -> Value {
-    let way = json!({"command": "kubectl edit rolloutpolicy careful -n argocd", "effect": "mends it"});
+    let way = json!({"command": "kubectl edit rolloutpolicy careful -n argocd", "effect": "fixes it"});
     json!({"status": {
         "phase": phase, "held": "abc",
         "rollout": {"why": "commit abc is held: RolloutPolicy argocd/careful: spec.soak: no duration", "ways": [way]},
@@ -181,8 +181,8 @@ async fn watching_fails_when_a_newer_commit_is_blocked() {
     for phase in ["Succeeded", "RolledBack"] {
         hub.put(&format!("{ROLLOUTS}/r2/explanation"), held(phase));
         let ended = run(&hub, "rollout watch shop").await;
-        let why = "commit abc is held: RolloutPolicy argocd/careful: spec.soak: no duration: kubectl edit rolloutpolicy careful -n argocd \
-                   mends it";
+        let why = "commit abc is held: RolloutPolicy argocd/careful: spec.soak: no duration: \
+                   `kubectl edit rolloutpolicy careful -n argocd` fixes it";
         assert_eq!(ended.code, 1);
         assert!(ended.error.contains(&format!("argocd/r2 is {phase}")) && ended.error.ends_with(why), "{ended:?}");
         assert_eq!(ended.stdout, format!("argocd/r2 {phase}, 0 of 0 verified: {why}\n"));

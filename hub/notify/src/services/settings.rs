@@ -23,6 +23,7 @@ use super::{
     telegram::{self, Telegram},
     webhook::{self, Webhook},
 };
+use crate::settings::SecretValues;
 
 /// The maximum length of the reason for a failed delivery.
 const REASON_CHARS_MAX: usize = 400;
@@ -52,6 +53,8 @@ pub struct Service {
     http: HttpOptions,
     /// The strings that are removed from the reasons of failures, longest first.
     secrets: Vec<String>,
+    /// All values of the Secret. Any field or template can insert them into a request, and a server may quote it.
+    secret_values: SecretValues,
     pub(super) settings: Settings,
 }
 
@@ -131,7 +134,14 @@ impl Service {
             ServiceKind::Telegram => Settings::Telegram(Telegram::read(&reader)?),
             ServiceKind::Webhook => Settings::Webhook(Webhook::read(&mut reader)?),
         };
-        Ok(Checked { value: Self { name: name.to_owned(), kind, http, secrets, settings }, warnings: reader.warnings })
+        let value =
+            Self { name: name.to_owned(), kind, http, secrets, secret_values: SecretValues::default(), settings };
+        Ok(Checked { value, warnings: reader.warnings })
+    }
+
+    /// Returns the service with these values removed from the reasons of its failures.
+    pub(crate) fn hiding(self, secret_values: SecretValues) -> Self {
+        Self { secret_values, ..self }
     }
 
     #[must_use]
@@ -177,10 +187,10 @@ impl Service {
         matches!(&self.settings, Settings::Email(email) if email.is_html)
     }
 
-    /// Returns `reason` as one line of limited length, without this service's credentials.
+    /// Returns `reason` as one line of limited length, without credentials and other values of the Secret.
     pub(super) fn redact(&self, reason: &str) -> String {
         let redacted = self.secrets.iter().fold(reason.to_owned(), |reason, secret| reason.replace(secret, "***"));
-        truncate(&redacted.replace(char::is_control, " "), REASON_CHARS_MAX)
+        truncate(&self.secret_values.redact(&redacted).replace(char::is_control, " "), REASON_CHARS_MAX)
     }
 }
 

@@ -4,6 +4,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::Arc,
 };
 
 use serde_json::Value;
@@ -18,8 +19,8 @@ const REDACTED_BYTES_MIN: usize = 6;
 pub type Secrets = BTreeMap<String, Vec<u8>>;
 
 /// [`Secrets`] whose `Debug` output has only the keys.
-#[derive(Clone)]
-pub(crate) struct SecretValues(pub(super) Secrets);
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct SecretValues(pub(super) Arc<Secrets>);
 
 impl fmt::Debug for SecretValues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

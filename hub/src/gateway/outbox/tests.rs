@@ -191,7 +191,7 @@ async fn rejected_reports_do_not_block_other_sessions() {
         outbox.receipts(receipts(2, 5, 1)),
     );
     assert_eq!((first, third), (CommitOutcome::Committed, CommitOutcome::Committed));
-    assert!(matches!(second, CommitOutcome::Refused(reason) if reason.contains("(incarnation 6)")));
+    assert!(matches!(second, CommitOutcome::Refused(reason) if reason.contains("(start number 6)")));
     assert_eq!(log.record(0).receipts, ReceiptSeq(1));
     assert_eq!(log.record(1).receipts, ReceiptSeq(0));
     assert!(log.entries().len() <= before + 2, "receipts of several agents share entries");

@@ -167,7 +167,7 @@ pub(super) fn short_digest(content: &[u8]) -> String {
 }
 
 /// Returns the decrypted data of a Secret, without the values that are not valid UTF-8.
-pub(super) fn texts(sealer: &Sealer, record: &ObjectRecord) -> Result<BTreeMap<String, String>, SealError> {
+pub(crate) fn texts(sealer: &Sealer, record: &ObjectRecord) -> Result<BTreeMap<String, String>, SealError> {
     let secret = opened(sealer, record)?;
     let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok();
     let data = secret.get("data").and_then(Value::as_object).into_iter().flatten();

@@ -129,13 +129,15 @@ pub(super) async fn run(global: &Global, options: Notifications, output: &mut Ou
     }
 }
 
-/// Prints the problems of the keys that start with `kind`, such as `trigger`. Returns whether the key of `name` has an
-/// error, or without a name, whether any of those keys has one.
-fn report_problems(settings: &Settings, kind: &str, name: Option<&str>, output: &mut Output) -> bool {
+const EVENT_ADVICE: &str = "Subscribe a test recipient, cause the event, and run `windlass notifications list`";
+
+/// Prints the problems of the keys that start with `kind`, such as `trigger`. Errors in the keys whose names
+/// `is_needed` accepts are printed as errors, and all others as warnings. Returns whether there is such an error.
+fn report_problems(settings: &Settings, kind: &str, is_needed: impl Fn(&str) -> bool, output: &mut Output) -> bool {
     let mut has_error = false;
     for problem in settings.problems() {
         let Some((_, found)) = problem.key.split_once('.').filter(|(prefix, _)| *prefix == kind) else { continue };
-        let is_error = problem.is_error() && name.is_none_or(|name| name == found);
+        let is_error = problem.is_error() && is_needed(found);
         output.print_message(format!(
             "{}: {}",
             if is_error { "error" } else { "warning" },
@@ -169,7 +171,7 @@ impl Listing {
             ListFormat::Yaml => output.document(Document::Yaml, &Value::Object(items))?,
         }
         output.flush()?;
-        if report_problems(settings, kind, self.name.as_deref(), output) {
+        if report_problems(settings, kind, |name| self.selects(name), output) {
             return Err(Failure::quiet(1).into());
         }
         match &self.name {

@@ -79,6 +79,17 @@ fn credentials_are_removed_from_a_servers_error() {
     assert!(matches!(outcome, Outcome::Failed { reason } if reason.len() == 400));
 }
 
+#[test]
+fn all_values_of_the_secret_are_removed_from_a_servers_error() {
+    let data = [("service.googlechat".to_owned(), "webhooks: {ops: 'https://chat.test/s'}".to_owned())].into();
+    let secrets = [("other".to_owned(), b"marker-value\n".to_vec())].into();
+    let settings = crate::Settings::parse(crate::Scope::Central { self_service: false }, &data, &secrets);
+    let error = json!({"error": {"message": "bad text marker-value"}});
+    let chat = settings.service("googlechat").unwrap();
+    let outcome = Recorder::replying(&[(400, error)]).send(chat, "ops", &Message::plain("marker-value"), None);
+    assert!(matches!(outcome, Outcome::Failed { reason } if reason.contains("bad text") && !reason.contains("marker")));
+}
+
 /// Returns JSON whose keys and values are likely to reach the checks of some service.
 fn likely_json() -> impl Strategy<Value = Value> {
     let keys = "url token host port from headers name value targets apiUrl apiKeys webhooks appID installationID \

@@ -48,7 +48,7 @@ async fn a_wiped_disk_is_detected_in_both_directions() {
     let wiped = Identity { store: StoreId::from_bytes([9; 16]), ..identity(2) };
     let two = world.start(world.config(wiped));
     for message in [rejection(&two, 1, &one).await, rejection(&one, 2, &two).await] {
-        assert!(message.contains("store ID 0909"), "{message}");
+        assert!(message.contains("ID 0909"), "{message}");
         assert!(message.contains("`windlass hub remove 2`"), "{message}");
     }
     // A node that is not in the state yet, such as one that is joining, may have any store ID.

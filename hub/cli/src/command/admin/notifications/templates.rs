@@ -6,13 +6,13 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::{Map, Value};
 use windlass_delivery::{Addresses, Sender};
 use windlass_notify::{
-    Destination, NoRepository, Notification, Prepared, ProblemKind, Settings, StringMap,
+    Destination, NoRepository, Notification, Prepared, ProblemKind, Settings, StringMap, Trigger,
     services::{Outcome, StateChange},
 };
 use windlass_protocol::json;
 use windlass_source::TLS_CERTS_CONFIG_MAP;
 
-use super::{Inputs, Listing, Trial, inputs::SECRET_ADVICE, report_problems};
+use super::{EVENT_ADVICE, Inputs, Listing, Trial, inputs::SECRET_ADVICE, report_problems};
 use crate::{
     command::now,
     failure::Failure,
@@ -32,11 +32,16 @@ pub(super) async fn notify(
     recipients: &[String],
     output: &mut Output,
 ) -> Result<()> {
-    if report_problems(settings, "template", Some(&trial.name), output) {
+    if report_problems(settings, "template", |name| name == trial.name, output) {
         return Err(Failure::quiet(1).into());
     }
     let template = settings.templates().find(|(name, _)| *name == trial.name);
     let source = template.map(|(_, template)| template.to_string()).unwrap_or_default();
+    let is_sent_by = |trigger: &Trigger| trigger.conditions().iter().any(|it| it.send.contains(&trial.name));
+    let mut triggers = settings.triggers().filter(|(_, trigger)| is_sent_by(trigger)).peekable();
+    if triggers.peek().is_some() && triggers.all(|(_, trigger)| trigger.is_for_events()) {
+        bail!("{} describes a fleet event, so it cannot be rendered for an Application. {EVENT_ADVICE}", trial.name);
+    }
     let application = inputs.application(&trial.application, output).await?;
     let project = inputs.project(&application, &source, output).await;
     let mut sending = None;

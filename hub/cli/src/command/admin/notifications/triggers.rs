@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use serde_json::Map;
 use windlass_notify::{ApplicationInput, Mode, NoRepository, Settings};
 
-use super::{Inputs, Listing, Trial, inputs::SECRET_ADVICE, report_problems};
+use super::{EVENT_ADVICE, Inputs, Listing, Trial, inputs::SECRET_ADVICE, report_problems};
 use crate::{
     command::now,
     failure::Failure,
@@ -19,10 +19,17 @@ pub(super) async fn run(
     trial: &Trial,
     output: &mut Output,
 ) -> Result<()> {
-    let has_error = report_problems(settings, "trigger", Some(&trial.name), output);
     let trigger = settings.triggers().find(|(name, _)| *name == trial.name).map(|(_, trigger)| trigger);
-    if has_error && trigger.is_none() {
+    // A trigger that names an undefined template can still be evaluated.
+    if report_problems(settings, "trigger", |name| name == trial.name && trigger.is_none(), output) {
         return Err(Failure::quiet(1).into());
+    }
+    let name = &trial.name;
+    if trigger.is_some_and(|trigger| trigger.is_for_events()) {
+        bail!("{name} is evaluated for fleet events, so it cannot be tested with an Application. {EVENT_ADVICE}");
+    }
+    if trigger.is_some_and(|trigger| trigger.is_recovery()) {
+        output.print_message(format!("warning: the hub sends {name} only if the Application was Degraded before"));
     }
     let conditions = trigger.into_iter().flat_map(|trigger| trigger.conditions());
     let source: String = conditions.map(|condition| condition.when.as_str()).collect();
@@ -48,7 +55,6 @@ pub(super) async fn run(
     let mut has_failed = false;
     for (number, condition) in (1..).zip(&results) {
         if let Err(reason) = &condition.result {
-            let name = &trial.name;
             output.print_message(format!("error: condition {number} of trigger.{name} failed: {}", clean(reason)));
             has_failed = true;
         }
