@@ -164,7 +164,7 @@ async fn losing_most(setting: &Fixture) -> Result<()> {
     ensure!(setting.running() == TENANTS, "resources were deleted during the undelete period");
 
     let said = setting.windlass(&["appset", "undelete", "tenants"]).await?;
-    ensure!(said.matches("restored").count() == 7, "{said}");
+    ensure!(said.matches("deletion cancelled").count() == 7, "{said}");
     setting.commit_tenants(TENANTS)?;
     setting.runs(TENANTS).await
 }

@@ -156,6 +156,10 @@ impl Settings {
         };
         for (key, text) in data {
             let mut warnings = Vec::new();
+            let hides_secrets = settings.scope == Scope::Central { self_service: true };
+            if hides_secrets && key.starts_with("template.") && text.contains(".secrets") {
+                warnings.push("`.secrets` is empty while self-service is enabled. Use $KEY in the service".to_owned());
+            }
             if let Err(reason) = settings.add(key, text, secrets, &mut warnings) {
                 let reason = settings.secrets.redact(&reason);
                 settings.problems.push(Problem::invalid(key, reason));

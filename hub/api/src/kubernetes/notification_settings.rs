@@ -15,6 +15,7 @@ use windlass_protocol::{
 
 use crate::authentication::accounts::vault;
 
+const SUBSCRIPTION_PREFIX: &str = "notifications.argoproj.io/subscri";
 const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
 
 /// Returns the warnings about `argocd-notifications-cm`, or about the subscription annotations of another object.
@@ -27,26 +28,39 @@ pub(crate) fn warnings(state: &State, sealer: &Sealer, key: &ObjectKey, object: 
                      \"true\" in {PARAMETERS_CONFIG_MAP}"
                 )];
             }
-            let data = strings(object, &["data"]);
-            // Without the Secret, references are not checked, because it is often applied right after the ConfigMap.
-            match secrets(state, sealer, &key.name.namespace) {
-                Some(secrets) => {
-                    Settings::parse(Scope::Central { self_service: false }, &data, &secrets).problems().to_vec()
-                }
-                None => Settings::check(&data),
-            }
+            parse(state, sealer, &key.name.namespace, object).map_or_else(
+                // Without the Secret, references are not checked, because it is often applied right afterwards.
+                || Settings::check(&strings(object, &["data"])),
+                |settings| settings.problems().to_vec(),
+            )
         }
         Kind::Application | Kind::ApplicationSet | Kind::AppProject | Kind::Cluster => {
-            check_annotations(&strings(object, &["metadata", "annotations"]))
+            let annotations = strings(object, &["metadata", "annotations"]);
+            // Only an Application has a condition for undefined names. A tenant may define those of the other kinds.
+            let is_central =
+                || key.kind == Kind::Cluster || key.kind != Kind::Application && !allows_self_service(state);
+            let is_subscribed = annotations.keys().any(|name| name.starts_with(SUBSCRIPTION_PREFIX));
+            let settings = (is_subscribed && is_central()).then(|| central(state, sealer)).flatten();
+            settings.map_or_else(|| check_annotations(&annotations), |it| it.check_subscriptions(&annotations))
         }
         _ => Vec::new(),
     };
     problems.iter().map(ToString::to_string).collect()
 }
 
-fn secrets(state: &State, sealer: &Sealer, namespace: &str) -> Option<Secrets> {
+/// Parses a ConfigMap with the Secret of its namespace. Returns `None` if there is no such Secret.
+fn parse(state: &State, sealer: &Sealer, namespace: &str, config_map: &Value) -> Option<Settings> {
     let values = vault::texts(sealer, state.object(&ObjectKey::new(Kind::Secret, namespace, SECRET))?).ok()?;
-    Some(values.into_iter().map(|(key, value)| (key, value.into_bytes())).collect())
+    let secrets: Secrets = values.into_iter().map(|(key, value)| (key, value.into_bytes())).collect();
+    let scope = Scope::Central { self_service: allows_self_service(state) };
+    Some(Settings::parse(scope, &strings(config_map, &["data"]), &secrets))
+}
+
+fn central(state: &State, sealer: &Sealer) -> Option<Settings> {
+    let config_map = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, CONFIG_MAP))?.value();
+    let without_secret =
+        || Settings::parse(Scope::Central { self_service: false }, &strings(&config_map, &["data"]), &Secrets::new());
+    Some(parse(state, sealer, CONTROL_NAMESPACE, &config_map).unwrap_or_else(without_secret))
 }
 
 fn allows_self_service(state: &State) -> bool {

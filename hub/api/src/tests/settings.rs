@@ -210,4 +210,8 @@ async fn notification_services_are_checked_with_their_secret() {
     assert_warns(&answer, "absent");
     assert_warns(&answer, "service.webhook.ops");
     assert!(!warnings(&answer).concat().contains("not a URL"));
+
+    let annotations = json!({"notifications.argoproj.io/subscribe.on-cluster-disconected.slack": "ops"});
+    let east = json!({"metadata": {"name": "east", "annotations": annotations}});
+    assert_warns(&hub.post("/apis/windlass.io/v1alpha1/clusters", &east).await, "on-cluster-disconnected");
 }

@@ -200,7 +200,7 @@ deletion-awaiting-approval:
     {{- with .event.reason}}
     Reason: {{.}}
     {{- end}}
-    To review the deletions, run: windlass appset approve {{.event.namespace}}/{{.event.name}}
+    To review and approve the deletions, run: windlass appset approve {{.event.namespace}}/{{.event.name}}
     {{- with .context.argocdUrl}}
     {{trimSuffix "/" .}}{{$.event.path}}
     {{- end}}

@@ -77,6 +77,17 @@ pub(super) fn resolve<'a>(
     routes
 }
 
+impl Settings {
+    /// Returns the problems of subscription annotations, including names that these settings do not define.
+    #[must_use]
+    pub fn check_subscriptions(&self, annotations: &StringMap) -> Vec<Problem> {
+        let (mut problems, all) = (Vec::new(), std::slice::from_ref(annotations));
+        resolve(&[self], &StringMap::new(), all, |_, _| Selection::Evaluate, &mut problems);
+        problems.retain(|problem| annotations.contains_key(&problem.key));
+        problems
+    }
+}
+
 /// The use of a subscribed trigger in one evaluation.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selection {

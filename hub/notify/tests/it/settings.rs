@@ -69,3 +69,13 @@ fn a_condition_that_exceeds_a_limit_is_reported() {
     assert!(matches!(evaluation.problems[0].kind, ProblemKind::ConditionTooExpensive { .. }));
     assert_eq!(evaluation.triggers, [("t".to_owned(), false)]);
 }
+
+#[test]
+fn a_template_that_reads_hidden_secrets_gets_a_warning() {
+    let data = crate::harness::map(&[("template.key", "message: '{{.secrets.key}}'")]);
+    let count = |self_service| {
+        let scope = windlass_notify::Scope::Central { self_service };
+        Settings::parse(scope, &data, &[].into()).problems().len()
+    };
+    assert_eq!((count(false), count(true)), (0, 1));
+}
