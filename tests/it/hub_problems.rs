@@ -39,7 +39,7 @@ fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
             let list = group.api().get(hub, &format!("{CLUSTERS}?resourceVersion=0")).await?;
             ensure!(list["items"][0]["status"]["stale"] == true, "{list}");
             let list = group.api().get(hub, "/api/v1/clusters").await?;
-            ensure!(list.to_string().contains("stale: "), "{list}");
+            ensure!(list.to_string().contains("may be outdated"), "{list}");
         }
         run("windlass", &kubeconfig, &["hub", "status"])?.expect_failure(&["majority", "windlass admin backup"])?;
         let listed = run("windlass", &kubeconfig, &["cluster", "list"])?.expect_success()?;

@@ -136,7 +136,7 @@ fn a_new_leader_continues_the_queue_and_the_thread_and_reports_the_lost_hub() ->
         let settings = json!({
             "service.slack": format!("token: secret-token\napiURL: {}/slack/", mock.url),
             "service.webhook.pager": format!("url: {}/pager", mock.url),
-            "service.webhook.gone": format!("url: {}/gone", mock.url),
+            "service.mattermost.gone": format!("token: secret-token\napiURL: {}/gone", mock.url),
             "template.commit": json!({"message": message, "slack": {"groupingKey": "{{.app.metadata.name}}"}}).to_string(),
             "trigger.synced": "- when: app.status.operationState.phase == 'Succeeded'\n  send: [commit]",
             "subscriptions": "- recipients: [pager]\n  triggers: [on-hub-down]",
@@ -145,7 +145,7 @@ fn a_new_leader_continues_the_queue_and_the_thread_and_reports_the_lost_hub() ->
         create(&group, &format!("{CONTROL}/configmaps"), &config_map(&settings)).await?;
         let (delivery, site) = (Delivery::new(&group, "blue")?, Site::join(&group, "east").await?);
         let subscribe = |name: &str| format!("notifications.argoproj.io/subscribe.{name}");
-        let annotations = json!({subscribe("synced.slack"): "shop", subscribe("on-created.gone"): ""});
+        let annotations = json!({subscribe("synced.slack"): "shop", subscribe("on-created.gone"): "town"});
         create_application(&group, json!({"annotations": annotations})).await?;
         let has = |status: &'static str, service: &'static str| {
             move |items: &[Value]| {

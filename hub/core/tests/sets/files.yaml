@@ -38,7 +38,7 @@ expect: 'the glob "/a" leads out of the repository'
 ---
 spec: {generators: [{git: {repoURL: r, files: [{path: ':!a'}]}}]}
 name: a
-expect: 'the glob ":!a" uses unsupported Git pathspec magic'
+expect: 'the glob ":!a" starts with a special Git pathspec prefix'
 ---
 # Directory paths are not normalized.
 spec:
