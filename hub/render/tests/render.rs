@@ -391,7 +391,7 @@ fn kustomize_sources_take_overrides() {
     assert_eq!(container["envFrom"][0]["configMapRef"]["name"], settings["metadata"]["name"]);
     let warnings = rendered.warnings.join("\n");
     for expected in
-        ["'team' of the overlay is overridden", "LoadRestrictionsNone is ignored", "--enable-exec is ignored"]
+        ["overrides the overlay's 'team'", "LoadRestrictionsNone is ignored", "--enable-exec is ignored"]
     {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
     }
