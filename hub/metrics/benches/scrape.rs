@@ -57,7 +57,7 @@ fn main() {
         let mut results: Vec<_> = (0..scrapes).map(|_| scrape(address, encoding)).collect();
         results.sort();
         let (time, bytes) = results.swap_remove(scrapes / 2);
-        println!("  {what:<30}{time:>10.0?}{:>10} KB", bytes / 1_000);
+        println!("  {what:<30}{:>8} ms{:>10} KB", time.as_millis(), bytes / 1_000);
     }
     println!("after the scrapes: {}", memory());
 }

@@ -390,9 +390,7 @@ fn kustomize_sources_take_overrides() {
     let settings = rendered.manifests.iter().find(|manifest| manifest["kind"] == "ConfigMap").expect("the settings");
     assert_eq!(container["envFrom"][0]["configMapRef"]["name"], settings["metadata"]["name"]);
     let warnings = rendered.warnings.join("\n");
-    for expected in
-        ["overrides the overlay's 'team'", "LoadRestrictionsNone is ignored", "--enable-exec is ignored"]
-    {
+    for expected in ["overrides the overlay's 'team'", "LoadRestrictionsNone is ignored", "--enable-exec is ignored"] {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
     }
 }

@@ -138,8 +138,12 @@ fn cached_parsing_matches_separate_parsing() {
 
 #[test]
 fn recursive_includes_hit_a_limit() {
-    let text = r#"{{ define "loop" }}{{ include "loop" . }}{{ end }}{{ include "loop" . }}"#;
-    assert!(matches!(render(text), Err(Error::Limit { .. })));
-    let text = r#"{{ $_ := set .Values "text" "{{ tpl .Values.text . }}" }}{{ tpl .Values.text . }}"#;
-    assert!(matches!(render(text), Err(Error::Limit { .. })));
+    // The hub and the CLI render on threads with 16 MiB of stack, so a quarter of that must be enough.
+    let thread = std::thread::Builder::new().stack_size(4 << 20).spawn(|| {
+        let text = r#"{{ define "loop" }}{{ include "loop" . }}{{ end }}{{ include "loop" . }}"#;
+        assert!(matches!(render(text), Err(Error::Limit { .. })));
+        let text = r#"{{ $_ := set .Values "text" "{{ tpl .Values.text . }}" }}{{ tpl .Values.text . }}"#;
+        assert!(matches!(render(text), Err(Error::Limit { .. })));
+    });
+    thread.unwrap().join().unwrap();
 }
