@@ -72,7 +72,7 @@ fn a_condition_that_exceeds_a_limit_is_reported() {
 
 #[test]
 fn a_template_that_reads_hidden_secrets_gets_a_warning() {
-    let data = crate::harness::map(&[("template.key", "message: '{{.secrets.key}}'")]);
+    let data = map(&[("template.key", "message: '{{.secrets.key}}'")]);
     let count = |self_service| {
         let scope = windlass_notify::Scope::Central { self_service };
         Settings::parse(scope, &data, &[].into()).problems().len()
