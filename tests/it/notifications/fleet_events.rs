@@ -41,7 +41,7 @@ fn application_set(url: &str) -> Value {
     let elements = json!([{"name": "east"}, {"name": "west"}]);
     json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
-        "metadata": {"name": "shop", "annotations": {"windlass.io/deletion-budget": "0"}},
+        "metadata": {"name": "shop", "annotations": {"windlass.io/deletion-budget": "0", ROLLOUT_POLICY_ANNOTATION: "asked"}},
         "spec": {
             "generators": [{"list": {"elements": elements}}],
             "template": {"metadata": {"name": "{{name}}"}, "spec": {
@@ -76,35 +76,37 @@ fn each_fleet_event_is_one_message() -> Result<()> {
             repository.commit_and_push(name).map(drop)
         };
         commit("one")?;
-        fleet.create(Kind::ApplicationSet, &application_set(repository.url())).await?;
-        expect(&mock, 1, &["on-rollout-succeeded"]).await?;
-
+        // The policy comes first, because without one each Application may get its own Rollout.
         let spec = json!({"approval": true, "minReady": "0s"});
         let policy = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "asked"}, "spec": spec});
         fleet.create(Kind::RolloutPolicy, &policy).await?;
         let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "shop");
-        edit(&fleet, set.clone(), &["metadata", "annotations", ROLLOUT_POLICY_ANNOTATION], json!("asked")).await?;
+        fleet.create(Kind::ApplicationSet, &application_set(repository.url())).await?;
+        expect(&mock, 1, &["on-approval-needed"]).await?;
+        approve(&fleet).await?;
+        expect(&mock, 2, &["on-rollout-succeeded"]).await?;
+
         commit("two")?;
         let link = "https://hub.example/rollouts/argocd/shop";
-        expect(&mock, 2, &["on-approval-needed", link, "ConfigMap two: added in 2 Applications"]).await?;
+        expect(&mock, 3, &["on-approval-needed", link, "ConfigMap two: added in 2 Applications"]).await?;
         approve(&fleet).await?;
-        expect(&mock, 3, &["on-rollout-succeeded", r#""clusters":2"#]).await?;
+        expect(&mock, 4, &["on-rollout-succeeded", r#""clusters":2"#]).await?;
 
         agents
             .iter()
             .for_each(|agent| agent.cluster.with(|cluster| cluster.faults.reject("ConfigMap", "three", "over quota")));
         commit("three")?;
-        expect(&mock, 4, &["on-approval-needed"]).await?;
+        expect(&mock, 5, &["on-approval-needed"]).await?;
         approve(&fleet).await?;
-        expect(&mock, 5, &["on-rollout-rolled-back", "over quota"]).await?;
+        expect(&mock, 6, &["on-rollout-rolled-back", "over quota"]).await?;
 
         agents[1].stop();
-        expect(&mock, 6, &["on-cluster-disconnected", "west"]).await?;
+        expect(&mock, 7, &["on-cluster-disconnected", "west"]).await?;
         fleet.restart(&mut agents[1]);
-        expect(&mock, 7, &["on-cluster-reconnected", "west"]).await?;
+        expect(&mock, 8, &["on-cluster-reconnected", "west"]).await?;
 
         edit(&fleet, set, &["spec", "generators"], json!([{"list": {"elements": [{"name": "east"}]}}])).await?;
-        expect(&mock, 8, &["on-deletion-awaiting-approval", "windlass appset approve"]).await?;
+        expect(&mock, 9, &["on-deletion-awaiting-approval", "windlass appset approve"]).await?;
         fleet.stop().await;
         Ok(())
     })
