@@ -1,0 +1,4 @@
+# error: needs clusterName
+hubs: ["hub:7443"]
+rootPin: sha256:0000000000000000000000000000000000000000000000000000000000000000
+token: {value: wlf_example}

@@ -1,0 +1,2 @@
+# error: expected HOST:PORT
+hubs: ["https://hub:7443"]

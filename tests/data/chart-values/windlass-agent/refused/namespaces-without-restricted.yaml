@@ -1,0 +1,3 @@
+# error: Set rbac.restricted=true
+hubs: ["hub:7443"]
+rbac: {namespaces: [shop]}

@@ -1,0 +1,2 @@
+# error: hubs is empty
+replicas: 1

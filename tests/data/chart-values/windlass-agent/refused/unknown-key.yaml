@@ -1,0 +1,3 @@
+# error: replicaCount
+hubs: ["hub:7443"]
+replicaCount: 2
