@@ -15,6 +15,10 @@ use windlass_chaos::cluster::{
 };
 use windlass_tests::Binaries;
 
+const COMMAND_SECONDS_MAX: &str = "300";
+/// The exit code of `timeout` after it has killed the command.
+const KILLED: i32 = 137;
+
 /// Starts a hub cluster of `size` real hub processes.
 pub(crate) async fn group(size: usize) -> Result<Group> {
     let programs = Programs::within(Binaries::locate()?.dir().to_owned());
@@ -31,7 +35,9 @@ pub(crate) struct CommandOutput {
 
 /// Runs `windlass` or `windlass-hub` to completion. Only `windlass` uses the kubeconfig.
 pub(crate) fn run(program: &str, kubeconfig: &Path, arguments: &[&str]) -> Result<CommandOutput> {
-    let mut command = Command::new(Binaries::locate()?.path(program)?);
+    // A command that hangs must fail with its output, not block the test run.
+    let mut command = Command::new("timeout");
+    command.args(["--signal=KILL", "--foreground", COMMAND_SECONDS_MAX]).arg(Binaries::locate()?.path(program)?);
     command.args(arguments).env("WINDLASS_KUBECONFIG", kubeconfig).stdin(Stdio::null());
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL"] {
         command.env_remove(name);
@@ -39,6 +45,7 @@ pub(crate) fn run(program: &str, kubeconfig: &Path, arguments: &[&str]) -> Resul
     let output = command.output().with_context(|| format!("run {program}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let code = output.status.code().with_context(|| format!("{program} was killed"))?;
+    anyhow::ensure!(code != KILLED, "{program} {arguments:?} did not finish: {}", text(&output.stderr));
     Ok(CommandOutput { code, out: text(&output.stdout), err: text(&output.stderr) })
 }
 

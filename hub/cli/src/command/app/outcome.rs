@@ -1,9 +1,6 @@
 //! Waits for requested sync operations and turns their results into messages and an exit code.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
 use serde_json::Value;
@@ -55,20 +52,19 @@ pub(super) async fn follow(
     print(&last, format, view::operation_rows, output)?;
     ended?;
     last.values().flatten().filter_map(protected_resources_notice).for_each(|line| output.print_message(line));
-    let overtaken = last.iter().filter(|(key, app)| {
-        let before = before.get(*key);
-        app.as_ref().zip(before).is_some_and(|(app, before)| before.is_superseded(app))
-    });
-    let overtaken: BTreeSet<&Key> = overtaken.map(|(key, _)| key).collect();
-    check_results(last.values().flatten(), &overtaken, again)
+    let replaced = last.iter().filter_map(|(key, app)| Some((key, before.get(key)?.replacement(app.as_ref()?)?)));
+    check_results(last.values().flatten(), &replaced.collect(), again)
 }
 
-/// Tracks one requested operation. It records the Application's operation state before the request, to tell the new
-/// operation from older ones.
+/// Tracks one requested operation.
+///
+/// The hub replaces the `operation` field with `status.operationState` in one write, and all reads after the request
+/// include the request. The wait therefore ends with the first version that has no operation in progress. Numbers and
+/// times cannot decide this: the hub can reuse the number of a rejected operation within the same second.
 #[derive(Clone, Debug)]
 pub(super) struct OperationTracker {
-    number: u64,
-    started: String,
+    /// The resource version that the request was based on.
+    version: String,
     results: Vec<Value>,
     /// The number that the hub assigned to the requested operation, once it has been seen.
     requested_number: Option<u64>,
@@ -76,24 +72,28 @@ pub(super) struct OperationTracker {
     ended: Option<Instant>,
 }
 
+/// The reason why the status of an Application does not show the result of the requested operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Replacement {
+    /// A later request replaced the operation, which happens when one of its hooks cannot start.
+    LaterRequest,
+    /// An automated sync replaced the operation before the CLI saw it, so the hub may have rejected the request.
+    AutomatedSync,
+}
+
 impl OperationTracker {
-    /// Records the operation state of an Application that was read before the request.
+    /// Records the state of an Application that was read before the request.
     pub(super) fn of(app: &Value) -> Self {
-        let (number, started) = (number(app).unwrap_or_default(), started(app).to_owned());
-        Self { number, started, results: results(app).to_vec(), requested_number: None, ended: None }
+        Self { version: version(app).to_owned(), results: results(app).to_vec(), requested_number: None, ended: None }
     }
 
     /// Returns whether the requested operation has finished.
-    ///
-    /// The hub numbers requested operations, so a higher number belongs to this request or a later one. A rejected
-    /// request may have no number; it is recognised by a new start time and by not being automated.
     fn is_done(&mut self, app: &Value) -> bool {
-        self.requested_number = self.requested_number.or_else(|| number(app).filter(|number| *number > self.number));
-        if is_operating(app) || started(app).is_empty() {
+        if !self.is_accepted(app) {
             return false;
         }
-        // An automated sync that starts right after the requested one has no number and replaces it in the status.
-        self.is_newer(app) || (self.requested_number.is_some() && number(app).is_none())
+        self.requested_number = self.requested_number.or_else(|| number(app));
+        !is_operating(app)
     }
 
     /// Returns whether the sync status reflects the finished operation, or `SETTLE_TIMEOUT` has passed. Pruned resources
@@ -108,26 +108,23 @@ impl OperationTracker {
         !is_due || ended.elapsed() >= SETTLE_TIMEOUT
     }
 
-    /// Returns whether the Application shows an operation that was requested after this snapshot was taken.
-    fn is_newer(&self, app: &Value) -> bool {
-        let is_automated = ApplicationStatus::of(app).operation_state().is_automated();
-        match number(app) {
-            // The number of a rejected operation is reused once an automated sync has replaced it in the status.
-            Some(number) => number > self.number || !is_operating(app) && started(app) > self.started.as_str(),
-            None => !is_automated && started(app) != self.started,
-        }
+    /// Returns whether the hub has moved the request into the Application's status.
+    fn is_accepted(&self, app: &Value) -> bool {
+        version(app) != self.version && !app.get("operation").is_some_and(Value::is_object)
     }
 
     /// Returns whether the per-resource results belong to the new operation. Until it has planned its tasks, the agent
     /// still reports the previous results.
     fn has_new_results(&self, app: &Value) -> bool {
-        self.is_newer(app) && (!is_operating(app) || results(app) != self.results.as_slice())
+        self.is_accepted(app) && !is_automated(app) && (!is_operating(app) || results(app) != self.results.as_slice())
     }
 
-    /// Returns whether a later operation has replaced the requested one, which happens when one of its hooks cannot
-    /// start.
-    fn is_superseded(&self, app: &Value) -> bool {
-        self.requested_number.is_some_and(|ours| number(app).is_some_and(|shown| shown > ours))
+    fn replacement(&self, app: &Value) -> Option<Replacement> {
+        match (self.requested_number, number(app)) {
+            (Some(requested), Some(shown)) if shown > requested => Some(Replacement::LaterRequest),
+            (None, _) if is_automated(app) => Some(Replacement::AutomatedSync),
+            _ => None,
+        }
     }
 }
 
@@ -143,25 +140,35 @@ fn number(app: &Value) -> Option<u64> {
     ApplicationStatus::of(app).operation_state().number()
 }
 
-fn started(app: &Value) -> &str {
-    ApplicationStatus::of(app).operation_state().started_at()
+fn is_automated(app: &Value) -> bool {
+    number(app).is_none() && ApplicationStatus::of(app).operation_state().is_automated()
+}
+
+fn version(app: &Value) -> &str {
+    json::text(app, &["metadata", "resourceVersion"])
 }
 
 /// Fails with exit code 1 if an operation did not succeed, or if a full sync left resources that require pruning.
 fn check_results<'a>(
     apps: impl Iterator<Item = &'a Value>,
-    overtaken: &BTreeSet<&Key>,
+    replaced: &BTreeMap<&Key, Replacement>,
     again: Option<&str>,
 ) -> Result<()> {
     let mut problems = Vec::new();
     for app in apps {
         let name = view::qualified(app);
-        if overtaken.contains(&key(app)) {
+        if let Some(replacement) = replaced.get(&key(app)) {
             let phase = ApplicationStatus::of(app).operation_state().phase_text();
-            problems.push(format!(
-                "{name}: a later operation replaced this sync before it finished; the phase of the later \
-                 operation is {phase}"
-            ));
+            problems.push(match replacement {
+                Replacement::LaterRequest => format!(
+                    "{name}: a later operation replaced this sync before it finished; the phase of the later \
+                     operation is {phase}"
+                ),
+                Replacement::AutomatedSync => format!(
+                    "{name}: the result of this sync is unknown, because the status already shows an automated sync \
+                     with phase {phase}. Run `windlass app history {name}` to see which revisions were deployed"
+                ),
+            });
         } else if let Some(failure) = failed(app) {
             problems.push(format!("{name}: {failure}"));
         } else if let Some(again) = again
@@ -287,32 +294,45 @@ mod tests {
 
     use super::*;
 
+    /// Returns an Application whose operations all started in the same second. Automated syncs have no number.
+    fn application(version: usize, number: Option<u64>, phase: &str, is_requested: bool) -> Value {
+        let operation = number.map_or_else(
+            || json!({"initiatedBy": {"automated": true}}),
+            |number| json!({"info": [{"name": OPERATION_INFO, "value": number.to_string()}]}),
+        );
+        json!({"metadata": {"resourceVersion": version.to_string()}, "operation": is_requested.then(|| json!({})),
+            "status": {"operationState": {"phase": phase, "startedAt": "t", "operation": operation}}})
+    }
+
     #[test]
-    fn the_requested_operation_is_distinguished_from_older_ones() {
-        let app = |state: Value| json!({"status": {"operationState": state}});
-        let numbered = |number: u64, phase: &str| {
-            let info = json!([{"name": OPERATION_INFO, "value": number.to_string()}]);
-            app(json!({"phase": phase, "startedAt": "t1", "operation": {"info": info}}))
-        };
-        let mut before = OperationTracker::of(&numbered(7, "Succeeded"));
-        assert!(!before.is_done(&numbered(7, "Succeeded")));
-        assert!(!before.is_done(&numbered(8, "Running")));
-        assert!(before.is_done(&numbered(8, "Failed")), "even if it starts in the same second as the previous one");
-        assert!(!before.is_superseded(&numbered(8, "Failed")));
-        assert!(before.is_done(&numbered(9, "Succeeded")) && before.is_superseded(&numbered(9, "Succeeded")));
-        let mut waiting = numbered(8, "Succeeded");
-        json::set(&mut waiting, &["operation"], json!({"sync": {}}));
-        assert!(!before.is_done(&waiting));
-        let refused = |time: &str, automated: bool| {
-            let operation = json!({"sync": {}, "initiatedBy": {"automated": automated}});
-            app(json!({"phase": "Error", "startedAt": time, "operation": operation}))
-        };
-        assert!(before.is_done(&refused("t2", false)));
-        assert!(before.is_done(&refused("t2", true)), "an automated sync replaced the requested one");
-        let mut before = OperationTracker::of(&numbered(7, "Succeeded"));
-        assert!(!before.is_done(&refused("t2", true)), "a self-heal sync is not the result of the request");
-        assert!(!before.is_done(&refused("t1", false)));
-        assert!(!OperationTracker::of(&json!({})).is_done(&json!({})));
+    fn the_wait_ends_whichever_versions_it_misses() {
+        // Operation 7 was rejected. After an automated sync, the hub can give its number or a lower one to the request.
+        for (requested, is_followed) in (6..=8).flat_map(|number| [(number, false), (number, true)]) {
+            let mut states = vec![(Some(7), "Error", false), (Some(7), "Error", true), (None, "Succeeded", true)];
+            states.extend([(Some(requested), "Running", false), (Some(requested), "Succeeded", false)]);
+            states.extend([(None, "Running", false), (None, "Succeeded", false)].iter().filter(|_| is_followed));
+            let versions: Vec<Value> = (states.iter().enumerate())
+                .map(|(version, (number, phase, is_requested))| application(version, *number, phase, *is_requested))
+                .collect();
+            let last = 1_u32 << (versions.len() - 1);
+            for seen in last..2 * last {
+                let mut tracker = OperationTracker::of(versions.first().unwrap());
+                let mut received = versions.iter().enumerate().filter(|(index, _)| seen >> index & 1 == 1);
+                let (index, app) = received.find(|(_, app)| tracker.is_done(app)).expect("the wait ends");
+                assert!(index >= 4, "the wait ended before operation {requested} with versions {seen:b}");
+                let has_missed_request = seen & 0b1_1000 == 0;
+                assert_eq!(tracker.replacement(app), has_missed_request.then_some(Replacement::AutomatedSync));
+            }
+        }
+    }
+
+    #[test]
+    fn a_later_request_is_not_the_result() {
+        let mut tracker = OperationTracker::of(&application(1, Some(7), "Succeeded", false));
+        assert!(!tracker.is_done(&application(2, Some(8), "Running", false)));
+        let later = application(3, Some(9), "Succeeded", false);
+        assert!(tracker.is_done(&later));
+        assert_eq!(tracker.replacement(&later), Some(Replacement::LaterRequest));
     }
 
     #[test]
@@ -320,19 +340,20 @@ mod tests {
         let result = json!({"resources": [{"status": "PruneSkipped"}, {"status": "Synced"}]});
         let mut app = json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"sync": {"status": "OutOfSync"},
             "operationState": {"phase": "Succeeded", "syncResult": result}}});
-        let error = check_results(std::iter::once(&app), &BTreeSet::new(), Some("sync again with")).unwrap_err();
+        let error = check_results(std::iter::once(&app), &BTreeMap::new(), Some("sync again with")).unwrap_err();
         assert_eq!(error.to_string(), "argocd/a: 1 resources require pruning: sync again with --prune");
         let own = key(&app);
-        let error = check_results(std::iter::once(&app), &BTreeSet::from([&own]), None).unwrap_err();
+        let error = check_results(std::iter::once(&app), &BTreeMap::from([(&own, Replacement::LaterRequest)]), None)
+            .unwrap_err();
         assert!(error.to_string().contains("a later operation"), "{error}");
-        assert!(check_results(std::iter::once(&app), &BTreeSet::new(), None).is_ok());
+        assert!(check_results(std::iter::once(&app), &BTreeMap::new(), None).is_ok());
         let message = "ignored (pruning 28 of 30 objects at once needs --approve-prune)";
         json::set(
             &mut app,
             &["status", "operationState", "syncResult", "resources"],
             json!([{"status": "PruneSkipped", "message": message}]),
         );
-        let error = check_results(std::iter::once(&app), &BTreeSet::new(), Some("sync again with")).unwrap_err();
+        let error = check_results(std::iter::once(&app), &BTreeMap::new(), Some("sync again with")).unwrap_err();
         assert!(error.to_string().ends_with("sync again with --approve-prune"), "{error}");
     }
 
@@ -343,7 +364,7 @@ mod tests {
             json!({"metadata": {"namespace": "argocd", "name": "a"}, "status": {"sync": {"status": "OutOfSync"},
                 "operationState": {"phase": "Succeeded", "syncResult": {"resources": results}}}})
         };
-        let end = |app: &Value| check_results(std::iter::once(app), &BTreeSet::new(), Some("sync again with"));
+        let end = |app: &Value| check_results(std::iter::once(app), &BTreeMap::new(), Some("sync again with"));
         let only_kept = app(json!([skipped("old", "ignored (no prune)")]));
         assert!(end(&only_kept).is_ok());
         let said = protected_resources_notice(&only_kept).unwrap();
