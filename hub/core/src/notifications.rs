@@ -103,7 +103,7 @@ pub struct QueuedMessage {
     pub content: Arc<str>,
 }
 
-/// What a service needs to continue an earlier message, such as a Slack thread or an open incident.
+/// The data that a service needs to continue an earlier message, such as a Slack thread or an open incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThreadRecord {
     /// The service's own data.

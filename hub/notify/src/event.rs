@@ -10,6 +10,7 @@ use crate::{
 };
 
 pub(crate) const APPROVAL_NEEDED: &str = "on-approval-needed";
+pub(crate) const DECISION_NEEDED: &str = "on-decision-needed";
 pub(crate) const ROLLOUT_SUCCEEDED: &str = "on-rollout-succeeded";
 pub(crate) const ROLLOUT_ROLLED_BACK: &str = "on-rollout-rolled-back";
 pub(crate) const DELETION_AWAITING_APPROVAL: &str = "on-deletion-awaiting-approval";
@@ -30,6 +31,11 @@ pub enum FleetEvent {
         step: String,
         changes: String,
     },
+    /// A rollout has stopped without a rollback, and continues only after a user's decision.
+    DecisionNeeded {
+        rollout: RolloutInfo,
+        cause: String,
+    },
     RolloutSucceeded {
         rollout: RolloutInfo,
     },
@@ -46,14 +52,18 @@ pub enum FleetEvent {
     ClusterDisconnected {
         cluster: String,
     },
+    /// The end of a disconnection. `removed` is set if the Cluster was deleted instead.
     ClusterReconnected {
         cluster: String,
+        removed: bool,
     },
     HubDown {
         hub: String,
     },
+    /// The end of a hub's outage. `removed` is set if the hub was removed instead.
     HubRecovered {
         hub: String,
+        removed: bool,
     },
     BackupFailed {
         error: String,
@@ -90,6 +100,7 @@ impl FleetEvent {
     pub const fn trigger(&self) -> &'static str {
         match self {
             Self::ApprovalNeeded { .. } => APPROVAL_NEEDED,
+            Self::DecisionNeeded { .. } => DECISION_NEEDED,
             Self::RolloutSucceeded { .. } => ROLLOUT_SUCCEEDED,
             Self::RolloutRolledBack { .. } => ROLLOUT_ROLLED_BACK,
             Self::DeletionAwaitingApproval { .. } => DELETION_AWAITING_APPROVAL,
@@ -116,10 +127,10 @@ impl FleetEvent {
     #[must_use]
     pub fn incident(&self) -> Option<Incident> {
         let key = match self {
-            Self::ClusterDisconnected { cluster } | Self::ClusterReconnected { cluster } => {
+            Self::ClusterDisconnected { cluster } | Self::ClusterReconnected { cluster, .. } => {
                 format!("cluster-disconnected/{cluster}")
             }
-            Self::HubDown { hub } | Self::HubRecovered { hub } => format!("hub-down/{hub}"),
+            Self::HubDown { hub } | Self::HubRecovered { hub, .. } => format!("hub-down/{hub}"),
             Self::BackupFailed { .. } | Self::BackupRecovered => "backup-failed".to_owned(),
             _ => return None,
         };
@@ -131,6 +142,7 @@ impl FleetEvent {
     pub(crate) fn namespace(&self) -> Option<&str> {
         match self {
             Self::ApprovalNeeded { rollout, .. }
+            | Self::DecisionNeeded { rollout, .. }
             | Self::RolloutSucceeded { rollout }
             | Self::RolloutRolledBack { rollout, .. } => Some(&rollout.namespace),
             Self::DeletionAwaitingApproval { namespace, .. } => Some(namespace),
@@ -146,6 +158,7 @@ impl FleetEvent {
         };
         match self {
             Self::ApprovalNeeded { rollout, .. }
+            | Self::DecisionNeeded { rollout, .. }
             | Self::RolloutSucceeded { rollout }
             | Self::RolloutRolledBack { rollout, .. } => {
                 namespaced("Rollout", "rollouts", &rollout.namespace, &rollout.name)
@@ -153,10 +166,10 @@ impl FleetEvent {
             Self::DeletionAwaitingApproval { namespace, name, .. } => {
                 namespaced("ApplicationSet", "applicationsets", namespace, name)
             }
-            Self::ClusterDisconnected { cluster } | Self::ClusterReconnected { cluster } => {
+            Self::ClusterDisconnected { cluster } | Self::ClusterReconnected { cluster, .. } => {
                 (format!("Cluster {cluster}"), format!("/clusters/{}", percent::encode(cluster)))
             }
-            Self::HubDown { hub } | Self::HubRecovered { hub } => (format!("Hub {hub}"), "/hubs".to_owned()),
+            Self::HubDown { hub } | Self::HubRecovered { hub, .. } => (format!("Hub {hub}"), "/hubs".to_owned()),
             Self::BackupFailed { .. } | Self::BackupRecovered => ("Backup".to_owned(), "/hubs".to_owned()),
         }
     }

@@ -200,6 +200,9 @@ impl Evaluator {
                 match kind {
                     Kind::Application => self.follow_application(inputs, change, outbox),
                     Kind::Rollout => self.follow_rollout(inputs, change, outbox),
+                    Kind::Cluster if change.change == ChangeType::Deleted => {
+                        self.follow_removal(inputs, change, outbox)
+                    }
                     _ => drop(self.due.insert(subject.clone())),
                 }
                 if change.change == ChangeType::Deleted {
@@ -239,8 +242,9 @@ impl Evaluator {
             self.retried_at = inputs.now;
         }
         if self.hubs != inputs.hubs {
-            self.hubs.clone_from(&inputs.hubs);
-            self.due.extend(self.hubs.keys().copied().map(Subject::Hub));
+            // A removed hub is only in the earlier list.
+            let earlier = std::mem::replace(&mut self.hubs, inputs.hubs.clone());
+            self.due.extend(earlier.keys().chain(self.hubs.keys()).copied().map(Subject::Hub));
         }
         are_subscriptions_new || is_retry && self.has_unstored_changes
     }

@@ -48,12 +48,14 @@ pub(super) fn rollout(state: &State, name: &NamespacedName, object: &Value, has_
     let status = |field| json::text(object, &["status", field]);
     let has_ended_as = |phase: RolloutPhase| has_just_ended && status("phase") == phase.as_str();
     let info = || rollout_info(state, name, object);
+    let cause = || wording::translate(status("message")).into_owned();
     let (id, event) = if status("waitingFor") == "Approval" {
         let step = status("stepName").to_owned();
         (format!("approval {step}"), FleetEvent::ApprovalNeeded { rollout: info(), step, changes: String::new() })
+    } else if status("waitingFor") == "Decision" {
+        (format!("decision {}", status("stepName")), FleetEvent::DecisionNeeded { rollout: info(), cause: cause() })
     } else if has_ended_as(RolloutPhase::RolledBack) {
-        let cause = wording::translate(status("message")).into_owned();
-        ("rolled back".to_owned(), FleetEvent::RolloutRolledBack { rollout: info(), cause })
+        ("rolled back".to_owned(), FleetEvent::RolloutRolledBack { rollout: info(), cause: cause() })
     // A Rollout also succeeds if all its Applications wait for a manual sync, although it has deployed nothing.
     } else if has_ended_as(RolloutPhase::Succeeded) && count(object, "proven") > 0 {
         ("succeeded".to_owned(), FleetEvent::RolloutSucceeded { rollout: info() })
@@ -102,15 +104,18 @@ pub(super) fn cluster(state: &State, name: &str, uid: &str) -> Signal {
         return Signal::Unchanged;
     }
     let problem = FleetEvent::ClusterDisconnected { cluster: cluster() };
-    Signal::incident(is_down, problem, FleetEvent::ClusterReconnected { cluster: cluster() })
+    Signal::incident(is_down, problem, FleetEvent::ClusterReconnected { cluster: cluster(), removed: false })
 }
 
 pub(super) fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {
-    let Some(record) = state.hub(node).filter(|record| !record.removed) else { return Signal::Ended(None) };
+    let Some(record) = state.hub(node) else { return Signal::Ended(None) };
     let hub = || if record.name.is_empty() { node.to_string() } else { format!("{node} ({})", record.name) };
-    is_up.map_or(Signal::Unchanged, |is_up| {
-        Signal::incident(!is_up, FleetEvent::HubDown { hub: hub() }, FleetEvent::HubRecovered { hub: hub() })
-    })
+    let recovery = FleetEvent::HubRecovered { hub: hub(), removed: record.removed };
+    match is_up {
+        _ if record.removed => Signal::Ended(Some(recovery)),
+        Some(is_up) => Signal::incident(!is_up, FleetEvent::HubDown { hub: hub() }, recovery),
+        None => Signal::Unchanged,
+    }
 }
 
 pub(super) fn backup_key() -> ObjectKey {

@@ -13,7 +13,7 @@ use windlass_protocol::{
     json,
     resource::{DECISION_ANNOTATION, Kind, ROLLOUT_POLICY_ANNOTATION},
 };
-use windlass_tests::{GitServer, Workdir, scenario};
+use windlass_tests::{GitServer, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use super::{MockService, config_map};
 use crate::embedded::Fleet;
@@ -107,6 +107,15 @@ fn each_fleet_event_is_one_message() -> Result<()> {
 
         edit(&fleet, set, &["spec", "generators"], json!([{"list": {"elements": [{"name": "east"}]}}])).await?;
         expect(&mock, 9, &["on-deletion-awaiting-approval", "windlass appset approve"]).await?;
+
+        let north = fleet.join(3, "north", "https://north").await?;
+        let is_connected =
+            || fleet.node.replica.state().clusters().any(|(_, it)| it.name == "north" && it.session.is_some());
+        wait_until(WAIT_DEADLINE, "the session of north", async || Ok(is_connected().then_some(()))).await?;
+        north.stop();
+        expect(&mock, 10, &["on-cluster-disconnected", "north"]).await?;
+        fleet.write(Write::Delete { key: ObjectKey::new(Kind::Cluster, "", "north") }).await?;
+        expect(&mock, 11, &["on-cluster-reconnected", "north", r#""removed":true"#]).await?;
         fleet.stop().await;
         Ok(())
     })

@@ -180,6 +180,17 @@ rollout-succeeded:
     {{trimSuffix "/" .}}{{$.event.path}}
     {{- end}}
 
+decision-needed:
+  message: |-
+    Rollout {{.event.rollout.name}} has stopped and is waiting for a decision.
+    {{- with .event.cause}}
+    Cause: {{.}}
+    {{- end}}
+    To see your options, run: windlass rollout explain {{.event.rollout.namespace}}/{{.event.rollout.name}}
+    {{- with .context.argocdUrl}}
+    {{trimSuffix "/" .}}{{$.event.path}}
+    {{- end}}
+
 rollout-rolled-back:
   message: |-
     Rollout {{.event.rollout.name}} was rolled back.
@@ -215,7 +226,7 @@ cluster-disconnected:
 
 cluster-reconnected:
   message: |-
-    Resolved: cluster {{.event.cluster}} is connected again.
+    Resolved: cluster {{.event.cluster}} {{if .event.removed}}was removed{{else}}is connected again{{end}}.
     {{- with .context.argocdUrl}}
     {{trimSuffix "/" .}}{{$.event.path}}
     {{- end}}
@@ -230,7 +241,7 @@ hub-down:
 
 hub-recovered:
   message: |-
-    Resolved: hub {{.event.hub}} is reachable again.
+    Resolved: hub {{.event.hub}} {{if .event.removed}}was removed{{else}}is reachable again{{end}}.
     {{- with .context.argocdUrl}}
     {{trimSuffix "/" .}}{{$.event.path}}
     {{- end}}

@@ -13,20 +13,21 @@ fn rollout() -> RolloutInfo {
     RolloutInfo { namespace, name, owner, revision, applications: 2000, clusters: 1000 }
 }
 
-fn events() -> [FleetEvent; 10] {
+fn events() -> [FleetEvent; 11] {
     [
         FleetEvent::ApprovalNeeded { rollout: rollout(), step: "live".into(), changes: "1 Deployment\n".into() },
         FleetEvent::RolloutSucceeded { rollout: rollout() },
         FleetEvent::RolloutRolledBack { rollout: rollout(), cause: "shop-oslo is degraded".into() },
+        FleetEvent::DecisionNeeded { rollout: rollout(), cause: "shop-oslo is degraded".into() },
         FleetEvent::DeletionAwaitingApproval {
             namespace: "team".into(),
             name: "shop".into(),
             reason: "9 of 10".into(),
         },
         FleetEvent::ClusterDisconnected { cluster: "oslo".into() },
-        FleetEvent::ClusterReconnected { cluster: "oslo".into() },
+        FleetEvent::ClusterReconnected { cluster: "oslo".into(), removed: false },
         FleetEvent::HubDown { hub: "b".into() },
-        FleetEvent::HubRecovered { hub: "b".into() },
+        FleetEvent::HubRecovered { hub: "b".into(), removed: true },
         FleetEvent::BackupFailed { error: "disk full".into() },
         FleetEvent::BackupRecovered,
     ]
@@ -61,12 +62,17 @@ fn every_event_is_one_message_with_a_link() {
          https://hub.example.com/rollouts/team/shop-7"
     );
     assert!(texts[2].contains("Cause: shop-oslo is degraded"));
+    assert!(
+        texts[3]
+            .contains("Cause: shop-oslo is degraded\nTo see your options, run: windlass rollout explain team/shop-7")
+    );
+    assert!(texts[6].contains("oslo is connected again.") && texts[8].contains("hub b was removed."));
     assert_eq!(Timeline::new(settings).triggers(healthy()), NOTHING);
 }
 
 #[test]
 fn subscribers_of_an_incident_receive_its_recovery() {
-    for pair in events()[4..].chunks(2) {
+    for pair in events()[5..].chunks(2) {
         let settings = settings(&[SLACK, ("subscriptions", &subscription(&[pair[0].trigger()]))]);
         let sent: Vec<_> =
             events().iter().flat_map(|event| announce(&settings, event, &EventSubject::default())).collect();

@@ -38,6 +38,13 @@ impl Evaluator {
         self.announce_object(inputs, (key, record, &object), signal, Mode::Send, outbox);
     }
 
+    /// Resolves the incident of a deleted Cluster, if it has one.
+    pub(super) fn follow_removal(&mut self, inputs: &Inputs, change: &Change, outbox: &mut Outbox) {
+        let (key, record) = (&change.key, &*change.object);
+        let event = FleetEvent::ClusterReconnected { cluster: key.name.name.clone(), removed: true };
+        self.announce_object(inputs, (key, record, &record.value()), Signal::Ended(Some(event)), Mode::Send, outbox);
+    }
+
     pub(super) fn visit_object(
         &mut self,
         inputs: &Inputs,

@@ -11,7 +11,7 @@ use windlass_hub_core::{
     rollouts::PendingChange,
 };
 use windlass_hub_state::{events::EventRing, sealing::Sealer};
-use windlass_notify::{AppDetails, CONFIG_MAP, CommitMetadata, LookupError, NoRepository, Repository};
+use windlass_notify::{AppDetails, CONFIG_MAP, CommitMetadata, FleetEvent, LookupError, NoRepository, Repository};
 use windlass_protocol::{
     ids::{NamespacedName, RequestId},
     resource::Kind,
@@ -21,7 +21,7 @@ use windlass_protocol::{
 use crate::notifications::{
     NotificationCounters,
     evaluator::{Evaluator, Inputs, RecentChanges},
-    fleet::backup_key,
+    fleet::{Signal, backup_key, rollout},
     hubs::Liveness,
     outbox::Outbox,
     sources::Sources,
@@ -300,4 +300,16 @@ fn an_event_without_room_in_the_queue_stays_unannounced_for_that_destination_onl
     assert_eq!(hub.queued().len(), 4_000 + 81);
     let keys: usize = hub.state.notifications().subjects().map(|(_, record)| record.keys.len()).sum();
     assert_eq!(keys, 4_000 + 81);
+}
+
+#[test]
+fn a_stopped_rollout_needs_a_decision() {
+    let (state, name) = (State::default(), NamespacedName::new("argocd", "shop-7"));
+    let signal = |wait: &str| {
+        let status = json!({"phase": "Degraded", "waitingFor": wait, "stepName": "canary", "message": "it failed"});
+        rollout(&state, &name, &json!({"status": status}), false)
+    };
+    let Signal::Active { event, .. } = signal("Decision") else { panic!("no event") };
+    assert!(matches!(event, FleetEvent::DecisionNeeded { cause, .. } if cause == "it failed"));
+    assert_eq!(signal("Health"), Signal::Unchanged);
 }
