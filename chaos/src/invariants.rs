@@ -16,12 +16,13 @@ mod replicas;
 mod requests;
 mod rollout_steps;
 mod rollouts;
+mod statuses;
 
 pub(crate) use self::{
     acknowledged::AcknowledgedWrites, agent_isolation::AgentIsolation, checks::Checks,
     deletion_budget::DeletionBudgets, deletions::Deletions, generations::Generations, hub_time::HubTime,
     manual::ManualSync, operations::Operations, plans::Plans, releases::Releases, replicas::Replicas,
-    requests::Requests, rollout_steps::RolloutSteps, rollouts::Rollouts,
+    requests::Requests, rollout_steps::RolloutSteps, rollouts::Rollouts, statuses::check_summaries,
 };
 
 /// An invariant violation.

@@ -42,7 +42,7 @@ pub const UNREAD: &str = "the hub goes on trying";
 pub const HOOK_STUCK: &str = ", which cannot start";
 
 /// Whether an Application's live state matches its target manifests.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum SyncStatus {
     /// The live state matches the target.
     Synced,
@@ -55,7 +55,7 @@ pub enum SyncStatus {
 
 /// The health of a resource or Application, ordered from best to worst. The variant indices are stored and sent, so add
 /// variants only at the end. If a new one is not the worst, implement `Ord` manually.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum HealthStatus {
     /// The resource is working as intended.
     Healthy,

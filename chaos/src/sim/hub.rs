@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Plant, Trouble,
-    invariants::{AgentIsolation, HubTime, Plans, RolloutSteps, Rollouts},
+    invariants::{AgentIsolation, HubTime, Plans, RolloutSteps, Rollouts, check_summaries},
 };
 
 /// The wall-clock time at which the simulation starts.
@@ -248,6 +248,7 @@ impl World {
             findings.push(invariants.generations.in_state(state));
             findings.push(invariants.releases.in_state(state, &self.history, &self.crashing));
             findings.push(Rollouts::applied(before, state));
+            findings.push(check_summaries(state));
             findings.push(RolloutSteps::applied(&self.crashing, envelope, before, state));
             invariants.checks.record(index, envelope, before, state);
             self.coverage.count_rollouts(before, state);

@@ -1,5 +1,7 @@
 //! The single source of an Application's sync status, health and computed conditions, so that all views agree.
 
+mod summary;
+
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
     message::BundleRef,
@@ -7,11 +9,11 @@ use windlass_protocol::{
     time::Millis,
 };
 
+pub use self::summary::StatusSummary;
 use crate::{
     agent_upgrade, app_of_apps,
     feature::Feature,
     state::{AssignmentRecord, ClusterRecord, ObjectKey, QuarantineRecord, State, TriedOutcome, TriedRecord},
-    status,
 };
 
 fn rendering_changed(application: &NamespacedName, revision: &str) -> Condition {
@@ -85,29 +87,27 @@ impl State {
 }
 
 impl<'a> StatusInputs<'a> {
+    #[must_use]
+    pub fn summary(&self) -> StatusSummary<'a> {
+        StatusSummary {
+            assignment: self.assignment,
+            unreachable_since: self.unreachable_since,
+            is_failing: self.is_failing(),
+            is_quarantined: self.quarantine.is_some(),
+            track: self.track,
+        }
+    }
+
     /// Returns the sync status. It is Unknown if the newest revision failed to render or the agent is unreachable.
     #[must_use]
     pub fn sync(&self) -> SyncStatus {
-        match self.assignment {
-            Some(_) if self.is_failing() || self.unreachable_since.is_some() => SyncStatus::Unknown,
-            // After a rollback the cluster runs an older revision, whatever the last status report compared against.
-            Some(_) if self.quarantine.is_some() => SyncStatus::OutOfSync,
-            // The agent does not know about a new destination that is waiting for its rollout.
-            Some(_) if self.track.is_some_and(|track| track.block.is_some() || track.is_moving()) => {
-                SyncStatus::OutOfSync
-            }
-            Some(record) => status::sync_status(record),
-            None => SyncStatus::Unknown,
-        }
+        self.summary().sync()
     }
 
     /// Returns the health of the deployed resources, even if newer revisions failed to render.
     #[must_use]
     pub fn health(&self) -> HealthStatus {
-        match self.assignment {
-            Some(record) if self.unreachable_since.is_none() => status::health_status(record),
-            _ => HealthStatus::Unknown,
-        }
+        self.summary().health()
     }
 
     /// Returns the time of the last contact with the Application's agent, if that is unreachable.

@@ -1,28 +1,36 @@
 //! The metrics of Applications: one series each, and their sums.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+};
 
-use windlass_hub_core::{ObjectRecord, State, status_inputs::StatusInputs};
+use windlass_hub_core::{ObjectRecord, State, status_inputs::StatusSummary};
 use windlass_metrics::Exposition;
 use windlass_protocol::{
     ids::NamespacedName,
-    resource::Kind,
     status::{HealthStatus, SyncStatus},
     time::Millis,
 };
-use windlass_rollout::MemberState;
+use windlass_rollout::{MemberState, Scope, Track};
 
-use crate::{clusters::Clusters, fields::ApplicationFields, sets::Sets, settings::LabelKeys, syncs::ExportedCounters};
+use crate::{
+    clusters::{AssignedCluster, Clusters},
+    fields::ApplicationFields,
+    sets::Sets,
+    settings::LabelKeys,
+    syncs::ExportedCounters,
+};
 
 /// The reason why an Application's status is expected and needs no alert of its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Hold {
     None,
     Rollout,
     Disconnected,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Status {
     sync: SyncStatus,
     health: HealthStatus,
@@ -30,16 +38,17 @@ struct Status {
 }
 
 impl Status {
-    fn of(state: &State, name: &NamespacedName, inputs: &StatusInputs<'_>) -> Self {
-        let sync = inputs.sync();
-        let hold = if inputs.unreachable_since().is_some() {
+    fn of(name: &NamespacedName, summary: &StatusSummary<'_>, scope: Option<&Scope>) -> Self {
+        let sync = summary.sync();
+        let is_waiting = |(scope, track)| waits_for_step(name, scope, track);
+        let hold = if summary.unreachable_since.is_some() {
             Hold::Disconnected
-        } else if sync == SyncStatus::OutOfSync && waits_for_step(state, name) {
+        } else if sync == SyncStatus::OutOfSync && scope.zip(summary.track).is_some_and(is_waiting) {
             Hold::Rollout
         } else {
             Hold::None
         };
-        Self { sync, health: inputs.health(), hold }
+        Self { sync, health: summary.health(), hold }
     }
 
     fn labels(self) -> [(&'static str, &'static str); 3] {
@@ -53,8 +62,7 @@ impl Status {
 }
 
 /// Returns whether a rollout will deploy the Application's change later. That is not so after a rollback, a skip or an abort.
-fn waits_for_step(state: &State, name: &NamespacedName) -> bool {
-    let Some((_, scope, track)) = state.ledger().track(name) else { return false };
+fn waits_for_step(name: &NamespacedName, scope: &Scope, track: &Track) -> bool {
     let Some(target) = track.pending().filter(|_| track.block.is_none()) else { return false };
     match scope.member(track.last, name).filter(|member| member.deploys(target)) {
         Some(member) if member.state == MemberState::Waiting => {
@@ -70,8 +78,7 @@ struct Row<'a> {
     name: &'a NamespacedName,
     object: &'a ObjectRecord,
     fields: &'a ApplicationFields,
-    /// The name and URL of the cluster that the Application is assigned to.
-    cluster: Option<(&'a str, &'a str)>,
+    cluster: Option<AssignedCluster<'a>>,
     set: Option<&'a NamespacedName>,
     status: Status,
     is_syncing: bool,
@@ -86,7 +93,8 @@ impl<'a> Row<'a> {
 
     /// Returns the cluster's name and URL. Those of an unassigned Application are as its spec has them.
     fn destination(&self) -> (&'a str, &'a str) {
-        self.cluster.unwrap_or((&self.fields.destination.name, &self.fields.destination.server))
+        let written = &self.fields.destination;
+        self.cluster.map_or((&written.name, &written.server), |cluster| (cluster.name, cluster.server))
     }
 
     fn info(&self) -> [(&'static str, &'a str); 12] {
@@ -125,21 +133,20 @@ pub(crate) struct Applications<'a>(Vec<Row<'a>>);
 
 impl<'a> Applications<'a> {
     pub(crate) fn of(state: &'a State, clusters: &Clusters<'a>, sets: &Sets<'a>, now: Millis) -> Self {
-        let rows = state.objects(Kind::Application, None).filter_map(|(key, object)| {
-            let (fields, inputs) = (ApplicationFields::of(object)?, state.status_inputs(&key.name, &object.uid));
-            let assignment = inputs.assignment;
+        let rows = state.status_summaries().filter_map(|(key, object, summary, scope)| {
+            let (fields, assignment) = (ApplicationFields::of(object)?, summary.assignment);
             let is_watched =
-                assignment.is_some_and(|it| it.receipt.is_some()) && !inputs.is_failing() && !fields.is_skipped;
+                assignment.is_some_and(|it| it.receipt.is_some()) && !summary.is_failing && !fields.is_skipped;
             Some(Row {
                 name: &key.name,
                 object,
                 fields,
                 cluster: assignment.and_then(|it| clusters.destination(&it.cluster)),
                 set: sets.owner(object),
-                status: Status::of(state, &key.name, &inputs),
+                status: Status::of(&key.name, &summary, scope),
                 is_syncing: fields.has_operation
                     || assignment.is_some_and(|it| it.operation.is_some() && !it.has_ended()),
-                watched_until: is_watched.then(|| inputs.unreachable_since().unwrap_or(now)),
+                watched_until: is_watched.then(|| summary.unreachable_since.unwrap_or(now)),
             })
         });
         Self(rows.collect())
@@ -159,9 +166,10 @@ impl<'a> Applications<'a> {
             self.0.iter().try_for_each(|row| keys.write(&mut samples, &row.identity(), row.object))?;
         }
         let mut samples = out.counters("argocd_app_sync_total", "The finished syncs of an Application.")?;
+        let mut counts_of = counters.in_order();
         for row in &self.0 {
             let ([namespace, name, project], server) = (row.identity(), ("dest_server", row.destination().1));
-            let (syncs, dry_runs) = counters.of(row.name, &row.object.uid);
+            let (syncs, dry_runs) = counts_of(row.name, &row.object.uid);
             for (dry_run, counts) in std::iter::once(("false", syncs)).chain(dry_runs.map(|counts| ("true", counts))) {
                 for (phase, count) in counts.by_phase() {
                     samples.add(
@@ -181,16 +189,18 @@ impl<'a> Applications<'a> {
 
     /// Writes the numbers of Applications by project, ApplicationSet and cluster.
     pub(crate) fn write_aggregates(&self, out: &mut Exposition<'_>) -> Result<GroupSizes<'a>, fmt::Error> {
-        let (mut by_owner, mut by_cluster) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, BTreeMap<Status, u64>>::new());
+        let (mut by_owner, mut by_cluster) =
+            (HashMap::<_, u64>::new(), BTreeMap::<_, (_, BTreeMap<Status, u64>)>::new());
         for row in &self.0 {
             *by_owner.entry((row.set, &*row.fields.project, row.name.namespace.as_str(), row.status)).or_default() += 1;
-            if let Some((cluster, _)) = row.cluster {
-                *by_cluster.entry(cluster).or_default().entry(row.status).or_default() += 1;
+            if let Some(cluster) = row.cluster {
+                let (_, counts) = by_cluster.entry(cluster.index).or_insert_with(|| (cluster.name, BTreeMap::new()));
+                *counts.entry(row.status).or_default() += 1;
             }
         }
         let mut sizes = GroupSizes { by_set: BTreeMap::new(), largest_cluster: 0 };
         let mut samples = out.gauges("windlass_applications", "The number of Applications.")?;
-        for ((set, project, namespace, status), count) in by_owner {
+        for ((set, project, namespace, status), count) in BTreeMap::from_iter(by_owner) {
             let ([sync, health, held], appset) = (status.labels(), set.map_or("", |set| set.name.as_str()));
             samples.add(
                 &[("namespace", namespace), ("project", project), ("appset", appset), sync, health, held],
@@ -201,7 +211,7 @@ impl<'a> Applications<'a> {
             }
         }
         let mut samples = out.gauges("windlass_cluster_applications", "The number of Applications on a cluster.")?;
-        for (cluster, counts) in by_cluster {
+        for (cluster, counts) in by_cluster.into_values() {
             sizes.largest_cluster = sizes.largest_cluster.max(counts.values().sum());
             for (status, count) in counts {
                 let [sync, health, held] = status.labels();

@@ -1,6 +1,9 @@
 //! The metrics of clusters.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+};
 
 use serde::Deserialize;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps};
@@ -58,23 +61,40 @@ pub fn server_of<'a>(state: &'a State, uid: &str) -> Option<&'a str> {
     Some(&ClusterFields::of(name, state.object(&ObjectKey::new(Kind::Cluster, "", name))?)?.server)
 }
 
-/// The name and fields of every Cluster, by UID.
-pub(crate) struct Clusters<'a>(BTreeMap<&'a str, (&'a str, &'a ClusterFields)>);
+/// The cluster that an Application is assigned to.
+#[derive(Clone, Copy)]
+pub(crate) struct AssignedCluster<'a> {
+    /// A number that identifies the cluster's name within one scrape.
+    pub(crate) index: usize,
+    pub(crate) name: &'a str,
+    pub(crate) server: &'a str,
+}
+
+/// The name and fields of every Cluster, sorted by name.
+pub(crate) struct Clusters<'a> {
+    rows: Vec<(&'a str, &'a ClusterFields)>,
+    by_uid: HashMap<&'a str, AssignedCluster<'a>>,
+}
 
 impl<'a> Clusters<'a> {
     pub(crate) fn of(state: &'a State) -> Self {
-        let clusters = state.objects(Kind::Cluster, None).filter_map(|(key, record)| {
-            Some((record.uid.as_str(), (key.name.name.as_str(), ClusterFields::of(&key.name.name, record)?)))
-        });
-        Self(clusters.collect())
+        let (mut rows, mut by_uid) = (Vec::new(), HashMap::new());
+        for (key, record) in state.objects(Kind::Cluster, None) {
+            let name = key.name.name.as_str();
+            let Some(fields) = ClusterFields::of(name, record) else { continue };
+            by_uid.insert(record.uid.as_str(), AssignedCluster { index: rows.len(), name, server: &fields.server });
+            rows.push((name, fields));
+        }
+        // The Applications that the hub syncs itself share their series with a Cluster of the same name.
+        let index = rows.iter().position(|(name, _)| *name == IN_CLUSTER_NAME).unwrap_or(rows.len());
+        by_uid
+            .insert(app_of_apps::CLUSTER, AssignedCluster { index, name: IN_CLUSTER_NAME, server: IN_CLUSTER_SERVER });
+        Self { rows, by_uid }
     }
 
-    /// Returns the name and URL of the cluster that an assignment names.
-    pub(crate) fn destination(&self, uid: &str) -> Option<(&'a str, &'a str)> {
-        if uid == app_of_apps::CLUSTER {
-            return Some((IN_CLUSTER_NAME, IN_CLUSTER_SERVER));
-        }
-        self.0.get(uid).map(|(name, fields)| (*name, fields.server.as_str()))
+    /// Returns the cluster that an assignment names.
+    pub(crate) fn destination(&self, uid: &str) -> Option<AssignedCluster<'a>> {
+        self.by_uid.get(uid).copied()
     }
 
     pub(crate) fn write(&self, out: &mut Exposition<'_>) -> fmt::Result {
@@ -82,11 +102,11 @@ impl<'a> Clusters<'a> {
             [("server", fields.server.as_str()), ("k8s_version", &fields.facts.kubernetes_version), ("name", name)]
         };
         let mut samples = out.gauges("argocd_cluster_info", "Information about a cluster.")?;
-        self.0.values().try_for_each(|(name, fields)| samples.add(&labels(name, fields), true))?;
+        self.rows.iter().try_for_each(|(name, fields)| samples.add(&labels(name, fields), true))?;
         let mut samples =
             out.gauges("argocd_cluster_connection_status", "Whether the cluster's agent is connected.")?;
         let mut counts: BTreeMap<(ClusterPhase, &str), u64> = BTreeMap::new();
-        for (name, fields) in self.0.values() {
+        for (name, fields) in &self.rows {
             samples.add(&labels(name, fields), fields.phase == ClusterPhase::Connected)?;
             *counts.entry((fields.phase, &fields.facts.agent_version)).or_default() += 1;
         }

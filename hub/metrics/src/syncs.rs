@@ -52,19 +52,24 @@ pub(crate) struct ExportedCounters {
 }
 
 impl ExportedCounters {
-    /// Returns the counts of an Application's syncs, and those of its dry runs if it has had any.
-    pub(crate) fn of(&self, application: &NamespacedName, uid: &str) -> (PhaseCounts, Option<PhaseCounts>) {
-        let zero = PhaseCounts::default();
-        let Some(current) = self.current.of(application, uid) else { return (zero, None) };
-        let has_dry_runs = current.dry_runs != zero;
-        let (syncs, dry_runs) = match &self.previous {
-            Some(previous) => match previous.of(application, uid) {
-                Some(seen) => (current.syncs, if seen.dry_runs == zero { zero } else { current.dry_runs }),
-                None => (zero, zero),
-            },
-            None => self.values.of(application, uid).map_or((zero, zero), |it| (it.syncs, it.dry_runs)),
-        };
-        (syncs, has_dry_runs.then_some(dry_runs))
+    /// Returns a function that gives the counts of an Application's syncs, and those of its dry runs if it has had any.
+    /// Call it in the order of the Applications' names.
+    pub(crate) fn in_order(&self) -> impl FnMut(&NamespacedName, &str) -> (PhaseCounts, Option<PhaseCounts>) {
+        let (mut current, mut values) = (self.current.in_order(), self.values.in_order());
+        let mut previous = self.previous.as_ref().map(SyncCounters::in_order);
+        move |application, uid| {
+            let zero = PhaseCounts::default();
+            let Some(current) = current(application, uid) else { return (zero, None) };
+            let has_dry_runs = current.dry_runs != zero;
+            let (syncs, dry_runs) = match &mut previous {
+                Some(previous) => match previous(application, uid) {
+                    Some(seen) => (current.syncs, if seen.dry_runs == zero { zero } else { current.dry_runs }),
+                    None => (zero, zero),
+                },
+                None => values(application, uid).map_or((zero, zero), |it| (it.syncs, it.dry_runs)),
+            };
+            (syncs, has_dry_runs.then_some(dry_runs))
+        }
     }
 
     pub(crate) fn write_total(&self, out: &mut Exposition<'_>) -> fmt::Result {

@@ -205,6 +205,11 @@ impl Ledger {
         self.scopes.iter().map(|(id, scope)| (&**id, scope))
     }
 
+    /// Returns the scope of every Application that has one, sorted by the Application's name.
+    pub fn applications(&self) -> impl Iterator<Item = (&NamespacedName, &ScopeId)> {
+        self.applications.iter().map(|(name, id)| (name, &**id))
+    }
+
     /// Returns the scope that decides which version an Application runs, and its record there.
     #[must_use]
     pub fn track(&self, application: &NamespacedName) -> Option<(&ScopeId, &Scope, &Track)> {

@@ -65,6 +65,12 @@ impl SyncCounters {
         self.applications.get(application).map(|counts| &**counts).filter(|counts| counts.uid == uid)
     }
 
+    /// Returns a faster form of [`Self::of`] that must be called in the order of the Applications' names.
+    pub fn in_order<'a>(&'a self) -> impl FnMut(&NamespacedName, &str) -> Option<&'a SyncCounts> {
+        let mut cursor = windlass_rollout::Cursor::new(&self.applications);
+        move |application, uid| cursor.seek(application).map(|counts| &**counts).filter(|counts| counts.uid == uid)
+    }
+
     /// Returns the syncs of all Applications, including deleted ones, so that the sum never decreases.
     #[must_use]
     pub const fn total(&self) -> PhaseCounts {
