@@ -295,7 +295,9 @@ impl Config {
                 missing_token = Some(path);
                 None
             }
-            (None, Some(path)) => Some(Token::new(&read(&path)?)),
+            (None, Some(path)) => {
+                Some(Token::new(&read(&path).inspect(|_| windlass_transport::secret_files::protect(&path))?))
+            }
             (None, None) => file.token,
         };
         let mut limits = Limits::default();

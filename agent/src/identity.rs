@@ -151,7 +151,7 @@ impl IdentityStorage {
 
     async fn read(&self) -> Result<Option<Vec<u8>>, RecordError> {
         match self {
-            Self::Folder(folder) => match fs::read(path(folder)) {
+            Self::Folder(folder) => match windlass_transport::secret_files::read(&path(folder)) {
                 Ok(bytes) => Ok(Some(bytes)),
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
                 Err(source) => Err(RecordError::File { path: path(folder), source }),

@@ -204,13 +204,23 @@ spec:
             summary: 'The scheduled backup is {{ $value | humanizeDuration }} overdue.'
             runbook: deploy/docs/how-to/runbooks.md#windlassbackupoverdue
         - alert: WindlassCertificateExpiring
-          expr: windlass_certificate_expiry_timestamp_seconds{certificate!="agent"} - time() < 30 * 86400
+          expr: windlass_certificate_expiry_timestamp_seconds{certificate!~"agent|api"} - time() < 30 * 86400
           for: 5m
           labels:
             severity: warning
           annotations:
             summary: 'The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30 days.'
             runbook: deploy/docs/how-to/runbooks.md#windlasscertificateexpiring
+        - alert: WindlassApiCertificateNotRenewed
+          expr: |
+            windlass_tls_certificate_files_ok == 0
+            or ignoring (certificate) windlass_certificate_expiry_timestamp_seconds{certificate="api"} - time() < 7 * 86400
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'The API certificate of {{ $labels.instance }} cannot be reloaded, or expires within 7 days.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassapicertificatenotrenewed
         - alert: WindlassLimitNearlyReached
           expr: windlass_limit_used{limit!~"renderers|api_requests|event_queue|hubs"} / windlass_limit > 0.8
           for: 15m

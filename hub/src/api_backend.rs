@@ -50,6 +50,7 @@ use crate::{
     app_of_apps,
     backup::{BackupError, OnDemandBackups},
     config::{Config, Limits},
+    custom_certificate::CertificateKeeper,
     gateway::{AgentRequests, Registry, new_join_token},
 };
 
@@ -66,6 +67,9 @@ pub(crate) struct NodeBackend {
     pub(crate) trust: Arc<Trust>,
     /// This hub's addresses for agents, used until the replicated state lists hub addresses.
     pub(crate) hubs: Vec<String>,
+    /// The addresses at which users reach this hub.
+    pub(crate) api_addresses: Vec<String>,
+    pub(crate) certificate: Option<Arc<CertificateKeeper>>,
     pub(crate) webhook_secret: Option<Vec<u8>>,
     pub(crate) backups: OnDemandBackups,
     pub(crate) previews: Previews,
@@ -362,6 +366,14 @@ impl Backend for NodeBackend {
 
     fn root_pin(&self) -> RootPin {
         self.trust.pin()
+    }
+
+    fn api_addresses(&self) -> Vec<String> {
+        self.api_addresses.clone()
+    }
+
+    fn certificate_problem(&self) -> Option<String> {
+        self.certificate.as_ref()?.problem()
     }
 
     fn sessions(&self) -> usize {

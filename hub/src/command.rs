@@ -3,7 +3,7 @@
 mod examples;
 mod recovery;
 
-use std::{io::Write as _, process::ExitCode, time::Duration};
+use std::{io::Write as _, net::Ipv4Addr, process::ExitCode, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
@@ -11,6 +11,7 @@ use windlass_hub_state::trust::ADMIN_KUBECONFIG;
 
 use self::recovery::{RestoreFlags, VerifyFlags, restore_group, verify_backup};
 use crate::{
+    admin_access::printable_token,
     config::{Config, DEFAULT_PEER_PORT, DEFAULT_PORT, Flags},
     group::join::join,
     init::init,
@@ -113,7 +114,7 @@ async fn initialize(config: &Config) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "trust domain   {}", made.trust_domain)?;
     writeln!(out, "root pin       {}", made.pin)?;
-    writeln!(out, "admin token    {}", made.admin_token.expose())?;
+    writeln!(out, "admin token    {}", printable_token(&made.admin_token))?;
     writeln!(out, "kubeconfig     {}", made.kubeconfig.display())?;
     let mut talk = std::io::stderr().lock();
     if let Some(key) = made.operator_key {
@@ -141,15 +142,23 @@ fn serve_command(config: &Config) -> String {
         ("--listen-api", config.listen_api, DEFAULT_PORT),
         ("--listen-peers", config.listen_peers, DEFAULT_PEER_PORT),
     ] {
-        if !address.ip().is_unspecified() || address.port() != port {
-            words.push(format!("{flag} {address}"));
+        if address != (Ipv4Addr::UNSPECIFIED, port).into() {
+            words.push(address_flag(flag, &address.to_string()));
         }
     }
-    words.extend(config.advertise.iter().map(|address| format!("--advertise {address}")));
+    words.extend(config.advertise.iter().map(|address| address_flag("--advertise", address)));
+    if config.api.advertise != config.advertise {
+        words.extend(config.api.advertise.iter().map(|address| address_flag("--advertise-api", address)));
+    }
     if config.operator_key_file != config.data.join("operator.key") {
         words.push(format!("--operator-key-file {}", config.operator_key_file.display()));
     }
     words.join(" ")
+}
+
+/// Returns a flag with an address for a shell, which would read the brackets of an IPv6 address as a pattern.
+fn address_flag(flag: &str, address: &str) -> String {
+    if address.starts_with('[') { format!("{flag} '{address}'") } else { format!("{flag} {address}") }
 }
 
 async fn print_token(config: &Config, seconds: u64) -> anyhow::Result<()> {

@@ -5,26 +5,28 @@
 mod backup;
 mod limits;
 mod metrics;
+mod network;
 mod schedule;
 
 use std::{
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     ops::RangeInclusive,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use clap::Args;
-use ipnet::IpNet;
 use serde::Deserialize;
 use windlass_hub_metrics::FleetSettings;
 use windlass_hub_planner::providers::ProviderSettings;
 use windlass_hub_state::trust::TrustConfig;
 use windlass_source::{Addresses, POLL_JITTER, POLL_PERIOD};
 
+pub(crate) use self::network::reachable;
 pub use self::{
     backup::{BackupSettings, S3Settings},
     limits::Limits,
+    network::{ApiSettings, CertificatePaths},
     schedule::{Schedule, ScheduleError},
 };
 
@@ -51,9 +53,18 @@ pub struct Flags {
     /// Address to serve Prometheus metrics on, plain HTTP [default: off].
     #[arg(long, env = "WINDLASS_HUB_LISTEN_METRICS", value_name = "ADDR")]
     pub listen_metrics: Option<SocketAddr>,
-    /// Address at which agents and users reach this hub. Can be repeated.
+    /// Address to serve the API on without TLS, for an Ingress that terminates TLS [default: off].
+    #[arg(long, env = "WINDLASS_HUB_LISTEN_HTTP", value_name = "ADDR")]
+    pub listen_http: Option<SocketAddr>,
+    /// Address or CIDR range of a proxy whose X-Forwarded-For and X-Forwarded-Host are accepted. Can be repeated.
+    #[arg(long = "trusted-proxy", env = "WINDLASS_HUB_TRUSTED_PROXIES", value_name = "CIDR", value_delimiter = ',')]
+    pub trusted_proxies: Vec<String>,
+    /// Address at which agents reach this hub, and users unless --advertise-api is set. Can be repeated.
     #[arg(long, env = "WINDLASS_HUB_ADVERTISE", value_name = "HOST:PORT", value_delimiter = ',')]
     pub advertise: Vec<String>,
+    /// Address at which users reach this hub's API. Can be repeated [default: --advertise].
+    #[arg(long, env = "WINDLASS_HUB_ADVERTISE_API", value_name = "HOST:PORT", value_delimiter = ',')]
+    pub advertise_api: Vec<String>,
     /// Address to listen on for other hubs, UDP [default: 0.0.0.0:7444].
     #[arg(long, env = "WINDLASS_HUB_LISTEN_PEERS", value_name = "ADDR")]
     pub listen_peers: Option<SocketAddr>,
@@ -72,6 +83,15 @@ pub struct Flags {
     /// File with the shared secret that authenticates GitHub, GitLab and Gitea webhooks.
     #[arg(long, env = "WINDLASS_HUB_WEBHOOK_SECRET_FILE", value_name = "FILE")]
     pub webhook_secret_file: Option<PathBuf>,
+    /// File with the password of the `admin` account, or its bcrypt hash. Read only when a hub cluster is created.
+    #[arg(long, env = "WINDLASS_HUB_INITIAL_ADMIN_PASSWORD_FILE", value_name = "FILE")]
+    pub initial_admin_password_file: Option<PathBuf>,
+    /// PEM file with a certificate chain for the API, served to clients that request one of its names.
+    #[arg(long, env = "WINDLASS_HUB_TLS_CERTIFICATE_FILE", value_name = "FILE")]
+    pub tls_certificate_file: Option<PathBuf>,
+    /// PEM file with the private key of --tls-certificate-file.
+    #[arg(long, env = "WINDLASS_HUB_TLS_KEY_FILE", value_name = "FILE")]
+    pub tls_key_file: Option<PathBuf>,
     /// Format of the logs on stderr: text or json.
     #[arg(long, env = "WINDLASS_HUB_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
@@ -96,13 +116,19 @@ struct File {
     listen_agents: Option<SocketAddr>,
     listen_api: Option<SocketAddr>,
     listen_metrics: Option<SocketAddr>,
+    listen_http: Option<SocketAddr>,
+    trusted_proxies: Vec<String>,
     advertise: Vec<String>,
+    advertise_api: Vec<String>,
     listen_peers: Option<SocketAddr>,
     advertise_peers: Option<String>,
     node: Option<u64>,
     name: Option<String>,
     operator_key_file: Option<PathBuf>,
     webhook_secret_file: Option<PathBuf>,
+    initial_admin_password_file: Option<PathBuf>,
+    tls_certificate_file: Option<PathBuf>,
+    tls_key_file: Option<PathBuf>,
     client_ca_file: Option<PathBuf>,
     log_format: Option<LogFormat>,
     trust_domain: Option<String>,
@@ -150,8 +176,9 @@ pub struct Config {
     /// The TCP address to serve metrics on, or `None` if they are off.
     pub listen_metrics: Option<SocketAddr>,
     pub metrics: FleetSettings,
-    /// The `host:port` addresses at which agents and users reach this hub.
+    /// The `host:port` addresses at which agents reach this hub.
     pub advertise: Vec<String>,
+    pub api: ApiSettings,
     /// The UDP address to listen on for other hubs.
     pub listen_peers: SocketAddr,
     /// The `host:port` at which other hubs reach this hub. Defaults to `listen_peers` if that is a specific address,
@@ -165,6 +192,8 @@ pub struct Config {
     pub operator_key_file: PathBuf,
     /// The file with the shared secret for GitHub, GitLab and Gitea webhooks. `None` disables webhooks.
     pub webhook_secret_file: Option<PathBuf>,
+    /// The file with the password that the `admin` account gets when the hub cluster is created.
+    pub initial_admin_password_file: Option<PathBuf>,
     /// The file with the CA certificates and revocation lists for authenticating API clients by certificate.
     pub client_ca_file: Option<PathBuf>,
     pub log_format: LogFormat,
@@ -259,26 +288,11 @@ impl Config {
     }
 
     fn resolve(flags: &Flags, file: File) -> Result<Self, ConfigError> {
+        let network = network::resolve(flags, &file)?;
         let data = flags.data.clone().or(file.data).ok_or_else(|| ConfigError::Value {
             name: "data",
             message: "no data directory is configured: use --data DIR or set WINDLASS_HUB_DATA".to_owned(),
         })?;
-        let any = |port| SocketAddr::from(([0, 0, 0, 0], port));
-        let listen_agents = flags.listen_agents.or(file.listen_agents).unwrap_or_else(|| any(DEFAULT_PORT));
-        let listen_api = flags.listen_api.or(file.listen_api).unwrap_or_else(|| any(DEFAULT_PORT));
-        let advertise = if flags.advertise.is_empty() { file.advertise } else { flags.advertise.clone() };
-        let listen_peers = flags.listen_peers.or(file.listen_peers).unwrap_or_else(|| any(DEFAULT_PEER_PORT));
-        let advertise_peers = flags.advertise_peers.clone().or(file.advertise_peers).or_else(|| {
-            let fixed = !listen_peers.ip().is_unspecified() && listen_peers.port() != 0;
-            let beside = advertise.first().and_then(|address| address.rsplit_once(':'));
-            match beside {
-                _ if fixed => Some(listen_peers.to_string()),
-                Some((host, _)) if listen_peers.port() != 0 => Some(format!("{host}:{}", listen_peers.port())),
-                _ => None,
-            }
-        });
-        check_addresses("advertise", &advertise)?;
-        check_addresses("advertise_peers", advertise_peers.as_slice())?;
         file.limits.check()?;
         let life = file.agent_certificate_seconds.unwrap_or(DAY);
         let agent_certificate = duration("agent_certificate_seconds", life, 60..=365 * DAY)?;
@@ -289,17 +303,19 @@ impl Config {
             flags.operator_key_file.clone().or(file.operator_key_file).unwrap_or_else(|| data.join("operator.key"));
         let (backup, backup_s3) = backup::resolve(file.backup)?;
         Ok(Self {
-            listen_agents,
-            listen_api,
+            listen_agents: network.listen_agents,
+            listen_api: network.listen_api,
             listen_metrics: flags.listen_metrics.or(file.listen_metrics),
             metrics: file.metrics.resolve()?,
-            advertise,
-            listen_peers,
-            advertise_peers,
+            advertise: network.advertise,
+            api: network.api,
+            listen_peers: network.listen_peers,
+            advertise_peers: network.advertise_peers,
             node: flags.node.or(file.node),
             name: flags.name.clone().or(file.name),
             operator_key_file,
             webhook_secret_file: flags.webhook_secret_file.clone().or(file.webhook_secret_file),
+            initial_admin_password_file: flags.initial_admin_password_file.clone().or(file.initial_admin_password_file),
             client_ca_file: file.client_ca_file,
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             trust_domain: file.trust_domain,
@@ -334,14 +350,7 @@ fn heartbeat(file: &RaftFile) -> Result<Duration, ConfigError> {
 
 fn addresses(file: OutgoingFile) -> Result<Addresses, ConfigError> {
     let Some(networks) = file.private_networks else { return Ok(Addresses::default()) };
-    let read = |network: &String| {
-        let one = network.parse::<IpAddr>().map(IpNet::from);
-        network.parse().or(one).map_err(|_| ConfigError::Value {
-            name: "outgoing.private_networks",
-            message: format!("{network:?} is not an IP address or a CIDR range such as 10.20.0.0/16 or fd12::/64"),
-        })
-    };
-    Ok(Addresses::within(networks.iter().map(read).collect::<Result<_, _>>()?))
+    Ok(Addresses::within(network::networks("outgoing.private_networks", &networks)?))
 }
 
 fn duration(name: &'static str, seconds: u64, range: RangeInclusive<u64>) -> Result<Duration, ConfigError> {
@@ -361,19 +370,6 @@ fn read(path: &Path) -> Result<File, ConfigError> {
         let hint = windlass_protocol::suggest::serde_hint(error.message());
         ConfigError::Parse { path: path.to_owned(), message: format!("{}{hint}", error.to_string().trim_end()) }
     })
-}
-
-fn check_addresses(name: &'static str, addresses: &[String]) -> Result<(), ConfigError> {
-    for address in addresses {
-        let port = address.rsplit_once(':').and_then(|(host, port)| (!host.is_empty()).then_some(port));
-        if address.contains('/') || port.is_none_or(|port| port.parse::<u16>().is_err()) {
-            let message = format!(
-                "expected host:port without a scheme or path, such as hub.example.com:7443, but got {address:?}"
-            );
-            return Err(ConfigError::Value { name, message });
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

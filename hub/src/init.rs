@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, os::unix::fs::DirBuilderExt as _, path::PathBuf
 
 use anyhow::{Context as _, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminToken, new_accounts};
+use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminPassword, AdminToken, new_accounts};
 use windlass_hub_core::Command;
 use windlass_hub_state::{
     live::LiveState,
@@ -16,9 +16,13 @@ use windlass_hub_state::{
 };
 use windlass_raft::{NoPeers, Peer, RaftConfig, RaftNode};
 use windlass_store::{Identity, Store, StoreId, StoreOptions, disk};
-use windlass_transport::identity::RootPin;
+use windlass_transport::{identity::RootPin, secret_files};
 
-use crate::{config::Config, group::announce::announcement};
+use crate::{
+    admin_access::{initial_password, request_own_certificate},
+    config::{Config, reachable},
+    group::announce::announcement,
+};
 
 /// The subdirectory of the data directory in which a restore builds its files. `init` refuses to run while it exists.
 pub(crate) const RESTORING: &str = ".restoring";
@@ -59,12 +63,13 @@ pub async fn init(config: &Config) -> anyhow::Result<InitSummary> {
             config.data.display()
         );
     }
+    let random = SystemRandom::new();
+    let password = initial_password(config, random_bytes(&random)?)?;
     disk::check_free(&config.data, disk::START_BYTES)?;
     // The directory will contain private keys and all API objects.
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.data);
     made.with_context(|| format!("cannot create {}", config.data.display()))?;
-    disk::keep_private(&config.data);
-    let random = SystemRandom::new();
+    secret_files::protect(&config.data);
     let made_key = !config.operator_key_file.exists();
     let sealer = operator_key(&config.trust(), Some(random_bytes(&random)?))?;
     let cluster = StoreId::random()?;
@@ -78,7 +83,7 @@ pub async fn init(config: &Config) -> anyhow::Result<InitSummary> {
         .await
         .context("the thread that creates the Raft store failed")??;
     let admin_token = AdminToken::new(random_bytes(&random)?);
-    bootstrap_raft(config, store, &trust, &trust_domain, &sealer, &admin_token).await?;
+    bootstrap_raft(config, store, &trust, &trust_domain, &sealer, &admin_token, password).await?;
     let kubeconfig = write_kubeconfig(config, trust.bundle().pem(), &admin_token)?;
     let operator_key = made_key.then(|| config.operator_key_file.clone());
     Ok(InitSummary { pin: trust.pin(), trust_domain, admin_token, kubeconfig, operator_key })
@@ -92,6 +97,7 @@ async fn bootstrap_raft(
     trust_domain: &str,
     sealer: &Sealer,
     admin_token: &AdminToken,
+    password: Option<AdminPassword>,
 ) -> anyhow::Result<()> {
     let identity = store.identity();
     let live = Arc::new(LiveState::default());
@@ -113,22 +119,25 @@ async fn bootstrap_raft(
         hub: announcement(config, Some(FIRST_NODE), config.agent_addresses()),
     };
     replica.propose("hub", "init", Vec::new(), announce).await?;
-    let write = new_accounts(sealer, replica.new_uid()?, &[(ADMIN_ACCOUNT, admin_token.expose())])?;
-    replica.propose("hub", "init", Vec::new(), Command::Write { writes: vec![write] }).await?;
+    let mut writes = vec![new_accounts(sealer, replica.new_uid()?, &[(ADMIN_ACCOUNT, admin_token.expose())])?];
+    if let Some(password) = password {
+        writes.push(password.to_write(sealer, replica.new_uid()?)?);
+    }
+    replica.propose("hub", "init", Vec::new(), Command::Write { writes }).await?;
     raft.shutdown().await;
     Ok(())
 }
 
-/// Writes the admin kubeconfig into the data directory and returns its path. The server is the first advertised
-/// address, or 127.0.0.1.
+/// Writes the admin kubeconfig into the data directory and returns its path. The server is the first address that is
+/// advertised to users, or the listen address.
 ///
 /// # Errors
 /// Returns [`TrustError::Io`] if the file cannot be written.
 pub(crate) fn write_kubeconfig(config: &Config, roots: &str, token: &AdminToken) -> Result<PathBuf, TrustError> {
-    let port = config.listen_api.port();
-    let server = config.advertise.first().cloned().unwrap_or_else(|| format!("127.0.0.1:{port}"));
+    let server = config.api.advertise.first().cloned().unwrap_or_else(|| reachable(config.listen_api).to_string());
     let path = config.data.join(ADMIN_KUBECONFIG);
     write_private(&path, kubeconfig(&format!("https://{server}"), roots, token.expose()).as_bytes())?;
+    request_own_certificate(config)?;
     Ok(path)
 }
 

@@ -14,11 +14,13 @@
 //!
 //! This crate never changes the replicated state except by proposing a command, and never depends on the agent.
 
+mod admin_access;
 mod api_backend;
 mod app_of_apps;
 pub mod backup;
 pub mod command;
 pub mod config;
+mod custom_certificate;
 pub mod gateway;
 pub mod group;
 pub mod init;

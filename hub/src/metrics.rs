@@ -20,7 +20,10 @@ use self::{
     notifications::NotificationMetrics,
     raft::{Leadership, StateRole},
 };
-use crate::{api_backend::NodeBackend, config::Config, notifications::NotificationCounters};
+use crate::{
+    api_backend::NodeBackend, config::Config, custom_certificate::CertificateKeeper,
+    notifications::NotificationCounters,
+};
 
 /// The components that the metrics are read from.
 pub(crate) struct HubComponents {
@@ -85,7 +88,15 @@ impl Exporter for HubExporter {
         self.notifications.write(out, &self.hub.notifications, pending)?;
         let help = "Whether the operator key file has the key that this hub needs for its next start.";
         out.gauge("windlass_operator_key_file_ok", help, backend.sealer.require_in_file().is_ok())?;
-        out.certificates(&backend.trust.expiries())?;
+        let certificate = backend.certificate.as_deref();
+        let help = "Whether the files of the API's custom certificate are usable and the certificate has not expired.";
+        out.gauge(
+            "windlass_tls_certificate_files_ok",
+            help,
+            certificate.and_then(CertificateKeeper::problem).is_none(),
+        )?;
+        let custom = [("api", certificate.map(CertificateKeeper::expiry))];
+        out.certificates(&[backend.trust.expiries().as_slice(), &custom].concat())?;
         out.limits(&limits::of(&self.hub, &self.config.limits, usage))
     }
 }

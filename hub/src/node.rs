@@ -1,10 +1,13 @@
 //! Starts a hub's components and background tasks, and shuts them down in order.
 
+mod sockets;
+
 use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use windlass_hub_api::TrustedProxies;
 use windlass_hub_planner::{
     Planner,
     previews::Previews,
@@ -30,17 +33,14 @@ use windlass_store::{
     blobs::{BlobOptions, BlobStore},
     disk,
 };
-use windlass_transport::{
-    endpoint::{Listener, ListenerLimits, PeerAdmission, RestartKey, ServerTls},
-    https::{ClientAuthority, HttpsLimits, HttpsListener},
-    identity::RootPin,
-};
+use windlass_transport::{https::ApiListener, identity::RootPin, secret_files};
 
+use self::sockets::Sockets;
 use crate::{
     api_backend::{self, NodeBackend},
     app_of_apps::{HubApiAdapter, sync_parents},
     backup::{BackupSource, Backups, OnDemandBackups},
-    config::Config,
+    config::{Config, reachable},
     gateway::{Gateway, Registry},
     group::{
         GroupService,
@@ -99,27 +99,23 @@ impl Node {
                 )
             }
         }
+        secret_files::protect(&config.data);
         let sealer = operator_key(&config.trust(), None)?;
         let trust = Arc::new(Trust::load(&config.trust(), &sealer)?);
         let (replica, peers) = start_replica(config, &trust, &sealer).await?;
         let node = replica.raft().identity().node;
-        let names = names(config);
-        let (listener, https) = listen(config, &trust, &replica, node, &names)?;
-        let (api_address, agents_address) = (https.local_address(), listener.local_address()?);
-        let hubs = if config.advertise.is_empty() {
-            vec![reachable(agents_address).to_string()]
-        } else {
-            config.advertise.clone()
-        };
-        let parts = Components::build(config, &replica, &trust, &sealer, node, hubs.clone())?;
+        let sockets = Sockets::bind(config, &trust, &replica)?;
+        let (api_address, agents_address) = (sockets.https.local_address(), sockets.agents.local_address()?);
+        let hubs = advertised(&config.advertise, agents_address);
+        let parts = Components::build(config, &replica, &trust, &sealer, &sockets, hubs.clone())?;
         parts.bundles.join(Arc::new(Hubs { replica: replica.clone(), peers: peers.clone() }));
         replica.raft().gate_snapshots(Arc::new(parts.bundles.clone()));
         // Accept peer requests only now, so that no snapshot is installed before its blobs can be checked.
         peers.serve(Arc::new(parts.group_service()));
         let bundles = parts.bundles.clone();
         let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
-        let listeners =
-            Listeners { agents: listener.control(), api: https.control(), peers: Some(peers.clone()), names };
+        let (agents, api) = (sockets.agents.control(), sockets.https.control());
+        let listeners = Listeners { agents, api, peers: Some(peers.clone()), names: sockets.names.clone() };
         let keeper = KeyKeeper {
             file: config.operator_key_file.clone(),
             sealer: Arc::clone(&sealer),
@@ -129,7 +125,7 @@ impl Node {
         };
         tasks.spawn(keep_keys(keeper, shutdown.clone()));
         tasks.spawn(follow_trust_bundle(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
-        parts.spawn(config, listener, https, &tasks, &shutdown)?;
+        parts.spawn(config, sockets, &tasks, &shutdown)?;
         let peers_address = peers.local_address()?;
         let mut hub = announcement(config, Some(node), hubs.clone());
         if hub.address.is_empty() {
@@ -192,7 +188,7 @@ impl Components {
         replica: &Replica,
         trust: &Arc<Trust>,
         sealer: &Arc<Sealer>,
-        node: u64,
+        sockets: &Sockets,
         hubs: Vec<String>,
     ) -> anyhow::Result<Self> {
         let limits = &config.limits;
@@ -209,15 +205,6 @@ impl Components {
         };
         let bundles = Bundles::new(blobs, Arc::clone(sealer), bundle_limits);
         let sources = Sources::start(source_config(config));
-        let render_limits = RenderLimits {
-            source_file_bytes: limits.source_file_bytes,
-            tree_files: limits.tree_files,
-            render_bytes: limits.render_bytes,
-            bundle_resources: limits.bundle_resources,
-            manifest_bytes: limits.manifest_bytes,
-            bundle_bytes: limits.bundle_bytes,
-            ..RenderLimits::default()
-        };
         let timeout = Duration::from_secs(limits.render_seconds);
         let remotes = Remotes::new(sources.clone());
         let now = || {
@@ -225,7 +212,8 @@ impl Components {
             CurrentState(Box::new(move || replica.state()))
         };
         let surroundings = EnvironmentBuilder { now: now(), sealer: Arc::clone(sealer) };
-        let renderer = Renderer::new(bundles.clone(), surroundings, remotes, render_limits, timeout, limits.renderers);
+        let renderer =
+            Renderer::new(bundles.clone(), surroundings, remotes, render_limits(config), timeout, limits.renderers);
         let providers = Providers::new(now(), Arc::clone(sealer), config.providers.clone(), config.addresses.clone());
         let planner = Planner::new(
             replica.clone(),
@@ -253,8 +241,11 @@ impl Components {
             registry: Arc::clone(&registry),
             trust: Arc::clone(trust),
             hubs: hubs.clone(),
+            api_addresses: advertised(&config.api.advertise, sockets.https.local_address()),
+            certificate: sockets.certificate.clone(),
             webhook_secret: webhook_secret(config)?,
         });
+        let node = replica.raft().identity().node;
         let gateway = Gateway::new(replica.clone(), Arc::clone(trust), bundles.clone(), registry, node, hubs);
         let (replica, sealer, notifications) = (replica.clone(), Arc::clone(sealer), NotificationCounters::default());
         Ok(Self { replica, gateway, bundles, planner, backend, sealer, backups, notifications })
@@ -267,14 +258,14 @@ impl Components {
             registry: Arc::clone(&self.gateway.registry),
             bundles: self.bundles.clone(),
             polls: self.backend.polls(),
+            api_addresses: self.backend.api_addresses.clone(),
         }
     }
 
     fn spawn(
         self,
         config: &Config,
-        listener: Listener,
-        https: HttpsListener,
+        sockets: Sockets,
         tasks: &TaskTracker,
         shutdown: &CancellationToken,
     ) -> anyhow::Result<()> {
@@ -285,10 +276,10 @@ impl Components {
             backend: Arc::clone(&self.backend),
             api: server.load(),
             notifications: self.notifications.clone(),
-            agents: listener.control(),
+            agents: sockets.agents.control(),
         };
         metrics::spawn(config, measured, tasks, shutdown)?;
-        tasks.spawn(self.gateway.run(listener, shutdown.clone()));
+        tasks.spawn(self.gateway.run(sockets.agents, shutdown.clone()));
         tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
         tasks.spawn(self.planner.run(shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
@@ -309,7 +300,13 @@ impl Components {
         if let Some(backups) = self.backups {
             tasks.spawn(backups.run(shutdown.clone()));
         }
-        tasks.spawn(windlass_hub_api::serve(https, server.router(), shutdown.clone()));
+        let (router, proxies) = (server.router(), TrustedProxies::new(&config.api.trusted_proxies));
+        for listener in sockets.http.map(ApiListener::Plain).into_iter().chain([ApiListener::Tls(sockets.https)]) {
+            tasks.spawn(windlass_hub_api::serve(listener, router.clone(), proxies.clone(), shutdown.clone()));
+        }
+        if let Some(certificate) = sockets.certificate {
+            tasks.spawn(certificate.run(shutdown.clone()));
+        }
         let port = HubApiAdapter {
             replica: self.replica.clone(),
             bundles: self.backend.bundles.clone(),
@@ -327,7 +324,7 @@ async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyho
     let options = StoreOptions { expect_node: config.node, ..StoreOptions::default() };
     let opening = tokio::task::spawn_blocking(move || {
         disk::check_free(&folder, disk::START_BYTES)?;
-        Store::open(&folder, &options).inspect(|_| disk::keep_private(&folder))
+        Store::open(&folder, &options).inspect(|_| secret_files::protect(&folder))
     });
     let store = opening.await.context("the thread that opens the Raft store failed")??;
     let live = Arc::new(LiveState::default());
@@ -387,59 +384,24 @@ async fn watch_failure(replica: Replica, failed: watch::Sender<Option<String>>, 
     }
 }
 
-/// Returns the host names and IP addresses for this hub's TLS certificate.
-fn names(config: &Config) -> Vec<String> {
-    let mut names: Vec<String> = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
-    names.extend(config.advertise.iter().filter_map(|address| {
-        let (host, _) = address.rsplit_once(':')?;
-        Some(host.trim_start_matches('[').trim_end_matches(']').to_owned())
-    }));
-    let listening = config.listen_api.ip();
-    if !listening.is_unspecified() {
-        names.push(listening.to_string());
-    }
-    names.sort();
-    names.dedup();
-    names
-}
-
-fn listen(
-    config: &Config,
-    trust: &Trust,
-    replica: &Replica,
-    node: u64,
-    names: &[String],
-) -> anyhow::Result<(Listener, HttpsListener)> {
-    let serial = replica.new_serial()?;
-    let identity = trust.hub_identity(node, names, wall_clock(), serial)?;
-    let tls = ServerTls::new(identity, trust.bundle(), PeerAdmission::Enrolment)?;
-    let mut limits = ListenerLimits { connections: config.limits.sessions, ..ListenerLimits::default() };
-    limits.unauthenticated.connections = config.limits.strangers;
-    limits.restart_key = Some(restart_key(&replica.raft().identity()));
-    let listener = Listener::bind(config.listen_agents, &tls, limits)
-        .with_context(|| format!("cannot listen for agents on {}/udp", config.listen_agents))?;
-    let clients = config.client_ca_file.as_ref().map(|file| {
-        let told = || format!("cannot use client_ca_file {}", file.display());
-        ClientAuthority::from_pem(&std::fs::read(file).with_context(told)?).with_context(told)
-    });
-    let clients = clients.transpose()?.unwrap_or_default();
-    let https = HttpsListener::bind_for(config.listen_api, &tls, HttpsLimits::default(), clients)
-        .with_context(|| format!("cannot listen for the API on {}/tcp", config.listen_api))?;
-    Ok((listener, https))
-}
-
-/// Derives the key for QUIC stateless resets from the random cluster and store IDs. It survives a restart, so agents
-/// detect a restarted hub with their next packet.
-fn restart_key(identity: &Identity) -> RestartKey {
-    let secret = [identity.cluster.as_bytes().as_slice(), identity.store.as_bytes()].concat();
-    RestartKey::new(blake3::derive_key("windlass 2026 agent listener stateless reset", &secret))
-}
-
 fn webhook_secret(config: &Config) -> anyhow::Result<Option<Vec<u8>>> {
     let Some(path) = &config.webhook_secret_file else { return Ok(None) };
-    let secret =
-        std::fs::read_to_string(path).with_context(|| format!("cannot read webhook_secret_file {}", path.display()))?;
+    let secret = secret_files::read_to_string(path)
+        .with_context(|| format!("cannot read webhook_secret_file {}", path.display()))?;
     Ok(Some(secret.trim().as_bytes().to_vec()))
+}
+
+fn render_limits(config: &Config) -> RenderLimits {
+    let limits = &config.limits;
+    RenderLimits {
+        source_file_bytes: limits.source_file_bytes,
+        tree_files: limits.tree_files,
+        render_bytes: limits.render_bytes,
+        bundle_resources: limits.bundle_resources,
+        manifest_bytes: limits.manifest_bytes,
+        bundle_bytes: limits.bundle_bytes,
+        ..RenderLimits::default()
+    }
 }
 
 fn source_config(config: &Config) -> SourceConfig {
@@ -453,9 +415,9 @@ fn source_config(config: &Config) -> SourceConfig {
     sources
 }
 
-/// Replaces a wildcard listen address with 127.0.0.1, so that local clients can connect to it.
-fn reachable(address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() { SocketAddr::from(([127, 0, 0, 1], address.port())) } else { address }
+/// Returns the configured addresses, or the address that a listener is `bound` to if there are none.
+fn advertised(configured: &[String], bound: SocketAddr) -> Vec<String> {
+    if configured.is_empty() { vec![reachable(bound).to_string()] } else { configured.to_vec() }
 }
 
 #[cfg(test)]

@@ -33,14 +33,21 @@ pub(crate) async fn hub_token(kubeconfig: &Path, seconds: u64) -> anyhow::Result
     let token = first("users", &["user", "token"]).context("the admin kubeconfig has no token")?;
     let roots =
         STANDARD.decode(roots).context("certificate-authority-data in the admin kubeconfig is not valid base64")?;
-    let client = reqwest::Client::builder()
+    let mut client = reqwest::Client::builder()
         .tls_certs_only(reqwest::Certificate::from_pem_bundle(&roots)?)
-        .timeout(ANSWER_TIME_MAX)
-        .build()?;
-    let url = format!("{server}/apis/windlass.io/v1alpha1/hubtokens");
+        .timeout(ANSWER_TIME_MAX);
+    let mut url = reqwest::Url::parse(&format!("{server}/apis/windlass.io/v1alpha1/hubtokens"))
+        .context("the server address in the admin kubeconfig is not a URL")?;
+    if let Some(name) = first("clusters", &["cluster", "tls-server-name"]) {
+        // reqwest takes the TLS server name from the URL, so the name must resolve to the server's addresses.
+        let addresses = url.socket_addrs(|| None).with_context(|| format!("cannot resolve {server}"))?;
+        client = client.no_proxy().resolve_to_addrs(&name, &addresses);
+        url.set_host(Some(&name)).context("tls-server-name in the admin kubeconfig is not a host name")?;
+    }
+    let client = client.build()?;
     let question = json!({"spec": {"expirationSeconds": seconds}});
     let body = serde_json::to_vec(&question)?;
-    let request = client.post(&url).bearer_auth(token).header("content-type", "application/json").body(body);
+    let request = client.post(url).bearer_auth(token).header("content-type", "application/json").body(body);
     let answer = request.send().await.with_context(|| format!("cannot reach the hub at {server}"))?;
     let code = answer.status();
     let answer: Value = serde_json::from_slice(&answer.bytes().await?).unwrap_or_default();

@@ -21,6 +21,7 @@ const TICK_MS = 500;
 const PROBLEM_TITLES = {
   MajorityLost: "The hubs have lost their majority, so this data is stale",
   OperatorKeyFile: "An operator key is missing from its file",
+  TlsCertificate: "The TLS certificate of the API needs attention",
 };
 
 const login = lazy(async () => (await import("./views/login.js")).login);

@@ -23,6 +23,7 @@ mod fleet;
 mod harness_services;
 mod hub_join;
 mod hub_problems;
+mod hub_settings;
 mod kubectl;
 mod live_queries;
 mod metrics;

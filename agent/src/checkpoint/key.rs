@@ -18,6 +18,7 @@ use ring::{
     rand::{SecureRandom as _, SystemRandom},
 };
 use windlass_protocol::ids::Digest;
+use windlass_transport::secret_files;
 
 use super::CheckpointError;
 use crate::cluster::SecretStore;
@@ -48,7 +49,7 @@ pub(crate) async fn external_key(
     secret: Option<&SecretStore>,
 ) -> anyhow::Result<Option<CheckpointKey>> {
     if let Some(file) = file {
-        let key = fs::read(file).and_then(|material| CheckpointKey::derive(&material));
+        let key = secret_files::read(file).and_then(|material| CheckpointKey::derive(&material));
         return key.map(Some).with_context(|| {
             format!("cannot use checkpoint_key_file {}; create it with `openssl rand -hex 32`", file.display())
         });
@@ -84,7 +85,7 @@ impl CheckpointKey {
     /// Returns the key in the data folder. A missing or truncated key file is replaced.
     pub(super) fn in_folder(folder: &Path) -> Result<Self, CheckpointError> {
         let path = folder.join(FILE_NAME);
-        let material = match fs::read(&path) {
+        let material = match secret_files::read(&path) {
             Ok(material) if material.len() >= MATERIAL_BYTES => Ok(material),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             Ok(_) | Err(_) => create_key_file(folder, &path),

@@ -5,9 +5,9 @@
 //! called, because it deadlocks under load.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io::ErrorKind,
-    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
@@ -151,12 +151,7 @@ fn is_damage(error: &sled::Error) -> bool {
 /// Creates a directory that only the agent's user can access, regardless of the modes of the files in it.
 fn make_private(folder: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    if fs::metadata(folder)?.permissions().mode() & 0o077 != 0 {
-        // Some volumes do not allow changing the mode. That is no reason to run without a checkpoint.
-        if let Err(error) = fs::set_permissions(folder, Permissions::from_mode(0o700)) {
-            tracing::warn!(%error, folder = %folder.display(), "cannot restrict the checkpoint directory to mode 0700; other users may be able to read it");
-        }
-    }
+    windlass_transport::secret_files::protect(folder);
     Ok(())
 }
 
@@ -230,6 +225,8 @@ fn chunk_number(key: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs::Permissions, os::unix::fs::PermissionsExt as _};
+
     use super::*;
 
     #[test]

@@ -119,8 +119,10 @@ async fn read_headers(config: &EndpointConfig) -> Result<HeaderMap, String> {
     headers.collect::<Result<HeaderMap, EndpointConfigError>>().map_err(|error| error.to_string())
 }
 
-/// Returns the content of a file without its final line break.
+/// Returns the content of a secret file without its final line break.
 async fn read_line(path: &Path) -> Result<String, String> {
+    let secret = path.to_owned();
+    drop(tokio::task::spawn_blocking(move || windlass_transport::secret_files::protect(&secret)).await);
     let text = String::from_utf8(read(path).await?).map_err(|_| format!("{} is not UTF-8", path.display()))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }

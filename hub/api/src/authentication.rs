@@ -83,7 +83,7 @@ impl ApiServer {
         method: &Method,
         remote: Option<&Remote>,
     ) -> Result<Identity, ApiError> {
-        let (vault, address) = (self.vault()?, remote.map(|remote| remote.address.ip()));
+        let (vault, address) = (self.vault()?, remote.map(|remote| remote.address));
         let is_write = !matches!(*method, Method::GET | Method::HEAD);
         let identity = if let Some(token) = bearer(headers) {
             match Ticket::read(vault, Purpose::Bearer, token) {

@@ -52,5 +52,6 @@ pub use self::server::{
     concurrency::ApiLoad,
     context::{ApiContext, ApiLimits},
     entry::ApiServer,
+    proxies::TrustedProxies,
     serve::{Remote, serve},
 };

@@ -7,6 +7,7 @@ pub(crate) mod context;
 pub(crate) mod entry;
 pub(crate) mod error;
 pub(crate) mod media;
+pub(crate) mod proxies;
 pub(crate) mod recorder;
 pub(crate) mod response;
 pub(crate) mod route;

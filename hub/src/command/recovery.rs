@@ -6,6 +6,7 @@ use clap::Args;
 use windlass_hub_state::{replica::wall_clock, trust::operator_key};
 
 use crate::{
+    admin_access::printable_token,
     backup::{AdminAccess, open_source, restore, verify},
     config::{Config, Flags, S3Settings},
 };
@@ -92,7 +93,7 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     writeln!(out, "revision       {} (was {})", made.revision, made.header.revision)?;
     writeln!(out, "blobs          {}", made.blobs)?;
     if let Some((token, kubeconfig)) = &made.admin {
-        writeln!(out, "admin token    {}", token.expose())?;
+        writeln!(out, "admin token    {}", printable_token(token))?;
         writeln!(out, "kubeconfig     {}", kubeconfig.display())?;
     }
     let mut talk = std::io::stderr().lock();

@@ -1,12 +1,7 @@
 //! Joins a new hub to a hub cluster. The new hub presents a token, receives a node ID and a certificate for its issuing
 //! key, and only then writes to disk.
 
-use std::{
-    net::{SocketAddr, UdpSocket},
-    path::Path,
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -124,7 +119,7 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
     let sealer = operator_key(&config.trust(), None)?;
     let key = KeyMaterial::generate()?;
     // Check the port first, so that the single-use token is not wasted on a hub that cannot listen.
-    drop(UdpSocket::bind(config.listen_peers).with_context(|| {
+    drop(windlass_transport::sockets::udp_socket(config.listen_peers).with_context(|| {
         format!("cannot listen for the other hubs on {}/udp: another process has the port", config.listen_peers)
     })?);
     let store = StoreId::random()?;

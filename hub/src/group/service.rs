@@ -30,6 +30,8 @@ pub struct GroupService {
     pub bundles: Bundles,
     /// The pollers to trigger when another hub forwards a webhook.
     pub polls: Polls,
+    /// The addresses at which users reach this hub.
+    pub api_addresses: Vec<String>,
 }
 
 impl GroupService {
@@ -62,6 +64,7 @@ impl GroupService {
                 Err(reason) => PeerResponse::Failed(reason),
             },
             PeerRequest::Status => PeerResponse::Status(own_status(&self.replica, self.registry.count())),
+            PeerRequest::ApiAddresses => PeerResponse::ApiAddresses(self.api_addresses.clone()),
             PeerRequest::Announce(event) => match self.polls.poll_now(&self.replica, event).await {
                 Ok(_) => PeerResponse::Done,
                 Err(WebhookNotDelivered) => PeerResponse::NotLeader,

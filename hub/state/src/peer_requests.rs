@@ -37,6 +37,8 @@ pub enum PeerRequest {
     Status,
     /// Forwards a Git webhook event to the leader, which polls the repositories.
     Announce(Event),
+    /// Requests the addresses at which users reach the receiver.
+    ApiAddresses,
 }
 
 /// The response to an [`PeerRequest`].
@@ -61,6 +63,8 @@ pub enum PeerResponse {
     Status(MemberStatus),
     /// The request failed. Contains the reason.
     Failed(String),
+    /// The `host:port` addresses at which users reach the hub.
+    ApiAddresses(Vec<String>),
 }
 
 /// The status that a hub reports to other hubs.

@@ -18,7 +18,6 @@ pub use self::{
 use std::{
     fs,
     io::Write as _,
-    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc, PoisonError, RwLock,
@@ -37,6 +36,7 @@ use windlass_transport::{
         HubNames, Identity, IdentityError, IssuingAuthority, KeyMaterial, RootPin, SubjectKey, TrustBundle,
         TrustDomain, TrustDomainName, Validity,
     },
+    secret_files,
     subjects::earliest_expiry,
 };
 
@@ -305,7 +305,7 @@ impl Trust {
 /// Loads the operator key file. If the file does not exist and `create` contains a key, writes that key to it first.
 ///
 /// # Errors
-/// Returns [`TrustError::OperatorKey`] if the file is missing, invalid or accessible to other users.
+/// Returns [`TrustError::OperatorKey`] if the file is missing or invalid.
 pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES]>) -> Result<Arc<Sealer>, TrustError> {
     let path = &config.operator_key_file;
     let bad = |message: String| TrustError::OperatorKey { path: path.clone(), message };
@@ -319,20 +319,15 @@ pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES
     Sealer::parse(&read_key_file(path)?).map(Arc::new).map_err(|error| bad(error.to_string()))
 }
 
-/// Reads the operator key file. Fails if other users have access to it.
+/// Reads the operator key file.
 fn read_key_file(path: &Path) -> Result<String, TrustError> {
     let bad = |message: String| TrustError::OperatorKey { path: path.to_owned(), message };
-    let text = fs::read_to_string(path).map_err(|error| {
+    secret_files::read_to_string(path).map_err(|error| {
         bad(format!(
             "cannot read the file: {error}; the hub needs this key to decrypt its data, so pass the correct path \
              with --operator-key-file"
         ))
-    })?;
-    let mode = fs::metadata(path).map_err(io("inspect", path))?.permissions().mode();
-    if mode & 0o077 != 0 {
-        return Err(bad("the file is accessible to other users; run chmod 600 on it".to_owned()));
-    }
-    Ok(text)
+    })
 }
 
 /// Atomically and durably writes a file with mode 0600.

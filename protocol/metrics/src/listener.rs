@@ -68,9 +68,8 @@ impl MetricsListener {
     /// Fails if the address is unavailable. The message names the setting.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let bind = || {
-            let socket = std::net::TcpListener::bind(address)?;
-            socket.set_nonblocking(true)?;
-            Ok(Self { address: socket.local_addr()?, socket: TcpListener::from_std(socket)? })
+            let socket = windlass_transport::sockets::tcp_listener(address)?;
+            Ok(Self { address: socket.local_addr()?, socket })
         };
         bind().map_err(|error: io::Error| {
             let message =

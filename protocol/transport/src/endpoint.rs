@@ -12,7 +12,7 @@ mod socket;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use quinn::{IdleTimeout, TransportConfig, VarInt};
-use socket2::{Domain, Socket, Type};
+use socket2::Socket;
 
 pub(crate) use connection::UnauthenticatedAllowance;
 pub use connection::{Connection, Peer};
@@ -360,16 +360,11 @@ fn is_tls_alert(code: quinn::TransportErrorCode) -> bool {
 
 /// Returns a bound UDP socket with buffers of `buffer` bytes. An IPv6 wildcard address also accepts IPv4.
 fn udp_socket(address: SocketAddr, buffer: usize) -> io::Result<std::net::UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(socket2::Protocol::UDP))?;
-    if address.is_ipv6() && address.ip().is_unspecified() {
-        socket.set_only_v6(false)?;
-    }
+    let socket = Socket::from(crate::sockets::udp_socket(address)?);
     // The operating system may cap the size. A smaller buffer is only slower, so continue.
     if let Err(error) = socket.set_recv_buffer_size(buffer).and_then(|()| socket.set_send_buffer_size(buffer)) {
         tracing::warn!(%error, buffer, "cannot enlarge the UDP socket buffers; packets may be dropped under load");
     }
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
     let granted = socket.recv_buffer_size().unwrap_or_default();
     if granted < buffer {
         tracing::debug!(granted, buffer, "the operating system granted a smaller UDP receive buffer than requested");

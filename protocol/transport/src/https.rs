@@ -5,9 +5,11 @@
 //! number and duration, so idle connections cannot accumulate.
 
 mod clients;
+mod custom;
+mod plain;
 
 use std::{
-    io,
+    fmt, io,
     net::SocketAddr,
     pin::Pin,
     sync::{Arc, PoisonError, RwLock},
@@ -16,7 +18,7 @@ use std::{
 };
 
 use rustls::ServerConfig;
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
@@ -24,13 +26,18 @@ use tokio::{
     task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::TlsAcceptor;
 
-pub use self::clients::{ClientAuthority, ClientCertificate};
-use crate::endpoint::{EndpointError, ServerTls};
-
-/// The number of connections that the kernel queues until they are accepted.
-const BACKLOG: i32 = 1024;
+use self::custom::{CertificateResolver, CustomSlot};
+pub use self::{
+    clients::{ClientAuthority, ClientCertificate},
+    custom::{CustomCertificate, CustomCertificateError, OWN_SERVER_NAME},
+    plain::PlainListener,
+};
+use crate::{
+    endpoint::{EndpointError, ServerTls},
+    sockets::{canonical, tcp_listener},
+};
 
 /// The delay after a failed `accept`. The usual cause is a temporary shortage of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -59,7 +66,7 @@ impl Default for HttpsLimits {
 /// open.
 #[derive(Debug)]
 pub struct HttpsListener {
-    accepted: mpsc::Receiver<(HttpsStream, SocketAddr)>,
+    accepted: mpsc::Receiver<(ApiStream, SocketAddr)>,
     control: HttpsControl,
     local: SocketAddr,
     admission: JoinHandle<()>,
@@ -70,13 +77,37 @@ pub struct HttpsListener {
 pub struct HttpsControl {
     config: Arc<RwLock<Arc<ServerConfig>>>,
     clients: ClientAuthority,
+    custom: CustomSlot,
 }
 
-/// One TLS connection. Counts against [`HttpsLimits::connections`] until it is dropped.
+/// One connection of an API client. Counts against [`HttpsLimits::connections`] until it is dropped.
 #[derive(Debug)]
-pub struct HttpsStream {
-    stream: TlsStream<TcpStream>,
+pub struct ApiStream {
+    stream: Box<dyn ByteStream>,
+    certificate: Option<Arc<ClientCertificate>>,
     _place: OwnedSemaphorePermit,
+}
+
+/// A TCP stream, with or without TLS.
+trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + Sync + fmt::Debug {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync + fmt::Debug> ByteStream for T {}
+
+/// A listener of the API.
+#[derive(Debug)]
+pub enum ApiListener {
+    Tls(HttpsListener),
+    Plain(PlainListener),
+}
+
+impl ApiListener {
+    /// Returns the next connection, or `None` if the listener has failed. Cancel-safe.
+    pub async fn accept(&mut self) -> Option<(ApiStream, SocketAddr)> {
+        match self {
+            Self::Tls(listener) => listener.accept().await,
+            Self::Plain(listener) => listener.accept().await,
+        }
+    }
 }
 
 impl HttpsListener {
@@ -92,8 +123,9 @@ impl HttpsListener {
         limits: HttpsLimits,
         clients: ClientAuthority,
     ) -> Result<Self, EndpointError> {
-        let config = tls.https(Arc::clone(&clients.0)).map_err(EndpointError::Tls)?;
-        let control = HttpsControl { config: Arc::new(RwLock::new(Arc::new(config))), clients };
+        let custom = CustomSlot::default();
+        let config = Arc::new(RwLock::new(server_config(tls, &clients, &custom)?));
+        let control = HttpsControl { config, clients, custom };
         let failed = |source| EndpointError::Bind { address, source };
         let listener = tcp_listener(address).map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
@@ -104,7 +136,7 @@ impl HttpsListener {
 
     /// Returns the next connection that has completed its handshake, or `None` if the accept task has failed.
     /// Cancel-safe.
-    pub async fn accept(&mut self) -> Option<(HttpsStream, SocketAddr)> {
+    pub async fn accept(&mut self) -> Option<(ApiStream, SocketAddr)> {
         self.accepted.recv().await
     }
 
@@ -128,12 +160,17 @@ impl Drop for HttpsListener {
 }
 
 impl HttpsControl {
-    /// Replaces the certificate and key for new handshakes.
+    /// Replaces the hub's own certificate and key for new handshakes.
     pub fn update_tls(&self, tls: &ServerTls) -> Result<(), EndpointError> {
-        let config = Arc::new(tls.https(Arc::clone(&self.clients.0)).map_err(EndpointError::Tls)?);
+        let config = server_config(tls, &self.clients, &self.custom)?;
         // A poisoned lock still contains a valid configuration, because the value is only ever replaced as a whole.
         *self.config.write().unwrap_or_else(PoisonError::into_inner) = config;
         Ok(())
+    }
+
+    /// Serves `certificate` in new handshakes that request one of its names.
+    pub fn set_custom_certificate(&self, certificate: CustomCertificate) {
+        *self.custom.write().unwrap_or_else(PoisonError::into_inner) = Some(certificate);
     }
 
     fn current(&self) -> Arc<ServerConfig> {
@@ -142,15 +179,15 @@ impl HttpsControl {
     }
 }
 
-impl HttpsStream {
+impl ApiStream {
     /// Returns the client certificate that was verified in the handshake, if there is one.
     #[must_use]
-    pub fn client_certificate(&self) -> Option<ClientCertificate> {
-        ClientCertificate::read(self.stream.get_ref().1.peer_certificates()?.first()?)
+    pub fn client_certificate(&self) -> Option<Arc<ClientCertificate>> {
+        self.certificate.clone()
     }
 }
 
-impl AsyncRead for HttpsStream {
+impl AsyncRead for ApiStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -160,7 +197,7 @@ impl AsyncRead for HttpsStream {
     }
 }
 
-impl AsyncWrite for HttpsStream {
+impl AsyncWrite for ApiStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
@@ -186,18 +223,27 @@ impl AsyncWrite for HttpsStream {
     }
 }
 
-fn tcp_listener(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // A restarted hub gets its port back although old connections linger in TIME_WAIT.
-    #[cfg(unix)]
-    socket.set_reuse_address(true)?;
-    if address.is_ipv6() && address.ip().is_unspecified() {
-        socket.set_only_v6(false)?;
+fn server_config(
+    tls: &ServerTls,
+    clients: &ClientAuthority,
+    custom: &CustomSlot,
+) -> Result<Arc<ServerConfig>, EndpointError> {
+    let mut config = tls.https(Arc::clone(&clients.0)).map_err(EndpointError::Tls)?;
+    config.cert_resolver = Arc::new(CertificateResolver { own: config.cert_resolver, custom: Arc::clone(custom) });
+    Ok(Arc::new(config))
+}
+
+/// Waits for the next TCP connection. Cancel-safe.
+async fn accept_tcp(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((tcp, remote)) => return (tune(tcp), canonical(remote)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a TCP connection on the API port; retrying");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
     }
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    TcpListener::from_std(socket.into())
 }
 
 /// Accepts connections until the listener is dropped. While a limit is reached, new clients wait in the kernel's
@@ -206,7 +252,7 @@ async fn admit(
     listener: TcpListener,
     control: HttpsControl,
     limits: HttpsLimits,
-    accepted: mpsc::Sender<(HttpsStream, SocketAddr)>,
+    accepted: mpsc::Sender<(ApiStream, SocketAddr)>,
 ) {
     let places = Arc::new(Semaphore::new(limits.connections.max(1)));
     let slots = Arc::new(Semaphore::new(limits.handshakes.max(1)));
@@ -219,21 +265,16 @@ async fn admit(
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
             return;
         };
-        let (tcp, remote) = match listener.accept().await {
-            Ok(found) => found,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a TCP connection on the API port; retrying");
-                sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
+        let (tcp, remote) = accept_tcp(&listener).await;
         let acceptor = TlsAcceptor::from(control.current());
         let within = limits.handshake_timeout;
         let accepted = accepted.clone();
         handshakes.spawn(async move {
-            match timeout(within, acceptor.accept(tune(tcp))).await {
+            match timeout(within, acceptor.accept(tcp)).await {
                 Ok(Ok(stream)) => {
-                    let stream = HttpsStream { stream, _place: place };
+                    let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                    let certificate = leaf.and_then(|leaf| ClientCertificate::read(leaf)).map(Arc::new);
+                    let stream = ApiStream { stream: Box::new(stream), certificate, _place: place };
                     // Sending fails only if the listener was dropped, in which case the stream is dropped too.
                     let _ = accepted.send((stream, remote)).await;
                 }

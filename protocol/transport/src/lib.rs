@@ -6,6 +6,8 @@
 //! - [`https`]: TLS over TCP for the API.
 //! - [`root`]: fetches a hub's root certificate, given its pin.
 //! - [`servers`]: TLS client configuration for third-party servers.
+//! - [`sockets`]: binds the sockets of all listeners, for IPv4 and IPv6.
+//! - [`secret_files`]: the permissions of files with keys and of data directories.
 //! - [`backoff`]: delays between reconnection attempts.
 //! - [`outgoing`]: the IP addresses that outgoing requests must never reach.
 //!
@@ -22,7 +24,9 @@ pub mod identity;
 pub mod outgoing;
 pub mod proxy;
 pub mod root;
+pub mod secret_files;
 pub mod servers;
+pub mod sockets;
 pub mod stream;
 pub mod subjects;
 

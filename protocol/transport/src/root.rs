@@ -44,21 +44,27 @@ pub enum RootError {
 
 /// Returns the root certificate (DER) that matches `pin` from the hub at `address` (`host:port`). The handshake
 /// verifies that the hub's certificate chains to this root. The host name is not verified.
+/// `name` replaces the host of `address` in SNI.
 ///
 /// # Errors
 /// Returns [`RootError`] if the connection or verification fails, or takes longer than `within`.
-pub async fn fetch_root(address: &str, pin: RootPin, within: Duration) -> Result<Vec<u8>, RootError> {
-    match timeout(within, fetch(address, pin)).await {
+pub async fn fetch_root(
+    address: &str,
+    name: Option<&str>,
+    pin: RootPin,
+    within: Duration,
+) -> Result<Vec<u8>, RootError> {
+    match timeout(within, fetch(address, name, pin)).await {
         Ok(result) => result,
         Err(_) => Err(RootError::Timeout { address: address.to_owned(), within }),
     }
 }
 
-async fn fetch(address: &str, pin: RootPin) -> Result<Vec<u8>, RootError> {
+async fn fetch(address: &str, name: Option<&str>, pin: RootPin) -> Result<Vec<u8>, RootError> {
     let bad = || RootError::Address { address: address.to_owned() };
     let refused = |reason| RootError::Refused { address: address.to_owned(), reason };
     let (host, _) = address.rsplit_once(':').ok_or_else(bad)?;
-    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| bad())?;
+    let name = ServerName::try_from(name.unwrap_or(host).trim_matches(['[', ']']).to_owned()).map_err(|_| bad())?;
     let config = ClientTls::pinned(pin).https().map_err(RootError::Tls)?;
     let connected = TcpStream::connect(address).await;
     let tcp = connected.map_err(|source| RootError::Connect { address: address.to_owned(), source })?;

@@ -209,6 +209,17 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 14m, exp_samples: []}
       - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="WindlassCertificateExpiring"}', value: 1}]}
+  - name: WindlassApiCertificateNotRenewed
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x21}
+      - {series: 'windlass_tls_certificate_files_ok', values: 1x9 0x5 1x5}
+      - {series: 'windlass_certificate_expiry_timestamp_seconds{certificate="api"}', values: 864000x15 518400x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="WindlassApiCertificateNotRenewed"}', value: 1}]}
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - {expr: *firing, eval_time: 21m, exp_samples: [{labels: '{alertname="WindlassApiCertificateNotRenewed"}', value: 1}]}
   - name: WindlassLimitNearlyReached
     interval: 1m
     input_series:

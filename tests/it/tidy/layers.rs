@@ -9,7 +9,7 @@ use serde_json::Value;
 const ALLOWED: [(&str, &[&str]); 28] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
-    ("windlass-metrics", &[]),
+    ("windlass-metrics", &["windlass-transport"]),
     ("windlass-hub-metrics", &["windlass-protocol", "windlass-metrics", "windlass-hub-core", "windlass-rollout"]),
     ("windlass-template", &["windlass-protocol"]),
     ("windlass-fields", &["windlass-protocol"]),

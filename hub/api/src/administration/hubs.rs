@@ -65,11 +65,13 @@ impl ApiServer {
         nodes.extend(status.voters.keys().map(|node| (*node, "voter")));
         nodes.extend(status.learners.keys().map(|node| (*node, "learner")));
         let asking = nodes.keys().filter(|node| **node != status.node).copied();
-        let asking: FuturesUnordered<_> =
-            asking.map(|node| async move { (node, membership::status_of(replica, node).await) }).collect();
-        let mut reported: BTreeMap<u64, MemberStatus> =
-            asking.filter_map(|(node, reported)| async move { Some((node, reported?)) }).collect().await;
-        reported.insert(status.node, membership::own_status(replica, self.context.backend.sessions()));
+        let query = |node| async move {
+            (node, tokio::join!(membership::status_of(replica, node), membership::api_addresses_of(replica, node)))
+        };
+        let asking: FuturesUnordered<_> = asking.map(query).collect();
+        let mut reported: BTreeMap<u64, (Option<MemberStatus>, Option<Vec<String>>)> = asking.collect().await;
+        let own = membership::own_status(replica, self.context.backend.sessions());
+        reported.insert(status.node, (Some(own), Some(self.context.backend.api_addresses())));
         let peers = replica.peers().map(windlass_raft::peers::Peers::status).unwrap_or_default();
         let entry = |(node, kind): (u64, &str)| {
             let link = peers.iter().find(|peer| peer.node == node);
@@ -83,7 +85,11 @@ impl ApiServer {
                 "agents": record.map(|hub| hub.agents.clone()), "stateVersion": record.map(|hub| hub.state_version),
                 "joinedAt": record.map(|hub| hub.joined_at.rfc3339()),
             });
-            describe(&mut value, reported.get(&node), link);
+            let (member, api) = reported.get(&node).cloned().unwrap_or_default();
+            describe(&mut value, member.as_ref(), link);
+            if let Some(api) = api {
+                windlass_protocol::json::set(&mut value, &["api"], json!(api));
+            }
             value
         };
         nodes.into_iter().map(entry).collect()

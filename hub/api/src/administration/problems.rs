@@ -1,5 +1,5 @@
-//! Problems of the hubs that need an operator's attention: a lost majority, and operator key files that would prevent a
-//! hub from restarting.
+//! Problems of the hubs that need an operator's attention: a lost majority, operator key files that would prevent a
+//! hub from restarting, and a custom TLS certificate that cannot be reloaded.
 //!
 //! `hub status`, `hub operator-key` and the web UI all show this list.
 
@@ -37,6 +37,7 @@ pub(crate) struct HubProblem {
 enum ProblemReason {
     MajorityLost,
     OperatorKeyFile,
+    TlsCertificate,
 }
 
 impl ApiContext {
@@ -48,7 +49,11 @@ impl ApiContext {
             node: raft.identity().node,
             message: MAJORITY_LOST.to_owned(),
         });
-        lost.into_iter().chain(self.key_file_problems()).collect()
+        let certificate = self.backend.certificate_problem().map(|problem| {
+            let node = raft.identity().node;
+            HubProblem { reason: ProblemReason::TlsCertificate, node, message: format!("hub {node}: {problem}") }
+        });
+        lost.into_iter().chain(self.key_file_problems()).chain(certificate).collect()
     }
 
     /// Returns the problems with operator key files. It uses this hub's file as last read, and the keys that the other

@@ -113,7 +113,7 @@ impl<'a> ArgoRequest<'a> {
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
-        self.extensions.get::<Remote>().map(|remote| remote.address.ip())
+        self.extensions.get::<Remote>().map(|remote| remote.address)
     }
 
     /// Reads the request body as a JSON object. An empty body is treated as `{}`.

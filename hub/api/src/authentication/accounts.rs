@@ -13,7 +13,7 @@ use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 pub use windlass_hub_core::access::ADMIN_ACCOUNT;
 use windlass_hub_core::{ObjectKey, command::Write};
 use windlass_hub_state::sealing::{SealError, Sealer};
@@ -22,7 +22,11 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
-pub use self::sweep::sweep;
+pub use self::{password::PasswordError, sweep::sweep};
+use self::{
+    password::PasswordHash,
+    settings::{SETTINGS_SECRET, account_key},
+};
 
 /// The name of the Secret that stores primary tokens. Its key `data.<account>` is the [`token_hash`] of that account's
 /// token.
@@ -51,6 +55,35 @@ impl std::fmt::Debug for AdminToken {
     }
 }
 
+/// The hash of the administrator's initial password. Its `Debug` output hides the value.
+pub struct AdminPassword(PasswordHash);
+
+impl AdminPassword {
+    /// Hashes a password with a random `salt`, which is CPU-intensive. A bcrypt hash is used unchanged.
+    ///
+    /// # Errors
+    /// Returns [`PasswordError`] if the password's length or the hash's cost is out of range.
+    pub fn new(text: &str, salt: [u8; 16]) -> Result<Self, PasswordError> {
+        let is_hash = ["$2a$", "$2b$", "$2y$"].iter().any(|prefix| text.starts_with(prefix));
+        if is_hash { PasswordHash::parse(text) } else { PasswordHash::new(text, None, salt) }.map(Self)
+    }
+
+    /// Returns the write that creates `argocd-secret` with this password in a new hub cluster.
+    ///
+    /// # Errors
+    /// Returns [`SealError`] if the Secret cannot be encrypted.
+    pub fn to_write(&self, sealer: &Sealer, uid: String) -> Result<Write, SealError> {
+        let entry = (account_key(ADMIN_ACCOUNT, "password"), json!(STANDARD.encode(self.0.expose())));
+        create_secret(sealer, uid, SETTINGS_SECRET, &Map::from_iter([entry]))
+    }
+}
+
+impl std::fmt::Debug for AdminPassword {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("AdminPassword(…)")
+    }
+}
+
 /// Returns the value that the accounts Secret stores for a token: its BLAKE3 hash as 64 hexadecimal digits, encoded as
 /// base64 like all Secret data.
 #[must_use]
@@ -65,12 +98,16 @@ pub fn token_hash(token: &str) -> String {
 pub fn new_accounts(sealer: &Sealer, uid: String, accounts: &[(&str, &str)]) -> Result<Write, SealError> {
     let data: Map<_, _> =
         accounts.iter().map(|(account, token)| ((*account).to_owned(), json!(token_hash(token)))).collect();
+    create_secret(sealer, uid, ACCOUNTS_SECRET, &data)
+}
+
+fn create_secret(sealer: &Sealer, uid: String, name: &str, data: &Map<String, Value>) -> Result<Write, SealError> {
     let mut secret = json!({
         "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
-        "metadata": {"name": ACCOUNTS_SECRET, "namespace": CONTROL_NAMESPACE},
+        "metadata": {"name": name, "namespace": CONTROL_NAMESPACE},
         "data": data,
     });
     let sealed = Some(sealer.split_secret(&mut secret)?);
-    let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, ACCOUNTS_SECRET);
+    let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, name);
     Ok(Write::Create { key, uid, body: secret.to_string(), sealed })
 }

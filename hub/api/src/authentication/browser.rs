@@ -72,13 +72,23 @@ pub(crate) fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
     }
-    let Some(origin) = headers.get(header::ORIGIN) else { return false };
-    headers.get(header::HOST).is_none_or(|host| origin.as_bytes().strip_prefix(b"https://") != Some(host.as_bytes()))
+    headers.contains_key(header::ORIGIN) && !is_own_origin(headers, "https://")
+}
+
+/// Returns whether `Origin` consists of `scheme` and the requested host.
+fn is_own_origin(headers: &HeaderMap, scheme: &str) -> bool {
+    let origin = headers.get(header::ORIGIN).and_then(|origin| origin.as_bytes().strip_prefix(scheme.as_bytes()));
+    origin.is_some() && origin == headers.get(header::HOST).map(HeaderValue::as_bytes)
 }
 
 pub(crate) fn require_same_site(headers: &HeaderMap) -> Result<(), ApiError> {
-    if is_cross_site(headers) {
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "Forbidden", "cross-site requests are not allowed"));
+    if !is_cross_site(headers) {
+        return Ok(());
     }
-    Ok(())
+    let message = if is_own_origin(headers, "http://") {
+        "the web UI needs HTTPS, because its session cookie is never sent unencrypted: open the https:// address"
+    } else {
+        "cross-site requests are not allowed"
+    };
+    Err(ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message))
 }

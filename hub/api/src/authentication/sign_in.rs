@@ -61,7 +61,7 @@ impl ApiServer {
         parts: Parts,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
-        let (vault, address) = (self.vault()?, parts.extensions.get::<Remote>().map(|remote| remote.address.ip()));
+        let (vault, address) = (self.vault()?, parts.extensions.get::<Remote>().map(|remote| remote.address));
         if parts.method != Method::GET {
             // Otherwise another site could sign the browser in to an account that the attacker controls.
             browser::require_same_site(&parts.headers)?;

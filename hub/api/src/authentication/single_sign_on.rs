@@ -165,7 +165,8 @@ pub(super) fn stored_sign_in_error(parts: &Parts) -> Option<String> {
 /// the first configured URL otherwise. The host is safe to use because the provider accepts only registered redirect
 /// URLs.
 pub(super) fn base_url(settings: &Settings, parts: &Parts) -> String {
-    let host = parts.uri.authority().map(Authority::as_str).or_else(|| parts.headers.get(header::HOST)?.to_str().ok());
+    let host = parts.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    let host = host.or_else(|| parts.uri.authority().map(Authority::as_str));
     let requested = format!("https://{}", host.unwrap_or_default());
     settings.urls.first().filter(|_| !settings.urls.contains(&requested)).cloned().unwrap_or(requested)
 }

@@ -1,6 +1,6 @@
 //! The entry point of every request: authentication, concurrency limits, dispatch to a handler, and the access log.
 
-use std::{fmt, net::SocketAddr, sync::Arc, time::Instant};
+use std::{fmt, sync::Arc, time::Instant};
 
 use axum::{Router, body::Body, extract::State as Shared};
 use bytes::Bytes;
@@ -195,7 +195,7 @@ impl ApiServer {
             rights: self.policies.rights(&self.context.replica.state(), &identity),
             account,
             identity,
-            source: remote.map(|remote| source(remote.address)).unwrap_or_default(),
+            source: remote.map(|remote| remote.address.to_string()).unwrap_or_default(),
             stopping: remote.map(|remote| remote.stopping.clone()).unwrap_or_default(),
             // The watches of a multiplexed request share one slot, which is passed as an extension.
             permit: parts.extensions.get().cloned(),
@@ -377,8 +377,4 @@ fn refuse_unsupported_dry_run(route: &Route, request: &ApiRequest) -> Result<(),
 /// Fails with HTTP 405 unless the request uses `method`.
 pub(crate) fn require_method(request: &ApiRequest, method: &Method) -> Result<(), ApiError> {
     if request.method == *method { Ok(()) } else { Err(ApiError::method_not_allowed()) }
-}
-
-fn source(address: SocketAddr) -> String {
-    address.ip().to_string()
 }

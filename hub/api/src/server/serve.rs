@@ -1,6 +1,10 @@
-//! Serves HTTP/1.1 and HTTP/2 on the TLS listener, with connection limits, timeouts and graceful shutdown.
+//! Serves HTTP/1.1 and HTTP/2 on a listener of the API, with connection limits, timeouts and graceful shutdown.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::Router;
 use http::Request;
@@ -12,7 +16,9 @@ use hyper_util::{
 };
 use tokio::{sync::Notify, task::JoinSet};
 use tokio_util::sync::CancellationToken;
-use windlass_transport::https::{ClientCertificate, HttpsListener, HttpsStream};
+use windlass_transport::https::{ApiListener, ApiStream, ClientCertificate};
+
+use super::proxies::TrustedProxies;
 
 /// The time limit for receiving a request's headers. It also closes idle HTTP/1.1 connections.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
@@ -33,8 +39,8 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
 /// Information about the client's connection. [`serve`] adds it to every request as an extension.
 #[derive(Clone, Debug)]
 pub struct Remote {
-    /// The client's address.
-    pub address: SocketAddr,
+    /// The client's address, as reported by a trusted proxy if the request came through one.
+    pub address: IpAddr,
     /// The client certificate from the TLS handshake, if the client presented one.
     pub certificate: Option<Arc<ClientCertificate>>,
     /// Cancelled when the server shuts down, which ends watches.
@@ -42,16 +48,14 @@ pub struct Remote {
 }
 
 /// Serves `router` until `shutdown` is cancelled, then gives requests in progress ten seconds to finish.
-pub async fn serve(mut listener: HttpsListener, router: Router, shutdown: CancellationToken) {
+pub async fn serve(mut listener: ApiListener, router: Router, proxies: TrustedProxies, shutdown: CancellationToken) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
             accepted = listener.accept() => match accepted {
                 Some((stream, address)) => {
-                    let certificate = stream.client_certificate().map(Arc::new);
-                    let remote = Remote { address, certificate, stopping: shutdown.clone() };
-                    connections.spawn(handle_connection(stream, router.clone(), remote));
+                    connections.spawn(handle_connection(stream, address, router.clone(), proxies.clone(), shutdown.clone()));
                 }
                 None => {
                     tracing::error!("the API listener has stopped and no longer accepts connections");
@@ -70,7 +74,13 @@ pub async fn serve(mut listener: HttpsListener, router: Router, shutdown: Cancel
     }
 }
 
-async fn handle_connection(stream: HttpsStream, router: Router, remote: Remote) {
+async fn handle_connection(
+    stream: ApiStream,
+    address: SocketAddr,
+    router: Router,
+    proxies: TrustedProxies,
+    stopping: CancellationToken,
+) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
     builder
@@ -81,13 +91,14 @@ async fn handle_connection(stream: HttpsStream, router: Router, remote: Remote) 
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIME_MAX);
-    let (address, stopping) = (remote.address, remote.stopping.clone());
+    let peer = Remote { address: address.ip(), certificate: stream.client_certificate(), stopping: stopping.clone() };
     let router = TowerToHyperService::new(router);
     let activity = Arc::new(Notify::new());
     let notifier = Arc::clone(&activity);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         notifier.notify_one();
-        request.extensions_mut().insert(remote.clone());
+        let address = proxies.resolve(peer.address, request.headers_mut());
+        request.extensions_mut().insert(Remote { address, ..peer.clone() });
         router.call(request)
     });
     let connection = builder.serve_connection(TokioIo::new(stream), service);

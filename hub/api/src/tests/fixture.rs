@@ -261,6 +261,14 @@ impl Backend for Stub {
         format!("sha256:{}", "0".repeat(64)).parse().unwrap()
     }
 
+    fn api_addresses(&self) -> Vec<String> {
+        vec!["hub:7443".to_owned()]
+    }
+
+    fn certificate_problem(&self) -> Option<String> {
+        None
+    }
+
     fn sessions(&self) -> usize {
         3
     }

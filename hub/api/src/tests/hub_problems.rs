@@ -1,6 +1,6 @@
 //! Problems of the operator key file, as the status and the watch of the web UI report them.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::fs;
 
 use serde_json::json;
 use windlass_hub_state::trust::write_private;
@@ -14,12 +14,11 @@ async fn every_unusable_key_file_is_reported_until_it_is_repaired() {
     let file = &hub.operator_key_file;
     let key = fs::read(file).unwrap();
     let problems = async || hub.get("/hub/status").await.body["status"]["problems"].take();
-    let faults: [(&dyn Fn(), &str); 5] = [
+    let faults: [(&dyn Fn(), &str); 4] = [
         (&|| fs::remove_file(file).unwrap(), "is missing"),
         (&|| fs::write(file, "\n").unwrap(), "is empty"),
         (&|| fs::write(file, "hunter2").unwrap(), "is malformed: line 1"),
         (&|| fs::write(file, [0xff]).unwrap(), "cannot be read"),
-        (&|| fs::set_permissions(file, fs::Permissions::from_mode(0o644)).unwrap(), "chmod 600"),
     ];
     for (damage, words) in faults {
         assert_eq!(problems().await, json!([]));

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_state::replica::wall_clock;
 use windlass_transport::{
     endpoint::{PeerAdmission, ServerTls},
-    https::{HttpsLimits, HttpsListener},
+    https::{ApiListener, HttpsLimits, HttpsListener},
     identity::{
         HubNames, Identity, IssuingAuthority, KeyMaterial, TrustBundle, TrustDomain, TrustDomainName, Validity,
     },
@@ -46,7 +46,12 @@ async fn https_serves_both_http_versions_and_shuts_down_gracefully() {
     let listener = HttpsListener::bind(any, &tls, HttpsLimits::default()).unwrap();
     let url = format!("https://{}", listener.local_address());
     let shutdown = CancellationToken::new();
-    let serving = tokio::spawn(serve(listener, hub.router.clone(), shutdown.clone()));
+    let serving = tokio::spawn(serve(
+        ApiListener::Tls(listener),
+        hub.router.clone(),
+        crate::TrustedProxies::default(),
+        shutdown.clone(),
+    ));
     let root = reqwest::Certificate::from_pem(bundle.pem().as_bytes()).unwrap();
     let client = || reqwest::Client::builder().tls_certs_only([root.clone()]);
     for (client, version) in [

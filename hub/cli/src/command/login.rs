@@ -4,21 +4,20 @@
 //! trusted if the hash of its key equals the pin. The root certificate is then stored in the kubeconfig, where
 //! `kubectl` also uses it.
 
+mod server;
 mod sso;
 
 use std::{
     fs,
     io::Read as _,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use anyhow::{Context as _, Result};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_protocol::json;
-use windlass_transport::{identity::RootPin, root::fetch_root};
+use windlass_transport::identity::RootPin;
 
 use crate::{
     args::Global,
@@ -31,7 +30,7 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Login {
-    /// Address of the hub, as HOST:PORT
+    /// Address of the hub, as HOST:PORT; without a port, 7443 is tried and then 443
     #[arg(value_name = "SERVER")]
     address: String,
     #[command(flatten)]
@@ -130,13 +129,14 @@ pub(crate) async fn relogin(global: &Global, Relogin { mut way }: Relogin, outpu
 
 /// Runs `windlass login`. The credentials are verified first, so a failed login does not change the kubeconfig.
 pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) -> Result<()> {
-    let server = server_url(&options.address)?;
+    let server = server::locate(&options.address).await?;
     let target = Files::find(global.kubeconfig.as_deref()).target()?;
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
-    let authority = match (&options.root_pin, &global.ca_file) {
-        (Some(pin), _) => Some(pinned_root(&server, *pin).await?),
-        (None, Some(path)) => Some(read_pem(path)?),
-        (None, None) => None,
+    let name = global.tls_server_name.as_deref();
+    let (authority, tls_server_name) = match (&options.root_pin, &global.ca_file) {
+        (Some(pin), _) => server::pinned_root(&server, name, *pin).await.map(|(root, name)| (Some(root), name))?,
+        (None, Some(path)) => (Some(read_pem(path)?), name),
+        (None, None) => (None, name),
     };
     let name = match options.name {
         Some(name) => name,
@@ -145,7 +145,7 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     let session = Session {
         server: server.clone(),
         authority,
-        tls_server_name: global.tls_server_name.clone(),
+        tls_server_name: tls_server_name.map(str::to_owned),
         insecure: global.insecure_skip_tls_verify,
         namespace: global
             .namespace
@@ -292,25 +292,6 @@ fn login_error(error: ApiError) -> anyhow::Error {
     }
 }
 
-async fn pinned_root(server: &str, pin: RootPin) -> Result<Vec<u8>> {
-    let uri: http::Uri = server.parse().context("invalid hub address")?;
-    let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(PORT));
-    let der = fetch_root(&format!("{host}:{port}"), pin, FETCH)
-        .await
-        .with_context(|| format!("cannot verify the certificate of {server} with --root-pin"))?;
-    Ok(pem(&der).into_bytes())
-}
-
-fn pem(der: &[u8]) -> String {
-    let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
-    for line in STANDARD.encode(der).as_bytes().chunks(64) {
-        text.push_str(&String::from_utf8_lossy(line));
-        text.push('\n');
-    }
-    text.push_str("-----END CERTIFICATE-----\n");
-    text
-}
-
 /// Returns the token from `--token` or the environment, otherwise from `file`, otherwise from standard input.
 fn token(global: &Global, file: Option<&Path>, output: &mut Output) -> Result<String> {
     let text = match (&global.token, file) {
@@ -338,20 +319,5 @@ fn token(global: &Global, file: Option<&Path>, output: &mut Output) -> Result<St
 
 /// The prefixes of Windlass tokens. A password with such a prefix is stored in the kubeconfig as a token.
 const TOKEN_PREFIXES: [&str; 2] = ["wla_", "wlt_"];
-const PORT: u16 = 7443;
-const FETCH: Duration = Duration::from_secs(10);
 /// The size limit for a token on standard input. It stops a wrong, large file from being read completely.
 const TOKEN_BYTES_MAX: u64 = 64 * 1024;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_certificate_becomes_pem() {
-        let text = pem(&[7; 60]);
-        let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines.len(), 4);
-        assert_eq!((lines[0], lines[1].len(), lines[2].len()), ("-----BEGIN CERTIFICATE-----", 64, 16));
-    }
-}

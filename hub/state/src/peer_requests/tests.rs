@@ -32,6 +32,7 @@ fn requests_have_their_golden_bytes() {
     check(&PeerRequest::Announce(Event::Ping), "0500");
     check(&PeerRequest::Announce(Event::Push(push)), "05010101750f726566732f68656164732f6d61696e");
     check(&PeerRequest::Announce(Event::PullRequest(pull_request)), "050203612f620107");
+    check(&PeerRequest::ApiAddresses, "06");
 }
 
 #[test]
@@ -56,6 +57,7 @@ fn responses_have_their_golden_bytes() {
         "0701050104000305302e312e3001020101010101010101010101010101010101010101010101010101010101010101",
     );
     check(&PeerResponse::Failed(text("why")), "0803776879");
+    check(&PeerResponse::ApiAddresses(vec![text("a:1")]), "090103613a31");
 }
 
 #[test]

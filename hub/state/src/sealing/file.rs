@@ -5,7 +5,6 @@
 
 use std::{
     fmt, fs, io,
-    os::unix::fs::PermissionsExt as _,
     path::Path,
     sync::{Arc, PoisonError},
 };
@@ -108,9 +107,6 @@ fn read(path: &Path) -> Result<String, String> {
     let text = fs::read_to_string(path).map_err(unreadable)?;
     if text.trim().is_empty() {
         return Err("is empty".to_owned());
-    }
-    if fs::metadata(path).map_err(unreadable)?.permissions().mode() & 0o077 != 0 {
-        return Err("can be read by other users (run chmod 600 on it)".to_owned());
     }
     Ok(text)
 }

@@ -109,7 +109,7 @@ impl Dialer {
             .map_err(|_| unresolved(io::ErrorKind::TimedOut.into()))?
             .map_err(unresolved)?;
         let mut last = unresolved(io::ErrorKind::NotFound.into());
-        for remote in found.take(MAX_ADDRESSES) {
+        for remote in alternate_families(found).into_iter().take(MAX_ADDRESSES) {
             match self.connect(address, host, remote, config.clone()).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last = error,
@@ -184,6 +184,17 @@ impl Dialer {
     }
 }
 
+/// Orders addresses so that IPv6 and IPv4 alternate, starting with the resolver's first choice. Otherwise the addresses
+/// of an unreachable family could use up all attempts.
+fn alternate_families(found: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let mut found = found.peekable();
+    let prefers_ipv6 = found.peek().is_some_and(SocketAddr::is_ipv6);
+    let (preferred, others): (Vec<_>, Vec<_>) = found.partition(|address| address.is_ipv6() == prefers_ipv6);
+    let mut ranked: Vec<_> = preferred.into_iter().enumerate().chain(others.into_iter().enumerate()).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, address)| address).collect()
+}
+
 /// Returns the dialled address, followed by the address that it resolved to if the two differ.
 fn describe_address(address: &str, remote: SocketAddr) -> String {
     if address.parse::<SocketAddr>() == Ok(remote) { address.to_owned() } else { format!("{address} ({remote})") }
@@ -236,6 +247,12 @@ mod tests {
         for address in ["", ":1", "a:b", "a:0", "a:70000", "[::1", "[::1]x", "a:1:2"] {
             assert!(split_address(address, 7443).is_err(), "{address} was accepted");
         }
+    }
+
+    #[test]
+    fn address_families_alternate() {
+        let found = ["[::1]:1", "[::2]:1", "[::3]:1", "10.0.0.1:1"].map(|text| text.parse::<SocketAddr>().unwrap());
+        assert_eq!(alternate_families(found.into_iter()), [found[0], found[3], found[1], found[2]]);
     }
 
     #[test]

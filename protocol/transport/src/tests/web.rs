@@ -117,9 +117,9 @@ async fn the_root_is_fetched_by_its_pin_alone() {
     let listener = HttpsListener::bind(loopback(), &world.server(), HttpsLimits::default()).unwrap();
     let address = listener.local_address().to_string();
     let pin = world.bundle().pins().unwrap()[0];
-    let der = soon(fetch_root(&address, pin, Duration::from_secs(5))).await.unwrap();
+    let der = soon(fetch_root(&address, None, pin, Duration::from_secs(5))).await.unwrap();
     assert_eq!(RootPin::of_der(&der).unwrap(), pin);
     let wrong = other.bundle().pins().unwrap()[0];
-    let error = soon(fetch_root(&address, wrong, Duration::from_secs(5))).await.unwrap_err();
+    let error = soon(fetch_root(&address, None, wrong, Duration::from_secs(5))).await.unwrap_err();
     assert!(error.to_string().contains(&wrong.to_string()), "{error}");
 }

@@ -18,7 +18,7 @@ pub(crate) struct PasswordHash {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum PasswordError {
+pub enum PasswordError {
     #[error("not a bcrypt hash with a cost of {} to {}: create one with `windlass account bcrypt`", COSTS.start(), COSTS.end())]
     Hash,
     #[error("the password must be {} to {} bytes long", BYTES.start(), BYTES.end())]
