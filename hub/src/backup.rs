@@ -53,6 +53,7 @@ use self::{
     records::{End, Record, RecordReader, RecordWriter},
 };
 
+pub(crate) use self::restore::{FirstHub, take_over};
 pub(crate) use self::{destination::open_source, on_demand::OnDemandBackups};
 pub use self::{
     error::BackupError,

@@ -2,20 +2,23 @@
 
 mod examples;
 mod recovery;
+mod survivor;
 
 use std::{io::Write as _, net::Ipv4Addr, process::ExitCode, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
-use tokio::signal::unix::{SignalKind, signal};
 use windlass_hub_state::trust::ADMIN_KUBECONFIG;
 
 use self::recovery::{RestoreFlags, VerifyFlags, restore_group, verify_backup};
+use self::survivor::{RecoverFlags, recover_hub};
 use crate::{
     admin_access::printable_token,
     config::{Config, DEFAULT_PEER_PORT, DEFAULT_PORT, Flags},
     group::join::join,
     init::init,
     node::Node,
+    recovery::swap,
+    stop::Stopper,
     telemetry,
 };
 
@@ -41,6 +44,9 @@ enum Subcommands {
     /// Create a join token for another hub, using the admin kubeconfig in the data directory.
     #[command(after_help = examples::TOKEN)]
     Token(Token),
+    /// Make this hub the only member of a new hub cluster, after most hubs are lost for good.
+    #[command(after_help = examples::RECOVER)]
+    Recover(RecoverFlags),
     /// Restore a backup into an empty directory as the first hub of a new hub cluster.
     #[command(after_help = examples::RESTORE)]
     Restore(RestoreFlags),
@@ -80,6 +86,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Subcommands::Init(flags) => flags.clone(),
         Subcommands::Serve(serve) => serve.flags.clone(),
         Subcommands::Token(token) => token.flags.clone(),
+        Subcommands::Recover(recover) => recover.hub.clone(),
         Subcommands::Restore(restore) => restore.hub.clone(),
         Subcommands::VerifyBackup(verify) => verify.config_flags(),
     };
@@ -92,6 +99,7 @@ pub fn run(cli: Cli) -> ExitCode {
                 Subcommands::Init(_) => initialize(&config).await,
                 Subcommands::Serve(options) => serve(&config, &options).await,
                 Subcommands::Token(token) => print_token(&config, token.expires).await,
+                Subcommands::Recover(flags) => recover_hub(config, flags).await,
                 Subcommands::Restore(flags) => restore_group(config, flags).await,
                 Subcommands::VerifyBackup(flags) => verify_backup(config, flags).await,
             }
@@ -168,20 +176,14 @@ async fn print_token(config: &Config, seconds: u64) -> anyhow::Result<()> {
 }
 
 async fn serve(config: &Config, options: &Serve) -> anyhow::Result<()> {
+    let stopper = Stopper::start()?;
+    swap::resume(&config.data)?;
+    stopper.run(Box::pin(start(config, options))).await
+}
+
+async fn start(config: &Config, options: &Serve) -> anyhow::Result<Node> {
     if let (Some(address), Some(token)) = (&options.join, &options.token) {
         join(config, address, token, Duration::from_secs(options.join_seconds)).await?;
     }
-    let mut node = Node::start(config).await?;
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-        reason = node.failed() => {
-            node.stop().await;
-            anyhow::bail!(reason);
-        }
-    }
-    tracing::info!("shutting down");
-    node.stop().await;
-    Ok(())
+    Node::start(config).await
 }

@@ -7,6 +7,8 @@
 //! | [`group`] | Hub membership: joins, elections, key changes and state comparison |
 //! | [`gateway`] | Enrolment and sessions of agents |
 //! | [`backup`] | Backups to files and S3, and restores |
+//! | `recovery` | Recovery of the last surviving hub after a majority is lost |
+//! | `stop` | Signals, and the deadline for the exit of the process |
 //! | `app_of_apps` | Syncing of Applications whose destination is the hub's own API |
 //! | `metrics` | The Prometheus metrics of this hub |
 //! | `notifications` | The evaluation of triggers and the delivery of their messages, on the leader |
@@ -27,6 +29,8 @@ pub mod init;
 mod metrics;
 pub mod node;
 mod notifications;
+mod recovery;
+mod stop;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;

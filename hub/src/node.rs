@@ -2,10 +2,10 @@
 
 mod sockets;
 
-use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_hub_api::TrustedProxies;
 use windlass_hub_planner::{
@@ -54,10 +54,15 @@ use crate::{
     },
     metrics::{self, HubComponents},
     notifications::{NotificationCounters, Notifier},
+    recovery::fence,
 };
 
 /// How long shutdown waits for sessions, requests and background tasks to finish.
 const DRAIN: Duration = Duration::from_secs(5);
+/// How long shutdown tries to transfer the leadership. After that, the other hubs elect a leader as after a crash.
+const HANDOVER: Duration = Duration::from_secs(4);
+/// The limit for [`HANDOVER`] and [`DRAIN`] together. It leaves time to close the store before the process must exit.
+const HANDOVER_AND_DRAIN: Duration = Duration::from_secs(6);
 
 /// A running hub.
 #[derive(Debug)]
@@ -134,7 +139,7 @@ impl Node {
         tasks.spawn(announce(replica.clone(), trust.issuer_digest(), hub, shutdown.clone()));
         tasks.spawn(members::follow(replica.clone(), bundles, shutdown.clone()));
         let (failed, failure) = watch::channel(None);
-        tasks.spawn(watch_failure(replica.clone(), failed, shutdown.clone()));
+        tasks.spawn(watch_failure(replica.clone(), config.data.join("store"), failed, shutdown.clone()));
         tasks.close();
         tracing::info!(node, api = %api_address, agents = %agents_address, "hub is serving");
         let (pin, roots) = (trust.pin(), trust.bundle().pem().to_owned());
@@ -154,19 +159,24 @@ impl Node {
     /// connections.
     pub async fn stop(self) {
         // Transfer leadership first, so that pending writes can still be forwarded to the new leader and completed.
-        if self.replica.is_leader()
-            && let Err(reason) = membership::yield_leadership(&self.replica, None).await
-        {
-            tracing::debug!(reason, "failed to transfer leadership before shutdown");
+        let began = Instant::now();
+        if self.replica.is_leader() {
+            let yielded = tokio::time::timeout(HANDOVER, membership::yield_leadership(&self.replica, None)).await;
+            if let Err(reason) = yielded.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
+                tracing::debug!(reason, "failed to transfer leadership before shutdown");
+            }
         }
         self.shutdown.cancel();
-        if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
-            tracing::warn!("timed out waiting for background tasks to stop; continuing the shutdown");
+        let deadline = (Instant::now() + DRAIN).min(began + HANDOVER_AND_DRAIN);
+        if tokio::time::timeout_at(deadline, self.tasks.wait()).await.is_err() {
+            let tasks = self.tasks.len();
+            tracing::warn!(tasks, "timed out waiting for background tasks to stop; continuing the shutdown");
         }
         self.replica.raft().shutdown().await;
         if let Some(peers) = self.replica.peers() {
             peers.shutdown().await;
         }
+        tracing::info!(elapsed_ms = began.elapsed().as_millis(), "hub has stopped");
     }
 }
 
@@ -321,6 +331,8 @@ impl Components {
 /// Opens the store and starts Raft on the dedicated runtime for connections between hubs.
 async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyhow::Result<(Replica, Peers)> {
     let folder = config.data.join("store");
+    fence::require_not_replaced(&folder)?;
+    let predecessors = fence::predecessors(&folder)?;
     let options = StoreOptions { expect_node: config.node, ..StoreOptions::default() };
     let opening = tokio::task::spawn_blocking(move || {
         disk::check_free(&folder, disk::START_BYTES)?;
@@ -330,6 +342,7 @@ async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyho
     let live = Arc::new(LiveState::default());
     sealer.follow(Arc::clone(&live));
     let peers = start_peers(config, trust, store.identity(), &live)?;
+    peers.set_predecessors(predecessors);
     let raft_config = RaftConfig {
         heartbeat: config.heartbeat,
         election_min: config.heartbeat * 3,
@@ -365,8 +378,14 @@ fn start_peers(config: &Config, trust: &Trust, identity: Identity, live: &Arc<Li
     Peers::start(peers).with_context(|| format!("cannot listen for the other hubs on {listen}/udp"))
 }
 
-/// Waits until Raft fails or this hub's state diverges, then sends the reason on `failed`.
-async fn watch_failure(replica: Replica, failed: watch::Sender<Option<String>>, shutdown: CancellationToken) {
+/// Waits until Raft fails, this hub's state diverges or a recovered hub cluster replaces this one, then sends the reason
+/// on `failed`.
+async fn watch_failure(
+    replica: Replica,
+    store: PathBuf,
+    failed: watch::Sender<Option<String>>,
+    shutdown: CancellationToken,
+) {
     let mut status = replica.raft().status();
     let stopped = async {
         match status.wait_for(|status| status.failure.is_some()).await {
@@ -377,6 +396,7 @@ async fn watch_failure(replica: Replica, failed: watch::Sender<Option<String>>, 
     let reason = tokio::select! {
         reason = compare(replica.clone(), shutdown) => reason,
         reason = stopped => reason,
+        reason = fence::wait_until_replaced(replica.peers(), &store) => Some(reason),
     };
     if let Some(reason) = reason {
         tracing::error!(reason, "stopping this hub after a fatal error");

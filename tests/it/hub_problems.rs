@@ -41,7 +41,7 @@ fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
             let list = group.api().get(hub, "/api/v1/clusters").await?;
             ensure!(list.to_string().contains("may be outdated"), "{list}");
         }
-        run("windlass", &kubeconfig, &["hub", "status"])?.expect_failure(&["majority", "windlass admin backup"])?;
+        run("windlass", &kubeconfig, &["hub", "status"])?.expect_failure(&["majority", "windlass-hub recover"])?;
         let listed = run("windlass", &kubeconfig, &["cluster", "list"])?.expect_success()?;
         ensure!(listed.contains("Pending (stale)"), "{listed}");
         run("windlass", &kubeconfig, &["admin", "backup", text(&group.folder().join("survivor.backup"))?])?
@@ -79,7 +79,7 @@ fn a_hub_without_its_key_file_reports_it_and_takes_a_new_key() -> Result<()> {
         fs::write(&file, "5a".repeat(32))?;
         fs::set_permissions(&file, fs::Permissions::from_mode(0o600))?;
         let rotated = windlass(&["hub", "rotate-operator-key"])?;
-        ensure!(rotated.err.contains("Do not stop the hub until"), "{rotated:?}");
+        ensure!(!rotated.err.contains("Do not stop"), "{rotated:?}");
         rotated.expect_success()?;
         windlass(&["admin", "backup", text(&backup)?])?.expect_success()?;
         windlass(&["admin", "backup", "verify", text(&backup)?, "--operator-key-file", text(&file)?])?

@@ -18,6 +18,7 @@ mod clients;
 mod cluster;
 mod deletion_safeguard;
 mod delivery;
+mod disasters;
 mod embedded;
 mod fleet;
 mod harness_services;

@@ -82,6 +82,9 @@ fn applications() -> Result<()> {
         let asked = Instant::now();
         site.group.terminate(0).await?;
         println!("measured: the hub stops in {:.1} s", asked.elapsed().as_secs_f64());
+        // These lines show whether the shutdown was orderly, or which deadline ended it.
+        let log = site.group.log(0)?;
+        log.lines().skip_while(|line| !line.contains("shutting down")).for_each(|line| println!("{line}"));
         site.group.restart(0)?;
         let meter = Meter::begin(&mut site)?;
         site.group.ready(0).await?;

@@ -48,7 +48,7 @@ mod types;
 mod wire;
 
 pub use self::config::RaftConfig;
-pub use self::log::LogError;
+pub use self::log::{LogError, StoredLog};
 pub use self::majority::Majority;
 pub use self::members::MembersError;
 pub use self::network::{LinkError, NoPeers, PeerFuture, PeerLink, PeerNetwork, SnapshotStream};

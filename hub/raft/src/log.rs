@@ -9,6 +9,7 @@
 //! decide how far the log can be replayed immediately and to detect a log that has lost committed entries.
 
 mod index;
+mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,8 @@ use super::{
     codec,
     types::{Config, Entry, LogId, StorageError, StorageIoError, Vote},
 };
+
+pub use self::stored::StoredLog;
 
 /// An error that makes the Raft log unusable.
 #[derive(Debug, thiserror::Error)]
@@ -107,12 +110,9 @@ impl LogStore {
     /// that the snapshot replaces.
     pub(super) fn reconcile(&self, snapshot: Option<&LogId>) -> Result<(), LogError> {
         let mut index = self.index();
-        let Some(snapshot) = snapshot.filter(|snapshot| index.purged.as_ref() < Some(snapshot)) else {
+        let Some(snapshot) = snapshot.filter(|snapshot| index.is_replaced_by(snapshot)) else {
             return Ok(());
         };
-        if index.contains(snapshot) {
-            return Ok(());
-        }
         let mut batch = Batch::new();
         batch.put(META, PURGED, codec::encode_log_id(Some(snapshot)));
         for at in index.truncate(0) {
@@ -126,19 +126,7 @@ impl LogStore {
     /// Checks that there is no gap between `snapshot` (the last entry of the newest valid snapshot) and the log, and
     /// that together they reach the committed index.
     pub(super) fn check_against(&self, snapshot: Option<&LogId>) -> Result<(), LogError> {
-        let index = self.index();
-        let next = |id: Option<&LogId>| id.map_or(0, |id| id.index + 1);
-        if next(index.purged.as_ref()) > next(snapshot) {
-            return Err(LogError::Hole { expected: next(snapshot), found: next(index.purged.as_ref()) });
-        }
-        let last = index.last_id();
-        let end = last.as_ref().max(snapshot).map(|id| id.index);
-        match index.committed {
-            Some(committed) if end.is_none_or(|end| end < committed.index) => {
-                Err(LogError::Short { last: end.unwrap_or(0), committed: committed.index })
-            }
-            _ => Ok(()),
-        }
+        self.index().check_against(snapshot)
     }
 
     /// Returns the total size of the entries after `index`, or of all entries if `index` is `None`.
@@ -303,7 +291,11 @@ impl RaftLogStorage<Config> for LogStore {
 }
 
 fn read_log_id(store: &Store, name: &'static [u8]) -> Result<Option<LogId>, LogError> {
-    let Some(bytes) = store.get(META, name)? else {
+    decode_position(store.get(META, name)?)
+}
+
+fn decode_position(bytes: Option<Vec<u8>>) -> Result<Option<LogId>, LogError> {
+    let Some(bytes) = bytes else {
         return Ok(None);
     };
     codec::decode_log_id(&bytes).map_err(|_| malformed("a log position"))

@@ -19,9 +19,11 @@ mod join;
 mod limits;
 mod link;
 mod network;
+mod probe;
 mod problem_log;
 mod serve;
 mod service;
+mod succession;
 #[cfg(test)]
 pub(crate) mod tests;
 mod wire;
@@ -45,13 +47,15 @@ use windlass_transport::{
     identity::{Identity as Certificate, IdentityError, Subject, TrustBundle},
 };
 
-use self::{link::PeerSlot, problem_log::PeerProblemLog, wire::StreamClass};
+use self::{link::PeerSlot, problem_log::PeerProblemLog, succession::Succession, wire::StreamClass};
 use crate::{LinkError, NodeId, PeerNetwork};
 
 pub use self::join::{JoinCallError, join_call};
 pub use self::limits::BULK_CALLS_MAX;
 pub use self::link::{PeerStatus, PeerStream};
+pub use self::probe::is_hub_running;
 pub use self::service::{CallKind, PeerMembership, PeerService};
+pub use self::succession::Successor;
 
 /// A callback that looks up a peer's membership status, given its node ID and the digest of the key that issued its
 /// certificate.
@@ -142,6 +146,7 @@ struct TransportState {
     /// Inbound connections, keyed by the peer's node ID and a connection counter.
     accepted: Mutex<BTreeMap<(NodeId, u64), Connection>>,
     problem_log: PeerProblemLog,
+    succession: Succession,
 }
 
 impl Peers {
@@ -180,6 +185,7 @@ impl Peers {
             slots: Mutex::default(),
             accepted: Mutex::default(),
             problem_log: PeerProblemLog::default(),
+            succession: Succession::default(),
         });
         handle.spawn(serve::accept(Arc::clone(&shared), listener));
         Ok(Self { owner: Arc::new(TransportOwner { shared, threads: Mutex::new(threads) }) })

@@ -167,7 +167,7 @@ impl RaftSnapshotBuilder<Config> for FileSnapshotBuilder {
     }
 }
 
-fn load(replicated: &dyn Replicated, meta: &SnapshotMeta, file: &SnapshotFile) -> Result<(), InstallError> {
+pub(super) fn load(replicated: &dyn Replicated, meta: &SnapshotMeta, file: &SnapshotFile) -> Result<(), InstallError> {
     let (_, mut state) = snapshot::open(&file.path)?;
     replicated.restore(&mut state).map_err(|source| InstallError::Restore { id: meta.snapshot_id.clone(), source })
 }

@@ -261,15 +261,15 @@ fn read<R: Read>(blobs: &Path, mut reader: RecordReader<R>) -> Result<Content, B
 }
 
 /// The identity and addresses of the first hub of the restored hub cluster.
-struct FirstHub<'a> {
-    identity: Identity,
-    key: Digest,
-    hub: &'a HubAnnouncement,
-    now: Millis,
+pub(crate) struct FirstHub<'a> {
+    pub(crate) identity: Identity,
+    pub(crate) key: Digest,
+    pub(crate) hub: &'a HubAnnouncement,
+    pub(crate) now: Millis,
 }
 
 /// Updates the restored state for the new hub cluster. Returns a new admin token if `access` requests one.
-fn take_over(
+pub(crate) fn take_over(
     sealer: &Sealer,
     state: &mut State,
     founder: FirstHub<'_>,
@@ -302,7 +302,8 @@ fn take_over(
         joined_at: founder.now,
         removed: false,
     };
-    apply(state, Command::Restored { cluster_id: founder.identity.cluster.to_string(), node: NODE, hub })?;
+    let Identity { cluster, node, .. } = founder.identity;
+    apply(state, Command::Restored { cluster_id: cluster.to_string(), node, hub })?;
     // The version can be raised at once, because this hub is the only member.
     apply(state, Command::RaiseVersion { version: known })?;
     if access == AdminAccess::Keep {

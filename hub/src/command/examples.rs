@@ -28,6 +28,14 @@ Examples:
   # Create a join token that expires in ten minutes
   windlass-hub token --data /var/lib/windlass --expires 600";
 
+pub(super) const RECOVER: &str = "\
+Examples:
+  # Show this hub's last write, check the other hubs, and print the code
+  windlass-hub recover --config /etc/windlass/hub.toml
+
+  # Recover the stopped hub
+  windlass-hub recover --config /etc/windlass/hub.toml --confirm 5f1c0e6a9b7d4c2e8a3f6b1d0c9e7a42/2";
+
 pub(super) const RESTORE: &str = "\
 Examples:
   # Restore a backup file

@@ -6,6 +6,9 @@
 //!
 //! Each hub records in the state which keys it has and which key its disk uses. Once all hubs have finished, only old
 //! backups need the old key.
+//!
+//! A hub reports a new key only after it has stored its older keys encrypted with it, and a rotation requires those
+//! reports. Every hub can therefore restart with only the new key from the moment of the rotation.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -22,7 +25,7 @@ use windlass_hub_state::{
     membership,
     replica::Replica,
     sealing::{Sealer, outdated},
-    trust::Trust,
+    trust::{StoredKeys, Trust},
 };
 
 /// The interval at which the key file is reread and re-encryption continues.
@@ -55,9 +58,9 @@ struct Renewal {
 
 /// Keeps this hub's data encrypted with the current operator key, until shutdown.
 pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
-    let (mut renewal, mut told) = (None, String::new());
+    let (mut renewal, mut stored, mut told) = (None, StoredKeys::default(), String::new());
     loop {
-        let looked = shutdown.run_until_cancelled(keeper.reconcile(&mut renewal)).await;
+        let looked = shutdown.run_until_cancelled(keeper.reconcile(&mut renewal, &mut stored)).await;
         let Some(looked) = looked else { return };
         let problem = looked.err().map(|error| format!("{error:#}")).unwrap_or_default();
         if !problem.is_empty() && problem != told {
@@ -74,10 +77,11 @@ pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
 }
 
 impl KeyKeeper {
-    async fn reconcile(&self, renewal: &mut Option<Renewal>) -> anyhow::Result<()> {
+    async fn reconcile(&self, renewal: &mut Option<Renewal>, stored: &mut StoredKeys) -> anyhow::Result<()> {
         self.sealer.refresh(&self.file);
         let followed = self.follow(renewal).await;
-        self.publish_keys().await?;
+        let held = self.trust.keep_previous_keys(&self.sealer, &self.replica.state(), stored)?;
+        self.publish_keys(held).await?;
         followed?;
         self.sealer.require_in_file().with_context(|| self.file.display().to_string())
     }
@@ -93,7 +97,7 @@ impl KeyKeeper {
         if self.replica.is_leader() {
             self.reseal_secrets(key).await?;
         }
-        if self.trust.sealed_with()? == key {
+        if self.trust.disk_key(key)? == key {
             *renewal = None;
             return Ok(());
         }
@@ -153,28 +157,30 @@ impl KeyKeeper {
             Some(renewal) if renewal.key == key => renewal,
             other => other.insert(Renewal { key, since: Instant::now(), clean_after: None }),
         };
+        self.trust.begin_reencryption(key)?;
         let bundles = self.bundles.clone();
         tokio::task::spawn_blocking(move || bundles.reseal(key)).await??;
         if renewal.since.elapsed() < SETTLED || outdated(&self.replica.state(), key).next().is_some() {
             return Ok(());
         }
         let status = self.replica.raft().status().borrow().clone();
-        let applied = status.applied.unwrap_or_default();
-        let clean_after = *renewal.clean_after.get_or_insert(applied);
+        // The reported applied index can lag behind the state in which no Secret needed an older key.
+        let clean_after = *renewal.clean_after.get_or_insert_with(|| status.last_log.unwrap_or_default());
         if status.purged.is_none_or(|purged| purged < clean_after) {
             // This takes two snapshots, because the log is only purged up to the older one.
             self.replica.raft().compact().await;
             return Ok(());
         }
-        self.trust.reseal(&self.sealer, key)?;
+        self.trust.finish_reencryption(&self.sealer, key)?;
         tracing::info!(key_id = %key, "finished re-encrypting this hub's data with the current operator key");
         Ok(())
     }
 
     /// Records in the replicated state which operator keys this hub has, if the record is out of date.
-    async fn publish_keys(&self) -> anyhow::Result<()> {
+    async fn publish_keys(&self, held: Vec<KeyId>) -> anyhow::Result<()> {
         let (state, node) = (self.replica.state(), self.replica.raft().identity().node);
-        let keys = HeldKeys { held: self.sealer.keys_in_file(), disk: self.trust.sealed_with()? };
+        let disk = self.sealer.key_id().map_or_else(|_| self.trust.sealed_with(), |key| self.trust.disk_key(key))?;
+        let keys = HeldKeys { held, disk };
         let is_known = state.held_keys(node) == Some(&keys) || state.hub(node).is_none_or(|hub| hub.removed);
         let command = Command::HoldKeys { node, keys };
         let has_leader = self.replica.raft().status().borrow().leader.is_some();

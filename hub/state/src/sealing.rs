@@ -10,6 +10,7 @@
 
 mod file;
 mod keys;
+mod previous;
 
 use std::{
     fmt,

@@ -5,12 +5,14 @@
 //! other hubs after a restart. [`Trust::follow`] keeps them up to date.
 
 mod listeners;
+mod rekeying;
 mod root;
 mod rotation;
 
 pub use self::root::{change_key, root_material};
 pub use self::{
     listeners::{Listeners, follow_trust_bundle},
+    rekeying::StoredKeys,
     root::{SigningRoot, TrustMaterial},
     rotation::{RotationError, begin, finish, is_rotating, unready_clusters},
 };
@@ -220,7 +222,7 @@ impl Trust {
     ///
     /// # Errors
     /// Returns [`TrustError`] if a file cannot be read or written.
-    pub fn reseal(&self, sealer: &Sealer, key: KeyId) -> Result<(), TrustError> {
+    fn reseal(&self, sealer: &Sealer, key: KeyId) -> Result<(), TrustError> {
         // Only the hub that created the root has a root key file.
         for path in
             [ROOT_KEY_FILE, ISSUER_KEY_FILE].map(|name| self.folder.join(name)).into_iter().filter(|it| it.exists())
@@ -316,7 +318,9 @@ pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES
         let text = hex::encode(&key);
         write_private(path, format!("{text}\n").as_bytes())?;
     }
-    Sealer::parse(&read_key_file(path)?).map(Arc::new).map_err(|error| bad(error.to_string()))
+    let sealer = Sealer::parse(&read_key_file(path)?).map_err(|error| bad(error.to_string()))?;
+    rekeying::load_previous_keys(config, &sealer)?;
+    Ok(Arc::new(sealer))
 }
 
 /// Reads the operator key file.

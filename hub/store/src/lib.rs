@@ -25,6 +25,7 @@ mod marker;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod view;
 
 use std::{
     fs::{File, TryLockError},
@@ -43,6 +44,7 @@ use self::{
 pub use self::committer::{Batch, Durability};
 pub use self::error::{RECOVERY_ADVICE, StoreError};
 pub use self::identity::{Identity, StoreId};
+pub use self::view::StoreView;
 
 /// Tuning options and identity checks for opening a [`Store`].
 #[derive(Debug, Clone)]

@@ -20,9 +20,11 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// The message for a lost Raft majority. It is also the body of `/readyz` in that case.
 pub(crate) const MAJORITY_LOST: &str = "this hub cannot reach a majority of the voting hubs: writes fail, nothing \
      new is deployed, and the data that it serves is stale. Start the stopped hubs or repair the network between \
-     them (`windlass hub members`). If the other hubs seem lost for good, first run `windlass hub members` against \
-     another hub to check that this hub was not removed. Only if this hub is still a member, run `windlass admin \
-     backup` on this hub and restore that backup";
+     them (`windlass hub members`). If the other hubs are lost for good, run `windlass-hub recover` on this hub's \
+     machine or in its Pod. That command checks the other hubs, and changes nothing without a confirmation";
+
+/// The state version from which a hub stores the previous operator key itself while its disk needs that key.
+const KEEPS_PREVIOUS_KEY: u32 = 7;
 
 /// A problem of one hub that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -62,10 +64,11 @@ impl ApiContext {
         let (state, this) = (self.replica.state(), self.replica.raft().identity().node);
         let sealing = state.group_key().map(|key| key.id).or_else(|| self.sealer.key_id().ok());
         let Some(sealing) = sealing else { return Vec::new() };
-        let own = self.sealer.file_problem(sealing, state.held_keys(this).map(|keys| keys.disk));
-        let others = state.hubs().filter(|(node, _)| *node != this).filter_map(|(node, _)| {
+        let own = self.sealer.file_problem(sealing);
+        let others = state.hubs().filter(|(node, _)| *node != this).filter_map(|(node, hub)| {
             let keys = state.held_keys(node)?;
-            Some((node, KeyFileProblem::find(&keys.held, sealing, Some(keys.disk))?))
+            let disk = (hub.state_version < KEEPS_PREVIOUS_KEY).then_some(keys.disk);
+            Some((node, KeyFileProblem::find(&keys.held, sealing, disk)?))
         });
         let describe = |(node, problem): (u64, KeyFileProblem)| HubProblem {
             reason: ProblemReason::OperatorKeyFile,

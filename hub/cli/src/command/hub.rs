@@ -270,6 +270,9 @@ fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
                  run:\n  windlass hub rotate-operator-key"
             )
         }
+        (true, false) if held(status).len() < 2 => {
+            "\nRe-encryption with this key has not finished. The hubs continue it in the background.".to_owned()
+        }
         (true, false) => {
             "\nRe-encryption with this key has not finished: keep the older keys in the key files.".to_owned()
         }

@@ -52,6 +52,27 @@ impl LogIndex {
         self.entries.get(&id.index).is_some_and(|position| position.id == *id)
     }
 
+    /// Returns whether the log does not continue the snapshot whose last entry is `snapshot`.
+    pub(super) fn is_replaced_by(&self, snapshot: &LogId) -> bool {
+        self.purged.as_ref() < Some(snapshot) && !self.contains(snapshot)
+    }
+
+    /// Checks that no entry is missing between `snapshot` and the committed index.
+    pub(super) fn check_against(&self, snapshot: Option<&LogId>) -> Result<(), LogError> {
+        let next = |id: Option<&LogId>| id.map_or(0, |id| id.index + 1);
+        if next(self.purged.as_ref()) > next(snapshot) {
+            return Err(LogError::Hole { expected: next(snapshot), found: next(self.purged.as_ref()) });
+        }
+        let last = self.last_id();
+        let end = last.as_ref().max(snapshot).map(|id| id.index);
+        match self.committed {
+            Some(committed) if end.is_none_or(|end| end < committed.index) => {
+                Err(LogError::Short { last: end.unwrap_or(0), committed: committed.index })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Adds an entry that was read from disk. Fails if it does not directly follow the previous entry.
     pub(super) fn load(&mut self, id: LogId, bytes: usize) -> Result<(), LogError> {
         let expected = self.last_id().map_or(0, |last| last.index + 1);

@@ -156,3 +156,63 @@ async fn a_leader_that_restarts_has_to_be_elected_again() {
         assert_eq!(log.read_vote().await.unwrap(), Some(read));
     }
 }
+
+/// A state that records the index of each applied command.
+#[derive(Default)]
+struct Indexes(Mutex<Vec<u64>>);
+
+impl crate::Replicated for Indexes {
+    fn apply(&self, index: u64, _term: u64, _command: &[u8]) -> Vec<u8> {
+        self.0.lock().unwrap().push(index);
+        Vec::new()
+    }
+
+    fn snapshot(&self) -> Box<dyn crate::SnapshotSource> {
+        Box::new(Self::default())
+    }
+
+    fn restore(&self, _input: &mut dyn std::io::Read) -> Result<(), crate::RestoreError> {
+        Ok(())
+    }
+}
+
+impl crate::SnapshotSource for Indexes {
+    fn write(self: Box<Self>, _out: &mut dyn std::io::Write) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Replays a store that is still open. It has the commands 0 to 4 of term 1, of which 0 to 2 are known to be committed.
+/// Returns the applied indexes and the number of unconfirmed entries.
+fn replay_stored(snapshot: Option<LogId>, purged: Option<LogId>) -> Result<(Vec<u64>, usize), crate::StartError> {
+    let meta: Vec<_> = [(COMMITTED, id(1, 2))].into_iter().chain(purged.map(|id| (PURGED, id))).collect();
+    let (directory, store) = written(&[], &meta);
+    let mut batch = Batch::new();
+    for index in 0..5_u8 {
+        let payload = EntryPayload::Normal(crate::types::Commands(vec![Arc::from([index])]));
+        batch.put(LOG, &key(index.into()), codec::encode_entry(&Entry { log_id: id(1, index.into()), payload }));
+    }
+    store.commit(batch).unwrap();
+    let snapshots = directory.path().join("snapshots");
+    if snapshot.is_some() {
+        let meta = crate::types::SnapshotMeta { last_log_id: snapshot, ..Default::default() };
+        crate::snapshot::SnapshotFolder::open(&snapshots).unwrap().write(meta, Box::new(Indexes::default())).unwrap();
+    }
+    let log = StoredLog::read(&windlass_store::StoreView::open(directory.path()).unwrap(), &snapshots)?;
+    let state = Indexes::default();
+    log.replay(&state)?;
+    Ok((state.0.into_inner().unwrap(), log.unconfirmed_entries()))
+}
+
+#[test]
+fn a_stored_log_replays_entries_beyond_the_committed_index() {
+    assert_eq!(replay_stored(None, None).unwrap(), (vec![0, 1, 2, 3, 4], 2));
+    assert_eq!(replay_stored(Some(id(1, 1)), Some(id(1, 0))).unwrap(), (vec![2, 3, 4], 2));
+}
+
+#[test]
+fn a_stored_log_is_used_only_if_it_continues_the_snapshot() {
+    assert_eq!(replay_stored(Some(id(2, 3)), None).unwrap(), (Vec::new(), 0));
+    let error = replay_stored(Some(id(1, 0)), Some(id(1, 2))).unwrap_err();
+    assert!(matches!(error, crate::StartError::Log(LogError::Hole { expected: 1, found: 3 })), "{error}");
+}

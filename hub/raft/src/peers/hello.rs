@@ -28,6 +28,8 @@ pub(super) enum HelloReply {
     Welcome(Hello),
     /// The handshake is rejected, with the reason.
     Refused(String),
+    /// The handshake is rejected, because the listening hub's hub cluster has replaced that of the dialling hub.
+    Replaced { by: [u8; 16] },
 }
 
 /// Information about a peer whose handshake was accepted.

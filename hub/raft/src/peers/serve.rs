@@ -103,7 +103,14 @@ async fn accept_handshake(
             Ok(())
         }
         Err(reason) => {
-            send.send(&HelloReply::Refused(reason.clone())).await.map_err(unclear)?;
+            let (reply, reason) = if shared.succession.is_from_predecessor(&theirs) {
+                let reason =
+                    format!("node {node} of the hub cluster before the recovery is running; telling it to stop");
+                (HelloReply::Replaced { by: *shared.identity.cluster.as_bytes() }, reason)
+            } else {
+                (HelloReply::Refused(reason.clone()), reason)
+            };
+            send.send(&reply).await.map_err(unclear)?;
             send.finish().await.map_err(unclear)?;
             // Wait for delivery: closing the connection now would discard the rejection message.
             let _ = timeout(limits::CLOSE_TIMEOUT, send.delivered()).await;

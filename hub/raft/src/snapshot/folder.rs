@@ -68,6 +68,26 @@ impl SnapshotFolder {
         Ok(Self { path: path.into(), kept: Mutex::new(kept), writing: Mutex::default(), stop: AtomicBool::new(false) })
     }
 
+    /// Returns the newest undamaged snapshot in the directory `path`, without changing it. Blocks on disk IO.
+    pub(crate) fn peek_newest(path: &Path) -> Result<Option<(SnapshotMeta, SnapshotFile)>, SnapshotError> {
+        let mut files = Vec::new();
+        if path.exists() {
+            for entry in std::fs::read_dir(path).map_err(StoreError::io("list", path))? {
+                files.push(entry.map_err(StoreError::io("list", path))?.path());
+            }
+        }
+        // The names sort by log index.
+        files.sort();
+        for file in files.iter().rev().filter(|file| file.to_string_lossy().ends_with(COMPLETE_SUFFIX)) {
+            match super::verify(file) {
+                Ok(meta) => return Ok(Some((meta, SnapshotFile::at(file)?))),
+                Err(SnapshotError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
     /// Aborts any snapshot that is being written and blocks until the writer has stopped. Later writes fail.
     pub(crate) fn close(&self) {
         self.stop.store(true, Ordering::Relaxed);

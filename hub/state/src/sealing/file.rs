@@ -20,7 +20,7 @@ pub enum KeyFileProblem {
     Unusable { cause: Option<String>, key: KeyId },
     /// The file lacks the key that encrypts new data.
     LacksCurrentKey(KeyId),
-    /// The file lacks the previous key, which the hub's disk still needs.
+    /// The file lacks the previous key, which the hub's disk still needs. Only older Windlass versions need it there.
     LacksDiskKey(KeyId),
 }
 
@@ -82,19 +82,19 @@ impl Sealer {
         }
     }
 
-    /// Returns the problem with this hub's operator key file as of the last read, if any. See [`KeyFileProblem::find`]
-    /// for the arguments.
-    pub fn file_problem(&self, current: KeyId, disk: Option<KeyId>) -> Option<KeyFileProblem> {
+    /// Returns the problem with this hub's operator key file as of the last read, if any. `current` is the key that
+    /// encrypts new data.
+    pub fn file_problem(&self, current: KeyId) -> Option<KeyFileProblem> {
         let keys = self.keys();
         match keys.file_error() {
             Some(cause) => Some(KeyFileProblem::Unusable { cause: Some(cause.to_owned()), key: current }),
-            None => KeyFileProblem::find(&keys.in_file(), current, disk),
+            None => KeyFileProblem::find(&keys.in_file(), current, None),
         }
     }
 
     /// Fails if the current key is only in memory: the next start would lose it, and with it everything that it encrypted.
     pub fn require_in_file(&self) -> Result<(), SealError> {
-        self.file_problem(self.key_id()?, None).map_or(Ok(()), |problem| Err(SealError::KeyFile(problem)))
+        self.file_problem(self.key_id()?).map_or(Ok(()), |problem| Err(SealError::KeyFile(problem)))
     }
 }
 

@@ -11,6 +11,8 @@ use super::{FORMAT, OPERATOR_KEY_BYTES, SealError};
 /// The ID of an operator key and the working keys derived from it.
 pub(super) struct OperatorKey {
     pub(super) id: KeyId,
+    /// The key as it appears in the key file.
+    pub(super) secret: [u8; OPERATOR_KEY_BYTES],
     pub(super) cipher: LessSafeKey,
     /// The secret from which the encryption key of each backup is derived.
     pub(super) backups: [u8; 32],
@@ -38,7 +40,7 @@ impl OperatorKey {
             templates: blake3::derive_key("windlass.io 2026 random values of templates", key),
         };
         let backups = blake3::derive_key("windlass.io 2026 encryption of backups", key);
-        Ok(Self { id: KeyId(*id), cipher: LessSafeKey::new(cipher), backups, derived })
+        Ok(Self { id: KeyId(*id), secret: *key, cipher: LessSafeKey::new(cipher), backups, derived })
     }
 }
 
@@ -103,10 +105,19 @@ impl Keys {
     }
 
     /// Adds the keys of `before` that are no longer in the file, because the running hub may still need them.
-    pub(super) fn after(mut self, before: &Self) -> Self {
-        let gone = before.keys.iter().filter(|key| !self.keys.iter().any(|known| known.id == key.id));
+    pub(super) fn after(self, before: &Self) -> Self {
+        self.with_older(&before.keys)
+    }
+
+    /// Adds the keys of `older` that are not in the file, as keys that are only in memory.
+    pub(super) fn with_older(mut self, older: &[Arc<OperatorKey>]) -> Self {
+        let gone = older.iter().filter(|key| !self.keys.iter().any(|known| known.id == key.id));
         self.keys = gone.chain(&self.keys).cloned().collect();
         self
+    }
+
+    pub(super) fn all(&self) -> &[Arc<OperatorKey>] {
+        &self.keys
     }
 
     pub(super) fn newest(&self) -> Result<&Arc<OperatorKey>, SealError> {

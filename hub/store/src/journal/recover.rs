@@ -9,12 +9,12 @@ use std::{
     fs::File,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, RwLock},
 };
 
 use super::{
     super::{StoreError, StoreId, disk},
-    Journal,
+    Journal, Records,
     frame::{self, Frame, Operation, SegmentHead, SegmentId, Sum},
     table::{Location, Segment, Table},
 };
@@ -90,6 +90,11 @@ impl RecoveredJournal {
             return Ok(None);
         };
         super::load(&self.directory, tree, key, location, super::file_of(&self.table, location).as_deref()).map(Some)
+    }
+
+    /// Returns the records for reading, and leaves the files as they are.
+    pub(crate) fn into_records(self) -> Records {
+        Records { directory: self.directory, table: Arc::new(RwLock::new(self.table)) }
     }
 
     /// Removes leftover files and any partial write after the last frame, and returns the writable journal.

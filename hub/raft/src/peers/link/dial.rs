@@ -4,13 +4,14 @@ use std::sync::{Arc, PoisonError};
 
 use tokio::time::{Instant, timeout, timeout_at};
 use windlass_protocol::ids::Digest;
+use windlass_store::StoreId;
 use windlass_transport::endpoint::{CloseCode, Connection, Peer};
 
 use super::{Link, PeerSlot, SHUT_DOWN, chain, failed};
 use crate::{
     LinkError,
     peers::{
-        TransportState,
+        PeerMembership, Successor, TransportState,
         hello::{AcceptedPeer, Hello, HelloReply},
         limits,
         problem_log::Direction,
@@ -154,16 +155,24 @@ impl PeerSlot {
         send.send(&Hello::new(&shared.identity, &shared.software)).await.map_err(failed)?;
         send.finish().await.map_err(failed)?;
         let reply = receive.recv_within::<HelloReply>(limits::HELLO_TIMEOUT).await.map_err(failed)?;
-        let theirs = match reply {
-            Some(HelloReply::Welcome(theirs)) => theirs,
-            Some(HelloReply::Refused(reason)) => return Err(LinkError::Refused(reason)),
-            None => return Err(LinkError::Failed(format!("node {} did not respond to the handshake", self.node))),
-        };
         let issuer = match connection.peer() {
             Peer::Authenticated(identity) => identity.issuer_digest,
             Peer::Unauthenticated => None,
         };
         let expected = (shared.expectations)(self.node, Digest(issuer.unwrap_or_default()));
+        let theirs = match reply {
+            Some(HelloReply::Welcome(theirs)) => theirs,
+            Some(HelloReply::Refused(reason)) => return Err(LinkError::Refused(reason)),
+            Some(HelloReply::Replaced { by }) => {
+                let cluster = StoreId::from_bytes(by);
+                // Only a current member may stop this hub. A removed one still has a valid certificate.
+                if matches!(expected, PeerMembership::Known(_)) {
+                    shared.succession.record_successor(Successor { cluster, node: self.node });
+                }
+                return Err(LinkError::Refused(format!("node {} was recovered as hub cluster {cluster}", self.node)));
+            }
+            None => return Err(LinkError::Failed(format!("node {} did not respond to the handshake", self.node))),
+        };
         match theirs.check(&shared.identity, &shared.software, self.node, expected) {
             Ok(greeted) => Ok((connection, greeted)),
             Err(reason) => {

@@ -155,3 +155,23 @@ async fn a_starting_hub_rejects_requests() {
     let refused = soon(one.service(2, Bytes::from_static(b"x"), PATIENCE)).await.unwrap_err();
     assert!(matches!(&refused, LinkError::Refused(message) if message.contains("is starting")), "{refused}");
 }
+
+#[tokio::test]
+async fn only_a_member_can_report_that_the_hub_cluster_was_replaced() {
+    let world = World::new();
+    let (one, _) = world.echo(1);
+    let cluster = StoreId::from_bytes([8; 16]);
+    let two = world.start(world.config(Identity { cluster, ..identity(2) }));
+    let call = async || one.service(2, Bytes::from_static(b"x"), PATIENCE).await.unwrap_err().to_string();
+    assert!(call().await.contains("check the peer addresses"));
+
+    two.set_predecessors(vec![identity(1).cluster]);
+    world.expected.lock().unwrap().insert(2, PeerMembership::Removed);
+    eventually("the reply of the recovered hub", async || call().await.contains("was recovered")).await;
+    assert_eq!(*one.successor().borrow(), None);
+
+    world.expected.lock().unwrap().insert(2, PeerMembership::Known(identity(2).store));
+    eventually("the successor", async || !call().await.is_empty() && one.successor().borrow().is_some()).await;
+    assert_eq!(*one.successor().borrow(), Some(crate::peers::Successor { cluster, node: 2 }));
+    assert_eq!(*two.successor().borrow(), None);
+}
