@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf};
 
 use clap::{Parser, ValueEnum};
 use serde::Deserialize;
+use windlass_protocol::message::FLEET_TOKEN_PREFIX;
 
 use crate::{
     checks::EndpointConfig,
@@ -29,6 +30,10 @@ pub struct Config {
     /// The path of the configured token file, if it does not exist. That is an error only if the agent still has to
     /// enrol.
     pub missing_token: Option<PathBuf>,
+    /// The name of the Cluster that a fleet token registers.
+    pub cluster_name: Option<String>,
+    /// The labels to request for the Cluster that a fleet token registers.
+    pub labels: BTreeMap<String, String>,
     /// The pin of the hub's root certificate (`sha256:<hex>`), which is required until the agent has enrolled.
     pub root_pin: Option<String>,
     /// The directory for the agent's identity and checkpoint.
@@ -100,6 +105,12 @@ impl Token {
         Self(text.trim().to_owned())
     }
 
+    /// Returns whether this is a reusable fleet token, which registers a new Cluster.
+    #[must_use]
+    pub fn is_fleet_token(&self) -> bool {
+        self.0.starts_with(FLEET_TOKEN_PREFIX)
+    }
+
     /// Returns the secret value of the token.
     #[must_use]
     pub fn reveal(&self) -> &str {
@@ -154,6 +165,9 @@ Examples:
   # Run in a Pod and manage the Pod's own cluster
   windlass-agent --in-cluster --hub hub:7443 --token-file /join/token --root-pin sha256:HEX
 
+  # Register a new Cluster with a token from `windlass cluster fleet-token create`
+  windlass-agent --hub hub:7443 --token-file fleet-token --root-pin sha256:HEX --cluster-name store-17
+
   # Allow rollout checks to query Prometheus
   windlass-agent --config agent.toml --endpoint prometheus=http://prometheus.monitoring:9090
 
@@ -175,7 +189,7 @@ pub struct Flags {
     /// Address of a hub to connect to over UDP (repeatable).
     #[arg(long = "hub", env = "WINDLASS_AGENT_HUBS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub hubs: Vec<String>,
-    /// Join token from `windlass cluster add` or `windlass cluster token`; needed only to enrol.
+    /// Join token from `windlass cluster add` or `windlass cluster token`, or a fleet token; needed only to enrol.
     #[arg(long, env = "WINDLASS_AGENT_TOKEN", hide_env_values = true, conflicts_with = "token_file")]
     pub token: Option<Token>,
     /// Join token from the variable that `windlass` uses for a user's token. It is read because agent manifests set it,
@@ -185,6 +199,12 @@ pub struct Flags {
     /// Read the join token from this file.
     #[arg(long, env = "WINDLASS_AGENT_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// Name of the Cluster to register; required with a fleet token.
+    #[arg(long, env = "WINDLASS_AGENT_CLUSTER_NAME", value_name = "NAME")]
+    pub cluster_name: Option<String>,
+    /// Label for the Cluster that a fleet token registers; the token must allow it (repeatable).
+    #[arg(long = "label", env = "WINDLASS_AGENT_LABELS", value_name = "KEY=VALUE", value_delimiter = ',')]
+    pub labels: Vec<String>,
     /// Hash that identifies the hub's root certificate; it is printed with the join token.
     #[arg(long, env = "WINDLASS_AGENT_ROOT_PIN", value_name = "sha256:HEX")]
     pub root_pin: Option<String>,
@@ -243,6 +263,8 @@ struct File {
     hubs: Vec<String>,
     token: Option<Token>,
     token_file: Option<PathBuf>,
+    cluster_name: Option<String>,
+    labels: BTreeMap<String, String>,
     root_pin: Option<String>,
     data: Option<PathBuf>,
     checkpoint_key_file: Option<PathBuf>,
@@ -265,6 +287,8 @@ impl Config {
             hubs,
             token,
             missing_token: None,
+            cluster_name: None,
+            labels: BTreeMap::new(),
             root_pin,
             data,
             checkpoint_key_file: None,
@@ -319,6 +343,8 @@ impl Config {
             hubs: if flags.hubs.is_empty() { file.hubs } else { flags.hubs },
             token: token.filter(|token| !token.reveal().is_empty()),
             missing_token,
+            cluster_name: flags.cluster_name.or(file.cluster_name).filter(|name| !name.is_empty()),
+            labels: merge_labels(file.labels, &flags.labels)?,
             root_pin: flags.root_pin.or(file.root_pin),
             data: flags.data.or(file.data).unwrap_or_else(|| PathBuf::from(DATA_DEFAULT)),
             checkpoint_key_file: flags.checkpoint_key_file.or(file.checkpoint_key_file),
@@ -384,6 +410,18 @@ fn read(path: &PathBuf) -> Result<String, ConfigError> {
     std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.clone(), source })
 }
 
+fn merge_labels(
+    mut labels: BTreeMap<String, String>,
+    flags: &[String],
+) -> Result<BTreeMap<String, String>, ConfigError> {
+    for entry in flags.iter().filter(|entry| !entry.is_empty()) {
+        let invalid = || ConfigError::Invalid(format!("invalid label {entry:?}: expected KEY=VALUE"));
+        let (key, value) = entry.split_once('=').filter(|(key, _)| !key.trim().is_empty()).ok_or_else(invalid)?;
+        labels.insert(key.trim().to_owned(), value.trim().to_owned());
+    }
+    Ok(labels)
+}
+
 fn parse_limit(entry: &str) -> Result<(&str, u64), ConfigError> {
     let invalid = || ConfigError::Invalid(format!("invalid limit {entry:?}: expected NAME=NUMBER"));
     let (name, value) = entry.split_once('=').ok_or_else(invalid)?;
@@ -411,6 +449,14 @@ mod tests {
         assert_eq!(config.cluster, ClusterConfig::Embedded);
         assert_eq!((config.limits.list_page, config.limits.api_requests), (50, 4));
         assert_eq!(config.log_format, LogFormat::Json);
+    }
+
+    #[test]
+    fn label_flags_add_to_the_labels_of_the_file() {
+        let with =
+            |label: &str| load("[labels]\na = '1'\nb = '2'", Flags { labels: vec![label.into()], ..Flags::default() });
+        assert_eq!(with("b=3").unwrap().labels, [("a".into(), "1".into()), ("b".into(), "3".into())].into());
+        assert!(with("b").unwrap_err().to_string().contains("KEY=VALUE"));
     }
 
     #[test]

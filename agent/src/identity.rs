@@ -195,10 +195,13 @@ impl IdentityRecord {
     }
 
     /// Returns whether the agent must enrol: it has no certificate yet, or `token` differs from the last token used.
+    ///
+    /// A fleet token never replaces a valid identity, so that a new token in a site's image registers no second Cluster.
     pub(crate) fn must_enrol(&self, token: Option<&Token>) -> bool {
         match (&self.enrolled, token) {
             (None, _) => true,
             (Some(_), None) => false,
+            (Some(_), Some(token)) if token.is_fleet_token() && self.revocation.is_none() => false,
             (Some(_), Some(token)) => self.redeemed != Some(digest(token)),
         }
     }
@@ -375,5 +378,8 @@ mod tests {
         assert!(record.must_enrol(Some(&Token::new("two"))));
         record.give_up(&Token::new("two"));
         assert!(!record.must_enrol(Some(&Token::new("two"))));
+        assert!(!record.must_enrol(Some(&Token::new("wlf_fleet"))));
+        record.revocation = Some(Revocation::Removed);
+        assert!(record.must_enrol(Some(&Token::new("wlf_fleet"))));
     }
 }

@@ -15,6 +15,8 @@
 mod dismissal;
 mod receipt;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -464,7 +466,21 @@ pub enum EnrolRequest {
     /// Requests a new certificate when the old one has expired or its root CA was removed. The signing request proves
     /// possession of the key that the hub has on record for the cluster.
     Renew { cluster_uid: String, signing_request: Vec<u8>, software: String },
+    /// Registers a new Cluster with a fleet token. Only hubs that can issue such a token receive this variant. While the
+    /// Cluster awaits approval, the hub refuses the request with [`Retry::Later`].
+    Fleet {
+        token: String,
+        /// The name for the Cluster.
+        cluster: String,
+        /// The labels that the agent requests in addition to the token's fixed labels.
+        labels: BTreeMap<String, String>,
+        signing_request: Vec<u8>,
+        software: String,
+    },
 }
+
+/// The prefix that distinguishes a fleet token from a join token.
+pub const FLEET_TOKEN_PREFIX: &str = "wlf_";
 
 /// The hub's response to an [`EnrolRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

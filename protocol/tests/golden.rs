@@ -150,6 +150,14 @@ fn from_agent(lines: &mut Lines) {
     let first =
         EnrolRequest::V1 { token: text("wlj_x"), signing_request: signing_request.clone(), software: software.clone() };
     lines.add("enrol.v1", &first);
+    let fleet = EnrolRequest::Fleet {
+        token: text("wlf_x"),
+        cluster: text("c1"),
+        labels: [(text("a"), text("b"))].into(),
+        signing_request: signing_request.clone(),
+        software: software.clone(),
+    };
+    lines.add("enrol.fleet", &fleet);
     lines.add("enrol.renew", &EnrolRequest::Renew { cluster_uid: text("c1"), signing_request, software });
 }
 

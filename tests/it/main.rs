@@ -20,6 +20,7 @@ mod deletion_safeguard;
 mod delivery;
 mod disasters;
 mod embedded;
+mod enrolment;
 mod fleet;
 mod harness_services;
 mod hub_join;

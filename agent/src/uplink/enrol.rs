@@ -1,4 +1,5 @@
-//! Enrols the agent: exchanges the join token for a certificate, over a connection that is verified by the root pin.
+//! Enrols the agent: exchanges a join token or a fleet token for a certificate, over a connection that is verified by
+//! the root pin.
 //!
 //! The private key is stored before the token is sent, so a retry after any crash uses the same key.
 
@@ -16,6 +17,7 @@ use windlass_transport::{
 use super::{SOFTWARE, Uplink, renew::is_untrusted};
 use crate::{
     cluster::{ClusterError, Freshness},
+    config::Token,
     identity::IdentityRecord,
 };
 
@@ -70,19 +72,15 @@ impl Uplink {
         if self.config.hubs.is_empty() {
             bail!("cannot enrol without a hub address: pass --hub HOST:PORT");
         }
-        let key = record.enrolment_key()?;
+        let request = self.enrolment_request(&token, record.enrolment_key()?.signing_request()?)?;
         self.identity_storage.write(record).await?;
-        let request = EnrolRequest::V1 {
-            token: token.reveal().to_owned(),
-            signing_request: key.signing_request()?,
-            software: SOFTWARE.to_owned(),
-        };
         let tls = ClientTls::pinned(pin);
         loop {
             for hub in &self.config.hubs {
                 match exchange(dialer, hub, &tls, &request).await {
                     Ok(EnrolReply::Accepted(enrolled)) => {
                         tracing::info!(hub, cluster = enrolled.cluster, "enrolled with the hub");
+                        self.warn_about_unused_settings(&token, &enrolled.cluster);
                         record
                             .enrol(enrolled, &token)
                             .context("cannot use the hub's response to the enrolment request")?;
@@ -109,6 +107,36 @@ impl Uplink {
                 }
             }
             sleep(backoff.next_delay(self.number())).await;
+        }
+    }
+
+    fn enrolment_request(&self, token: &Token, signing_request: Vec<u8>) -> anyhow::Result<EnrolRequest> {
+        let (secret, software) = (token.reveal().to_owned(), SOFTWARE.to_owned());
+        if !token.is_fleet_token() {
+            return Ok(EnrolRequest::V1 { token: secret, signing_request, software });
+        }
+        let cluster =
+            self.config.cluster_name.clone().context(
+                "cannot enrol with a fleet token without a name for the new Cluster: pass --cluster-name NAME",
+            )?;
+        Ok(EnrolRequest::Fleet {
+            token: secret,
+            cluster,
+            labels: self.config.labels.clone(),
+            signing_request,
+            software,
+        })
+    }
+
+    /// Warns about settings that only a fleet token uses. They are no error, because a site that was built for a fleet
+    /// token is repaired with a join token.
+    fn warn_about_unused_settings(&self, token: &Token, cluster: &str) {
+        let has_other_name = self.config.cluster_name.as_deref().is_some_and(|name| name != cluster);
+        if !token.is_fleet_token() && (has_other_name || !self.config.labels.is_empty()) {
+            tracing::warn!(
+                cluster,
+                "--cluster-name and --label have no effect, because a join token selects its Cluster"
+            );
         }
     }
 }

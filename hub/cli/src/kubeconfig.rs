@@ -84,7 +84,7 @@ pub(crate) fn names_hub(global: &Global) -> bool {
 }
 
 /// Returns whether a context points at a hub, judging by its name or by the Windlass extension.
-fn is_hub(config: &Value, name: &str) -> bool {
+pub(crate) fn is_hub(config: &Value, name: &str) -> bool {
     has_windlass_name(name) || entry(config, "contexts", name).is_some_and(is_marked)
 }
 

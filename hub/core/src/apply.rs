@@ -168,7 +168,7 @@ impl Transaction {
         }
         self.subject.clone_from(&envelope.subject);
         self.audit_command(envelope);
-        let mut reply = self.command(&envelope.command, &envelope.subject)?;
+        let mut reply = self.command(envelope)?;
         self.settle();
         let epoch = self.state.meta.epoch;
         let desired = std::mem::take(&mut self.desired).into_iter();
@@ -180,7 +180,7 @@ impl Transaction {
         Ok(reply)
     }
 
-    fn command(&mut self, command: &Command, subject: &str) -> Result<Reply, Rejection> {
+    fn command(&mut self, Envelope { command, subject, source, .. }: &Envelope) -> Result<Reply, Rejection> {
         let done = |()| Reply::default();
         match command {
             Command::Bootstrap { cluster_id, trust_domain, uids } => {
@@ -196,18 +196,15 @@ impl Transaction {
                 Ok(Reply::default())
             }
             Command::RaiseVersion { version } => self.raise_version(*version).map(done),
-            Command::Write { writes } => {
-                if writes.len() > ENVELOPE_OBJECTS_MAX {
-                    let count = writes.len();
-                    return Err(Rejection::Invalid(format!(
-                        "{count} writes in one command; the limit is {ENVELOPE_OBJECTS_MAX}"
-                    )));
-                }
-                self.write_all(writes).map(done)
+            Command::Write { writes } if writes.len() > ENVELOPE_OBJECTS_MAX => {
+                let count = writes.len();
+                Err(Rejection::Invalid(format!("{count} writes in one command; the limit is {ENVELOPE_OBJECTS_MAX}")))
             }
+            Command::Write { writes } => self.write_all(writes).map(done),
             Command::AddToken { hash, cluster, expires_at } => self.add_token(*hash, cluster, *expires_at),
             Command::RedeemToken { hash, key, serial } => self.redeem_token(hash, *key, *serial),
             Command::RenewCertificate { cluster, key, serial } => self.renew_certificate(cluster, *key, *serial),
+            Command::Fleet { command } => self.fleet_command(command, source),
             Command::Operate { application, uid, operation } => {
                 self.operate(application, uid, operation, subject).map(done)
             }
@@ -283,6 +280,7 @@ impl Transaction {
             | Command::Write { .. }
             | Command::AddToken { .. }
             | Command::RedeemToken { .. }
+            | Command::Fleet { .. }
             | Command::RenewCertificate { .. }
             | Command::Operate { .. }
             | Command::RefuseOperation { .. }

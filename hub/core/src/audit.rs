@@ -136,6 +136,7 @@ pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent
             let cluster = state.token(hash).map_or("", |token| &token.cluster);
             plain("join", &format!("Cluster {}", state.cluster(cluster).map_or(cluster, |record| &record.name)))
         }
+        Command::Fleet { command } => command.describe(state),
         Command::AdmitHub { hub, .. } => plain("join", &format!("hub {}", hub.name)),
         Command::Withdraw { set, changes, .. } => {
             ("withdraw", set.to_string(), join_details(changes.iter().map(|one| one.name.clone())))

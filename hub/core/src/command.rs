@@ -14,6 +14,7 @@ use windlass_protocol::{
 
 use crate::{
     audit::AuditEvent,
+    fleet_tokens::FleetCommand,
     gating::Opening,
     notifications::NotificationWrite,
     planner::Repetition,
@@ -398,6 +399,8 @@ pub enum Command {
         serial: u64,
         writes: Vec<NotificationWrite>,
     },
+    /// Creates, revokes or redeems a fleet token, or decides a request for a Cluster.
+    Fleet { command: Box<FleetCommand> },
 }
 
 impl Command {
@@ -451,8 +454,15 @@ impl Command {
             | Self::StageTransition { .. }
             | Self::Transition { .. }
             | Self::ContinueTransition { .. }
+            | Self::Fleet { .. }
             | Self::Notifications { .. } => 7,
         }
+    }
+}
+
+impl From<FleetCommand> for Command {
+    fn from(command: FleetCommand) -> Self {
+        Self::Fleet { command: Box::new(command) }
     }
 }
 

@@ -85,6 +85,8 @@ pub enum Feature {
     Notifications,
     /// Finished syncs are counted for metrics.
     SyncCounts,
+    /// The names of removed Clusters are remembered, so that a fleet token needs approval to reuse one.
+    RemovedClusterNames,
 }
 
 impl Feature {
@@ -130,7 +132,11 @@ impl Feature {
             | Self::MovesBetweenSets
             | Self::MovedClusters
             | Self::RolloutProjects => 6,
-            Self::HeldRenderings | Self::StampedOperations | Self::Notifications | Self::SyncCounts => 7,
+            Self::HeldRenderings
+            | Self::StampedOperations
+            | Self::Notifications
+            | Self::SyncCounts
+            | Self::RemovedClusterNames => 7,
         }
     }
 }

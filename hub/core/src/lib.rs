@@ -21,6 +21,7 @@ pub mod effect;
 pub mod event_messages;
 pub mod explain;
 pub mod feature;
+pub mod fleet_tokens;
 pub mod gating;
 pub mod legacy;
 pub mod notifications;

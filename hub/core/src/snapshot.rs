@@ -16,6 +16,7 @@ use windlass_protocol::{
 use crate::{
     app_of_apps::ParentRecord,
     command::PlannedChange,
+    fleet_tokens::FleetRecord,
     legacy::{CheckedRecord, GatesRecord},
     notifications::NotificationWrite,
     rollouts::{Observation, PendingTransition, ScopeId, TransitionPart},
@@ -76,6 +77,7 @@ enum Record {
     Notification(Box<NotificationWrite>),
     SyncCounts(NamespacedName, SyncCounts),
     SyncTotal(PhaseCounts),
+    Fleet(Box<FleetRecord>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -170,6 +172,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     put_remaining_records(state, &mut put)?;
     put_rollout_records(state, &mut put)?;
     state.notifications.records().try_for_each(|write| put(&Record::Notification(Box::new(write))))?;
+    state.fleet.records().try_for_each(|record| put(&Record::Fleet(Box::new(record))))?;
     let end = Record::End { records };
     let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
         .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
@@ -331,6 +334,7 @@ impl Reader {
             Record::Notification(write) => state.notifications.write(*write),
             Record::SyncCounts(name, it) => state.sync_counters.applications.insert_mut(name, Arc::new(it)),
             Record::SyncTotal(total) => state.sync_counters.total = total,
+            Record::Fleet(record) => state.fleet.load(*record),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -406,6 +410,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Audit(_)
         | Record::SyncCounts(..)
         | Record::SyncTotal(_)
+        | Record::Fleet(_)
         | Record::GroupKey(_)
         | Record::HeldKeys(..) => Ok(Vec::new()),
     }

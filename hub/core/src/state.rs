@@ -59,6 +59,7 @@ use crate::{
     app_of_apps::{self, ParentRecord},
     command::PlannedChange,
     feature::Feature,
+    fleet_tokens::FleetRecords,
     legacy::LegacyState,
     notifications::Notifications,
     rollouts::RolloutState,
@@ -306,6 +307,8 @@ pub struct State {
     /// Cluster records, by the UID of the Cluster object.
     pub(crate) clusters: Map<String, ClusterRecord>,
     pub(crate) tokens: Map<Digest, TokenRecord>,
+    /// Fleet tokens and their requests, from state version 7.
+    pub(crate) fleet: FleetRecords,
     /// Assignments, by Application name.
     pub(crate) assignments: Map<NamespacedName, AssignmentRecord>,
     /// An index of the assignments by Cluster UID and Application name.

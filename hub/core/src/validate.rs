@@ -120,11 +120,10 @@ fn check_metadata(value: &Value, errors: &mut Vec<FieldError>) {
 fn check_labels(value: &Value, errors: &mut Vec<FieldError>) {
     let labels = json::at(value, &["metadata", "labels"]).and_then(Value::as_object).into_iter().flatten();
     for (key, value) in labels {
-        let name = key.rsplit('/').next().unwrap_or_default();
-        if name.len() > LABEL_MAX || !is_label_text(name) || name.is_empty() {
+        if !is_label_key(key) {
             errors.push(FieldError::new("metadata.labels", format!("Invalid value: {key:?} is not a valid label key")));
         }
-        if let Some(text) = value.as_str().filter(|text| text.len() > LABEL_MAX || !is_label_text(text)) {
+        if let Some(text) = value.as_str().filter(|text| !is_label_value(text)) {
             let message = format!(
                 "Invalid value: {text:?}: must consist of letters, digits, '-', '_' and '.', start and end with a \
                  letter or digit, and have at most {LABEL_MAX} characters"
@@ -144,10 +143,24 @@ pub fn is_subdomain(name: &str) -> bool {
         })
 }
 
-fn is_label_text(text: &str) -> bool {
+/// The rule that [`is_cluster_name`] checks, for error messages.
+pub const CLUSTER_NAME_RULE: &str =
+    "a name has 1 to 63 lower-case letters, digits or '-', and starts and ends with a letter or digit";
+
+/// Returns whether `name` is a valid name for a Cluster, which is an RFC 1123 label.
+#[must_use]
+pub fn is_cluster_name(name: &str) -> bool {
+    name.len() <= LABEL_MAX && !name.contains('.') && is_subdomain(name)
+}
+
+pub(crate) fn is_label_key(key: &str) -> bool {
+    key.rsplit('/').next().is_some_and(|name| !name.is_empty() && is_label_value(name))
+}
+
+pub(crate) fn is_label_value(text: &str) -> bool {
     let inside = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let edge = |byte: Option<&u8>| byte.is_none_or(u8::is_ascii_alphanumeric);
-    inside && edge(text.as_bytes().first()) && edge(text.as_bytes().last())
+    text.len() <= LABEL_MAX && inside && edge(text.as_bytes().first()) && edge(text.as_bytes().last())
 }
 
 #[cfg(test)]

@@ -1,11 +1,15 @@
-//! Handles connections without a client certificate. They may only redeem a join token or renew the certificate of a
-//! known key.
+//! Handles connections without a client certificate. They may only redeem a join token or a fleet token, or renew the
+//! certificate of a known key.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use windlass_hub_core::{Command, Rejection, wording};
+use windlass_hub_core::{
+    Command, Rejection,
+    fleet_tokens::{FleetCommand, FleetEnrolment, awaiting_approval},
+    wording,
+};
 use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{
     ids::Digest,
@@ -38,6 +42,7 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
         .await?
         .context("the agent closed the stream before sending its enrolment request")?;
     let source = connection.remote_address().to_string();
+    let has_fleet_token = matches!(request, EnrolRequest::Fleet { .. });
     let (reply, software) = match request {
         EnrolRequest::V1 { token, signing_request, software } => {
             let hash = Digest::of(token.trim().as_bytes());
@@ -49,10 +54,20 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
             let command = |key, serial| Command::RenewCertificate { cluster: cluster_uid, key, serial };
             (certify(gateway, &subject, &source, &signing_request, command).await, software)
         }
+        EnrolRequest::Fleet { token, cluster, labels, signing_request, software } => {
+            let (hash, uid) = (Digest::of(token.trim().as_bytes()), gateway.replica.new_uid()?);
+            let command =
+                |key, serial| FleetCommand::Redeem(FleetEnrolment { hash, cluster, labels, key, serial, uid }).into();
+            (certify(gateway, "agent:unknown", &source, &signing_request, command).await, software)
+        }
     };
     match &reply {
         EnrolReply::Accepted(enrolled) => {
             tracing::info!(cluster = enrolled.cluster, software, "issued an agent certificate")
+        }
+        // Every agent that awaits approval repeats its request, possibly for days.
+        EnrolReply::Refused { reason, retry: Retry::Later } if has_fleet_token => {
+            tracing::debug!(remote = source, reason, "postponed an agent's enrolment");
         }
         EnrolReply::Refused { reason, .. } => {
             tracing::warn!(remote = source, reason, "rejected an agent's enrolment or certificate renewal");
@@ -87,15 +102,20 @@ async fn certify(
         Err(error) => return refused(error.to_string(), Retry::Later),
     };
     let command = command(Digest(key.digest()), serial);
+    let approval = approval_message(&command);
     let reply = match gateway.replica.propose_unauthenticated(subject, source, command).await {
         Ok(reply) => reply,
+        Err(CommandError::Rejected(Rejection::Precondition(reason))) if approval.is_some() => {
+            return refused(reason, Retry::Later);
+        }
         Err(CommandError::Rejected(rejection)) => {
             return refused(rejection_message(&rejection), Retry::Never);
         }
         Err(error) => return refused(error.to_string(), Retry::Later),
     };
     let Some((cluster, cluster_uid)) = reply.cluster else {
-        return refused("internal error: the enrolment result does not identify a cluster".to_owned(), Retry::Later);
+        let internal = || "internal error: the enrolment result does not identify a cluster".to_owned();
+        return refused(approval.unwrap_or_else(internal), Retry::Later);
     };
     match gateway.trust.agent_certificate(&key, &cluster, &cluster_uid, serial, gateway.replica.time_of_day()) {
         Ok(chain) => {
@@ -104,6 +124,13 @@ async fn certify(
         }
         Err(error) => refused(error.to_string(), Retry::Later),
     }
+}
+
+/// Returns the message for an agent whose command is accepted without a Cluster. Only a fleet token has that outcome.
+fn approval_message(command: &Command) -> Option<String> {
+    let Command::Fleet { command } = command else { return None };
+    let FleetCommand::Redeem(enrolment) = &**command else { return None };
+    Some(awaiting_approval(&enrolment.cluster, &enrolment.key))
 }
 
 /// Returns a new join token, and the hash under which the replicated state stores it.

@@ -11,7 +11,7 @@ use windlass_protocol::{ids::NamespacedName, json, manifest, resource::Kind};
 use crate::{
     kubernetes::query::Query,
     server::route::{LiveSubresource, ResourceTarget, Review, Route, TargetPart},
-    subresources::live,
+    subresources::{fleet_tokens, live},
 };
 
 /// The parts of a request that determine which permission it requires.
@@ -61,6 +61,7 @@ impl Route {
             Self::RolloutDecisions => whole_audit().or(some_application()),
             Self::Resource(target) => resource(target, input.method, objects),
             Self::JoinToken { cluster } => objects.on_join_token(cluster),
+            Self::Fleet(route) => fleet_tokens::permission(route, input.method, objects),
             Self::Confirmation { namespace, name } => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } => {

@@ -42,6 +42,7 @@ pub(crate) enum Route {
     JoinToken {
         cluster: String,
     },
+    Fleet(FleetRoute),
     Manifests {
         namespace: String,
         name: String,
@@ -139,6 +140,31 @@ impl LiveSubresource {
     }
 }
 
+/// A route for fleet tokens, or for the Cluster requests that agents have made with them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FleetRoute {
+    Tokens,
+    Token(String),
+    Requests,
+    /// The approval of the request for the Cluster with this name.
+    Approve(String),
+    Reject(String),
+}
+
+impl FleetRoute {
+    fn of(path: &[&str]) -> Option<Self> {
+        let ["apis", "windlass.io", "v1alpha1", rest @ ..] = path else { return None };
+        Some(match rest {
+            ["fleettokens"] => Self::Tokens,
+            ["fleettokens", name] => Self::Token((*name).to_owned()),
+            ["clusterrequests"] => Self::Requests,
+            ["clusterrequests", name, "approve"] => Self::Approve((*name).to_owned()),
+            ["clusterrequests", name, "reject"] => Self::Reject((*name).to_owned()),
+            _ => return None,
+        })
+    }
+}
+
 /// A step in the rotation of the root certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RotationStep {
@@ -223,6 +249,7 @@ impl Route {
                 Some(Self::JoinToken { cluster: (*cluster).to_owned() })
             }
             path if let Some(route) = Self::subresource(path) => Some(route),
+            path if let Some(route) = FleetRoute::of(path) => Some(Self::Fleet(route)),
             path if let Some(route) = CredentialRoute::of(path) => Some(Self::Credential(route)),
             ["api", "v1", rest @ ..] => resource(CORE.0, CORE.1, rest).map(Self::Resource),
             ["apis", group, version, rest @ ..] => resource(group, version, rest).map(Self::Resource),

@@ -62,6 +62,13 @@ routes! {
         "/apis/windlass.io/v1alpha1/hubs/1/lead",
     ],
     Route::JoinToken { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/token"],
+    Route::Fleet(_) => Admin [
+        "/apis/windlass.io/v1alpha1/fleettokens",
+        "/apis/windlass.io/v1alpha1/fleettokens/t",
+        "/apis/windlass.io/v1alpha1/clusterrequests",
+        "/apis/windlass.io/v1alpha1/clusterrequests/c/approve",
+        "/apis/windlass.io/v1alpha1/clusterrequests/c/reject",
+    ],
     Route::Manifests { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/manifests"],
     Route::Confirmation { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/confirmation"],
     Route::Live { .. } => Admin [

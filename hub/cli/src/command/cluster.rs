@@ -1,6 +1,10 @@
-//! `windlass cluster`: manages clusters and the join tokens with which their agents enrol.
+//! `windlass cluster`: manages clusters and the tokens with which their agents enrol.
 
 mod add;
+mod approve;
+mod fleet_token;
+mod install;
+mod join;
 mod set;
 
 use anyhow::Result;
@@ -28,15 +32,32 @@ pub(crate) enum Cluster {
     List(ListOptions),
     /// Show a cluster and the status of its agent
     Get(GetOptions),
-    /// Register a cluster and print the command that starts its agent
+    /// Register clusters, and install their agents or print the command that starts one
     ///
     /// The hub never connects to the cluster and needs no credentials for it. An agent connects to the hub instead,
     /// using a single-use join token that this command creates.
-    Add(add::Add),
+    ///
+    /// With --kube-context, --all-contexts or --waiting, this command also installs the agents, with your kubeconfig's
+    /// credentials, and waits until they connect. You can repeat it: an agent that has enrolled is not changed. It
+    /// exits with 1 if any cluster fails.
+    Add(Box<add::Add>),
     /// Change the labels, annotations, API server URLs or project of a cluster
     Set(set::Set),
     /// Create a new join token for a cluster and print the command that starts its agent
     Token(add::Token),
+    /// Manage fleet tokens, with which agents register new clusters
+    #[command(subcommand, visible_alias = "fleet-tokens")]
+    FleetToken(fleet_token::FleetTokenCommand),
+    /// List the clusters that agents have requested with a fleet token and that await approval
+    Requests(approve::Requests),
+    /// Approve clusters that agents have requested with a fleet token
+    ///
+    /// The hub creates each cluster, and its agent connects at its next attempt.
+    Approve(approve::Decision),
+    /// Reject clusters that agents have requested with a fleet token
+    ///
+    /// The agent exits with an error, and another agent can request the name.
+    Reject(approve::Decision),
     /// Remove clusters from the hub and revoke the access of their agents
     ///
     /// No resources in the clusters are deleted.
@@ -69,7 +90,11 @@ pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) 
             list::print(output, options.output, &columns, clusters, list::plain_name, row)
         }
         Cluster::Get(options) => get(client, options, output).await,
-        Cluster::Add(options) => add::run(client, options, output).await,
+        Cluster::Add(options) => add::run(client, *options, output).await,
+        Cluster::FleetToken(command) => fleet_token::run(client, command, output).await,
+        Cluster::Requests(options) => approve::list(client, &options, output).await,
+        Cluster::Approve(options) => approve::decide(client, &options, ("approve", "approved"), output).await,
+        Cluster::Reject(options) => approve::decide(client, &options, ("reject", "rejected"), output).await,
         Cluster::Set(options) => set::run(client, &options, output).await,
         Cluster::Token(options) => add::token(client, options, output).await,
         Cluster::Rm(options) => remove(client, options, output).await,

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     ObjectKey, ObjectRecord, State,
+    fleet_tokens::ClusterRequest,
     projects::{PROJECTS_LABEL, projects_label, without_password},
     rollouts::RolloutView,
 };
@@ -179,6 +180,12 @@ impl Authorizer<'_> {
         } else {
             update
         }
+    }
+
+    /// Returns the permission for `verb` on a Cluster that an agent has requested with a fleet token.
+    #[must_use]
+    pub fn on_cluster_request(verb: Verb, request: &ClusterRequest) -> Permission {
+        Permission::to(Resource::Clusters, verb.action(), scoped(&request.project, &own_server(&request.cluster)))
     }
 
     /// Returns the permission to test a repository connection with its project's credentials. Extra options need write

@@ -35,6 +35,7 @@ impl State {
             | Command::RaiseVersion { .. }
             | Command::AddToken { .. }
             | Command::RedeemToken { .. }
+            | Command::Fleet { .. }
             | Command::RenewCertificate { .. }
             | Command::Reserved7
             | Command::Reserved8

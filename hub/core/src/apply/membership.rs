@@ -2,6 +2,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod disconnection;
+mod fleet_tokens;
 pub(super) mod hubs;
 pub(crate) mod identity;
 pub(super) mod keys;

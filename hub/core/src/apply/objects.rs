@@ -266,6 +266,9 @@ impl Transaction {
         if key.kind == Kind::Application {
             self.state.sync_counters.applications.remove_mut(&key.name);
         }
+        if key.kind == Kind::Cluster {
+            self.remember_removed_names(&value);
+        }
         let (change, previous) = (ChangeType::Deleted, Some(previous));
         self.effects.push(Effect::Object(Change { change, key: key.clone(), revision, object, previous }));
     }

@@ -56,6 +56,7 @@ impl Transaction {
         self.effects.push(Effect::Trust { version });
         self.state.group_key = Some(Arc::new(GroupKey::clone(&change.key)));
         if change.ends_tokens {
+            self.revoke_all_fleet_tokens();
             self.forget_tokens(|token| token.redeemed_by.is_none());
             for (hash, _) in self.state.hub_tokens.clone().iter().filter(|(_, token)| token.redeemed_by.is_none()) {
                 self.state.hub_tokens.remove_mut(hash);

@@ -1,0 +1,169 @@
+//! `cluster fleet-token`: creates, lists and revokes the reusable tokens with which agents register new clusters.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use windlass_hub_core::fleet_tokens::{FleetGrant, TOKEN_USES_MAX};
+use windlass_protocol::{json, percent, time::Millis};
+
+use super::{add::pair, join::Join};
+use crate::{
+    client::Client,
+    command::list::{self, Columns},
+    output::{Document, ListFormat, Output},
+    view,
+};
+
+const TOKENS_PATH: &str = "/apis/windlass.io/v1alpha1/fleettokens";
+/// The longest lifetime that the hub allows for a fleet token, in days.
+const EXPIRES_DAYS_MAX: u64 = 730;
+const DAY_SECONDS: u64 = 86_400;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum FleetTokenCommand {
+    /// Create a fleet token and print the command that starts an agent with it
+    ///
+    /// Many agents can use one fleet token, and each registers a new cluster. The token cannot enrol an agent for an
+    /// existing cluster. It is shown only once.
+    Create(Box<Create>),
+    /// List fleet tokens and how often they were used
+    #[command(visible_alias = "ls")]
+    List {
+        /// Output format
+        #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
+        output: ListFormat,
+    },
+    /// Revoke fleet tokens and discard their requests for approval
+    ///
+    /// Clusters that are already registered keep working.
+    Revoke {
+        /// Names of the fleet tokens
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Create {
+    /// Name of the fleet token, for lists and the audit log
+    name: String,
+    /// Glob that the name of each new cluster must match, such as 'store-*'
+    #[arg(long, value_name = "GLOB")]
+    name_pattern: String,
+    /// Number of agents that can use the token
+    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=i64::from(TOKEN_USES_MAX)))]
+    max_uses: u32,
+    /// Time until the token expires, at most 730d
+    #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = lifetime)]
+    expires: u64,
+    /// Label that every new cluster gets; can be repeated
+    #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = pair)]
+    labels: Vec<(String, String)>,
+    /// Label that an agent may set to a value that matches the glob; can be repeated
+    #[arg(long = "allow-label", value_name = "KEY=GLOB", value_parser = pair)]
+    allowed_labels: Vec<(String, String)>,
+    /// Project to reserve the new clusters for
+    #[arg(long, value_name = "PROJECT")]
+    project: Option<String>,
+    /// Create each cluster only after `windlass cluster approve`
+    #[arg(long)]
+    require_approval: bool,
+    /// Hub address for the agents to connect to; can be repeated [default: the addresses that the hubs advertise]
+    #[arg(long = "hub", value_name = "HOST:PORT")]
+    hubs: Vec<String>,
+    /// Print the token as JSON or YAML, instead of a command
+    #[arg(short, long, value_enum)]
+    output: Option<Document>,
+}
+
+pub(super) async fn run(client: &Client, command: FleetTokenCommand, output: &mut Output) -> Result<()> {
+    match command {
+        FleetTokenCommand::Create(options) => create(client, *options, output).await,
+        FleetTokenCommand::List { output: format } => {
+            let tokens = view::items(&client.get(TOKENS_PATH).await?, &["items"]).cloned().collect();
+            let columns = Columns {
+                narrow: &["NAME", "STATUS", "USES", "EXPIRES", "PATTERN", "APPROVAL", "PROJECT"],
+                wide: &["LABELS", "ALLOWED LABELS", "CREATED BY"],
+            };
+            list::print(output, format, &columns, tokens, list::plain_name, row)
+        }
+        FleetTokenCommand::Revoke { names } => {
+            for name in names {
+                client.delete(&format!("{TOKENS_PATH}/{}", percent::encode(&name)), &json!({})).await?;
+                output.line(format!("fleet token '{name}' revoked"))?;
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn create(client: &Client, options: Create, output: &mut Output) -> Result<()> {
+    let Create { name, max_uses, .. } = &options;
+    let grant = FleetGrant {
+        name_pattern: options.name_pattern,
+        max_uses: *max_uses,
+        labels: BTreeMap::from_iter(options.labels),
+        allowed_labels: BTreeMap::from_iter(options.allowed_labels),
+        project: options.project.unwrap_or_default(),
+        needs_approval: options.require_approval,
+    };
+    let mut request =
+        json!({"apiVersion": "windlass.io/v1alpha1", "kind": "FleetToken", "metadata": {"name": name}, "spec": grant});
+    json::set(&mut request, &["spec", "expirationSeconds"], json!(options.expires));
+    let mut token = client.create(TOKENS_PATH, &request).await?;
+    if !options.hubs.is_empty() {
+        json::set(&mut token, &["status", "hubs"], json!(options.hubs));
+    }
+    let expires = json::text(&token, &["status", "expirationTimestamp"]);
+    output.print_message(format!(
+        "fleet token '{name}' created; it can register {max_uses} clusters, expires at {expires} and is not shown again"
+    ));
+    if let Some(format) = options.output {
+        return output.document(format, &token);
+    }
+    output.print_message("run this command at each site, with a different --cluster-name:");
+    output.line(Join::of(name, &token)?.fleet_command())
+}
+
+fn row(token: &Value) -> Vec<String> {
+    let text = |path: &[&str]| json::text(token, path).to_owned();
+    let number = |path: &[&str]| json::at(token, path).and_then(Value::as_u64).unwrap_or_default();
+    let needs_approval = json::at(token, &["spec", "requireApproval"]) == Some(&Value::Bool(true));
+    vec![
+        list::plain_name(token),
+        text(&["status", "phase"]),
+        format!("{}/{}", number(&["status", "uses"]), number(&["spec", "maxUses"])),
+        text(&["status", "expirationTimestamp"]),
+        text(&["spec", "namePattern"]),
+        if needs_approval { "required" } else { "automatic" }.to_owned(),
+        text(&["spec", "project"]),
+        view::labels(json::at(token, &["spec", "labels"])),
+        view::labels(json::at(token, &["spec", "allowedLabels"])),
+        text(&["status", "createdBy"]),
+    ]
+}
+
+/// Parses a Go duration or a number of days, and returns seconds.
+fn lifetime(text: &str) -> Result<u64, String> {
+    let seconds = match text.strip_suffix('d') {
+        Some(days) => days.parse::<u64>().ok().and_then(|days| days.checked_mul(DAY_SECONDS)),
+        None => Millis::parse_duration(text).map(Millis::as_secs),
+    };
+    let seconds = seconds.filter(|seconds| (1..=EXPIRES_DAYS_MAX * DAY_SECONDS).contains(seconds));
+    seconds.ok_or_else(|| format!("expected a duration such as 12h or 90d, at most {EXPIRES_DAYS_MAX}d"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lifetime_is_a_duration_or_days() {
+        assert_eq!([lifetime("90m"), lifetime("730d")], [Ok(5_400), Ok(63_072_000)]);
+        for text in ["", "d", "0d", "731d", "-1d", "1h2d", "999999999999999999d"] {
+            assert!(lifetime(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Turns a token from the hub into the command or the manifests that start an agent.
+
+use anyhow::Result;
+use serde_json::Value;
+use windlass_protocol::json;
+
+use crate::{failure::Failure, view};
+
+/// The agent's manifests, with `${...}` placeholders.
+const TEMPLATE: &str = include_str!("../../../../../deploy/agent/agent.yaml");
+
+/// The values that an agent needs to enrol with a hub.
+pub(super) struct Join<'a> {
+    cluster: &'a str,
+    token: &'a str,
+    pin: &'a str,
+    hubs: Vec<&'a str>,
+}
+
+impl<'a> Join<'a> {
+    /// Extracts the values from the hub's JoinToken or FleetToken response.
+    ///
+    /// # Errors
+    /// The response contains no hub address for the agent.
+    pub(super) fn of(cluster: &'a str, token: &'a Value) -> Result<Self> {
+        let hubs: Vec<&str> = view::items(token, &["status", "hubs"]).filter_map(Value::as_str).collect();
+        if hubs.is_empty() {
+            return Err(Failure::new("the hub advertises no address for agents: pass one with --hub HOST:PORT").into());
+        }
+        Ok(Self {
+            cluster,
+            token: json::text(token, &["status", "token"]),
+            pin: json::text(token, &["status", "rootPin"]),
+            hubs,
+        })
+    }
+
+    /// Returns the shell command that starts the agent.
+    pub(super) fn command(&self) -> String {
+        format!(
+            "{} --data {} --kubeconfig \"${{KUBECONFIG:-$HOME/.kube/config}}\"",
+            self.command_start(),
+            quoted(&format!("./windlass-agent-{}", self.cluster))
+        )
+    }
+
+    /// Returns the shell command that registers the host's cluster with a fleet token.
+    pub(super) fn fleet_command(&self) -> String {
+        format!("{} --cluster-name \"$(hostname -s)\"", self.command_start())
+    }
+
+    fn command_start(&self) -> String {
+        let mut words = vec!["windlass-agent".to_owned()];
+        for hub in &self.hubs {
+            words.extend(["--hub".to_owned(), quoted(hub)]);
+        }
+        for (option, value) in [("--root-pin", self.pin), ("--token", self.token)] {
+            words.extend([option.to_owned(), quoted(value)]);
+        }
+        words.join(" ")
+    }
+
+    /// Returns the manifests that run the agent inside the cluster.
+    ///
+    /// # Errors
+    /// A value is empty or contains characters that are not safe in a quoted YAML string.
+    pub(super) fn manifest(&self, image: &str) -> Result<String> {
+        let hubs = self.hubs.join(",");
+        let values = [
+            ("${CLUSTER}", self.cluster),
+            ("${TOKEN}", self.token),
+            ("${ROOT_PIN}", self.pin),
+            ("${HUBS}", hubs.as_str()),
+            ("${IMAGE}", image),
+        ];
+        for (place, value) in values {
+            let is_plain = |letter: char| letter.is_ascii_graphic() && !matches!(letter, '"' | '\\');
+            if value.is_empty() || !value.chars().all(is_plain) {
+                return Err(Failure::new(format!(
+                    "cannot use {value:?} for {place} in the agent manifests: the value must be non-empty ASCII \
+                     without spaces, quotes or backslashes"
+                ))
+                .into());
+            }
+        }
+        let mut text = String::with_capacity(TEMPLATE.len().saturating_add(512));
+        for line in TEMPLATE.lines() {
+            let mut line = line.to_owned();
+            // Skip the template's comments. They mention the placeholders and must not receive the token.
+            if !line.trim_start().starts_with('#') {
+                for (place, value) in values {
+                    line = line.replace(place, value);
+                }
+            }
+            text.push_str(&line);
+            text.push('\n');
+        }
+        Ok(text)
+    }
+}
+
+/// Quotes an argument for a POSIX shell, if necessary.
+fn quoted(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:,@%+=[]".contains(letter);
+    if !word.is_empty() && word.chars().all(is_plain) && !word.contains(['[', ']']) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const PIN: &str = "sha256:00ff";
+
+    fn token() -> Value {
+        json!({"status": {"token": "wj.abc", "rootPin": PIN, "hubs": ["hub-1:7443", "[::1]:7443"]}})
+    }
+
+    #[test]
+    fn the_command_is_ready_to_run() {
+        let token = token();
+        let command = Join::of("eu-1", &token).unwrap().command();
+        assert_eq!(
+            command,
+            "windlass-agent --hub hub-1:7443 --hub '[::1]:7443' --root-pin sha256:00ff --token wj.abc \
+             --data ./windlass-agent-eu-1 --kubeconfig \"${KUBECONFIG:-$HOME/.kube/config}\""
+        );
+        assert!(Join::of("eu-1", &json!({"status": {}})).is_err());
+    }
+
+    #[test]
+    fn the_manifest_is_filled_in_and_stays_yaml() {
+        let token = token();
+        let join = Join::of("eu-1", &token).unwrap();
+        let text = join.manifest("registry/agent:1").unwrap();
+        let documents = windlass_protocol::yaml::values(text.as_bytes(), &Default::default()).unwrap();
+        let kinds: Vec<&str> = documents.iter().map(|document| json::text(&document.value, &["kind"])).collect();
+        assert_eq!(kinds.first(), Some(&"Namespace"));
+        for kind in ["ServiceAccount", "Secret", "Deployment"] {
+            assert!(kinds.contains(&kind), "{kinds:?}");
+        }
+        let code: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+        let code = code.join("\n");
+        assert!(!code.contains("${"), "a placeholder is left in {code}");
+        for value in ["wj.abc", PIN, "hub-1:7443,[::1]:7443", "registry/agent:1"] {
+            assert!(code.contains(value), "{value}");
+        }
+        assert_eq!(text.matches("wj.abc").count(), 1);
+        assert!(join.manifest("a\"b").is_err());
+    }
+
+    #[test]
+    fn words_are_quoted_for_the_shell() {
+        assert_eq!(quoted("a-b:1"), "a-b:1");
+        assert_eq!(quoted("a b"), "'a b'");
+        assert_eq!(quoted("it's"), r"'it'\''s'");
+        assert_eq!(quoted(""), "''");
+    }
+}

@@ -1,0 +1,132 @@
+//! Tests fleet tokens with a hub process, the CLI and agent processes.
+
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use windlass_protocol::json::text;
+use windlass_tests::{Binaries, Process, WAIT_DEADLINE, Workdir, scenario, wait_until};
+
+use super::cluster;
+use crate::fleet::{Hub, same};
+
+/// An agent process with a simulated cluster.
+struct Agent {
+    process: Process,
+    data: Workdir,
+}
+
+impl Agent {
+    fn start(token: &Value, flags: &str) -> Result<Self> {
+        let data = Workdir::new("fleet-agent")?;
+        let mut command = Command::new(Binaries::locate()?.path("windlass-agent")?);
+        command.args(["--cluster", "embedded", "--data"]).arg(data.join("data")).args(flags.split_whitespace());
+        command.args(["--hub", token["status"]["hubs"][0].as_str().context("no hub address")?]);
+        command.args(["--root-pin", text(token, &["status", "rootPin"])]);
+        command.env("WINDLASS_AGENT_TOKEN", text(token, &["status", "token"])).env("RUST_LOG", "info");
+        Ok(Self { process: Process::start("agent", data.path(), command)?, data })
+    }
+
+    async fn until_refused(&mut self, reason: &str) -> Result<()> {
+        let status = self.process.wait_for_exit(WAIT_DEADLINE).await?;
+        let log = self.process.log()?;
+        ensure!(!status.success() && log.contains(reason), "the agent should be refused with {reason:?}: {log}");
+        Ok(())
+    }
+}
+
+async fn create_token(hub: &Hub, arguments: &str) -> Result<Value> {
+    // The hub raises its state version shortly after it has started.
+    wait_until(WAIT_DEADLINE, "a fleet token", async || {
+        Ok(Some(serde_json::from_str(&cluster(hub, &format!("fleet-token create {arguments} -o json"), 0).await?)?))
+    })
+    .await
+}
+
+#[test]
+fn agents_register_only_the_clusters_that_their_token_grants() -> Result<()> {
+    scenario(async {
+        let mut hub = Hub::start().await?;
+        let grant =
+            "--name-pattern store-* --max-uses 2 --label tier=edge --allow-label region={eu,us} --project shops";
+        let token = create_token(&hub, &format!("stores {grant}")).await?;
+        cluster(&hub, "add store-manual", 0).await?;
+        for (flags, reason) in [
+            ("", "--cluster-name NAME"),
+            ("--cluster-name office", "does not grant the name"),
+            ("--cluster-name store-manual", "only new Clusters"),
+            ("--cluster-name store-1 --label tier=core", "does not grant the label"),
+        ] {
+            Agent::start(&token, flags)?.until_refused(reason).await?;
+        }
+
+        // Two sites race for one name.
+        let flags = "--cluster-name store-1 --label region=eu";
+        let mut rivals = [Agent::start(&token, flags)?, Agent::start(&token, flags)?];
+        hub.connected("store-1").await?;
+        let loser = wait_until(WAIT_DEADLINE, "a refused agent", async || {
+            Ok(rivals.iter_mut().position(|agent| agent.process.is_running().is_ok_and(|is_running| !is_running)))
+        })
+        .await?;
+        rivals[loser].until_refused("only new Clusters").await?;
+        let store = hub.look.get("clusters", "", "store-1").await?;
+        same(&store, "/metadata/labels", json!({"region": "eu", "tier": "edge"}))?;
+        same(&store, "/spec", json!({"project": "shops"}))?;
+
+        let _second = Agent::start(&token, "--cluster-name store-2")?;
+        hub.connected("store-2").await?;
+        Agent::start(&token, "--cluster-name store-3")?.until_refused("used up").await?;
+
+        // An agent that has lost the hub's response repeats the request with its key.
+        let winner = &mut rivals[1 - loser];
+        winner.process.kill()?;
+        let file = winner.data.join("data").join("identity.json");
+        let identity: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
+        std::fs::write(&file, json!({"key": identity["key"]}).to_string())?;
+        hub.restart().await?;
+        winner.process.restart()?;
+        winner.process.wait_for_line("enrolled with the hub", WAIT_DEADLINE).await?;
+        let listed = cluster(&hub, "fleet-token list -o wide", 0).await?;
+        ensure!(listed.contains("UsedUp") && listed.contains("2/2") && listed.contains("tier=edge"), "{listed}");
+
+        let (_, audit) = hub.windlass(&["audit", "list", "-o", "json"]).await?;
+        ensure!(audit.matches("\"register\"").count() == 2 && audit.contains("fleet token stores"), "{audit}");
+        let secret = text(&token, &["status", "token"]);
+        ensure!(![audit, listed, hub.process.log()?].concat().contains(secret), "the token was disclosed");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_requested_cluster_exists_only_after_its_approval() -> Result<()> {
+    scenario(async {
+        let hub = Hub::start().await?;
+        let token = create_token(&hub, "labs --name-pattern lab-* --require-approval").await?;
+        let start = |name: &str| Agent::start(&token, &format!("--cluster-name {name}"));
+        let mut agents = [start("lab-1")?, start("lab-2")?, start("lab-3")?];
+        for agent in &mut agents {
+            agent.process.wait_for_line("awaits approval", WAIT_DEADLINE).await?;
+        }
+        ensure!(hub.look.list("clusters", "").await?.is_empty(), "a Cluster exists before its approval");
+        ensure!(cluster(&hub, "requests -o name", 0).await? == "lab-1\nlab-2\nlab-3\n");
+
+        let log = agents[0].process.log()?;
+        let key = log.split_once("--key ").and_then(|(_, rest)| rest.get(..12)).context("the agent logs no key")?;
+        cluster(&hub, &format!("approve lab-2 --key {key}"), 1).await?;
+        cluster(&hub, &format!("approve lab-1 --key {key}"), 0).await?;
+        cluster(&hub, "reject lab-2", 0).await?;
+        agents[1].until_refused("was rejected").await?;
+        cluster(&hub, "fleet-token revoke labs", 0).await?;
+        cluster(&hub, "approve lab-3", 1).await?;
+        agents[2].until_refused("revoked").await?;
+        hub.connected("lab-1").await?;
+
+        // Applications may still name a removed Cluster, so its name needs approval with any token.
+        cluster(&hub, "rm lab-1 --yes", 0).await?;
+        let open = create_token(&hub, "open --name-pattern lab-*").await?;
+        let mut successor = Agent::start(&open, "--cluster-name lab-1")?;
+        successor.process.wait_for_line("awaits approval", WAIT_DEADLINE).await?;
+        ensure!(cluster(&hub, "requests", 0).await?.contains("a removed cluster had this name"));
+        Ok(())
+    })
+}
