@@ -16,6 +16,7 @@ use crate::{
     config::{ClusterConfig, Config, IdentityStore},
     identity::IdentityStorage,
     limits::Limits,
+    liveness,
     metrics::AgentExporter,
     term::TermRunner,
     uplink::Uplink,
@@ -31,6 +32,15 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Fails if the data directory is unusable, the cluster credentials are missing, or the first enrolment is rejected. An
 /// unreachable cluster or hub is not an error; the agent waits for it.
 pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<()> {
+    let data = config.data.clone();
+    // The heartbeat shares a task with the components, so that it stops if one of them blocks that task.
+    tokio::select! {
+        result = Box::pin(connect_and_run(config, shutdown)) => result,
+        never = liveness::beat(&data) => match never {},
+    }
+}
+
+async fn connect_and_run(config: Config, shutdown: CancellationToken) -> anyhow::Result<()> {
     if config.cluster == ClusterConfig::Embedded {
         let port = Arc::new(EmbeddedCluster::new(0));
         return run_with_cluster(config, port, shutdown).await;
@@ -88,7 +98,10 @@ async fn assemble(
     .context("the agent cannot load its checkpoint (the desired state on its disk), because the loading task failed")?
     .context("cannot load the agent's checkpoint (the desired state on its disk)")?;
     let name = lease_port.is_some().then(|| holder_name(&config.data)).transpose()?;
-    let writer = SharedWriter::new(Writer::new(name, position));
+    let writer = SharedWriter::new(match config.pod_template_hash.clone() {
+        Some(template) => Writer::new(name, position).with_pod_template(template),
+        None => Writer::new(name, position),
+    });
     let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));
     let ungated = Arc::clone(&port);
     // From here on, every write except to the Lease and the identity Secret requires a write permit.

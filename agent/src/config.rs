@@ -46,6 +46,8 @@ pub struct Config {
     pub identity: IdentityStore,
     /// The namespace of the Lease that elects the active agent replica.
     pub namespace: String,
+    /// The identifier of this Pod's template, which makes the agent take part in rolling updates.
+    pub pod_template_hash: Option<String>,
     /// The format of the log on standard error.
     pub log_format: LogFormat,
     /// The TCP address to serve metrics on, or `None` if they are off.
@@ -229,6 +231,9 @@ pub struct Flags {
     /// Namespace of the agent's Lease and, with --in-cluster, of its identity Secret (default: windlass-system).
     #[arg(long, env = "WINDLASS_AGENT_NAMESPACE", value_name = "NAME")]
     pub namespace: Option<String>,
+    /// Value of the Pod's label `pod-template-hash`; a Pod with a new value is ready only after it has worked as the active agent.
+    #[arg(long, env = "WINDLASS_AGENT_POD_TEMPLATE_HASH", value_name = "HASH")]
+    pub pod_template_hash: Option<String>,
     /// Format of the log on standard error (default: text).
     #[arg(long, env = "WINDLASS_AGENT_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
@@ -244,6 +249,9 @@ pub struct Flags {
     /// Exit with status 0 if the agent that uses the data directory is ready; intended for a readiness probe.
     #[arg(long)]
     pub check_ready: bool,
+    /// Exit with status 1 if the agent that uses the data directory hangs; intended for a liveness probe.
+    #[arg(long, conflicts_with = "check_ready")]
+    pub check_alive: bool,
 }
 
 /// The values of the `--cluster` flag.
@@ -295,6 +303,7 @@ impl Config {
             cluster: ClusterConfig::Embedded,
             identity: IdentityStore::Folder,
             namespace: NAMESPACE_DEFAULT.to_owned(),
+            pod_template_hash: None,
             log_format: LogFormat::default(),
             listen_metrics: None,
             endpoints: BTreeMap::new(),
@@ -365,6 +374,7 @@ impl Config {
                 IdentityStore::Folder
             },
             namespace,
+            pod_template_hash: flags.pod_template_hash.filter(|hash| !hash.is_empty()),
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             listen_metrics: flags.listen_metrics.or(file.listen_metrics),
             endpoints,

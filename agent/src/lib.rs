@@ -23,6 +23,7 @@ pub mod config;
 mod executor;
 mod identity;
 pub mod limits;
+mod liveness;
 mod metrics;
 mod reporter;
 pub mod telemetry;
@@ -33,5 +34,6 @@ mod writer;
 pub use self::{
     agent::{run, run_with_cluster},
     config::{Config, Flags},
+    liveness::is_hung,
     writer::readiness::is_ready,
 };

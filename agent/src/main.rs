@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use windlass_agent::{Config, Flags, is_ready, run, telemetry};
+use windlass_agent::{Config, Flags, is_hung, is_ready, run, telemetry};
 
 /// The number of tokio worker threads. One can work while the other waits for I/O; more would only use more memory.
 const THREADS: usize = 2;
@@ -27,10 +27,18 @@ fn main() -> ExitCode {
 
 async fn agent() -> anyhow::Result<()> {
     let flags = Flags::parse();
-    let is_probe = flags.check_ready;
+    let (checks_ready, checks_alive) = (flags.check_ready, flags.check_alive);
     let config = Config::load(flags).context("invalid configuration")?;
-    if is_probe {
-        let reason = "it is not running, has not reached a hub yet, or its identity is revoked; see its log";
+    if checks_alive {
+        let data = config.data.display();
+        anyhow::ensure!(
+            !is_hung(&config.data),
+            "the agent with data directory {data} has stopped responding; restart it"
+        );
+        return Ok(());
+    }
+    if checks_ready {
+        let reason = "it is not running, has not had a session with a hub yet, or its identity is revoked; see its log";
         anyhow::ensure!(
             is_ready(&config.data),
             "the agent with data directory {} is not ready: {reason}",

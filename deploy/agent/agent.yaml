@@ -7,7 +7,8 @@
 #   ${HUBS}      comma-separated hub addresses (host:port)
 #   ${IMAGE}     container image of the agent
 #
-# The agent needs no inbound connections. It connects to the hubs over QUIC (UDP).
+# The agent needs no inbound connections. It connects to the hubs over QUIC (UDP). The Helm chart windlass-agent
+# installs the same objects, and adds metrics, a NetworkPolicy and a PodDisruptionBudget.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -95,12 +96,15 @@ subjects:
     name: windlass-agent
     namespace: windlass-system
 ---
-# You can delete this Secret once the agent has joined.
+# You can delete this Secret once the agent has joined. Leave it out when you upgrade, because a new token makes the
+# agent enrol again.
 apiVersion: v1
 kind: Secret
 metadata:
   name: windlass-agent-token
   namespace: windlass-system
+  labels:
+    app.kubernetes.io/component: join-token
 type: Opaque
 stringData:
   token: "${TOKEN}"
@@ -116,11 +120,17 @@ metadata:
   annotations:
     windlass.io/cluster: "${CLUSTER}"
 spec:
-  # A Lease elects one active agent. Set 2 replicas to get a standby that takes over if the active Pod fails. The
-  # Recreate strategy keeps an older agent without Lease support from running at the same time as its replacement.
+  # A Lease elects one active agent. Set 2 replicas to get a standby that takes over if the active Pod fails.
   replicas: 1
+  # The old Pod stays until the new Pod has had a session with a hub and has kept running, so that it can roll back a
+  # bad image.
+  minReadySeconds: 15
+  progressDeadlineSeconds: 300
   strategy:
-    type: Recreate
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: windlass-agent
@@ -159,6 +169,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # Lets the Pods of an update tell each other apart.
+            - name: WINDLASS_AGENT_POD_TEMPLATE_HASH
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['pod-template-hash']
             # Older agent versions read the join token only from this variable.
             - name: WINDLASS_TOKEN
               valueFrom:
@@ -183,19 +198,24 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/windlass-agent
-          # The agent is Ready once it has reached a hub, or is active and running from its checkpoint. A revoked agent
-          # is not Ready.
+          # The agent is Ready once a Pod of this template has had a session with a hub, or while it is active and running
+          # from its checkpoint. A revoked agent is not Ready.
           readinessProbe:
             exec:
-              command: [windlass-agent, --check-ready, --data, /var/lib/windlass-agent]
+              command: [/usr/local/bin/windlass-agent, --check-ready, --data, /var/lib/windlass-agent]
             periodSeconds: 5
-            timeoutSeconds: 3
-          # There is no liveness probe. The agent exits on fatal errors, and it must keep running while a hub or the API
-          # server is unreachable, because it self-heals from its checkpoint.
+            timeoutSeconds: 5
+          # Fails only if the process hangs, never because a hub or the API server is unreachable.
+          livenessProbe:
+            exec:
+              command: [/usr/local/bin/windlass-agent, --check-alive, --data, /var/lib/windlass-agent]
+            periodSeconds: 30
+            timeoutSeconds: 20
       volumes:
         # The checkpoint, which is the agent's local copy of the desired state. It survives container restarts, but a
         # new Pod downloads it from the hub again. Use a PersistentVolumeClaim if the cluster must self-heal when its
-        # nodes are replaced while no hub is reachable.
+        # nodes are replaced while no hub is reachable. Two Pods cannot share a checkpoint, so a claim needs one replica
+        # and the strategy Recreate.
         - name: data
           emptyDir:
             sizeLimit: 2Gi

@@ -1,7 +1,10 @@
 # Restricted RBAC for the agent: it can read the listed kinds, and write only to selected namespaces.
 #
 # Apply agent.yaml without its ClusterRole and ClusterRoleBinding `windlass-agent`, then apply this file. Copy the Role
-# and RoleBinding at the end for each namespace that the agent may write to.
+# and RoleBinding at the end for each namespace that the agent may write to. The Helm chart windlass-agent installs
+# the same rules with rbac.restricted=true.
+#
+# To deploy another kind, add it to both the ClusterRole and the Role.
 #
 # Limitations:
 #   - Kinds that are not listed here cannot be deployed. The agent reports the API server's error for those objects.
@@ -24,6 +27,13 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # The resource tree shows these objects, which Kubernetes creates for StatefulSets, DaemonSets and Services.
+  - apiGroups: [apps]
+    resources: [controllerrevisions]
+    verbs: [get, list]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [get, list]
   - apiGroups: [apps]
     resources: [deployments, statefulsets, daemonsets, replicasets]
     verbs: [get, list, watch]

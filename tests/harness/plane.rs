@@ -103,6 +103,13 @@ impl ControlPlane {
         self.kubectl.apply(manifests).await
     }
 
+    /// Returns the audit events of all requests by the ServiceAccount `windlass-system/windlass-agent`.
+    pub fn agent_requests(&self) -> Result<Vec<serde_json::Value>> {
+        let log = fs::read_to_string(self.dir.join("audit.log")).context("read the audit log")?;
+        let complete = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        Ok(complete.map(serde_json::from_str).collect::<Result<_, _>>()?)
+    }
+
     /// Kills the API server to simulate an outage. The other components keep running.
     pub fn stop_api_server(&mut self) -> Result<()> {
         self.api_server.kill()
@@ -126,6 +133,7 @@ impl ControlPlane {
         dir.write("tokens.csv", format!("{token},admin,admin,system:masters\n"))?;
         dir.write("service-accounts.pem", signing_key()?)?;
         dir.write("stages.yaml", include_str!("plane/stages.yaml"))?;
+        dir.write("audit-policy.yaml", include_str!("plane/audit-policy.yaml"))?;
         let port = free_port()?;
         let url = format!("https://127.0.0.1:{port}");
         let command = api_server_command(&tools, &dir, &etcd, name, port)?;
@@ -266,6 +274,8 @@ fn api_server_command(tools: &Tools, dir: &Workdir, etcd: &Etcd, name: &str, por
         &file("cert-dir", &dir.join("certificates")),
         &file("token-auth-file", &dir.join("tokens.csv")),
         "--authorization-mode=RBAC",
+        &file("audit-policy-file", &dir.join("audit-policy.yaml")),
+        &file("audit-log-path", &dir.join("audit.log")),
         "--service-account-issuer=https://kubernetes.default.svc",
         &file("service-account-key-file", &keys),
         &file("service-account-signing-key-file", &keys),

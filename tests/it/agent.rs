@@ -4,6 +4,7 @@ mod differences;
 mod embedded;
 mod hub;
 mod lifecycle;
+mod manifests;
 mod memory;
 mod port;
 mod wrong_kubeconfig;

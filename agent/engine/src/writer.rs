@@ -18,6 +18,7 @@
 //! All times are readings of this process's monotonic clock. No timestamp of another machine is compared with them.
 
 pub mod lease;
+pub mod trial;
 
 use windlass_protocol::{
     ids::{Epoch, Generation},
@@ -25,7 +26,10 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use self::lease::{LeaseState, ObservedRenewal};
+use self::{
+    lease::{LeaseState, ObservedRenewal},
+    trial::Trial,
+};
 
 /// How long a hub's report that no agent is connected is ignored after all hubs were unreachable. The active agent
 /// waits up to 30 s between attempts to reconnect.
@@ -111,6 +115,10 @@ pub struct Writer {
     trusts_vacancy_at: Millis,
     /// The time until which this process leaves the Lease to its successor after a handover.
     yields_until: Millis,
+    /// The time since which the free Lease has been seen to name another process as its successor.
+    reserved_since: Option<Millis>,
+    /// `None` unless the process is a Pod that takes part in rolling updates.
+    trial: Option<Trial>,
 }
 
 impl Writer {
@@ -136,6 +144,8 @@ impl Writer {
             vacant_since: None,
             trusts_vacancy_at: Millis(0),
             yields_until: Millis(0),
+            reserved_since: None,
+            trial: None,
         }
     }
 
@@ -199,20 +209,22 @@ impl Writer {
         self.must_discard
     }
 
-    /// Returns whether the process is Ready: it has reached a hub, or it is active with a checkpoint to work from.
+    /// Returns whether the process is Ready: it has reached a hub, or it is active with a checkpoint to work from. A Pod
+    /// of a rolling update also needs its [`trial`].
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        match self.role() {
+        let is_working = match self.role() {
             Role::Active => self.has_reached_hub || self.continuous_to.is_some(),
             Role::Standby => self.has_reached_hub,
             Role::Stopped => false,
-        }
+        };
+        is_working && self.may_replace_pods()
     }
 
     /// Returns whether the next response of a hub may change the role, so that probes should be frequent.
     #[must_use]
     pub fn awaits_hub(&self) -> bool {
-        self.lease != LeaseState::Foreign || self.vacant_since.is_some()
+        self.lease != LeaseState::Foreign || self.vacant_since.is_some() || self.awaits_unleased_agent()
     }
 
     /// Returns the string that names the Lease, once the identity is known.
@@ -226,7 +238,7 @@ impl Writer {
     pub fn handle_identity(&mut self, cluster: &str, lease_scope: &str) {
         let is_other = self.cluster.as_deref().is_some_and(|known| known != cluster);
         if is_other || self.admission == Admission::Revoked {
-            *self = Self { must_discard: true, ..Self::new(self.name.take(), None) };
+            *self = Self { must_discard: true, trial: self.trial.take(), ..Self::new(self.name.take(), None) };
         }
         self.cluster = Some(cluster.to_owned());
         lease_scope.clone_into(&mut self.lease_scope);
@@ -239,6 +251,7 @@ impl Writer {
         if self.continuous_to.is_none() || self.lease == LeaseState::Denied {
             self.continuous_to = Some(self.position);
         }
+        self.evaluate_trial();
     }
 
     /// Records that the checkpoint has been emptied.
@@ -256,6 +269,7 @@ impl Writer {
         if self.admission != Admission::Revoked {
             self.admission = Admission::Admitted;
         }
+        self.evaluate_trial();
     }
 
     /// Records that a hub permanently refused this process, for a reason that is not known yet.
@@ -288,6 +302,7 @@ impl Writer {
         self.has_reached_hub = true;
         let is_vacant = occupancy == Some(Occupancy::Vacant) && now >= self.trusts_vacancy_at;
         self.vacant_since = is_vacant.then(|| self.vacant_since.unwrap_or(now));
+        self.observe_occupancy(occupancy, is_vacant);
         let could_write = self.holds_lease(now) || self.lease == LeaseState::Denied;
         let is_free = match self.deferral {
             Some(Deferral::LeaseUnknown) => matches!(occupancy, None | Some(Occupancy::Vacant)),

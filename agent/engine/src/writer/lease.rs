@@ -15,6 +15,8 @@ pub const LEASE_DURATION: Millis = Millis(13_000);
 pub const PERMIT_DURATION: Millis = Millis(10_000);
 /// A standby requests the Lease when its holder has had no session for this long, although the hubs are reachable.
 const HANDOVER_AFTER: Millis = Millis(10_000);
+/// Other standbys leave a released Lease to the standby that requested it for this long.
+pub const RESERVATION: Millis = Millis(3_000);
 
 /// The content of the Lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,10 @@ pub struct LeaseRecord {
     pub is_holder_behind: bool,
     /// A standby that requests the Lease from the holder.
     pub successor: Option<String>,
+    /// The identifier of the holder's Pod template, if it has one.
+    pub pod_template: Option<String>,
+    /// Whether that template has passed its [`trial`](super::trial).
+    pub has_passed_trial: bool,
 }
 
 /// The relation of this process to the Lease.
@@ -80,7 +86,8 @@ impl Writer {
             let found = found.filter(|found| found.successor.is_none() && self.deserves_handover(found, now))?;
             return Some(LeaseRecord { successor: Some(name), ..found.clone() });
         }
-        if self.other_cluster.is_some() && !self.has_reached_hub {
+        let is_reserved = self.is_reserved_for_other(found, now);
+        if is_reserved || self.awaits_unleased_agent() || (self.other_cluster.is_some() && !self.has_reached_hub) {
             self.lose_lease();
             return None;
         }
@@ -92,6 +99,8 @@ impl Writer {
             position: self.recorded.max(self.position),
             is_holder_behind: self.role() == Role::Active && self.position < self.recorded,
             successor: None,
+            pod_template: self.trial.as_ref().map(|trial| trial.template.clone()),
+            has_passed_trial: self.trial.as_ref().is_some_and(|trial| trial.is_passed),
         })
     }
 
@@ -99,7 +108,7 @@ impl Writer {
     pub fn plan_release(&mut self, found: &LeaseRecord) -> Option<LeaseRecord> {
         self.lose_lease();
         let is_own = found.holder.is_some() && found.holder == self.name;
-        is_own.then(|| LeaseRecord { holder: None, successor: None, is_holder_behind: false, ..found.clone() })
+        is_own.then(|| LeaseRecord { holder: None, is_holder_behind: false, ..found.clone() })
     }
 
     /// Records that the API server has stored `record`. `planned_at` is the time given to [`Self::plan_lease`].
@@ -116,6 +125,8 @@ impl Writer {
             self.deferral = None;
             self.sighting = None;
             self.vacant_since = None;
+            self.reserved_since = None;
+            self.begin_trial(planned_at);
         }
         self.lease = LeaseState::Held { until: planned_at.plus(PERMIT_DURATION) };
         self.recorded = self.recorded.max(record.position);
@@ -174,6 +185,10 @@ impl Writer {
 
     fn observe(&mut self, found: &LeaseRecord, name: &str, now: Millis) {
         self.observe_cluster(found);
+        self.observe_trial(found);
+        if found.holder.is_some() {
+            self.reserved_since = None;
+        }
         let Some(holder) = found.holder.as_ref().filter(|holder| *holder != name) else {
             self.sighting = None;
             if found.holder.is_none() && self.is_lease_holder() {
@@ -205,6 +220,12 @@ impl Writer {
         self.other_cluster = other;
     }
 
+    fn is_reserved_for_other(&mut self, found: Option<&LeaseRecord>, now: Millis) -> bool {
+        let is_promised =
+            found.is_some_and(|it| it.holder.is_none() && it.successor.is_some() && it.successor != self.name);
+        is_promised && now.since(*self.reserved_since.get_or_insert(now)) < RESERVATION
+    }
+
     const fn lose_lease(&mut self) {
         self.lease = LeaseState::Foreign;
         self.deferral = Some(Deferral::Displaced);
@@ -218,10 +239,12 @@ impl Writer {
         self.continuous_to.is_some_and(|position| position < self.recorded)
     }
 
-    /// Returns whether this process could do work that the holder cannot: reach a hub, or heal from a current checkpoint.
+    /// Returns whether this process could do work that the holder cannot: reach a hub, heal from a current checkpoint, or
+    /// try a new Pod template.
     fn deserves_handover(&self, found: &LeaseRecord, now: Millis) -> bool {
         let is_current = self.continuous_to.is_some() && !self.has_missed_work() && !self.must_discard;
         self.vacant_since.is_some_and(|since| now.since(since) >= HANDOVER_AFTER)
             || (found.is_holder_behind && is_current)
+            || self.is_trial_due(found, now)
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of the writer: single rules, and the invariants under generated schedules of several processes.
 
+mod trial;
+
 use proptest::prelude::*;
 
 use super::{
@@ -24,6 +26,7 @@ struct Process {
     /// A write in progress: the content, the version that it is bound to, and the time of the plan.
     planned: Option<(LeaseRecord, u64, Millis)>,
     is_revoked: bool,
+    template: Option<&'static str>,
 }
 
 /// Processes that share one Lease.
@@ -42,13 +45,25 @@ impl Process {
         let mut writer = Writer::new(Some(format!("agent-{index}")), checkpoint);
         writer.handle_identity("uid", "east");
         let offset = u64::try_from(index).unwrap() * 3_600_000;
-        Self { writer, offset, checkpoint, worked_to: checkpoint, planned: None, is_revoked: false }
+        Self { writer, offset, checkpoint, worked_to: checkpoint, planned: None, is_revoked: false, template: None }
+    }
+
+    fn with_template(mut self, template: Option<&'static str>) -> Self {
+        if let Some(template) = template {
+            self.writer = self.writer.with_pod_template(template.to_owned());
+        }
+        Self { template, ..self }
     }
 }
 
 impl World {
     fn new() -> Self {
-        let processes = (0..PROCESSES).map(|index| Process::start(index, None)).collect();
+        Self::with_templates([None; PROCESSES])
+    }
+
+    fn with_templates(templates: [Option<&'static str>; PROCESSES]) -> Self {
+        let processes =
+            (0..PROCESSES).map(|index| Process::start(index, None).with_template(templates[index])).collect();
         Self { processes, lease: None, version: 0, now: 0, generation: 1, written: Position::default() }
     }
 
@@ -131,10 +146,11 @@ impl World {
     }
 
     fn restart(&mut self, index: usize) {
-        let Process { checkpoint, worked_to, is_revoked, .. } = self.processes[index];
+        let Process { checkpoint, worked_to, is_revoked, template, .. } = self.processes[index];
         // A checkpoint does not store that it fetched ahead of the Lease, so that knowledge ends with the process.
         let worked_to = worked_to.max(checkpoint);
-        self.processes[index] = Process { worked_to, is_revoked, ..Process::start(index, checkpoint) };
+        self.processes[index] =
+            Process { worked_to, is_revoked, ..Process::start(index, checkpoint).with_template(template) };
         if is_revoked {
             self.writer(index).handle_revoked();
         }
@@ -190,8 +206,9 @@ proptest! {
     #[test]
     fn one_process_writes_and_never_from_older_state(
         steps in prop::collection::vec((0..PROCESSES, 0..30_u8, 0..15_000_u64), 0..200),
+        templates in prop::array::uniform3(prop::sample::select(vec![None, Some("old"), Some("new")])),
     ) {
-        let mut world = World::new();
+        let mut world = World::with_templates(templates);
         for (index, step, millis) in steps {
             world.step(index, step, millis);
             world.check_invariants();

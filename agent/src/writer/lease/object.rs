@@ -15,6 +15,8 @@ const EPOCH: [&str; 3] = ["metadata", "annotations", "windlass.io/epoch"];
 const GENERATION: [&str; 3] = ["metadata", "annotations", "windlass.io/generation"];
 const HOLDER_BEHIND: [&str; 3] = ["metadata", "annotations", "windlass.io/holder-behind"];
 const SUCCESSOR: [&str; 3] = ["metadata", "annotations", "windlass.io/successor"];
+const POD_TEMPLATE: [&str; 3] = ["metadata", "annotations", "windlass.io/holder-pod-template"];
+const PASSED_TRIAL: [&str; 3] = ["metadata", "annotations", "windlass.io/holder-passed-trial"];
 const HOLDER: [&str; 2] = ["spec", "holderIdentity"];
 const RENEWED: [&str; 2] = ["spec", "renewTime"];
 const DURATION: [&str; 2] = ["spec", "leaseDurationSeconds"];
@@ -42,6 +44,8 @@ pub(super) fn read(lease: &Value) -> LeaseRecord {
         position: (Epoch(number(&EPOCH)), Generation(number(&GENERATION))),
         is_holder_behind: json::text(lease, &HOLDER_BEHIND) == "true",
         successor: optional(&SUCCESSOR),
+        pod_template: optional(&POD_TEMPLATE),
+        has_passed_trial: json::text(lease, &PASSED_TRIAL) == "true",
     }
 }
 
@@ -52,7 +56,7 @@ pub(super) fn write(mut lease: Value, record: &LeaseRecord) -> Value {
         json::set(&mut lease, &TRANSITIONS, transitions.into());
         json::set(&mut lease, &["spec", "acquireTime"], record.renewed.as_str().into());
     }
-    let fields: [(&[&str], Option<Value>); 8] = [
+    let fields: [(&[&str], Option<Value>); 10] = [
         (&CLUSTER, record.cluster.as_deref().map(Value::from)),
         (&HOLDER, record.holder.as_deref().map(Value::from)),
         (&RENEWED, (!record.renewed.is_empty()).then(|| record.renewed.as_str().into())),
@@ -61,6 +65,8 @@ pub(super) fn write(mut lease: Value, record: &LeaseRecord) -> Value {
         (&GENERATION, Some(record.position.1.to_string().into())),
         (&HOLDER_BEHIND, record.is_holder_behind.then(|| "true".into())),
         (&SUCCESSOR, record.successor.as_deref().map(Value::from)),
+        (&POD_TEMPLATE, record.pod_template.as_deref().map(Value::from)),
+        (&PASSED_TRIAL, record.has_passed_trial.then(|| "true".into())),
     ];
     for (path, value) in fields {
         match value {
@@ -90,6 +96,8 @@ mod tests {
             position: (Epoch(2), Generation(40)),
             is_holder_behind: true,
             successor: Some("two".to_owned()),
+            pod_template: Some("5d9c7b".to_owned()),
+            has_passed_trial: true,
         };
         let lease = write(json!({"metadata": {"resourceVersion": "7"}}), &held);
         assert_eq!(read(&lease), held);
