@@ -12,6 +12,8 @@
 //! backup -> restore -> blobs, CA, a Raft snapshot with one voter, then the store's identity
 //! ```
 //!
+//! A backup that lacks blobs is *incomplete*. Its header and its file name show that, and it never replaces another.
+//!
 //! A restore raises the epoch. Agents keep the resources of Applications that the backup does not contain, and report
 //! them as Orphaned. An Application that waits for its rollout step has the manifests from the backup, so self-heal
 //! with `prune` deletes the resources that were added to it after the backup.
@@ -22,18 +24,22 @@ mod error;
 mod on_demand;
 mod records;
 mod restore;
+mod retention;
 mod s3;
 mod single_key;
+mod status;
 mod stream;
 mod task;
 #[cfg(test)]
 mod tests;
 
 use std::{
+    collections::BTreeSet,
     io::{Read, Write},
     sync::Arc,
 };
 
+use bytes::Bytes;
 use windlass_hub_core::{State, snapshot, state::KeyId};
 use windlass_hub_state::{
     blobs::{Bundles, Contents},
@@ -54,12 +60,16 @@ use self::{
 };
 
 pub(crate) use self::restore::{FirstHub, take_over};
-pub(crate) use self::{destination::open_source, on_demand::OnDemandBackups};
+pub(crate) use self::{
+    destination::{open_source, refuse_incomplete},
+    on_demand::OnDemandBackups,
+};
 pub use self::{
     error::BackupError,
     restore::{AdminAccess, RestoreSummary, restore},
     s3::S3Error,
-    task::{BACKUP_OBJECT, Backups},
+    status::BACKUP_OBJECT,
+    task::Backups,
 };
 
 /// The maximum number of attempts to capture a state whose blobs are all present. Garbage collection can delete a blob
@@ -87,10 +97,12 @@ pub struct Backup {
     trust: TrustMaterial,
     header: Header,
     contents: Contents,
+    /// The needed blobs that this hub lacks or cannot read.
+    missing: BTreeSet<Digest>,
     _lease: BlobLease,
 }
 
-/// The header and the size statistics of a complete backup.
+/// The header and the size statistics of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     pub header: Header,
@@ -108,40 +120,34 @@ impl Backup {
     /// # Errors
     /// Fails if the blob store or the root key cannot be read.
     pub async fn take(source: &BackupSource, now: Millis) -> Result<Self, BackupError> {
-        let here = source.clone();
-        let backup = blocking(move || Self::take_here(&here, now)).await?;
-        if backup.missing() == 0 {
-            return Ok(backup);
-        }
-        match source.bundles.repair().await {
-            Ok(repaired) => {
-                tracing::debug!(
-                    missing = repaired.missing.len(),
-                    "fetched missing manifests from other hubs for a backup"
-                )
-            }
-            Err(error) => {
-                tracing::warn!(%error, "failed to fetch missing manifests from other hubs; the backup may be incomplete")
-            }
-        }
-        let here = source.clone();
-        blocking(move || Self::take_here(&here, now)).await
-    }
-
-    fn take_here(source: &BackupSource, now: Millis) -> Result<Self, BackupError> {
         let mut attempt = 1;
         loop {
             let state = source.replica.state();
-            let trust = trust::root_material(&source.sealer, state.trust())?;
-            let backup = Self::of(Arc::clone(&state), &source.bundles, &source.sealer, trust, now)?;
-            // A newer state no longer references blobs that were garbage-collected in the meantime, so try again with
-            // it.
-            let outdated = source.replica.state().meta().revision != state.meta().revision;
-            if attempt >= TAKE_ATTEMPTS || !outdated || backup.missing() == 0 {
+            let first = Self::prepare(source, &state, now).await?;
+            if first.missing.is_empty() {
+                return Ok(first);
+            }
+            if let Err(error) = source.bundles.repair().await {
+                tracing::warn!(%error, "failed to fetch missing manifests from other hubs; the backup may be incomplete");
+            }
+            // Keep the state, whose blobs `first` has leased. On a busy follower, a newer state can lack newer blobs.
+            let backup = Self::prepare(source, &state, now).await?;
+            // A newer state no longer references blobs that were garbage-collected in the meantime.
+            let is_outdated = source.replica.state().meta().revision != state.meta().revision;
+            if backup.missing.is_empty() || !is_outdated || attempt >= TAKE_ATTEMPTS {
                 return Ok(backup);
             }
             attempt += 1;
         }
+    }
+
+    async fn prepare(source: &BackupSource, state: &Arc<State>, now: Millis) -> Result<Self, BackupError> {
+        let (source, state) = (source.clone(), Arc::clone(state));
+        blocking(move || {
+            let trust = trust::root_material(&source.sealer, state.trust())?;
+            Self::of(state, &source.bundles, &source.sealer, trust, now)
+        })
+        .await
     }
 
     /// Prepares a backup of `state` and leases its blobs. Blocks the calling thread.
@@ -158,6 +164,9 @@ impl Backup {
         let state = single_key::reencrypt_secrets(state, sealer, now)?;
         let contents = bundles.contents(&state)?;
         let lease = bundles.lease_contents(&contents);
+        // The header precedes the blobs in the file, and only reading a blob reveals damage.
+        let missing: BTreeSet<Digest> =
+            contents.needed.iter().filter(|digest| read_blob(bundles, digest).is_none()).copied().collect();
         let (meta, key) = (state.meta(), sealer.key_id()?);
         let header = Header {
             created_at: now,
@@ -172,6 +181,7 @@ impl Backup {
             key_id: key.to_string(),
             salt: Digest(sealer.random()?),
             compression: Compression::Deflate,
+            missing_blobs: Some(missing.len() as u64),
         };
         Ok(Self {
             state,
@@ -181,6 +191,7 @@ impl Backup {
             trust,
             header,
             contents,
+            missing,
             _lease: lease,
         })
     }
@@ -191,12 +202,7 @@ impl Backup {
         &self.header
     }
 
-    fn missing(&self) -> usize {
-        let needed: Vec<BlobDigest> = self.contents.needed.iter().map(|digest| BlobDigest(digest.0)).collect();
-        self.bundles.blobs().missing(&needed).len()
-    }
-
-    /// Writes the complete backup to `out`. Blocks the calling thread.
+    /// Writes the whole backup to `out`. Blocks the calling thread.
     ///
     /// # Errors
     /// Fails if encoding or writing fails. The partial output then has no end record, so it cannot be restored.
@@ -204,7 +210,7 @@ impl Backup {
         let mut writer = RecordWriter::start(out, &self.header, &self.sealer)?;
         writer.trust(&self.trust)?;
         let mut hash = StateHash::default();
-        let mut end = End::default();
+        let mut end = End { missing: self.missing.len() as u64, ..End::default() };
         snapshot::write::<BackupError>(&self.state, |record| {
             hash.record(&record);
             end.records += 1;
@@ -216,27 +222,32 @@ impl Backup {
                 "the hub state in the backup does not match the hash in the backup's header",
             ));
         }
-        for digest in self.contents.needed.union(&self.contents.details) {
-            match self.bundles.blobs().get(&BlobDigest(digest.0)) {
-                Ok(Some(content)) => {
+        for digest in self.contents.needed.union(&self.contents.details).filter(|digest| !self.missing.contains(digest))
+        {
+            match read_blob(&self.bundles, digest) {
+                Some(content) => {
                     let content = self.bundles.renewed(self.key, digest, content);
                     end.blobs += 1;
                     end.blob_bytes += content.len() as u64;
                     writer.blob(digest, &content)?;
                 }
+                // The header has already been written and does not count this blob as missing.
+                None if self.contents.needed.contains(digest) => return Err(BackupError::BlobLost),
                 // A missing status detail is harmless, because the agent sends it again.
-                Ok(None) if !self.contents.needed.contains(digest) => {}
-                Ok(None) => end.missing += 1,
-                // One damaged blob must not fail the whole backup. Its manifests are rendered again.
-                Err(error) => {
-                    tracing::warn!(%error, "failed to read a stored manifest or status report; the backup continues without it");
-                    end.missing += 1;
-                }
+                None => {}
             }
         }
         let (out, bytes) = writer.finish(&end)?;
         Ok((out, Summary::new(self.header.clone(), bytes, end)))
     }
+}
+
+/// Returns a stored blob, or `None` if it is absent or damaged. One damaged blob must not prevent the whole backup.
+fn read_blob(bundles: &Bundles, digest: &Digest) -> Option<Bytes> {
+    bundles.blobs().get(&BlobDigest(digest.0)).unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to read a stored manifest or status report for a backup");
+        None
+    })
 }
 
 impl Summary {

@@ -24,7 +24,7 @@ use windlass_source::{Addresses, POLL_JITTER, POLL_PERIOD};
 
 pub(crate) use self::network::reachable;
 pub use self::{
-    backup::{BackupSettings, S3Settings},
+    backup::{BackupSettings, S3Credentials, S3Settings},
     limits::Limits,
     network::{ApiSettings, CertificatePaths},
     schedule::{Schedule, ScheduleError},
@@ -408,6 +408,12 @@ mod tests {
             ("every_seconds = 5\n[backup.s3]\nprefix = 'x'", Err("backup.s3.bucket")),
             ("every_seconds = 5\n[backup.s3]\nbucket = 'b'\nendpoint = 's3'", Err("backup.s3.endpoint")),
             ("every_seconds = 5\n[backup.s3]\nbucket = 'b'\nprefix = '/a/'", Ok("prefix: \"a\"")),
+            ("[backup.s3]\nbucket = 'b'\ncredentials = 'instance'", Ok("credentials: Instance")),
+            ("[backup.s3]\nbucket = 'b'\ncredentials = 'ec2'", Err("web-identity")),
+            (
+                "[backup.s3]\nbucket = 'b'\ncredentials = 'instance'\naccess_key_file = 'a'\nsecret_key_file = 's'",
+                Err("backup.s3.credentials"),
+            ),
             ("schedule = '0 3 * * *'\ndirectory = '/b'", Ok("keep: 30")),
         ] {
             check(&format!("data = '/x'\n[backup]\n{section}"), &none, expect);

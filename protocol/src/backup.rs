@@ -38,6 +38,11 @@ pub const CHUNK_BYTES: usize = 256 * 1024;
 pub const TAG_BYTES: usize = 16;
 /// The file name extension of backups.
 pub const SUFFIX: &str = ".windlass-backup";
+/// The suffix that is appended to the name of a backup that lacks blobs. It comes last, so that the pattern
+/// `*.windlass-backup` matches only complete backups.
+pub const INCOMPLETE_SUFFIX: &str = ".incomplete";
+/// The number of bytes at the start of a backup that always contain its header.
+pub const PREFIX_BYTES: usize = MAGIC.len() + 5 + HEADER_BYTES_MAX;
 /// The maximum header size in bytes. A typical header has a few hundred.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 const SUM_BYTES: usize = 32;
@@ -71,6 +76,30 @@ pub struct Header {
     pub salt: Digest,
     /// The compression that was applied before encryption.
     pub compression: Compression,
+    /// The number of blobs that the state references but the backup lacks. Older Windlass versions record this number
+    /// only in the encrypted content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_blobs: Option<u64>,
+}
+
+impl Header {
+    /// Returns the unverified header in the first [`PREFIX_BYTES`] of a backup, or `None` if it cannot be read.
+    #[must_use]
+    pub fn from_prefix(prefix: &[u8]) -> Option<Self> {
+        FrameReader::start(prefix).ok().map(|frames| frames.header)
+    }
+
+    /// Returns whether the header marks the backup as incomplete.
+    #[must_use]
+    pub fn is_incomplete(&self) -> bool {
+        self.missing_blobs.is_some_and(|missing| missing > 0)
+    }
+
+    /// Returns the [`file_name`] of the backup, with [`INCOMPLETE_SUFFIX`] if the backup is incomplete.
+    #[must_use]
+    pub fn file_name(&self) -> String {
+        file_name(self.created_at) + if self.is_incomplete() { INCOMPLETE_SUFFIX } else { "" }
+    }
 }
 
 /// How the content of a backup is compressed.
@@ -108,6 +137,12 @@ pub enum BackupError {
          Windlass version that wrote it, or a newer one"
     )]
     Newer { found: u8 },
+    /// The file is intact, but lacks blobs that its state references.
+    #[error(
+        "the backup is incomplete: it lacks {missing} of the hub's stored manifests. Start any hub that is down and \
+         create another backup. To restore this backup anyway, pass --allow-incomplete"
+    )]
+    Incomplete { missing: u64 },
     /// Reading or writing failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -143,12 +178,18 @@ pub fn file_name(created_at: Millis) -> String {
     format!("{}{SUFFIX}", digits.replace('T', "-"))
 }
 
-/// Returns whether `name` has the form that [`file_name`] produces. Backup retention deletes only such files.
+/// Returns whether `name` has the form that [`file_name`] produces.
 #[must_use]
 pub fn is_file_name(name: &str) -> bool {
     let Some(stamp) = name.strip_suffix(SUFFIX) else { return false };
     let form = |(at, byte): (usize, u8)| if at == 8 { byte == b'-' } else { byte.is_ascii_digit() };
     stamp.len() == 15 && stamp.bytes().enumerate().all(form)
+}
+
+/// Returns whether `name` has the form that [`Header::file_name`] produces. Backup retention deletes only such files.
+#[must_use]
+pub fn is_backup_name(name: &str) -> bool {
+    is_file_name(name.strip_suffix(INCOMPLETE_SUFFIX).unwrap_or(name))
 }
 
 /// A writer for the backup container format, which computes the checksum as it writes.
@@ -401,6 +442,7 @@ mod tests {
             key_id: "k".to_owned(),
             salt: Digest([2; 32]),
             compression: Compression::Deflate,
+            missing_blobs: None,
         }
     }
 
@@ -453,6 +495,16 @@ mod tests {
         file.extend_from_slice(sum.as_bytes());
         assert!(matches!(check(file.as_slice()), Err(BackupError::Newer { found: 9 })));
         assert!(matches!(check(&b"apiVersion: v1"[..]), Err(BackupError::NotABackup)));
+    }
+
+    #[test]
+    fn the_header_marks_an_incomplete_backup() {
+        let unmarked = Header::from_prefix(&file()).unwrap();
+        assert!(unmarked.missing_blobs.is_none() && is_file_name(&unmarked.file_name()));
+        let marked = Header { missing_blobs: Some(2), ..header() };
+        let (file, _) = FrameWriter::start(Vec::new(), &marked).unwrap().finish().unwrap();
+        let name = Header::from_prefix(&file).unwrap().file_name();
+        assert!(is_backup_name(&name) && !is_file_name(&name) && !name.ends_with(SUFFIX), "{name}");
     }
 
     #[test]

@@ -1,6 +1,12 @@
 //! Tests backup and restore with real hubs, including scheduled backups to a directory and to S3.
 
+mod aws_mock;
+mod identities;
+mod incomplete;
+mod lost_hub;
+mod object_lock;
 mod restore;
+mod runbook;
 mod scheduled;
 
 use std::{
@@ -23,6 +29,18 @@ const KILLED: i32 = 137;
 pub(crate) async fn group(size: usize) -> Result<Group> {
     let programs = Programs::within(Binaries::locate()?.dir().to_owned());
     Group::start(GroupOptions { programs, size, seed: 1, network: Network::Direct, environment: Vec::new() }).await
+}
+
+/// Restarts the first hub with `section` as the `[backup]` section of its configuration.
+async fn restart_with_schedule(group: &mut Group, section: &str) -> Result<()> {
+    let config = group.config(0)?.to_owned();
+    let before = std::fs::read_to_string(&config)?;
+    std::fs::write(&config, format!("{}{section}", before.split("[backup]").next().unwrap_or_default()))?;
+    if group.is_running(0)? {
+        group.terminate(0).await?;
+    }
+    group.restart(0)?;
+    group.ready(0).await
 }
 
 /// The exit code, stdout and stderr of a command.

@@ -87,6 +87,7 @@ fn archive() -> Vec<u8> {
         key_id: "k".to_owned(),
         salt: Digest([2; 32]),
         compression: Compression::Deflate,
+        missing_blobs: Some(0),
     };
     let mut writer = FrameWriter::start(Vec::new(), &header).unwrap();
     writer.chunk(&[3; 100], false).unwrap();

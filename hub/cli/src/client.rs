@@ -5,6 +5,7 @@
 mod connect;
 mod error;
 mod failover;
+mod members;
 mod session;
 
 use std::{
@@ -27,7 +28,10 @@ use windlass_protocol::{
     resource::{CONTROL_NAMESPACE, Kind},
 };
 
-use self::failover::{HubConnection, HubFailover};
+use self::{
+    failover::{FailoverOutcome, HubConnection, HubFailover},
+    members::{MEMBERS_HEADER, ReportedMembers},
+};
 use crate::args::Global;
 
 pub(crate) use self::{
@@ -42,6 +46,7 @@ pub(crate) use self::{
 pub(crate) struct Client {
     link: Arc<RwLock<HubConnection>>,
     group: Arc<Mutex<HubFailover>>,
+    members: Arc<ReportedMembers>,
     namespace: String,
     timeout: Duration,
     is_strict: bool,
@@ -69,7 +74,7 @@ impl Client {
         others: &[String],
         timeout_seconds: u64,
     ) -> Result<Self> {
-        connect::client_from_entries(cluster, user, NAMESPACE, others.to_vec(), timeout_seconds).await
+        connect::client_from_entries(cluster, user, NAMESPACE, others, None, timeout_seconds).await
     }
 
     /// Returns a client that treats a possibly stale response as a transient error.
@@ -80,19 +85,23 @@ impl Client {
         Self { is_strict: true, ..self.clone() }
     }
 
-    /// Fails over to another hub of the context if the current hub refuses connections. Returns a message about the
+    /// Fails over to another hub if the current hub does not respond. Returns a message about the
     /// failover, if one happened.
     pub(crate) async fn fail_over(&self) -> Option<String> {
         let mut group = self.group.lock().await;
-        let moved = group.fail_over().await?;
-        let link = group.link().await.ok()?;
-        *self.link.write().unwrap_or_else(PoisonError::into_inner) = link;
+        let FailoverOutcome::Moved(moved) = group.fail_over().await else { return None };
+        *self.link.write().unwrap_or_else(PoisonError::into_inner) = group.link();
         Some(moved)
     }
 
-    /// Returns whether the current hub accepts connections. Returns true without a check if failover is not possible.
+    /// Returns whether the current hub responds. Returns true without a check if failover is not possible.
     pub(crate) async fn is_reachable(&self) -> bool {
         self.group.lock().await.is_reachable().await
+    }
+
+    /// Returns the URLs of all members of the hub cluster, if a response has listed them.
+    pub(crate) fn members(&self) -> Option<Vec<String>> {
+        self.members.urls()
     }
 
     pub(crate) fn server(&self) -> String {
@@ -123,12 +132,13 @@ impl Client {
 
     /// Sends a GET request and returns the response body as a stream.
     pub(crate) async fn stream(&self, path: &str) -> Result<Body, ApiError> {
-        let request = Request::builder().method(Method::GET).uri(path).body(Body::empty());
+        let request = Request::builder().method(Method::GET).uri(path).header(MEMBERS_HEADER, "1").body(Body::empty());
         let request =
             request.map_err(|error| ApiError::Request { path: path.to_owned(), reason: error.to_string() })?;
         let HubConnection { inner, server } = self.link();
         let sent = self.with_timeout(inner.send(request)).await?;
         let response = sent.map_err(|error| ApiError::connect(&server, &error))?;
+        self.members.observe(response.headers());
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
@@ -241,7 +251,9 @@ impl Client {
         path: &str,
         body: Option<(&str, &Value)>,
     ) -> Result<Value, ApiError> {
-        let request = Request::builder().method(method).uri(path).header(header::ACCEPT, accept);
+        let is_write = method != Method::GET;
+        let request =
+            Request::builder().method(method).uri(path).header(header::ACCEPT, accept).header(MEMBERS_HEADER, "1");
         let request = match body {
             None => request.body(Body::empty()),
             Some((media, value)) => {
@@ -250,13 +262,18 @@ impl Client {
         };
         let request =
             request.map_err(|error| ApiError::Request { path: path.to_owned(), reason: error.to_string() })?;
-        self.with_timeout(self.exchange(request)).await?
+        let result = self.with_timeout(self.exchange(request)).await.and_then(|result| result);
+        if is_write && result.as_ref().is_err_and(ApiError::is_unconfirmed) {
+            print_warning("the hub may have applied the request: check the result before you repeat the command");
+        }
+        result
     }
 
     async fn exchange(&self, request: Request<Body>) -> Result<Value, ApiError> {
         let path = request.uri().path().to_owned();
         let HubConnection { inner, server } = self.link();
         let response = inner.send(request).await.map_err(|error| ApiError::connect(&server, &error))?;
+        self.members.observe(response.headers());
         let status = response.status();
         match response.headers().get(STALE_READ_HEADER) {
             Some(_) if self.is_strict => return Err(ApiError::Outdated { server }),

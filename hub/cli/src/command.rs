@@ -72,6 +72,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Audit(command) => audit::run(&global, command, output).await,
         Command::Notifications(command) => notifications::run(&client().await?, command, output).await,
         Command::Admin(command) => admin::run(&global, command, output).await,
+        Command::Hub(hub::Hub::UpdateKubeconfig) => Box::pin(hub::update_kubeconfig(&global, output)).await,
         Command::Hub(command) => hub::run(&client().await?, command, output).await,
         Command::Apply(command) => apply::run(&client().await?, command, output).await,
         Command::Lint(command) => lint::run(&command, output),

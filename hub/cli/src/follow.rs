@@ -243,7 +243,7 @@ pub(crate) fn changes(
     watches.flatten().boxed()
 }
 
-/// Forwards the events of a watch until it ends, or until it is idle and the hub no longer accepts connections.
+/// Forwards the events of a watch until it ends, or until it is idle and the hub no longer responds.
 fn while_reachable(
     client: Client,
     events: BoxStream<'static, kube::Result<WatchEvent<Value>>>,

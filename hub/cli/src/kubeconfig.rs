@@ -21,7 +21,7 @@ pub(crate) const CONTEXT: &str = "windlass";
 /// The name of the kubeconfig extension that marks a context as a hub context and lists its failover hubs.
 const HUBS: &str = "windlass.io/hubs";
 /// The maximum number of failover hubs that are read from a context. No installation has this many.
-const HUBS_MAX: usize = 16;
+pub(crate) const HUBS_MAX: usize = 16;
 
 /// The kubeconfig files to read, highest precedence first.
 #[derive(Clone, Debug, Default)]
@@ -189,6 +189,20 @@ pub(crate) fn set_user(config: &mut Value, context: &str, inner: &Value) -> bool
 /// Stores the URLs of the failover hubs in the context's Windlass extension.
 pub(crate) fn set_hubs(config: &mut Value, context: &str, servers: &[String]) {
     set_hub_extension(config, context, json!({"servers": servers}));
+}
+
+/// Sets the server and the failover hubs of a context, and keeps its other settings. Returns `None` if the kubeconfig
+/// lacks the context or its cluster.
+pub(crate) fn set_members(config: &mut Value, context: &str, server: &str, others: &[String]) -> Option<()> {
+    let name = json::text(entry(config, "contexts", context)?, &["cluster"]).to_owned();
+    let clusters = config.get_mut("clusters")?.as_array_mut()?;
+    let cluster = clusters.iter_mut().find(|cluster| json::text(cluster, &["name"]) == name)?;
+    json::set(cluster, &["cluster", "server"], json!(server));
+    mark(config, context);
+    let mut extension = hub_extensions(entry(config, "contexts", context)?).next()?.clone();
+    json::set(&mut extension, &["servers"], json!(others));
+    set_hub_extension(config, context, extension);
+    Some(())
 }
 
 /// Stores the login method in the context, so that `windlass relogin` can repeat it.

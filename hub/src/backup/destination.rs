@@ -1,5 +1,5 @@
-//! Writes, verifies and prunes backups in a directory or an S3 bucket. An incomplete backup never appears under its
-//! final name.
+//! Writes, verifies and prunes backups in a directory or an S3 bucket. A backup appears under its final name only when
+//! it has been written to its end.
 
 use std::{
     collections::BTreeSet,
@@ -10,10 +10,15 @@ use std::{
 };
 
 use windlass_hub_state::sealing::Sealer;
-use windlass_protocol::backup::is_file_name;
+use windlass_protocol::backup::{BackupError as Outside, Header, PREFIX_BYTES, is_backup_name};
 use windlass_store::disk;
 
-use super::{Backup, BackupError, Summary, channel, s3::S3, verify};
+use super::{
+    Backup, BackupError, S3Error, Summary, channel,
+    retention::{self, Pruned},
+    s3::S3,
+    verify,
+};
 use crate::config::S3Settings;
 
 /// The file name suffix of a backup that is still being written.
@@ -24,7 +29,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 #[derive(Clone, Debug)]
 pub(super) enum Destination {
     Directory(PathBuf),
-    S3(S3),
+    S3(Box<S3>),
 }
 
 impl Destination {
@@ -43,7 +48,7 @@ impl Destination {
                 let (directory, name, backup) = (directory.clone(), name.to_owned(), Arc::clone(backup));
                 blocking(move || write_file(&directory, &name, &backup)).await?
             }
-            Self::S3(s3) => upload(s3, name, backup).await?,
+            Self::S3(s3) => upload_with_fallback(s3, name, backup).await?,
         };
         let read = self.verify(name, &backup.sealer).await?;
         if read == written {
@@ -69,20 +74,32 @@ impl Destination {
         }
     }
 
-    /// Deletes all but the newest `keep` of the backups listed in `own`, and touches no other file. Returns the
-    /// remaining names, newest first.
-    pub(super) async fn prune(&self, keep: usize, own: &BTreeSet<String>) -> Result<Vec<String>, BackupError> {
-        let mut names = match self {
-            Self::Directory(directory) => names_in(directory)?,
-            Self::S3(s3) => s3.names().await?,
+    /// Deletes the backups listed in `own` that are older than the newest `keep` complete ones, and touches no other
+    /// file. A failure is part of the result, because it does not affect the new backup.
+    pub(super) async fn prune(&self, keep: usize, own: &BTreeSet<String>) -> Pruned {
+        let names = match self {
+            Self::Directory(directory) => names_in(directory),
+            Self::S3(s3) => s3.names().await.map_err(BackupError::from),
         };
-        names.retain(|name| own.contains(name));
-        names.sort_unstable_by(|left, right| right.cmp(left));
-        for name in names.split_off(keep.min(names.len())) {
-            self.remove(&name).await?;
-            tracing::info!(backup = self.address(&name), "deleted an old backup");
+        let names = match names {
+            Ok(names) => names.into_iter().filter(|name| own.contains(name)).collect(),
+            Err(error) => return Pruned::unlisted(own, keep, error),
+        };
+        let (kept, mut expired) = retention::split(names, keep);
+        let mut pruned = Pruned { kept, ..Pruned::default() };
+        while let Some(name) = expired.pop() {
+            let Err(error) = self.remove(&name).await else {
+                tracing::info!(backup = self.address(&name), "deleted an old backup");
+                continue;
+            };
+            // A lock protects one backup. Any other error of S3 would repeat for each backup, after a timeout.
+            if matches!(&error, BackupError::S3(error) if !matches!(error, S3Error::Protected { .. })) {
+                pruned.undeleted.append(&mut expired);
+            }
+            pruned.undeleted.push(name);
+            pruned.error.get_or_insert(error);
         }
-        Ok(names)
+        pruned
     }
 
     /// Deletes one backup. Succeeds if it does not exist.
@@ -104,7 +121,7 @@ pub(crate) fn open_source(source: &str, s3: &S3Settings) -> Result<Box<dyn Read 
     }
     let Some(address) = source.strip_prefix("s3://") else { return Ok(Box::new(open_file(Path::new(source))?)) };
     let bad = || {
-        BackupError::S3(super::S3Error::Settings {
+        BackupError::S3(S3Error::Settings {
             name: "address",
             message: format!("{source:?} is not a valid S3 object URL: use s3://BUCKET/PREFIX/NAME"),
         })
@@ -119,6 +136,19 @@ pub(crate) fn open_source(source: &str, s3: &S3Settings) -> Result<Box<dyn Read 
     let name = name.to_owned();
     tokio::runtime::Handle::current().spawn(async move { s3.get(&name, pieces).await });
     Ok(Box::new(reader))
+}
+
+/// Returns `input` unchanged, unless its header marks the backup as incomplete. Blocks the calling thread.
+///
+/// # Errors
+/// Fails if the backup is marked as incomplete or cannot be read.
+pub(crate) fn refuse_incomplete(mut input: Box<dyn Read + Send>) -> Result<Box<dyn Read + Send>, BackupError> {
+    let mut prefix = Vec::new();
+    input.by_ref().take(PREFIX_BYTES as u64).read_to_end(&mut prefix).map_err(BackupError::from_io)?;
+    match Header::from_prefix(&prefix).and_then(|header| header.missing_blobs) {
+        Some(missing @ 1..) => Err(Outside::Incomplete { missing }.into()),
+        _ => Ok(Box::new(io::Cursor::new(prefix).chain(input))),
+    }
 }
 
 fn open_file(path: &Path) -> Result<BufReader<fs::File>, BackupError> {
@@ -148,9 +178,7 @@ fn write_file(directory: &Path, name: &str, backup: &Backup) -> Result<Summary, 
         // Remove the partial file. The next attempt starts from scratch.
         let _ = fs::remove_file(&partial);
         match error {
-            BackupError::Outside(windlass_protocol::backup::BackupError::Io(source)) => {
-                BackupError::file("write", &partial)(source)
-            }
+            BackupError::Outside(Outside::Io(source)) => BackupError::file("write", &partial)(source),
             error => error,
         }
     })
@@ -161,7 +189,7 @@ fn remove_partial(directory: &Path) -> Result<(), BackupError> {
     for entry in fs::read_dir(directory).map_err(BackupError::file("list", directory))? {
         let path = entry.map_err(BackupError::file("list", directory))?.path();
         let name = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(PARTIAL));
-        if name.is_some_and(is_file_name) {
+        if name.is_some_and(is_backup_name) {
             disk::remove_file(&path)?;
         }
     }
@@ -172,9 +200,24 @@ fn names_in(directory: &Path) -> Result<Vec<String>, BackupError> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory).map_err(BackupError::file("list", directory))? {
         let name = entry.map_err(BackupError::file("list", directory))?.file_name();
-        names.extend(name.to_str().filter(|name| is_file_name(name)).map(str::to_owned));
+        names.extend(name.to_str().filter(|name| is_backup_name(name)).map(str::to_owned));
     }
     Ok(names)
+}
+
+/// Uploads a backup with checksums, and again without them if the service rejects the request.
+async fn upload_with_fallback(s3: &S3, name: &str, backup: &Arc<Backup>) -> Result<Summary, BackupError> {
+    match upload(s3, name, backup).await {
+        Err(error @ BackupError::S3(S3Error::Rejected { .. })) => {
+            tracing::info!(%error, "S3 rejected an upload with checksums; trying without them");
+            upload(&s3.without_checksums()?, name, backup).await.map_err(|second| match second {
+                // With Object Lock, the second error is only about the missing checksums.
+                BackupError::S3(S3Error::Rejected { .. }) => error,
+                second => second,
+            })
+        }
+        uploaded => uploaded,
+    }
 }
 
 async fn upload(s3: &S3, name: &str, backup: &Arc<Backup>) -> Result<Summary, BackupError> {
@@ -194,7 +237,7 @@ async fn upload(s3: &S3, name: &str, backup: &Arc<Backup>) -> Result<Summary, Ba
     match (uploaded, written) {
         (Ok(_), Ok(summary)) => Ok(summary),
         // If the upload fails, the writer only sees a broken pipe. Report its error only if it caused the abort.
-        (Err(super::S3Error::Aborted), Err(error)) => Err(error),
+        (Err(S3Error::Aborted), Err(error)) => Err(error),
         (Err(error), _) => Err(error.into()),
         (Ok(_), Err(error)) => Err(error),
     }

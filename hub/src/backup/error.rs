@@ -37,6 +37,9 @@ pub enum BackupError {
         /// The Windlass version that wrote the backup.
         software: String,
     },
+    /// A blob became unreadable after the header had been written.
+    #[error("a stored manifest became unreadable during the backup: check the hub's disk, and create the backup again")]
+    BlobLost,
     #[error("failed to encrypt the backup")]
     Cipher,
     /// A blob or state record exceeds the size limit of the backup format.

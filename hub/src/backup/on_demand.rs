@@ -7,7 +7,6 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use windlass_hub_api::BackupStream;
 use windlass_hub_state::replica::wall_clock;
-use windlass_protocol::backup::file_name;
 
 use super::{Backup, BackupError, BackupSource, channel};
 
@@ -36,7 +35,7 @@ impl OnDemandBackups {
         let backup = Backup::take(&self.source, wall_clock()).await?;
         // Check before streaming starts, while the client can still receive the error message.
         backup.sealer.require_in_file()?;
-        let name = file_name(backup.header().created_at);
+        let name = backup.header().file_name();
         let (out, pieces) = channel::writer();
         let writing = tokio::task::spawn_blocking(move || -> Result<(), BackupError> {
             // Keep the permit until writing stops, even if the client has disconnected.
@@ -45,8 +44,7 @@ impl OnDemandBackups {
             if summary.missing > 0 {
                 tracing::warn!(
                     missing = summary.missing,
-                    "the backup is missing some rendered manifests; they will be rendered again after a \
-                         restore"
+                    "the requested backup is incomplete, because this hub lacks stored manifests"
                 );
             }
             Ok(())

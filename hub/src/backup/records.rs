@@ -150,9 +150,7 @@ impl<R: Read> RecordReader<R> {
 
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), BackupError> {
         self.input.read_exact(buffer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => {
-                BackupError::damaged("the backup is incomplete: its final record is missing")
-            }
+            io::ErrorKind::UnexpectedEof => BackupError::damaged("the backup's final record is missing"),
             _ => BackupError::from_io(error),
         })
     }

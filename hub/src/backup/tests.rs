@@ -276,8 +276,26 @@ fn a_missing_blob_is_counted_and_does_not_fail_the_backup() {
     // Without the index, the bundle's manifests cannot be found either.
     assert_eq!((summary.missing, summary.blobs), (1, 3));
     assert_eq!(verify(file.as_slice(), &world.sealer).unwrap().missing, 1);
+    assert_eq!(windlass_protocol::backup::check(file.as_slice()).unwrap().header.missing_blobs, Some(1));
+    assert!(refuse_incomplete(Box::new(std::io::Cursor::new(file.clone()))).is_err());
     let made = restore(&world.target("new"), &world.sealer, file.as_slice(), AdminAccess::Keep, NOW).unwrap();
     assert_eq!(made.missing, 1);
+}
+
+#[test]
+fn the_header_never_hides_a_damaged_blob() {
+    let mut world = World::new();
+    world.deploy("shop");
+    let prepared = world.backup();
+    for (path, mut content) in listing(&world.folder.path().join("blobs")) {
+        if let Some(at) = content.windows(100).position(|part| part == [b'x'; 100]) {
+            content[at] = b'y';
+            std::fs::write(path, content).unwrap();
+        }
+    }
+    assert!(matches!(prepared.write(Vec::new()), Err(BackupError::BlobLost)));
+    let (_, summary) = world.file();
+    assert_eq!((summary.header.missing_blobs, summary.missing), (Some(1), 1));
 }
 
 /// A deleted Application can be undeleted for a day, which needs its blobs.

@@ -7,8 +7,8 @@ use windlass_hub_state::{replica::wall_clock, trust::operator_key};
 
 use crate::{
     admin_access::printable_token,
-    backup::{AdminAccess, open_source, restore, verify},
-    config::{Config, Flags, S3Settings},
+    backup::{AdminAccess, open_source, refuse_incomplete, restore, verify},
+    config::{Config, Flags, S3Credentials, S3Settings},
 };
 
 /// The flags of `windlass-hub restore`.
@@ -21,6 +21,9 @@ pub(super) struct RestoreFlags {
     /// Replace the token of the `admin` account and write a new kubeconfig. By default the old token stays valid.
     #[arg(long)]
     new_admin_token: bool,
+    /// Restore a backup that is marked as incomplete. The hub renders the missing manifests again from Git.
+    #[arg(long)]
+    allow_incomplete: bool,
 }
 
 /// The flags of `windlass-hub verify-backup`.
@@ -56,12 +59,21 @@ struct SourceFlags {
     /// File that contains the S3 secret access key [default: AWS_SECRET_ACCESS_KEY].
     #[arg(long, value_name = "FILE", requires = "s3_access_key_file")]
     s3_secret_key_file: Option<PathBuf>,
+    /// Source of the S3 credentials [default: backup.s3.credentials, or auto].
+    #[arg(long, value_enum, value_name = "SOURCE", conflicts_with = "s3_access_key_file")]
+    s3_credentials: Option<S3Credentials>,
 }
 
 impl SourceFlags {
     /// Returns the `[backup.s3]` settings with any values overridden by flags.
     fn s3(&self, config: &Config) -> S3Settings {
-        let known = config.backup_s3.clone();
+        let mut known = config.backup_s3.clone();
+        // Credentials from flags replace the configured credentials of either kind.
+        if self.s3_access_key_file.is_some() {
+            known.credentials = S3Credentials::Auto;
+        } else if let Some(credentials) = self.s3_credentials {
+            known = S3Settings { credentials, access_key_file: None, secret_key_file: None, ..known };
+        }
         S3Settings {
             endpoint: self.s3_endpoint.clone().or(known.endpoint),
             region: self.s3_region.clone().or(known.region),
@@ -81,7 +93,9 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
     let serve = super::serve_command(&config);
     let restoring = tokio::task::spawn_blocking(move || -> anyhow::Result<_> {
         let sealer = operator_key(&config.trust(), None)?;
-        Ok(restore(&config, &sealer, open_source(&source, &settings)?, access, wall_clock())?)
+        let input = open_source(&source, &settings)?;
+        let input = if flags.allow_incomplete { input } else { refuse_incomplete(input)? };
+        Ok(restore(&config, &sealer, input, access, wall_clock())?)
     });
     let made = restoring.await??;
     let mut out = std::io::stdout().lock();
@@ -151,6 +165,9 @@ pub(super) async fn verify_backup(config: Config, flags: VerifyFlags) -> anyhow:
     writeln!(out, "state records  {}", found.records)?;
     writeln!(out, "blobs          {}", found.blobs)?;
     writeln!(out, "missing blobs  {}", found.missing)?;
+    if found.missing > 0 {
+        return Err(windlass_protocol::backup::BackupError::Incomplete { missing: found.missing }.into());
+    }
     writeln!(
         out,
         "The backup is valid: it is complete, decrypts with this operator key, and matches the state hash in its \

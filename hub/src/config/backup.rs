@@ -43,6 +43,22 @@ pub struct S3Settings {
     pub path_style: bool,
     /// The PEM file with the CA certificates that verify the S3 service.
     pub ca_file: Option<PathBuf>,
+    pub credentials: S3Credentials,
+}
+
+/// The source of the credentials for S3.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum S3Credentials {
+    /// The key files, otherwise the access key, web identity or container identity in the environment.
+    #[default]
+    Auto,
+    /// A web identity token, as with IAM roles for service accounts (IRSA).
+    WebIdentity,
+    /// The identity of the container, as with EKS Pod Identity or an ECS task role.
+    Container,
+    /// The EC2 instance profile, read from the instance metadata service.
+    Instance,
 }
 
 /// The `[backup]` section of the configuration file, before validation.
@@ -67,6 +83,7 @@ struct S3File {
     secret_key_file: Option<PathBuf>,
     path_style: bool,
     ca_file: Option<PathBuf>,
+    credentials: S3Credentials,
 }
 
 /// Validates the `[backup]` section. The S3 settings are also returned separately, because a restore needs them without
@@ -120,7 +137,14 @@ fn s3(file: S3File) -> Result<S3Settings, ConfigError> {
     if file.access_key_file.is_some() != file.secret_key_file.is_some() {
         return Err(bad("backup.s3.access_key_file", "set both this key and backup.s3.secret_key_file, or neither"));
     }
+    if file.access_key_file.is_some() && file.credentials != S3Credentials::Auto {
+        return Err(bad(
+            "backup.s3.credentials",
+            "an AWS identity needs no access key: remove this key or the key files",
+        ));
+    }
     Ok(S3Settings {
+        credentials: file.credentials,
         endpoint: file.endpoint,
         bucket: file.bucket,
         prefix: file.prefix.trim_matches('/').to_owned(),

@@ -85,7 +85,7 @@ function members(cluster) {
 }
 
 /** @param {Record<string, string | undefined>} data the data of the status ConfigMap */
-function backup({ lastSuccess, lastBytes, lastAddresses, lastMissing, lastFailure, lastError, attempts, nextAttempt, nextDue }) {
+function backup({ lastSuccess, lastBytes, lastAddresses, lastMissing, lastFailure, lastError, attempts, nextAttempt, nextDue, retentionError }) {
   if (!lastSuccess && !lastFailure) {
     return notice("warn", "No scheduled backup has run", "To schedule backups, add a [backup] section to the configuration of every hub.");
   }
@@ -93,6 +93,7 @@ function backup({ lastSuccess, lastBytes, lastAddresses, lastMissing, lastFailur
   return [
     lastFailure && notice("bad", "The last backup failed", formatMessage(lastError ?? "")),
     lastMissing && notice("warn", "The last backup is incomplete", "A restore renders the missing manifests again from Git."),
+    retentionError && notice("warn", "Old backups were not deleted", formatMessage(retentionError)),
     facts([
       ["Last success", time(lastSuccess) || "never"],
       ["Size", lastBytes && count(Number(lastBytes), "byte")],

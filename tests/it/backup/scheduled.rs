@@ -8,7 +8,7 @@ use windlass_chaos::cluster::group::Group;
 use windlass_protocol::backup::is_file_name;
 use windlass_tests::{S3Server, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
-use super::{group, run, text};
+use super::{group, restart_with_schedule, run, text};
 
 const STATUS: &str = "/api/v1/namespaces/argocd/configmaps/windlass-backup";
 
@@ -27,12 +27,7 @@ fn scheduled_backups_are_kept_in_a_directory_and_in_s3() -> Result<()> {
              secret_key_file = {secret:?}\n",
             s3.url(),
         );
-        let config = group.config(0)?.to_owned();
-        let before = std::fs::read_to_string(&config)?;
-        std::fs::write(&config, format!("{before}{section}"))?;
-        group.terminate(0).await?;
-        group.restart(0)?;
-        group.ready(0).await?;
+        restart_with_schedule(&mut group, &section).await?;
         let kubeconfig = group.data(0).join("admin.kubeconfig");
 
         // The directory does not exist yet. The backup still reaches S3, and the status reports the failed step.
@@ -117,7 +112,7 @@ fn restore(group: &Group, s3: &S3Server, folder: &Workdir, id: &Path, secret: &P
 }
 
 /// Returns the names of the backup files in a directory, oldest first.
-fn backup_names(folder: &Path) -> Vec<String> {
+pub(super) fn backup_names(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut names: Vec<String> = names.filter(|name| is_file_name(name)).collect();
@@ -127,7 +122,7 @@ fn backup_names(folder: &Path) -> Vec<String> {
 
 /// Waits until the key `fact` of the backup status ConfigMap satisfies `wanted`, and returns its value. A missing key
 /// is treated as empty.
-async fn wait_for_backup_status(group: &Group, fact: &str, wanted: impl Fn(&str) -> bool) -> Result<String> {
+pub(super) async fn wait_for_backup_status(group: &Group, fact: &str, wanted: impl Fn(&str) -> bool) -> Result<String> {
     wait_until(WAIT_DEADLINE, format!("{fact} of the backups"), async || {
         let object = group.api().get(0, STATUS).await?;
         let text = object.pointer(&format!("/data/{fact}")).and_then(Value::as_str).unwrap_or_default();

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Instant};
 use axum::{Router, body::Body, extract::State as Shared};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, request::Parts};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{
     ObjectKey,
@@ -24,7 +24,10 @@ use super::{
     serve::Remote,
 };
 use crate::{
-    administration::problems::MAJORITY_LOST,
+    administration::{
+        directory::{HUBS_HEADER, HubDirectory},
+        problems::MAJORITY_LOST,
+    },
     argo,
     authentication::Authenticator,
     authorization::{self, ForArgo, PolicyCache},
@@ -44,6 +47,7 @@ pub struct ApiServer {
     /// A cache of encoded watch events, shared by all watches.
     pub(crate) encoded_events: Arc<EncodedEvents>,
     pub(crate) webhooks: Semaphore,
+    pub(crate) directory: Mutex<HubDirectory>,
 }
 
 impl fmt::Debug for ApiServer {
@@ -85,6 +89,7 @@ impl ApiServer {
             in_flight: ConcurrencyLimit::new(limits.in_flight, limits.in_flight_per_account),
             watches: ConcurrencyLimit::new(limits.watches, limits.watches_per_account),
             policies: Arc::default(),
+            directory: Mutex::default(),
             recorder: AuditRecorder::new(context.replica.clone()),
             snapshots: Arc::default(),
             encoded_events: Arc::default(),
@@ -122,7 +127,13 @@ impl ApiServer {
             Err(error) => return (Err(error), String::new()),
         };
         let account = request.account.clone();
-        (self.handle_authenticated(&route, request, body).await, account)
+        let wants_hubs = request.headers.contains_key(HUBS_HEADER);
+        let mut result = self.handle_authenticated(&route, request, body).await;
+        if wants_hubs && let Ok(response) = &mut result {
+            let hubs = Box::pin(self.hubs_header()).await;
+            response.headers_mut().extend(hubs.map(|hubs| (HUBS_HEADER, hubs)));
+        }
+        (result, account)
     }
 
     async fn handle_public(&self, route: PublicRoute, parts: Parts, body: Body) -> Result<Response<Body>, ApiError> {

@@ -13,7 +13,11 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use windlass_protocol::json;
 
-use super::{Client, NAMESPACE, SessionFile, failover::HubFailover};
+use super::{
+    Client, NAMESPACE, SessionFile,
+    failover::{FailoverOutcome, HubFailover},
+    members::{MemberCache, ReportedMembers},
+};
 use crate::{
     args::Global,
     failure::Failure,
@@ -21,9 +25,7 @@ use crate::{
 };
 
 /// The default port of the hub's API.
-pub(super) const PORT: u16 = 7443;
-/// The name of the context, cluster and user in the in-memory kubeconfig that is built from the flags.
-const ENTRY_NAME: &str = "chosen";
+const PORT: u16 = 7443;
 
 pub(super) async fn connect(global: &Global) -> Result<Client> {
     let files = Files::find(global.kubeconfig.as_deref());
@@ -40,37 +42,43 @@ pub(super) async fn connect(global: &Global) -> Result<Client> {
         // The kube client also runs the exec credential plugin, but it would hide the plugin's error message.
         Box::pin(session.credential(global.request_timeout)).await?;
     }
-    client_from_entries(&chosen.cluster, &chosen.user, &namespace, chosen.others, global.request_timeout).await
+    let cache = MemberCache::of(&chosen.cluster).filter(|_| global.server.is_none());
+    client_from_entries(&chosen.cluster, &chosen.user, &namespace, &chosen.others, cache, global.request_timeout).await
 }
 
 /// Returns the kubeconfig cluster entry of the selected hub, and the URLs of its failover hubs.
 pub(crate) fn selected_hub(global: &Global) -> Result<(Value, Vec<String>)> {
     let chosen = choose(global, &Files::find(global.kubeconfig.as_deref()).load()?)?;
-    Ok((chosen.cluster, chosen.others))
+    let cache = MemberCache::of(&chosen.cluster).filter(|_| global.server.is_none());
+    let others = with_cached(&chosen.others, cache.as_ref());
+    Ok((chosen.cluster, others))
+}
+
+/// Returns the cached members, which are usually more recent, followed by the hubs in `listed`.
+fn with_cached(listed: &[String], cache: Option<&MemberCache>) -> Vec<String> {
+    cache.map(MemberCache::load).into_iter().flatten().chain(listed.iter().cloned()).collect()
 }
 
 pub(super) async fn client_from_entries(
     cluster: &Value,
     user: &Value,
     namespace: &str,
-    others: Vec<String>,
+    others: &[String],
+    cache: Option<MemberCache>,
     timeout_seconds: u64,
 ) -> Result<Client> {
-    let config = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": ENTRY_NAME,
-        "clusters": [{"name": ENTRY_NAME, "cluster": cluster}],
-        "users": [{"name": ENTRY_NAME, "user": user}],
-        "contexts": [{"name": ENTRY_NAME, "context": {"cluster": ENTRY_NAME, "user": ENTRY_NAME, "namespace": namespace}}],
-    });
-    let mut group = HubFailover::new(config, others);
-    if let Some(moved) = group.fail_over().await {
-        super::print_warning(&moved);
+    let mut group = Box::pin(HubFailover::new(cluster, user, &with_cached(others, cache.as_ref()))).await?;
+    if let FailoverOutcome::Moved(message) | FailoverOutcome::NoHub(message) = Box::pin(group.fail_over()).await {
+        super::print_warning(&message);
     }
-    let link = group.link().await?;
-    let namespace = group.namespace().to_owned();
-    let timeout = Duration::from_secs(timeout_seconds.max(1));
-    let (link, group) = (Arc::new(RwLock::new(link)), Arc::new(Mutex::new(group)));
-    Ok(Client { link, group, namespace, timeout, is_strict: false })
+    Ok(Client {
+        link: Arc::new(RwLock::new(group.link())),
+        group: Arc::new(Mutex::new(group)),
+        members: Arc::new(ReportedMembers::new(cache)),
+        namespace: namespace.to_owned(),
+        timeout: Duration::from_secs(timeout_seconds.max(1)),
+        is_strict: false,
+    })
 }
 
 /// Converts a hub address (`host`, `host:port` or URL) to a URL.

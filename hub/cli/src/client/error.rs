@@ -12,7 +12,12 @@ pub(crate) enum ApiError {
         "cannot reach the hub at {server}: {reason}. Check that the hub is running and that the address is \
          correct (--server, --context)"
     )]
-    Unreachable { server: String, reason: String },
+    Unreachable {
+        server: String,
+        reason: String,
+        /// Whether the connection failed after the request may have been sent.
+        was_connected: bool,
+    },
     #[error(
         "the certificate of {server} is not trusted: {reason}. Log in again with --root-pin or --ca-file (the \
          hub's administrator has both). If only the host name does not match, pass --tls-server-name"
@@ -53,17 +58,12 @@ pub(crate) enum ApiError {
 impl ApiError {
     /// Classifies a failure that occurred before the hub responded.
     pub(super) fn connect(server: &str, error: &kube::Error) -> Self {
-        let mut words = Vec::new();
-        let mut cause: Option<&dyn Error> = Some(error);
-        while let Some(error) = cause {
-            words.push(error.to_string());
-            cause = error.source();
+        let words = causes(error);
+        let (server, reason) = (server.to_owned(), innermost_cause(error));
+        if words.iter().any(|word| CERTIFICATE.iter().any(|sign| word.contains(sign))) {
+            return Self::Untrusted { server, reason };
         }
-        let server = server.to_owned();
-        // The outer errors are generic ("service error", "client error (Connect)"), so report only the innermost.
-        let reason = words.last().cloned().unwrap_or_default();
-        let is_certificate = words.iter().any(|word| CERTIFICATE.iter().any(|sign| word.contains(sign)));
-        if is_certificate { Self::Untrusted { server, reason } } else { Self::Unreachable { server, reason } }
+        Self::Unreachable { server, reason, was_connected: !words.iter().any(|word| word.contains(CONNECT_FAILED)) }
     }
 
     /// Classifies a response with an HTTP error status.
@@ -109,6 +109,11 @@ impl ApiError {
         matches!(self, Self::Refused { code: 409, reason, .. } if reason != "AlreadyExists")
     }
 
+    /// Returns whether the hub may have received the request, although no complete response arrived.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        matches!(self, Self::Unreachable { was_connected: true, .. } | Self::Timeout { .. } | Self::Body { .. })
+    }
+
     /// Returns whether a retry may succeed, for example because the hub is restarting, electing a leader or overloaded.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
@@ -124,6 +129,18 @@ impl ApiError {
     }
 }
 
+/// Returns the messages of an error and its causes, outermost first.
+fn causes(error: &kube::Error) -> Vec<String> {
+    std::iter::successors(Some(error as &dyn Error), |error| (*error).source()).map(ToString::to_string).collect()
+}
+
+/// Returns the reason for a failed request. The outer errors are generic, such as "service error".
+pub(super) fn innermost_cause(error: &kube::Error) -> String {
+    causes(error).pop().unwrap_or_default()
+}
+
+/// hyper's error message for a failure that occurs before a request is sent.
+const CONNECT_FAILED: &str = "client error (Connect)";
 /// Argo CD's error message for an unknown API path.
 const NO_SUCH_ROUTE: &str = "Not Found";
 /// Kubernetes' error message for an unknown API path.

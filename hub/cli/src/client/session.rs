@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 use windlass_protocol::{ids::Digest, json, time::Millis};
 
-use super::{ApiError, Client, connect};
+use super::{ApiError, Client, connect, members::MemberCache};
 use crate::{command::now, failure::Failure, kubeconfig};
 
 /// The API path at which the hub issues and renews session tokens.
@@ -104,7 +104,7 @@ impl SessionFile {
 }
 
 async fn hub(kept: &Value, user: &Value, timeout: u64) -> Result<Client> {
-    let others = crate::view::items(kept, &["hubs"]).filter_map(Value::as_str).map(str::to_owned).collect();
-    connect::client_from_entries(kept.get("cluster").unwrap_or(&Value::Null), user, super::NAMESPACE, others, timeout)
-        .await
+    let others: Vec<_> = crate::view::items(kept, &["hubs"]).filter_map(Value::as_str).map(str::to_owned).collect();
+    let cluster = kept.get("cluster").unwrap_or(&Value::Null);
+    connect::client_from_entries(cluster, user, super::NAMESPACE, &others, MemberCache::of(cluster), timeout).await
 }

@@ -21,6 +21,9 @@ pub(crate) enum Admin {
     ///
     /// The backup is encrypted with the operator key, the key with which hubs encrypt stored data. You need that key to
     /// restore the backup.
+    ///
+    /// If the hub lacks stored manifests, the file name gets the suffix .incomplete, no file is replaced, and the command
+    /// exits with 1.
     Backup(backup::Backup),
     /// Export the hub's objects as YAML
     ///

@@ -1,5 +1,7 @@
 //! `windlass hub`: shows and manages the hubs, their Raft membership and their keys.
 
+mod members;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -12,6 +14,8 @@ use crate::{
     view,
 };
 
+pub(crate) use self::members::{other_hubs, update_kubeconfig};
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Hub {
     /// Show the Raft status of the hub: members, leader and log position
@@ -20,6 +24,11 @@ pub(crate) enum Hub {
     Status(Status),
     /// List the hubs in the hub cluster
     Members(Members),
+    /// Point the kubeconfig context at a running hub, and store the other hubs in it
+    ///
+    /// Run this command after you add or replace hubs, or when the context's hub is lost. kubectl then uses the running
+    /// hub, and every copy of the kubeconfig lets windlass try the other hubs. With --server, the context gets that hub.
+    UpdateKubeconfig,
     /// Create a join token for adding a hub to the hub cluster
     Token(Token),
     /// Permanently remove a hub from the hub cluster
@@ -125,6 +134,7 @@ pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> R
     match command {
         Hub::Status(options) => status(client, &options, output).await,
         Hub::Members(options) => members(client, &options, output).await,
+        Hub::UpdateKubeconfig => anyhow::bail!("internal error: `hub update-kubeconfig` creates its own client"),
         Hub::Token(options) => token(client, &options, output).await,
         Hub::Remove(options) => remove(client, &options, output).await,
         Hub::RotateRoot(options) => rotate_root(client, &options, output).await,

@@ -157,7 +157,7 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     kubeconfig::upsert(&mut config, &session, current);
     let cluster = kubeconfig::entry(&config, "clusters", &name).cloned().unwrap_or_default();
     let entered = Box::pin(authenticate(global, &options.way, &cluster, &[], output)).await?;
-    let hubs = other_hubs(&entered.client).await;
+    let hubs = super::hub::other_hubs(&entered.client).await.unwrap_or_default();
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
     kubeconfig::upsert(&mut config, &session, current);
@@ -254,17 +254,6 @@ async fn authenticate(
     let port = way.browser.sso_port.unwrap_or(sso::PORT);
     let way = if way.sso { json!({"ssoPort": port}) } else { json!({"username": way.username}) };
     Ok(VerifiedLogin { client, user, session, way, version: json::text(&version, &["gitVersion"]).to_owned() })
-}
-
-/// Returns the URLs of the other hubs, for failover. The list is empty for non-administrators, who cannot read the hub
-/// status.
-async fn other_hubs(client: &Client) -> Vec<String> {
-    let Ok(status) = client.get("/apis/windlass.io/v1alpha1/hubstatus").await else { return Vec::new() };
-    let hubs = json::at(&status, &["status", "hubs"]).and_then(Value::as_array).into_iter().flatten();
-    // A hub serves its API on the same address that agents use, over TCP instead of UDP.
-    let addresses = hubs.filter_map(|hub| json::at(hub, &["agents"])?.as_array()).flatten();
-    let urls = addresses.filter_map(|address| server_url(address.as_str()?).ok());
-    urls.filter(|url| *url != client.server()).collect()
 }
 
 /// Converts a failed sign-in request to an error. A rejection keeps the hub's own message, which states the reason.

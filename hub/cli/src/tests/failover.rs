@@ -4,6 +4,10 @@ use std::{future::pending, time::Duration};
 
 use clap::Parser as _;
 use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpListener,
+};
 
 use super::{
     Captured,
@@ -11,7 +15,11 @@ use super::{
     captured,
     commands::{APPS, CommandResult, app, idle},
 };
-use crate::{args::Arguments, command, failure};
+use crate::{
+    args::Arguments,
+    client::{ApiError, Client},
+    command, failure,
+};
 
 const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 
@@ -136,4 +144,29 @@ async fn rollout_list_watch_continues_with_the_next_hub() {
     };
     let ended = run_with_failover(first, &second, "rollout list -w", "Progressing", finished).await;
     assert_eq!(ended.stdout.lines().filter(|line| line.contains("argocd/r1")).count(), 2, "{}", ended.stdout);
+}
+
+#[tokio::test]
+async fn a_write_without_a_response_is_not_repeated_on_another_hub() {
+    windlass_transport::install_crypto_provider();
+    let second = Hub::start(idle).await;
+    // The first hub responds to the probe, and stops when it has received the write.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = json!({"server": format!("http://{}", listener.local_addr().unwrap())});
+    let first = tokio::spawn(async move {
+        loop {
+            let (mut stream, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap() > 0 {}
+            if head.starts_with("POST ") {
+                return;
+            }
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").await.unwrap();
+        }
+    });
+    let (user, others) = (json!({"token": TOKEN}), [second.url.clone()]);
+    let client = Client::from_kubeconfig_entries(&cluster, &user, &others, 60).await.unwrap();
+    let error = client.create(APPS, &app("a", "Synced", "Healthy")).await.unwrap_err();
+    assert!(matches!(error, ApiError::Unreachable { was_connected: true, .. }), "{error:?}");
+    first.await.unwrap();
+    assert_eq!(second.writes(), [""; 0]);
 }

@@ -23,7 +23,7 @@ async fn retention_deletes_only_old_scheduled_backups() {
         assert_eq!((summary.bytes, file.permissions().mode() & 0o777), (file.len(), 0o600));
     }
     let own = names[1..].iter().cloned().collect();
-    let kept = place.prune(3, &own).await.unwrap();
+    let kept = place.prune(3, &own).await.kept;
     assert_eq!(kept, [names[4].clone(), names[3].clone(), names[2].clone()]);
     let left: Vec<String> = listing(folder.path())
         .into_iter()
@@ -34,6 +34,18 @@ async fn retention_deletes_only_old_scheduled_backups() {
     assert!(left.contains(&"notes.txt".to_owned()));
     let error = place.save(&names[4], &backup).await.unwrap_err();
     assert!(matches!(error, BackupError::Exists(_)), "{error}");
+}
+
+#[tokio::test]
+async fn a_backup_that_cannot_be_deleted_does_not_stop_retention() {
+    let folder = tempfile::tempdir().unwrap();
+    let names = ["20260101", "20260102", "20260103"].map(|day| format!("{day}-000000.windlass-backup"));
+    // Deleting a directory as a file fails even for root.
+    std::fs::create_dir(folder.path().join(&names[0])).unwrap();
+    names[1..].iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
+    let pruned = Destination::Directory(folder.path().to_owned()).prune(1, &names.iter().cloned().collect()).await;
+    assert_eq!((pruned.kept.as_slice(), pruned.undeleted.as_slice()), (&names[2..], &names[..1]));
+    assert!(pruned.error.is_some() && !folder.path().join(&names[1]).exists());
 }
 
 #[tokio::test]

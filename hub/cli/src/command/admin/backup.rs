@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use http_body_util::BodyExt as _;
 use serde_json::Value;
 use windlass_protocol::{
-    backup::{BackupFileInfo, Header, check, file_name},
+    backup::{BackupError, BackupFileInfo, Header, INCOMPLETE_SUFFIX, PREFIX_BYTES, check, file_name},
     json,
     resource::{CONTROL_NAMESPACE, Kind},
 };
@@ -30,8 +30,10 @@ use crate::{
 const BACKUP: &str = "/apis/windlass.io/v1alpha1/hubbackup";
 /// The name of the ConfigMap in which the hub reports the status of scheduled backups.
 const STATUS: &str = "windlass-backup";
-/// The file name suffix of an incomplete download.
+/// The file name suffix of a download that is in progress.
 const PARTIAL: &str = ".partial";
+/// The maximum number of incomplete backups that are stored for one file name.
+const INCOMPLETE_FILES_MAX: usize = 1_000;
 /// The interval between updates of the download progress.
 const PROGRESS: Duration = Duration::from_millis(200);
 
@@ -44,7 +46,7 @@ pub(crate) struct Backup {
     /// YYYYMMDD-HHMMSS.windlass-backup
     #[arg(value_name = "FILE|DIR|-", default_value = ".")]
     to: PathBuf,
-    /// Overwrite the file if it exists
+    /// Overwrite the file if it exists, unless the new backup is incomplete
     #[arg(long)]
     force: bool,
 }
@@ -54,11 +56,12 @@ pub(crate) struct Backup {
 enum BackupCommand {
     /// Check that a backup file is complete and intact
     ///
-    /// With --operator-key-file, the command also decrypts the backup and verifies its contents.
+    /// With --operator-key-file, the command also decrypts the backup and verifies its contents. Exits with 1 if the
+    /// backup is damaged or incomplete.
     Verify(Verify),
     /// List the scheduled backups and show the result of the latest one
     ///
-    /// Exits with 1 if the latest scheduled backup failed.
+    /// Exits with 1 if the latest scheduled backup failed or is incomplete.
     List(ListBackups),
 }
 
@@ -97,9 +100,9 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
             !io::stdout().is_terminal(),
             Failure::usage("cannot write a binary backup to a terminal: specify a file, or redirect the output")
         );
-        let bytes = download(client, &mut io::stdout()).await?;
+        let (bytes, header) = download(client, &mut io::stdout()).await?;
         output.print_message(format!("{bytes} bytes written to standard output"));
-        return Ok(());
+        return header.as_ref().map_or(Ok(()), require_complete);
     }
     let named = !to.is_dir();
     if named {
@@ -118,6 +121,7 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
     let partial = folder.join(format!(".{name}.{}{PARTIAL}", std::process::id()));
     let saved = save(client, &partial).await.and_then(|(file, outside)| {
         let path = if named { to.to_owned() } else { folder.join(file_name(outside.header.created_at)) };
+        let path = if outside.header.is_incomplete() { incomplete_path(&path)? } else { path };
         check_overwrite(&path, force)?;
         file.sync_all().with_context(|| format!("cannot sync {}", partial.display()))?;
         fs::rename(&partial, &path).with_context(|| format!("cannot rename {}", partial.display()))?;
@@ -127,22 +131,43 @@ async fn fetch(client: &Client, to: &Path, force: bool, output: &mut Output) -> 
         Ok((path, outside))
     });
     if saved.is_err() {
-        // Remove the incomplete download.
+        // Remove the unfinished download.
         let _ = fs::remove_file(&partial);
     }
     let (path, outside) = saved?;
     output.field("Path", &path.display().to_string())?;
     output.field("Size", &format!("{} ({} bytes)", size(outside.bytes), outside.bytes))?;
-    print(&outside.header, output)
+    print(&outside.header, output)?;
+    require_complete(&outside.header)
+}
+
+/// Returns an unused path for an incomplete backup that was meant for `path`, so that it replaces no older backup.
+fn incomplete_path(path: &Path) -> Result<PathBuf> {
+    let numbers = std::iter::once(String::new()).chain((2..=INCOMPLETE_FILES_MAX).map(|number| format!(".{number}")));
+    let mut candidates = numbers.map(|number| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!("{number}{INCOMPLETE_SUFFIX}"));
+        PathBuf::from(name)
+    });
+    candidates.find(|candidate| !candidate.exists()).with_context(|| {
+        format!("{} already has {INCOMPLETE_FILES_MAX} incomplete backups: delete some of them", path.display())
+    })
+}
+
+fn require_complete(header: &Header) -> Result<()> {
+    match header.missing_blobs {
+        Some(missing @ 1..) => Err(BackupError::Incomplete { missing }.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Downloads the backup to the file `partial`, then reads the file back to verify it.
 async fn save(client: &Client, partial: &Path) -> Result<(File, BackupFileInfo)> {
     let cannot = || format!("cannot write {}", partial.display());
     let mut file = private::create_draft(partial).with_context(cannot)?;
-    let received = download(client, &mut file).await?;
+    let (received, _) = download(client, &mut file).await?;
     let written = File::open(partial).with_context(cannot)?;
-    let outside = check(BufReader::new(written)).context("the downloaded backup is incomplete or corrupt")?;
+    let outside = check(BufReader::new(written)).context("the downloaded backup is truncated or corrupt")?;
     ensure!(
         outside.bytes == received,
         "{} contains {} bytes, but {received} bytes were downloaded",
@@ -152,17 +177,18 @@ async fn save(client: &Client, partial: &Path) -> Result<(File, BackupFileInfo)>
     Ok((file, outside))
 }
 
-/// Streams the backup from the hub to `out` and returns its size. Shows progress if stderr is a terminal.
-async fn download(client: &Client, out: &mut (impl Write + Send)) -> Result<u64> {
+/// Streams the backup from the hub to `out` and returns its size and header. Shows progress if stderr is a terminal.
+async fn download(client: &Client, out: &mut (impl Write + Send)) -> Result<(u64, Option<Header>)> {
     let mut body = client.stream(BACKUP).await?;
     let watched = io::stderr().is_terminal();
-    let (mut bytes, mut shown) = (0_u64, Instant::now());
+    let (mut bytes, mut shown, mut prefix) = (0_u64, Instant::now(), Vec::<u8>::new());
     while let Some(frame) = client.with_timeout(body.frame()).await? {
         let frame = frame.with_context(|| {
             format!("the backup download from {} was interrupted after {bytes} bytes", client.server())
         })?;
         let Ok(piece) = frame.into_data() else { continue };
         out.write_all(&piece).context("cannot write the backup")?;
+        prefix.extend(piece.iter().take(PREFIX_BYTES - prefix.len()));
         bytes += piece.len() as u64;
         if watched && shown.elapsed() >= PROGRESS {
             shown = Instant::now();
@@ -173,7 +199,7 @@ async fn download(client: &Client, out: &mut (impl Write + Send)) -> Result<u64>
         let _ = write!(io::stderr(), "\r          \r");
     }
     out.flush().context("cannot write the backup")?;
-    Ok(bytes)
+    Ok((bytes, Header::from_prefix(&prefix)))
 }
 
 fn check_overwrite(path: &Path, force: bool) -> Result<()> {
@@ -198,6 +224,7 @@ fn verify(options: Verify, output: &mut Output) -> Result<()> {
     output.field("Path", &path.display().to_string())?;
     output.field("Size", &format!("{} ({} bytes)", size(outside.bytes), outside.bytes))?;
     print(&outside.header, output)?;
+    require_complete(&outside.header)?;
     output.print_message(
         "The backup file is intact. Pass --operator-key-file to also decrypt it and verify its contents.",
     );
@@ -211,6 +238,8 @@ fn print(header: &Header, output: &mut Output) -> Result<()> {
     output.field("Cluster ID", &header.cluster_id)?;
     output.field("Trust Domain", &header.trust_domain)?;
     output.field("Windlass Version", &format!("{} (state version {})", header.software, header.state_version))?;
+    let unknown = || "unknown (only verification with the operator key can tell)".to_owned();
+    output.field("Missing Blobs", &header.missing_blobs.map_or_else(unknown, |missing| missing.to_string()))?;
     output.field("Operator Key", &header.key_id)
 }
 
@@ -235,6 +264,8 @@ async fn list(client: &Client, options: &ListBackups, output: &mut Output) -> Re
             ("Failed Attempts", "attempts"),
             ("Next Attempt", "nextAttempt"),
             ("Stored Only At", "partialAddresses"),
+            ("Incomplete Backup", "incompleteAddresses"),
+            ("Not Deleted", "undeleted"),
         ] {
             if !text(name).is_empty() {
                 output.field(key, text(name))?;
@@ -247,6 +278,13 @@ async fn list(client: &Client, options: &ListBackups, output: &mut Output) -> Re
         for name in text("backups").lines() {
             output.line(name)?;
         }
+    }
+    if !text("retentionError").is_empty() {
+        output.print_message(format!("Warning: old backups were not deleted: {}", text("retentionError")));
+    }
+    // Older hubs record an incomplete backup as a success.
+    if !text("lastMissing").is_empty() {
+        return Err(Failure::new("the last scheduled backup is incomplete").into());
     }
     if !text("lastError").is_empty() {
         return Err(Failure::new("the last scheduled backup failed").into());
