@@ -1,0 +1,6 @@
+apiVersion: v1
+kind: ConfigMap
+{{ include "windlass-hub.metadata" (list . "") }}
+data:
+  hub.toml: |
+    {{- include "windlass-hub.config" . | nindent 4 }}
