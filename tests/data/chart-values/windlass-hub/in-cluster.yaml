@@ -1,0 +1,5 @@
+agent: {enabled: true, replicas: 2}
+http: {enabled: true}
+networkPolicy:
+  agentsFrom: [{ipBlock: {cidr: 192.0.2.0/24}}]
+backup: {schedule: "0 * * * *", existingClaim: backups}

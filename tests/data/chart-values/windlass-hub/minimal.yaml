@@ -1,0 +1,9 @@
+awaitRestore: true
+operatorKey: {existingSecret: keys, key: operator}
+ipFamilies: [IPv6]
+metrics: {enabled: false}
+networkPolicy: {enabled: false}
+podDisruptionBudget: {enabled: false}
+rbac: {create: false}
+serviceAccount: {create: false, name: own}
+resources: null

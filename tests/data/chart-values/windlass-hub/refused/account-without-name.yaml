@@ -1,0 +1,2 @@
+# error: Set serviceAccount.name
+serviceAccount: {create: false}

@@ -1,0 +1,2 @@
+# error: /agents/addresses/0
+agents: {addresses: ["https://agents.example.com"]}

@@ -1,0 +1,3 @@
+# error: Set agent.hubs
+agent: {enabled: true}
+agents: {service: {port: 443}}

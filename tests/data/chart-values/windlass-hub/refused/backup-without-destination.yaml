@@ -1,0 +1,2 @@
+# error: backup.schedule needs a destination
+backup: {schedule: 0 3 * * *}

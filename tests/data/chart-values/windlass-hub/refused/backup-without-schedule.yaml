@@ -1,0 +1,2 @@
+# error: backup has a destination but no schedule
+backup: {s3: {bucket: backups}}

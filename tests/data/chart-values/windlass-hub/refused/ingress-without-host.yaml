@@ -1,0 +1,2 @@
+# error: ingress.enabled needs ingress.host
+ingress: {enabled: true}

@@ -1,0 +1,2 @@
+# error: replicaCount
+replicaCount: 3

@@ -1,0 +1,2 @@
+# error: needs metrics.enabled
+metrics: {enabled: false, serviceMonitor: {enabled: true}}

@@ -1,0 +1,2 @@
+# error: awaitRestore needs the operator key
+awaitRestore: true

@@ -1,0 +1,2 @@
+# error: /api/service/spec/selector
+api: {service: {spec: {selector: {app: other}}}}

@@ -1,0 +1,2 @@
+# error: /replicas
+replicas: 8

@@ -1,0 +1,52 @@
+//! Runs the scripts in `tests/node`, each on its own Kubernetes node with real Pods.
+
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use windlass_tests::{Binaries, skip, workspace_root};
+
+/// The exit code with which `tests/node/run` reports that this machine cannot run the node.
+const UNSUPPORTED: i32 = 77;
+
+/// Runs `tests/node/SCRIPT` with the directory of the binaries as its argument. The node enforces the deadline.
+fn run_on_node(script: &str) -> Result<()> {
+    if skip::short_or_long(true, false) {
+        skip::skipped("tests with real Pods run only with WINDLASS_LONG=1");
+        return Ok(());
+    }
+    let scripts = workspace_root().join("tests/node");
+    let output = Command::new(scripts.join("run"))
+        .arg(scripts.join(script))
+        .arg(Binaries::locate()?.dir())
+        .stdin(Stdio::null())
+        .stdout(Stdio::inherit())
+        .output()
+        .context("run tests/node/run")?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    if output.status.code() == Some(UNSUPPORTED) {
+        skip::skipped(errors.trim());
+        return Ok(());
+    }
+    ensure!(output.status.success(), "tests/node/{script} failed ({}):\n{errors}", output.status);
+    Ok(())
+}
+
+#[test]
+fn the_node_runs_pods_with_volumes_and_services() -> Result<()> {
+    run_on_node("self-test")
+}
+
+#[test]
+fn the_hubs_survive_an_upgrade_a_lost_volume_and_scaling() -> Result<()> {
+    run_on_node("hub-lifecycle")
+}
+
+#[test]
+fn the_in_cluster_agent_rolls_back_a_commit_that_crashes() -> Result<()> {
+    run_on_node("hub-rollout")
+}
+
+#[test]
+fn the_hubs_use_ipv6_and_given_secrets_and_are_restored_from_a_backup() -> Result<()> {
+    run_on_node("hub-secrets")
+}
