@@ -100,10 +100,10 @@ pub(super) async fn run(client: &Client, command: FleetTokenCommand, output: &mu
 }
 
 async fn create(client: &Client, options: Create, output: &mut Output) -> Result<()> {
-    let Create { name, max_uses, .. } = &options;
+    let (name, max_uses) = (&options.name, options.max_uses);
     let grant = FleetGrant {
         name_pattern: options.name_pattern,
-        max_uses: *max_uses,
+        max_uses,
         labels: BTreeMap::from_iter(options.labels),
         allowed_labels: BTreeMap::from_iter(options.allowed_labels),
         project: options.project.unwrap_or_default(),
