@@ -262,8 +262,10 @@ impl Survivor {
 
         let Exclusive { swap, store } = locks;
         let staging = swap.stage()?;
-        let advertise = if self.config.advertise.is_empty() { &hub.agents } else { &self.config.advertise };
-        let staged = Config { data: staging.clone(), advertise: advertise.clone(), ..self.config.clone() };
+        let mut staged = Config { data: staging.clone(), ..self.config.clone() };
+        if staged.api.advertise.is_empty() {
+            staged.api.advertise.clone_from(&hub.agents);
+        }
         let written = token.map(|token| write_kubeconfig(&staged, self.trust.bundle().pem(), &token)).transpose()?;
         let peer = Peer { name: hub.name, address: hub.address };
         write_initial_snapshot(&staging.join("snapshots"), node, peer, snapshot_source(Arc::new(state)))?;

@@ -3,6 +3,7 @@
 //! The commands come from the page's `sh` blocks, with the paths of the test. The tests stop and start hubs themselves
 //! where the page uses `systemctl`.
 
+mod lost_admin_hub;
 mod lost_key;
 mod lost_majority;
 mod stuck_hub;
