@@ -1,7 +1,7 @@
 //! Tests that running hubs deliver notifications to a mock service on loopback, also when the leader is killed.
 
 mod fleet_events;
-mod mock;
+pub(crate) mod mock;
 
 use std::fs;
 

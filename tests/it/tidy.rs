@@ -5,6 +5,7 @@
 mod adapters;
 mod affected;
 mod cycles;
+mod http_clients;
 mod layers;
 mod layout;
 mod licences;
@@ -42,6 +43,11 @@ fn pure_crates_use_no_io_clock_or_randomness() -> Result<()> {
 #[test]
 fn heavy_dependencies_are_used_only_in_their_adapter_modules() -> Result<()> {
     report(adapters::check_adapters(&sources()?))
+}
+
+#[test]
+fn http_clients_need_no_ca_certificates() -> Result<()> {
+    report(http_clients::check(&sources()?))
 }
 
 #[test]

@@ -11,7 +11,7 @@ use reqwest::{
     redirect::Policy,
 };
 use windlass_protocol::checks::{CheckDefinition, CheckResult};
-use windlass_transport::outgoing;
+use windlass_transport::{outgoing, servers};
 
 use super::{
     config::{EndpointConfig, EndpointConfigError, header_name, header_value},
@@ -34,7 +34,7 @@ pub(super) struct Endpoint {
 impl Endpoint {
     pub(super) async fn new(config: &EndpointConfig) -> Result<Self, String> {
         let url = config.validate().map_err(|error| error.to_string())?;
-        let mut builder = reqwest::Client::builder()
+        let mut builder = servers::http_client()
             .user_agent("windlass-agent")
             .default_headers(read_headers(config).await?)
             .timeout(TIME_MAX)

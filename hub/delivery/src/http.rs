@@ -102,7 +102,7 @@ impl Clients {
         if let Some(client) = clients.get(&trust) {
             return Ok(client.clone());
         }
-        let builder = Client::builder()
+        let builder = servers::http_client()
             .user_agent("windlass-hub")
             .connect_timeout(CONNECT_TIME_MAX)
             .pool_idle_timeout(Duration::from_secs(30))

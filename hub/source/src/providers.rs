@@ -101,7 +101,7 @@ impl Client {
             return Ok(client.clone());
         }
         let error = |field: &str, message| ProviderError::Field { field: field.to_owned(), message };
-        let mut builder = reqwest::Client::builder();
+        let mut builder = servers::http_client();
         if let Some(roots) = connection.roots.as_ref().filter(|_| !connection.insecure) {
             let tls =
                 servers::client(roots, ExtraRoots::System, None).map_err(|wrong| error("caRef", wrong.to_string()))?;

@@ -3,8 +3,20 @@
 //!
 //! `openssl req -x509` marks a self-signed certificate as a CA, and rustls rejects a CA certificate as a server
 //! certificate. Git and Go accept it if that exact certificate is configured as trusted, and so does this module.
+//!
+//! The HTTP libraries refuse to create a client on a system without CA certificates, even for `http://`. Every client
+//! therefore starts from [`http_client`], [`fallback_roots`] or [`has_system_roots`], which treat a missing trust store
+//! as an empty one.
 
-use std::{error::Error as StdError, io, iter::successors, sync::Arc};
+use std::{
+    error::Error as StdError,
+    io,
+    iter::successors,
+    sync::{
+        Arc, Once,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -62,6 +74,38 @@ pub fn client(listed: &str, others: ExtraRoots, own: Option<(&str, &str)>) -> Re
     };
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
+}
+
+/// Returns whether the operating system's trust store contains a CA certificate. If not, logs a warning once.
+#[must_use]
+pub fn has_system_roots() -> bool {
+    // Only success is remembered, so that a new client finds certificates that were installed later.
+    static FOUND: AtomicBool = AtomicBool::new(false);
+    static WARNING: Once = Once::new();
+    if FOUND.load(Ordering::Relaxed) || rustls_platform_verifier::Verifier::new(provider()).is_ok() {
+        FOUND.store(true, Ordering::Relaxed);
+        return true;
+    }
+    WARNING.call_once(|| {
+        tracing::warn!(
+            "this system has no CA certificates, so HTTPS works only with servers whose certificates are configured: \
+             install the package ca-certificates, or set SSL_CERT_FILE"
+        );
+    });
+    false
+}
+
+/// Returns a builder for an HTTP client that trusts the system's CAs, if there are any.
+pub fn http_client() -> reqwest::ClientBuilder {
+    let builder = reqwest::Client::builder();
+    if has_system_roots() { builder } else { builder.tls_certs_only([]) }
+}
+
+/// Returns the root certificates for a Kubernetes client whose configuration has none: `None`, which selects the
+/// system's CAs, or an empty list if the system has none.
+#[must_use]
+pub fn fallback_roots() -> Option<Vec<Vec<u8>>> {
+    (!has_system_roots()).then(Vec::new)
 }
 
 /// Returns whether `error` was caused by a server certificate that no trusted CA has signed.

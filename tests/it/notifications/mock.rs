@@ -17,7 +17,7 @@ use windlass_tests::{WAIT_DEADLINE, wait_until};
 pub(super) const THREAD: &str = "1700000000.000001";
 
 #[derive(Clone, Debug)]
-pub(super) struct RecordedRequest {
+pub(crate) struct RecordedRequest {
     path: String,
     /// The request line and the headers.
     pub(super) head: String,
@@ -39,13 +39,13 @@ struct Script {
     accepted: Vec<RecordedRequest>,
 }
 
-pub(super) struct MockService {
-    pub(super) url: String,
+pub(crate) struct MockService {
+    pub(crate) url: String,
     script: Arc<Mutex<Script>>,
 }
 
 impl MockService {
-    pub(super) async fn start() -> Result<Self> {
+    pub(crate) async fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let mock = Self { url: format!("http://{}", listener.local_addr()?), script: Arc::default() };
         let script = Arc::clone(&mock.script);
@@ -62,7 +62,7 @@ impl MockService {
     }
 
     /// Returns the requests below a path that got the status 200.
-    pub(super) fn accepted(&self, prefix: &str) -> Vec<RecordedRequest> {
+    pub(crate) fn accepted(&self, prefix: &str) -> Vec<RecordedRequest> {
         self.script
             .lock()
             .unwrap()

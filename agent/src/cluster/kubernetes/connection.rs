@@ -55,6 +55,7 @@ pub async fn connect(cluster: &ClusterConfig, limits: &Limits) -> Result<Kuberne
         }
         ClusterConfig::Kubeconfig { path, context } => from_file(path.as_ref(), context.clone()).await?,
     };
+    config.root_cert = config.root_cert.or_else(windlass_transport::servers::fallback_roots);
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     // A watch can be idle for minutes, and has its own timeout.
     config.read_timeout = None;

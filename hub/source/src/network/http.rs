@@ -102,7 +102,7 @@ impl Client {
 
     /// Returns a builder with the settings that all clients share.
     fn builder(&self) -> reqwest::ClientBuilder {
-        reqwest::Client::builder()
+        servers::http_client()
             .connect_timeout(Duration::from_secs(20))
             .pool_idle_timeout(Duration::from_secs(30))
             .pool_max_idle_per_host(4)

@@ -113,6 +113,7 @@ async fn read_file(url: &str) -> Result<Vec<u8>> {
             address.authority().map_or("", |host| host.as_str())
         )
         .parse()?;
+        config.root_cert = windlass_transport::servers::fallback_roots();
         let client = kube::Client::try_from(config)
             .context("cannot set up the connection to download a remote Kustomize resource")?;
         let response = client.send(Request::get(path).body(Body::empty())?).await?;

@@ -33,7 +33,7 @@ pub(super) enum HttpError {
 
 impl Http {
     pub(super) fn new(root_ca: Option<&str>, addresses: Addresses) -> Result<Self, OidcError> {
-        let mut builder = reqwest::Client::builder()
+        let mut builder = servers::http_client()
             .user_agent("windlass-hub")
             .timeout(REQUEST_TIME_MAX)
             .redirect(Policy::none())

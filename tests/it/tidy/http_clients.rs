@@ -1,0 +1,40 @@
+//! Checks that every HTTP client of the product can be created on a system without CA certificates.
+
+use super::source::{SourceFile, within, without_tests};
+
+/// The last two segments of each constructor that loads the system's CAs, and the calls that make it independent of
+/// them. The constructor's file must contain one of those calls.
+const CONSTRUCTORS: [([&str; 2], &[&str]); 3] = [
+    (["Client", "builder"], &["tls_certs_only"]),
+    (["Client", "try_from"], &["fallback_roots"]),
+    (["ClientOptions", "new"], &["has_system_roots"]),
+];
+
+/// The modules whose clients need no check: test programs, the demo, which passes its hubs' CA, and the renewal of
+/// credentials, which copies a configuration that was already checked.
+const EXEMPT: [&str; 4] = ["chaos", "tests", "hub/cli/src/demo", "agent/src/cluster/kubernetes/connection/renewal"];
+
+/// Returns one violation for each HTTP client that needs the system's CAs.
+pub(super) fn check(files: &[SourceFile]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for file in without_tests(files).filter(|file| !EXEMPT.iter().any(|place| within(&file.path, place))) {
+        for name in file.names.iter().filter(|name| !name.in_test) {
+            let is_unguarded = CONSTRUCTORS.iter().any(|(path, calls)| {
+                name.segments().ends_with(&path.map(str::to_owned))
+                    && !calls.iter().any(|call| file.text.contains(call))
+            });
+            if is_unguarded {
+                let place = format!("{}:{}", file.path, name.line);
+                violations.push(format!("{place}: {name} needs CA certificates: see windlass_transport::servers"));
+            }
+        }
+    }
+    violations
+}
+
+#[test]
+fn finds_clients_that_need_ca_certificates() {
+    let count = |text: &str| check(&[SourceFile::new("hub/src/a.rs", format!("fn f() {{ {text} }}"))]).len();
+    assert_eq!(count("reqwest::Client::builder().build(); kube::Client::try_from(config); ClientOptions::new()"), 3);
+    assert_eq!(count("reqwest::Client::builder().tls_certs_only(roots); servers::http_client()"), 0);
+}
