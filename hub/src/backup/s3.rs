@@ -233,6 +233,7 @@ fn variable(name: &str) -> Option<String> {
 fn client_options(settings: &S3Settings) -> Result<ClientOptions, S3Error> {
     let is_plain = settings.endpoint.as_deref().is_some_and(|url| url.starts_with("http://"));
     let mut options = ClientOptions::new()
+        .with_no_system_certificates(!windlass_transport::servers::has_system_roots())
         .with_connect_timeout(CONNECT_TIME_MAX)
         .with_timeout_disabled()
         .with_config(ClientConfigKey::ReadTimeout, READ_TIMEOUT)

@@ -49,6 +49,7 @@ impl HubConnection {
             .await
             .context("the kubeconfig cannot be used")?;
         config.proxy_url = windlass_transport::proxy::to(&config.cluster_url, json::text(&cluster, &["proxy-url"]))?;
+        config.root_cert = config.root_cert.or_else(windlass_transport::servers::fallback_roots);
         config.connect_timeout = Some(CONNECT);
         // Commands that wait retry on their own. All other commands should report a failure immediately.
         config.default_retry = false;
