@@ -50,3 +50,13 @@ fn the_in_cluster_agent_rolls_back_a_commit_that_crashes() -> Result<()> {
 fn the_hubs_use_ipv6_and_given_secrets_and_are_restored_from_a_backup() -> Result<()> {
     run_on_node("hub-secrets")
 }
+
+#[test]
+fn the_agent_chart_fails_over_updates_and_works_without_a_hub() -> Result<()> {
+    run_on_node("agent-chart")
+}
+
+#[test]
+fn an_agent_upgrades_itself_and_rolls_back_bad_images() -> Result<()> {
+    run_on_node("agent-upgrade")
+}
