@@ -14,6 +14,7 @@ use self::survivor::{RecoverFlags, recover_hub};
 use crate::{
     admin_access::printable_token,
     config::{Config, DEFAULT_PEER_PORT, DEFAULT_PORT, Flags},
+    formation::{self, StatefulSetFlags},
     group::join::join,
     init::init,
     node::Node,
@@ -68,6 +69,8 @@ struct Serve {
     /// Stop trying to join after this many seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     join_seconds: u64,
+    #[command(flatten)]
+    kubernetes: StatefulSetFlags,
 }
 
 #[derive(Args, Debug)]
@@ -177,6 +180,9 @@ async fn print_token(config: &Config, seconds: u64) -> anyhow::Result<()> {
 
 async fn serve(config: &Config, options: &Serve) -> anyhow::Result<()> {
     let stopper = Stopper::start()?;
+    if let Some(stateful_set) = &options.kubernetes.stateful_set {
+        return Box::pin(formation::serve(config, stateful_set, &options.kubernetes, &stopper)).await;
+    }
     swap::resume(&config.data)?;
     stopper.run(Box::pin(start(config, options))).await
 }

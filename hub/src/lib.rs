@@ -5,6 +5,7 @@
 //! | [`config`], [`command`], [`telemetry`] | The command line, the merged configuration, and logging |
 //! | [`init`], [`node`] | Creation of a hub cluster; a running hub and its shutdown |
 //! | [`group`] | Hub membership: joins, elections, key changes and state comparison |
+//! | `formation` | Founding, joining and scaling of hubs in a StatefulSet |
 //! | [`gateway`] | Enrolment and sessions of agents |
 //! | [`backup`] | Backups to files and S3, and restores |
 //! | `recovery` | Recovery of the last surviving hub after a majority is lost |
@@ -23,6 +24,7 @@ pub mod backup;
 pub mod command;
 pub mod config;
 mod custom_certificate;
+mod formation;
 pub mod gateway;
 pub mod group;
 pub mod init;

@@ -80,6 +80,7 @@ pub struct Node {
     pub hubs: Vec<String>,
     /// The address on which the hub listens for other hubs.
     pub peers_address: SocketAddr,
+    pub(crate) trust: Arc<Trust>,
     failure: watch::Receiver<Option<String>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
@@ -143,13 +144,26 @@ impl Node {
         tasks.close();
         tracing::info!(node, api = %api_address, agents = %agents_address, "hub is serving");
         let (pin, roots) = (trust.pin(), trust.bundle().pem().to_owned());
-        Ok(Self { replica, api_address, agents_address, pin, roots, hubs, peers_address, failure, tasks, shutdown })
+        Ok(Self {
+            replica,
+            api_address,
+            agents_address,
+            pin,
+            roots,
+            hubs,
+            peers_address,
+            trust,
+            failure,
+            tasks,
+            shutdown,
+        })
     }
 
     /// Waits for a fatal error, such as a disk failure or a state that differs from the other hubs, and returns its
     /// message.
-    pub async fn failed(&mut self) -> String {
-        match self.failure.wait_for(Option::is_some).await {
+    pub async fn failed(&self) -> String {
+        let mut failure = self.failure.clone();
+        match failure.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),
             Err(_) => std::future::pending().await,
         }

@@ -76,7 +76,6 @@ impl FromStr for RecoveryCode {
 ///
 /// # Errors
 /// Fails if a majority of the members is running, or if the hub's data cannot be read or replaced.
-#[allow(dead_code, reason = "only hubs in a StatefulSet recover themselves")]
 pub(crate) async fn recover(config: &Config) -> anyhow::Result<()> {
     let (config, runtime) = (config.clone(), Handle::current());
     let recovering = tokio::task::spawn_blocking(move || {

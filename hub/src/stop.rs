@@ -75,7 +75,7 @@ impl Stopper {
     /// Runs the hub that `start` returns until a signal arrives or the hub fails. A signal during `start` cancels it.
     pub(crate) async fn run(&self, start: impl Future<Output = anyhow::Result<Node>>) -> anyhow::Result<()> {
         let Some(started) = self.requested().run_until_cancelled(start).await else { return Ok(()) };
-        let mut node = started?;
+        let node = started?;
         let failure = self.requested().run_until_cancelled(node.failed()).await;
         self.stop(node, failure).await
     }
@@ -94,7 +94,6 @@ impl Stopper {
     }
 
     /// Delays the exit by `extra`, for a hub that has work to finish before it may stop.
-    #[allow(dead_code, reason = "only hubs in a StatefulSet delay their exit")]
     pub(crate) fn extend(&self, extra: Duration) {
         *self.extension.lock().unwrap_or_else(PoisonError::into_inner) = extra;
     }

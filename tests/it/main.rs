@@ -22,6 +22,7 @@ mod disasters;
 mod embedded;
 mod enrolment;
 mod fleet;
+mod formation;
 mod harness_services;
 mod helm_charts;
 mod hub_join;

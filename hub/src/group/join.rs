@@ -110,6 +110,17 @@ impl JoinHandler {
 /// # Errors
 /// Fails if the token is rejected or no hub is reachable. The directory is then unchanged.
 pub async fn join(config: &Config, address: &str, token: &str, patience: Duration) -> anyhow::Result<()> {
+    join_as(config, StoreId::random()?, address, token, patience).await
+}
+
+/// Does the same as [`join`], with `store` as the ID of the new data directory.
+pub(crate) async fn join_as(
+    config: &Config,
+    store: StoreId,
+    address: &str,
+    token: &str,
+    patience: Duration,
+) -> anyhow::Result<()> {
     let folder = config.data.join("store");
     if let Some(identity) = Store::peek(&folder)? {
         tracing::info!(node = identity.node, hub_cluster = %identity.cluster, "this hub has already joined a hub cluster; ignoring --join");
@@ -122,7 +133,6 @@ pub async fn join(config: &Config, address: &str, token: &str, patience: Duratio
     drop(windlass_transport::sockets::udp_socket(config.listen_peers).with_context(|| {
         format!("cannot listen for the other hubs on {}/udp: another process has the port", config.listen_peers)
     })?);
-    let store = StoreId::random()?;
     let hub = announcement(config, None, config.agent_addresses());
     if hub.address.is_empty() {
         bail!("this hub has no address for other hubs to reach it: set --advertise-peers HOST:PORT or advertise_peers");

@@ -34,7 +34,10 @@ const ADAPTERS: [Adapter; 13] = [
     },
     Adapter { crates: &["lettre"], places: &["hub/delivery/src/smtp"] },
     Adapter { crates: &["openraft"], places: &["hub/raft"] },
-    Adapter { crates: &["kube", "kube_runtime", "k8s_openapi"], places: &["agent/src/cluster", "hub/cli", "tests"] },
+    Adapter {
+        crates: &["kube", "kube_runtime", "k8s_openapi"],
+        places: &["agent/src/cluster", "hub/cli", "hub/src/formation/kubernetes", "tests"],
+    },
 ];
 
 /// The source directories of the pure crates, which must do no I/O. Nested crates are not included.
