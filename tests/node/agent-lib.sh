@@ -20,11 +20,11 @@ start_hub() {
 data = "$scratch/hub"
 listen_agents = "$NODE_IP:7443"
 advertise = ["$NODE_IP:7443"]
-listen_api = "127.0.0.1:7443"
+listen_api = "$NODE_IP:7443"
 listen_peers = "127.0.0.1:0"
 git = {poll_seconds = 1, jitter_seconds = 0}
 END
-    "$binaries/windlass-hub" init --config "$scratch/hub.toml" >/dev/null
+    "$binaries/windlass-hub" init --config "$scratch/hub.toml" >/dev/null 2>&1
     git init --quiet --initial-branch main "$scratch/git"
   fi
   "$binaries/windlass-hub" serve --config "$scratch/hub.toml" >>/var/log/hub.log 2>&1 &
