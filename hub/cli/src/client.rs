@@ -264,7 +264,7 @@ impl Client {
             request.map_err(|error| ApiError::Request { path: path.to_owned(), reason: error.to_string() })?;
         let result = self.with_timeout(self.exchange(request)).await.and_then(|result| result);
         if is_write && result.as_ref().is_err_and(ApiError::is_unconfirmed) {
-            print_warning("the hub may have applied the request: check the result before you repeat the command");
+            print_warning("the server may have applied the request: check the result before you repeat the command");
         }
         result
     }

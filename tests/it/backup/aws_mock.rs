@@ -22,7 +22,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use windlass_transport::{
     endpoint::{PeerAdmission, ServerTls},
-    https::{HttpsLimits, HttpsListener, HttpsStream},
+    https::{ApiStream, HttpsLimits, HttpsListener},
     identity::{Identity, KeyMaterial, TrustBundle},
 };
 
@@ -82,10 +82,10 @@ impl AwsMock {
 struct SecureListener(HttpsListener);
 
 impl Listener for SecureListener {
-    type Io = HttpsStream;
+    type Io = ApiStream;
     type Addr = SocketAddr;
 
-    async fn accept(&mut self) -> (HttpsStream, SocketAddr) {
+    async fn accept(&mut self) -> (ApiStream, SocketAddr) {
         self.0.accept().await.unwrap()
     }
 

@@ -21,7 +21,7 @@ use windlass_transport::identity::RootPin;
 
 use crate::{
     args::Global,
-    client::{ApiError, Client, SessionFile, TOKEN_PATH, read_pem, selected_hub, server_url},
+    client::{ApiError, Client, SessionFile, TOKEN_PATH, read_pem, selected_hub},
     failure::Failure,
     kubeconfig::{self, Current, Files, Session},
     output::Output,

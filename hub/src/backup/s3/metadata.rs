@@ -17,6 +17,7 @@ use reqwest::{RequestBuilder, Url, header::AUTHORIZATION, redirect::Policy};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use windlass_protocol::json;
+use windlass_transport::servers::http_client;
 
 use super::variable;
 
@@ -57,12 +58,7 @@ impl MetadataProvider {
     }
 
     async fn fetch(&self) -> Result<String> {
-        let mut builder = reqwest::Client::builder().no_proxy().redirect(Policy::none()).timeout(REQUEST_TIME_MAX);
-        if self.url.scheme() == "http" {
-            // Loading the system's authorities fails on a machine that has none.
-            builder = builder.tls_certs_only([]);
-        }
-        let client = builder.build()?;
+        let client = http_client().no_proxy().redirect(Policy::none()).timeout(REQUEST_TIME_MAX).build()?;
         match self.service {
             MetadataService::Container => {
                 let request = client.get(self.url.clone());

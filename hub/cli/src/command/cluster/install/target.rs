@@ -230,7 +230,7 @@ fn is_current(lease: &Value, now: Millis) -> bool {
 /// Describes a failed request to a cluster. The messages of [`ApiError`] give advice about hubs.
 fn describe(error: ApiError) -> anyhow::Error {
     match error {
-        ApiError::Unreachable { server, reason } => anyhow!("cannot reach the API server at {server}: {reason}"),
+        ApiError::Unreachable { server, reason, .. } => anyhow!("cannot reach the API server at {server}: {reason}"),
         ApiError::Untrusted { server, reason } => anyhow!("the certificate of {server} is not trusted: {reason}"),
         ApiError::Timeout { server, seconds } => {
             anyhow!("the API server at {server} did not respond within {seconds} s")
