@@ -80,8 +80,9 @@ impl World {
 
     fn write(&mut self, version: u64, change: impl FnOnce(&mut FoundingRecord)) {
         if version == self.version {
+            let before = self.record.clone();
             change(&mut self.record);
-            self.version += 1;
+            self.version += u64::from(self.record != before);
         }
     }
 
@@ -225,8 +226,11 @@ impl World {
 
     /// Lets all Pods run without faults.
     fn settle(&mut self) {
-        for ordinal in (0..60).flat_map(|_| 0..PODS) {
+        for ordinal in (0..30).flat_map(|_| 0..PODS) {
             self.apply(Event::Step(ordinal));
+            if self.pods[&ordinal].pending.is_some() {
+                self.apply(Event::Step(ordinal));
+            }
             self.apply(Event::Lead(ordinal));
         }
     }

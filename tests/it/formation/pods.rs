@@ -156,8 +156,10 @@ impl Pods {
 
     /// Creates a ConfigMap in the hub's API, which proves that the hub cluster has a majority.
     pub(super) async fn write(&self, name: &str) -> Result<()> {
+        let manifest = format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n");
+        let file = self.dir.write("configmap.yaml", manifest)?.display().to_string();
         wait_until(WAIT_DEADLINE, format!("the ConfigMap {name}"), async || {
-            let created = self.hub_kubectl(0, &["create", "configmap", name]).await;
+            let created = self.hub_kubectl(0, &["create", "--validate=false", "-f", &file]).await;
             if created.is_err() {
                 self.read(name).await?;
             }
