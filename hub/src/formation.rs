@@ -31,7 +31,7 @@ use windlass_store::StoreId;
 pub(crate) use self::installation::StatefulSetFlags;
 use self::{
     installation::{Installation, Observation},
-    rules::{Pod, PodStep, Volume, next_step},
+    rules::{Pod, PodStep, Volume, WaitReason, next_step},
 };
 use crate::{config::Config, group::join::join_as, node::Node, recovery::recover, stop::Stopper};
 
@@ -41,8 +41,10 @@ const PERIOD: Duration = Duration::from_secs(1);
 const SECRETS_PERIOD: Duration = Duration::from_secs(5);
 /// The time limit for one attempt to join.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(15);
-/// The delay after a failure to found, join or recover. Each attempt to join uses one of a limited number of tokens.
+/// The delay after a failure to found or join. Each attempt to join uses one of a limited number of tokens.
 const FAILURE_PAUSE: Duration = Duration::from_secs(20);
+/// How long a join request may go unanswered before the hub logs the commands for lost volumes.
+const INVITATION_DELAY: Duration = Duration::from_secs(5);
 /// The time limit for confirming that the hub cluster has a majority.
 const MAJORITY_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long a request to recover must stay in place, without a leader that removes it, before it is carried out.
@@ -68,7 +70,9 @@ pub(crate) async fn serve(
         has_observed: false,
         chosen_since: None,
         majority_at: None,
+        requested_at: Instant::now(),
         secrets_due: Instant::now(),
+        was_leader: false,
         problem: RepeatedWarning::default(),
         secrets_problem: RepeatedWarning::default(),
     };
@@ -102,7 +106,10 @@ struct PodHub<'a> {
     chosen_since: Option<Instant>,
     /// The last time at which this hub started, or reached a majority.
     majority_at: Option<Instant>,
+    /// The time of this Pod's last join request.
+    requested_at: Instant,
     secrets_due: Instant,
+    was_leader: bool,
     problem: RepeatedWarning,
     secrets_problem: RepeatedWarning,
 }
@@ -137,7 +144,7 @@ impl PodHub<'_> {
         if !has_key && matches!(step, PodStep::Serve | PodStep::Join(_) | PodStep::Recover) {
             copied?;
         }
-        let is_costly = matches!(step, PodStep::Found | PodStep::Join(_) | PodStep::Recover);
+        let is_costly = matches!(step, PodStep::Found | PodStep::Join(_));
         let pause = match step {
             PodStep::Serve => return Ok(None),
             PodStep::Wait(_) => PERIOD,
@@ -176,8 +183,10 @@ impl PodHub<'_> {
         let (config, ordinal) = (installation.config, installation.ordinal);
         match step {
             PodStep::Serve => {}
+            PodStep::Wait(WaitReason::Leader) if self.requested_at.elapsed() < INVITATION_DELAY => {}
             PodStep::Wait(reason) => self.problem.log(installation.explain(&reason)),
             PodStep::Request => {
+                self.requested_at = Instant::now();
                 let store = self.next_store.to_string();
                 installation.update(observed, |record| record.request(ordinal, &store)).await?;
             }
@@ -200,7 +209,10 @@ impl PodHub<'_> {
                 volume::discard(&config.data)?;
                 Box::pin(join_as(config, store, &invitation.address, &invitation.token, JOIN_TIME_MAX)).await?;
             }
-            PodStep::Recover => recover(config).await?,
+            PodStep::Recover => {
+                // Recovery is refused if a majority has returned. That majority may need this member to elect a leader.
+                recover(config).await.inspect_err(|_| self.chosen_since = None)?;
+            }
         }
         Ok(())
     }
@@ -250,7 +262,8 @@ impl PodHub<'_> {
     }
 
     async fn sync_secrets(&mut self, node: &Node, is_leader: bool) {
-        if Instant::now() < self.secrets_due {
+        let was_leader = std::mem::replace(&mut self.was_leader, is_leader);
+        if Instant::now() < self.secrets_due && was_leader == is_leader {
             return;
         }
         self.secrets_due = Instant::now() + SECRETS_PERIOD;
