@@ -67,7 +67,7 @@ start_writes() {
   (
     until [ -e stop ]; do
       name=write-${EPOCHREALTIME//[.,]/}
-      if response=$(write "$name" 2>&1); then echo "$name" >>written; else echo "$name $response" >>refused; fi
+      if response=$(write "$name" 2>&1); then echo "$name" >>written; else echo "$name ${response//$'\n'/ }" >>refused; fi
       sleep 0.3
     done
   ) &
@@ -79,6 +79,7 @@ check_writes() {
   touch stop
   wait "$writer"
   [ -s written ] || fail "no write succeeded: $(tail -n 3 refused)"
+  write "last-$SECONDS" >/dev/null || fail 'the hubs accept no more writes'
   api /api/v1/namespaces/argocd/configmaps | jq --raw-output '.items[].metadata.name' | sort >stored
   prints '' comm -23 <(sort written) stored || fail 'acknowledged writes were lost'
   echo "$(wc -l <written) writes were acknowledged so far, and $(wc -l <refused) failed"
