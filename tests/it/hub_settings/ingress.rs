@@ -11,11 +11,13 @@ const CURL: &str = "curl -sS -4 --cacert ca.crt -H Content-Type:application/json
 const AUDIT: &str = "kubectl --kubeconfig data/admin.kubeconfig get --raw /apis/windlass.io/v1alpha1/auditrecords";
 
 /// Starts nginx. It replaces `Host`, so that the hub depends on `X-Forwarded-Host`.
+///
+/// A single process never switches to `user`, but that user and group must exist.
 fn start_proxy(shell: &Shell) -> Result<Process> {
     let (dir, front, back) = (shell.dir.path().display(), shell.get("FRONT"), shell.get("EXTRA"));
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {dir};"));
     let config = format!(
-        "daemon off; master_process off; pid {dir}/nginx.pid; error_log stderr; events {{}}
+        "daemon off; master_process off; user root root; pid {dir}/nginx.pid; error_log stderr; events {{}}
          http {{ access_log off; {}
            server {{ listen 127.0.0.1:{front} ssl; ssl_certificate {dir}/front/tls.crt; ssl_certificate_key {dir}/front/tls.key;
              location / {{ proxy_pass http://127.0.0.1:{back}; proxy_bind 127.0.0.2; proxy_http_version 1.1; proxy_buffering off;
