@@ -14,6 +14,7 @@ use super::{Runbook, create_secret, expect_secret};
 use crate::backup::{group, run};
 
 const HEADING: &str = "Most hubs are lost";
+const SHOWN_CODE: &str = "5f1c0e6a9b7d4c2e8a3f6b1d0c9e7a42/2";
 /// The index of the surviving hub. It is not the hub that created the root certificate.
 const SURVIVOR: usize = 1;
 const LOST: [usize; 2] = [0, 2];
@@ -28,7 +29,7 @@ fn the_survivor_keeps_every_write_and_stops_the_old_hubs() -> Result<()> {
         let mut runbook = Runbook::read(HEADING, &group, SURVIVOR, &copy_kubeconfig(&group)?)?;
         let before = group.api().status(SURVIVOR).await?;
         let code = format!("{}/2", json::text(&before, &["clusterId"]));
-        runbook.set("CODE", &code);
+        runbook.set(SHOWN_CODE, &code);
         is_refused_while_hubs_run(&mut group, &runbook).await?;
 
         // With one hub down, a write is acknowledged only once the survivor has it. The survivor is killed before the
@@ -109,10 +110,10 @@ fn a_recovery_needs_its_own_code_and_can_replace_the_admin_token() -> Result<()>
         let code = shown.lines().find_map(|line| line.strip_prefix("code ")).context("no code")?.trim();
         group.terminate(0).await?;
         for (wrong, words) in [("yes", "HUB_CLUSTER_ID/NODE_ID"), (&code.replace("/1", "/2"), "does not belong")] {
-            runbook.set("CODE", wrong);
+            runbook.set(SHOWN_CODE, wrong);
             runbook.run(2, "").await?.failed(words)?;
         }
-        runbook.set("CODE", code);
+        runbook.set(SHOWN_CODE, code);
         runbook.run(2, "--new-admin-token").await?.succeeded("admin.kubeconfig")?;
         group.restart(0)?;
         wait_until(WAIT_DEADLINE, "the new token", async || runbook.run(3, "").await?.succeeded("Leader").map(Some))
