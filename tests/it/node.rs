@@ -60,3 +60,8 @@ fn the_agent_chart_fails_over_updates_and_works_without_a_hub() -> Result<()> {
 fn an_agent_upgrades_itself_and_rolls_back_bad_images() -> Result<()> {
     run_on_node("agent-upgrade")
 }
+
+#[test]
+fn the_chart_and_an_applicationset_take_over_an_installed_agent() -> Result<()> {
+    run_on_node("agent-adoption")
+}
