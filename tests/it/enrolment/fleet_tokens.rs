@@ -90,7 +90,7 @@ fn agents_register_only_the_clusters_that_their_token_grants() -> Result<()> {
         ensure!(listed.contains("UsedUp") && listed.contains("2/2") && listed.contains("tier=edge"), "{listed}");
 
         let (_, audit) = hub.windlass(&["audit", "list", "-o", "json"]).await?;
-        ensure!(audit.matches("\"register\"").count() == 2 && audit.contains("fleet token stores"), "{audit}");
+        ensure!(audit.matches(r#""verb": "register""#).count() == 2 && audit.contains("fleet token stores"), "{audit}");
         let secret = text(&token, &["status", "token"]);
         ensure!(![audit, listed, hub.process.log()?].concat().contains(secret), "the token was disclosed");
         Ok(())

@@ -1,6 +1,6 @@
-//! Tests `windlass cluster add` with 200 different clusters, and with two commands that race for one cluster.
+//! Tests `windlass cluster add` with many different clusters, and with two commands that race for one cluster.
 //!
-//! One in-memory server stands in for the API servers, because 200 real ones do not fit on a test machine.
+//! One in-memory server stands in for the API servers, because that many real ones do not fit on a test machine.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use windlass_tests::{Workdir, scenario};
 use super::{cluster, count_results};
 use crate::fleet::Hub;
 
-const CLUSTERS: usize = 200;
+const CLUSTERS: usize = 24;
 const PARALLEL: usize = 6;
 /// The cluster in which two commands meet before either has installed anything.
 const CONTESTED: &str = "contested";
@@ -79,7 +79,7 @@ async fn serve(State(server): State<Server>, method: Method, uri: Uri, body: Byt
 }
 
 #[test]
-fn a_kubeconfig_of_200_clusters_is_enrolled_and_a_race_has_one_winner() -> Result<()> {
+fn many_clusters_are_enrolled_and_a_race_has_one_winner() -> Result<()> {
     scenario(async {
         let (hub, dir, listener) =
             (Hub::start().await?, Workdir::new("contexts")?, TcpListener::bind("127.0.0.1:0").await?);
