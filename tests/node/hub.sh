@@ -37,11 +37,16 @@ address() { kubectl get service "$1" --output jsonpath='{.spec.clusterIP}' | sed
 # Points `api` and the CLI at the Service for users. The node's own processes cannot resolve its name.
 connect() {
   eventually 60 'the hubs have published their credentials' secret windlass-hub-admin token
-  server=$(address windlass-hub):7443
   secret windlass-hub-admin ca.crt >root.pem
   echo "Authorization: Bearer $(secret windlass-hub-admin token)" >authorization
   secret windlass-hub-admin kubeconfig >"$WINDLASS_KUBECONFIG"
+  reconnect
+}
+
+# Follows the Service to its current address, and keeps the credentials.
+reconnect() {
   local cluster
+  server=$(address windlass-hub):7443
   cluster=$(hub_kubectl config view --output jsonpath='{.clusters[0].name}')
   hub_kubectl config set-cluster "$cluster" --server "https://$server" --tls-server-name windlass-hub.windlass.svc >/dev/null
   eventually 60 'the Service responds' api /readyz
