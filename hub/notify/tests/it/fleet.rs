@@ -112,7 +112,7 @@ fn a_trigger_that_reads_the_application_stays_an_application_trigger() {
 fn tenants_receive_only_the_events_of_their_namespace() {
     let data = map(&[SLACK, ("subscriptions", &subscription(&events().map(|event| event.trigger())))]);
     let central = settings(&[]);
-    for (namespace, count) in [("team", 4), ("other", 0), ("", 0)] {
+    for (namespace, count) in [("team", 5), ("other", 0), ("", 0)] {
         let tenant = Settings::parse(Scope::Tenant { namespace: namespace.to_owned() }, &data, &Secrets::new());
         let rules = Rules { central: &central, tenant: Some(&tenant) };
         let sent = events().map(|event| rules.announce(&event, &EventSubject::default(), NOW).notifications);
