@@ -1,12 +1,14 @@
 //! Runs the hubs of a StatefulSet as processes, against a real Kubernetes API and with the documented Role.
 
-use std::{collections::BTreeMap, path::PathBuf, process::Command};
+use std::{collections::BTreeMap, path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use serde_json::Value;
 use windlass_tests::{Binaries, ControlPlane, Kubectl, Process, WAIT_DEADLINE, Workdir, free_port, wait_until};
+
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The StatefulSet has no real Pods: a scheduling gate keeps them pending.
 const MANIFESTS: &str = r#"
@@ -52,6 +54,7 @@ pub(super) struct Pods {
 
 impl Pods {
     pub(super) async fn install(name: &str, replicas: usize) -> Result<Self> {
+        windlass_transport::install_crypto_provider();
         let plane = ControlPlane::start(name).await?;
         plane.apply(MANIFESTS).await?;
         let credentials = plane.service_account_kubeconfig("default", "hub").await?;
@@ -137,11 +140,20 @@ impl Pods {
         Kubectl::new("hub", &kubeconfig, &self.dir.join("cache"))?.run(&arguments).await
     }
 
+    /// Returns the status of the first hub. Polling it with kubectl would take the CPU time that the hubs need.
+    async fn status(&self) -> Result<Value> {
+        let roots = reqwest::Certificate::from_pem_bundle(self.secret("hub-admin", "ca.crt").await?.as_bytes())?;
+        let client = reqwest::Client::builder().tls_certs_only(roots).no_proxy().timeout(REQUEST_TIME_MAX).build()?;
+        let request = client.get(format!("https://{}/hub/status", self.address(0)));
+        let response = request.bearer_auth(self.secret("hub-admin", "token").await?).send().await?;
+        Ok(response.error_for_status()?.json().await?)
+    }
+
     /// Waits until the first `replicas` Pods are the only members and all vote. Returns the hub cluster ID and the
     /// node IDs by ordinal.
     pub(super) async fn formed(&self, replicas: usize) -> Result<(String, Vec<u64>)> {
         wait_until(WAIT_DEADLINE * 2, format!("{replicas} voters"), async || {
-            let status: Value = serde_json::from_str(&self.hub_kubectl(0, &["get", "--raw", "/hub/status"]).await?)?;
+            let status: Value = self.status().await?;
             let hubs = status["status"]["hubs"].as_array().context("no hubs")?;
             let voter = |ordinal: usize| {
                 let hub = hubs.iter().find(|hub| hub["name"] == format!("hub-{ordinal}"))?;
