@@ -23,6 +23,8 @@ proptest! {
     }
 }
 
+type SwapStep = fn(&Path) -> std::io::Result<()>;
+
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -57,13 +59,13 @@ async fn an_interrupted_recovery_is_undone_or_finished() {
     recover(&config(&new)).await.unwrap();
     assert_ne!(cluster_of(&new), cluster_of(&old));
 
-    let steps: [&dyn Fn(&Path) -> std::io::Result<()>; 6] = [
-        &|data| fs::rename(data.join(STAGING), data.join(COMMITTED)),
-        &|data| fs::remove_file(data.join("store/STORE")),
-        &|data| fs::remove_dir_all(data.join("store")),
-        &|data| fs::remove_dir_all(data.join("snapshots")),
-        &|data| fs::rename(data.join(COMMITTED).join("snapshots"), data.join("snapshots")),
-        &|data| fs::rename(data.join(COMMITTED).join("store"), data.join("store")),
+    let steps: [SwapStep; 6] = [
+        |data| fs::rename(data.join(STAGING), data.join(COMMITTED)),
+        |data| fs::remove_file(data.join("store/STORE")),
+        |data| fs::remove_dir_all(data.join("store")),
+        |data| fs::remove_dir_all(data.join("snapshots")),
+        |data| fs::rename(data.join(COMMITTED).join("snapshots"), data.join("snapshots")),
+        |data| fs::rename(data.join(COMMITTED).join("store"), data.join("store")),
     ];
     for taken in 0..=steps.len() {
         let data = folder.path().join(taken.to_string());
