@@ -1,6 +1,5 @@
 awaitRestore: true
 operatorKey: {existingSecret: keys, key: operator}
-ipFamilies: [IPv6]
 metrics: {enabled: false}
 networkPolicy: {enabled: false}
 podDisruptionBudget: {enabled: false}
