@@ -73,15 +73,6 @@ pub fn sync_directory(folder: &Path) -> Result<(), StoreError> {
     File::open(folder).and_then(|handle| handle.sync_all()).map_err(StoreError::io("sync the directory", folder))
 }
 
-/// Restricts an existing directory to mode 0700. A failure is only logged, because a mounted volume may belong to
-/// another user.
-pub fn keep_private(folder: &Path) {
-    let is_open = std::fs::metadata(folder).is_ok_and(|found| found.permissions().mode() & 0o077 != 0);
-    if is_open && let Err(error) = std::fs::set_permissions(folder, Permissions::from_mode(0o700)) {
-        tracing::warn!(folder = %folder.display(), %error, "the data directory is accessible to other users and its mode cannot be changed; set it to 0700");
-    }
-}
-
 /// Fails if the file system of `folder` has less than `needed` bytes free. The directory need not exist yet.
 pub fn check_free(folder: &Path, needed: u64) -> Result<(), StoreError> {
     let free = free(folder)?;
