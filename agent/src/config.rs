@@ -101,10 +101,10 @@ pub enum LogFormat {
 pub struct Token(String);
 
 impl Token {
-    /// Creates a token from a string, trimming surrounding whitespace.
+    /// Creates a token from a string, trimming a byte order mark and surrounding whitespace.
     #[must_use]
     pub fn new(text: &str) -> Self {
-        Self(text.trim().to_owned())
+        Self(text.trim_start_matches('\u{feff}').trim().to_owned())
     }
 
     /// Returns whether this is a reusable fleet token, which registers a new Cluster.
@@ -509,6 +509,11 @@ mod tests {
         check(shared(), "shared");
         check(Flags { token_file: Some(path), ..shared() }, "from a file");
         check(Flags { token: Some(Token::new("own")), ..shared() }, "own");
+    }
+
+    #[test]
+    fn a_token_may_be_saved_by_a_windows_editor() {
+        assert_eq!(Token::new("\u{feff}wlf_abc\r\n").reveal(), "wlf_abc");
     }
 
     #[test]

@@ -16,6 +16,9 @@ pub(crate) fn initial_password(config: &Config, salt: [u8; 16]) -> anyhow::Resul
     let Some(path) = &config.initial_admin_password_file else { return Ok(None) };
     let failed = || format!("cannot use initial_admin_password_file {}", path.display());
     let text = secret_files::read_to_string(path).with_context(failed)?;
+    if [":$2a$", ":$2b$", ":$2y$"].iter().any(|hash| text.contains(hash)) {
+        anyhow::bail!("{}: the file is a line from htpasswd; remove the user name and the colon", failed());
+    }
     AdminPassword::new(text.trim_end_matches(['\r', '\n']), salt).map(Some).with_context(failed)
 }
 

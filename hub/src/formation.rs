@@ -28,7 +28,7 @@ use anyhow::bail;
 use tokio::time::{Instant, sleep, timeout};
 use windlass_store::StoreId;
 
-pub(crate) use self::installation::StatefulSetFlags;
+pub(crate) use self::installation::{STATEFUL_SET_VARIABLE, StatefulSetFlags};
 use self::{
     installation::{Installation, Observation},
     rules::{Pod, PodStep, Volume, WaitReason, next_step},

@@ -119,18 +119,22 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
             made.missing
         )?;
     }
+    let (exclude_agents, page, start) = if std::env::var_os(crate::formation::STATEFUL_SET_VARIABLE).is_some() {
+        let start = "This Pod's hub starts automatically, or its log shows the command that starts it.".to_owned();
+        ("set the chart value agents.blocked", "Install on Kubernetes", start)
+    } else {
+        let start = format!("Then start the hub at an address that the agents already use:\n  {serve}");
+        ("start the hub with a temporary --listen-agents address", "Back up and restore", start)
+    };
     writeln!(
         talk,
         "\nWarning: any Application may be synced to the older manifests in the backup, for example while it waits \
          for a rollout step or while Git is unreachable. With `prune`, it then deletes resources that were added \
          after the backup. Agents keep resources that may contain data, such as PersistentVolumeClaims, unless the \
          agent is an older version or has lost its checkpoint (its saved state). To prevent all deletions, first \
-         start the hub with a temporary --listen-agents address, and turn off `prune` for all Applications. Turn it \
-         on again when each Application is Synced to its newest commit. The manual's page \"Back up and restore\" \
-         has the commands.\n\n\
-         Then start the hub at an address that the agents already use:"
+         {exclude_agents}, and turn off `prune` for all Applications. Turn it on again when each Application is \
+         Synced to its newest commit. The manual's page \"{page}\" has the commands.\n\n{start}"
     )?;
-    writeln!(talk, "  {serve}")?;
     writeln!(talk, "Do not start any hub of the old hub cluster again.")?;
     Ok(())
 }

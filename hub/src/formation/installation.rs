@@ -10,6 +10,9 @@ use super::{
 };
 use crate::config::Config;
 
+/// The environment variable that is set in the Pods of a StatefulSet.
+pub(crate) const STATEFUL_SET_VARIABLE: &str = "WINDLASS_HUB_STATEFUL_SET";
+
 /// The key of the founding record in its Secret.
 const RECORD_KEY: &str = "record";
 /// The annotation with which an operator chooses the Pod whose data becomes the hub cluster.
@@ -19,7 +22,7 @@ const RECOVER_FROM: &str = "windlass.io/recover-from";
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StatefulSetFlags {
     /// Found or join the hub cluster of this StatefulSet through the Kubernetes API. --name must be the Pod's name.
-    #[arg(long, env = "WINDLASS_HUB_STATEFUL_SET", value_name = "NAME", conflicts_with_all = ["join", "node"])]
+    #[arg(long, env = STATEFUL_SET_VARIABLE, value_name = "NAME", conflicts_with_all = ["join", "node"])]
     pub(crate) stateful_set: Option<String>,
     /// Copy the operator key from this Secret to --operator-key-file. The founding hub creates a missing Secret.
     #[arg(long, env = "WINDLASS_HUB_OPERATOR_KEY_SECRET", value_name = "NAME", requires = "stateful_set")]
@@ -139,7 +142,8 @@ impl<'a> Installation<'a> {
             }
             WaitReason::Leader => format!(
                 "waiting for the leader of the existing hub cluster to admit this Pod; it will not found a second hub \
-                 cluster. If most volumes are lost, run `{}`. If all are lost, run `{restore}`. To start again without \
+                 cluster. No action is needed while most hubs have their volumes. If most volumes are lost, run `{}`. \
+                 If all are lost, run `{restore}`. To start again without \
                  any data, delete all volumes and run `kubectl -n {namespace} delete secret {}`",
                 self.recover_command("SURVIVING_POD"),
                 self.record_secret()

@@ -21,9 +21,10 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path).inspect(|_| protect(path))
 }
 
-/// Reads a secret file as text, and applies [`protect`] to it.
+/// Reads a secret file as text, and applies [`protect`] to it. A byte order mark is not part of the text.
 pub fn read_to_string(path: &Path) -> io::Result<String> {
-    fs::read_to_string(path).inspect(|_| protect(path))
+    let text = fs::read_to_string(path).inspect(|_| protect(path))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// Removes the access of other users from a secret file or a data directory, if the process is allowed to.
@@ -84,6 +85,13 @@ const fn is_secret_volume(_path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_the_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "\u{feff}secret").unwrap();
+        assert_eq!(read_to_string(file.path()).unwrap(), "secret");
+    }
 
     #[test]
     fn files_keep_their_group_and_directories_do_not() {

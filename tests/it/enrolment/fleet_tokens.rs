@@ -116,7 +116,7 @@ fn a_requested_cluster_exists_only_after_its_approval() -> Result<()> {
         cluster(&hub, &format!("approve lab-1 --key {key}"), 0).await?;
         cluster(&hub, "reject lab-2", 0).await?;
         agents[1].until_refused("was rejected").await?;
-        cluster(&hub, "fleet-token revoke labs", 0).await?;
+        cluster(&hub, "fleet-token revoke misspelt labs", 1).await?;
         cluster(&hub, "approve lab-3", 1).await?;
         agents[2].until_refused("revoked").await?;
         hub.connected("lab-1").await?;

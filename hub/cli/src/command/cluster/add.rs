@@ -97,7 +97,7 @@ pub(crate) struct TokenOptions {
     #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
     pub(super) image: String,
     /// Hub address for the agent to connect to; can be repeated [default: the addresses that the hubs advertise]
-    #[arg(long = "hub", value_name = "HOST:PORT")]
+    #[arg(long = "hub", value_name = "HOST:PORT", value_parser = hub_address)]
     hubs: Vec<String>,
     /// Print the join token as JSON or YAML, instead of a command
     #[arg(short, long, value_enum)]
@@ -186,6 +186,12 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err("expected KEY=VALUE".to_owned()),
     }
+}
+
+pub(super) fn hub_address(text: &str) -> Result<String, String> {
+    let has_port = text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let is_valid = has_port && !text.contains('/');
+    is_valid.then(|| text.to_owned()).ok_or_else(|| "expected HOST:PORT, such as hub.example.com:7443".to_owned())
 }
 
 fn duration(text: &str) -> Result<u64, String> {

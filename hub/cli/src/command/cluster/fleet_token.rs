@@ -6,12 +6,20 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_hub_core::fleet_tokens::{FleetGrant, TOKEN_USES_MAX};
-use windlass_protocol::{json, percent, time::Millis};
+use windlass_protocol::{
+    json, percent,
+    resource::{CONTROL_NAMESPACE, Kind},
+    time::Millis,
+};
 
-use super::{add::pair, join::Join};
+use super::{
+    add::{hub_address, pair},
+    join::Join,
+};
 use crate::{
-    client::Client,
+    client::{Client, path},
     command::list::{self, Columns},
+    failure::Failure,
     output::{Document, ListFormat, Output},
     view,
 };
@@ -50,7 +58,7 @@ pub(crate) struct Create {
     /// Name of the fleet token, for lists and the audit log
     name: String,
     /// Glob that the name of each new cluster must match, such as 'store-*'
-    #[arg(long, value_name = "GLOB")]
+    #[arg(long, value_name = "GLOB", value_parser = name_pattern)]
     name_pattern: String,
     /// Number of agents that can use the token
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=i64::from(TOKEN_USES_MAX)))]
@@ -62,7 +70,7 @@ pub(crate) struct Create {
     #[arg(short, long = "label", value_name = "KEY=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
     /// Label that an agent may set to a value that matches the glob; can be repeated
-    #[arg(long = "allow-label", value_name = "KEY=GLOB", value_parser = pair)]
+    #[arg(long = "allow-label", value_name = "KEY=GLOB", value_parser = label_pattern)]
     allowed_labels: Vec<(String, String)>,
     /// Project to reserve the new clusters for
     #[arg(long, value_name = "PROJECT")]
@@ -71,7 +79,7 @@ pub(crate) struct Create {
     #[arg(long)]
     require_approval: bool,
     /// Hub address for the agents to connect to; can be repeated [default: the addresses that the hubs advertise]
-    #[arg(long = "hub", value_name = "HOST:PORT")]
+    #[arg(long = "hub", value_name = "HOST:PORT", value_parser = hub_address)]
     hubs: Vec<String>,
     /// Print the token as JSON or YAML, instead of a command
     #[arg(short, long, value_enum)]
@@ -89,13 +97,62 @@ pub(super) async fn run(client: &Client, command: FleetTokenCommand, output: &mu
             };
             list::print(output, format, &columns, tokens, list::plain_name, row)
         }
-        FleetTokenCommand::Revoke { names } => {
-            for name in names {
-                client.delete(&format!("{TOKENS_PATH}/{}", percent::encode(&name)), &json!({})).await?;
-                output.line(format!("fleet token '{name}' revoked"))?;
-            }
-            Ok(())
+        FleetTokenCommand::Revoke { names } => revoke(client, &names, output).await,
+    }
+}
+
+/// Tries every name, so that one typo leaves no other token active.
+async fn revoke(client: &Client, names: &[String], output: &mut Output) -> Result<()> {
+    let mut failures = Vec::new();
+    for name in names {
+        match client.delete(&format!("{TOKENS_PATH}/{}", percent::encode(name)), &json!({})).await {
+            Ok(_) => output.line(format!("fleet token '{name}' revoked"))?,
+            Err(error) => failures.push(anyhow::Error::from(error).context(format!("cannot revoke '{name}'"))),
         }
+    }
+    let last = failures.pop();
+    failures.iter().for_each(|error| output.print_message(format!("error: {error:#}")));
+    last.map_or(Ok(()), Err)
+}
+
+fn by_key(flag: &str, pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Failure> {
+    let mut map = BTreeMap::new();
+    for (key, value) in pairs {
+        if map.insert(key.clone(), value).is_some() {
+            let advice = format!("to let agents choose a value, pass --allow-label '{key}={{ONE,OTHER}}'");
+            return Err(Failure::usage(format!("{flag} has the key {key} more than once: {advice}")));
+        }
+    }
+    Ok(map)
+}
+
+/// Returns the first character of a glob that is neither syntax nor valid in the strings that the glob is for.
+fn unmatchable(glob: &str, is_valid: impl Fn(char) -> bool) -> Option<char> {
+    let mut depth = 0_usize;
+    glob.chars().find(|letter| {
+        match letter {
+            '{' => depth += 1,
+            '}' => depth = depth.saturating_sub(1),
+            ',' => return depth == 0,
+            '*' | '?' | '[' | ']' | '!' | '-' | '.' => {}
+            _ => return !is_valid(*letter),
+        }
+        false
+    })
+}
+
+fn name_pattern(text: &str) -> Result<String, String> {
+    match unmatchable(text, |letter| letter.is_ascii_lowercase() || letter.is_ascii_digit()) {
+        None => Ok(text.to_owned()),
+        Some(letter) => Err(format!("no cluster name contains {letter:?}; use a glob such as '{{store,plant}}-*'")),
+    }
+}
+
+fn label_pattern(text: &str) -> Result<(String, String), String> {
+    let (key, glob) = pair(text)?;
+    match unmatchable(&glob, |letter| letter.is_ascii_alphanumeric() || letter == '_') {
+        None => Ok((key, glob)),
+        Some(letter) => Err(format!("no label value contains {letter:?}; use a glob such as '{key}={{eu,us}}'")),
     }
 }
 
@@ -104,8 +161,8 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
     let grant = FleetGrant {
         name_pattern: options.name_pattern,
         max_uses,
-        labels: BTreeMap::from_iter(options.labels),
-        allowed_labels: BTreeMap::from_iter(options.allowed_labels),
+        labels: by_key("--label", options.labels)?,
+        allowed_labels: by_key("--allow-label", options.allowed_labels)?,
         project: options.project.unwrap_or_default(),
         needs_approval: options.require_approval,
     };
@@ -113,6 +170,12 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
         json!({"apiVersion": "windlass.io/v1alpha1", "kind": "FleetToken", "metadata": {"name": name}, "spec": grant});
     json::set(&mut request, &["spec", "expirationSeconds"], json!(options.expires));
     let mut token = client.create(TOKENS_PATH, &request).await?;
+    let project = Some(grant.project.as_str()).filter(|project| !project.is_empty());
+    if project.is_some()
+        && matches!(client.find(&path(Kind::AppProject, Some(CONTROL_NAMESPACE), project)).await, Ok(None))
+    {
+        output.print_message(format!("Warning: the project {} does not exist", grant.project));
+    }
     if !options.hubs.is_empty() {
         json::set(&mut token, &["status", "hubs"], json!(options.hubs));
     }
@@ -158,6 +221,16 @@ fn lifetime(text: &str) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn settings_that_cannot_work_are_refused() {
+        assert!(["store-*", "{a,b}-[0-9]?", "eu.[!x]*"].iter().all(|glob| name_pattern(glob).is_ok()));
+        assert!(["Store-*", "^store-.*$", "a-*,b-*", "a_*"].iter().all(|glob| name_pattern(glob).is_err()));
+        assert!(label_pattern("region={EU,us_1}").is_ok() && label_pattern("region=eu,us").is_err());
+        assert!(by_key("--label", ["a=1", "a=2"].map(|text| pair(text).unwrap()).to_vec()).is_err());
+        assert!(["hub:7443", "[::1]:7443"].iter().all(|address| hub_address(address).is_ok()));
+        assert!(["hub", "https://hub:7443", ":7443"].iter().all(|address| hub_address(address).is_err()));
+    }
 
     #[test]
     fn a_lifetime_is_a_duration_or_days() {
