@@ -31,6 +31,7 @@ use windlass_store::StoreId;
 pub(crate) use self::installation::{STATEFUL_SET_VARIABLE, StatefulSetFlags};
 use self::{
     installation::{Installation, Observation},
+    record::ordinal_of,
     rules::{Pod, PodStep, Volume, WaitReason, next_step},
 };
 use crate::{config::Config, group::join::join_as, node::Node, recovery::recover, stop::Stopper};
@@ -75,6 +76,7 @@ pub(crate) async fn serve(
         was_leader: false,
         problem: RepeatedWarning::default(),
         secrets_problem: RepeatedWarning::default(),
+        choice_problem: RepeatedWarning::default(),
     };
     let stop = stopper.requested();
     while stop.run_until_cancelled(Box::pin(hub.prepare())).await.is_some() {
@@ -112,6 +114,7 @@ struct PodHub<'a> {
     was_leader: bool,
     problem: RepeatedWarning,
     secrets_problem: RepeatedWarning,
+    choice_problem: RepeatedWarning,
 }
 
 impl PodHub<'_> {
@@ -161,6 +164,7 @@ impl PodHub<'_> {
 
     fn decide(&mut self, volume: Volume, observed: &Observation) -> PodStep {
         self.has_observed = true;
+        self.check_choice(&volume, observed);
         let is_named = observed.record.recover_from.as_deref() == Some(self.installation.pod);
         self.chosen_since = is_named.then(|| self.chosen_since.unwrap_or_else(Instant::now));
         let pod = Pod {
@@ -172,6 +176,18 @@ impl PodHub<'_> {
                 && self.lacks_majority(),
         };
         next_step(&pod, &observed.record, observed.replicas)
+    }
+
+    /// Warns about a request to recover that no Pod will carry out.
+    fn check_choice(&mut self, volume: &Volume, observed: &Observation) {
+        let Some(chosen) = &observed.record.recover_from else { return };
+        let reason = match ordinal_of(self.installation.stateful_set, chosen) {
+            Some(ordinal) if ordinal == self.installation.ordinal && *volume == Volume::Empty => "its volume is empty",
+            Some(ordinal) if ordinal < observed.replicas => return,
+            _ => "the StatefulSet has no such Pod",
+        };
+        let command = self.installation.recover_command("SURVIVING_POD");
+        self.choice_problem.log(format!("cannot recover from {chosen}, because {reason}; run `{command}`"));
     }
 
     fn lacks_majority(&self) -> bool {

@@ -122,6 +122,10 @@ fn lost_volumes_never_found_a_second_hub_cluster() -> Result<()> {
         pods.lose(&[0])?;
         pods.start([0])?;
         let line = pods.wait_for_line(0, WAITS_FOR_LEADER).await?;
+        for (pod, reason) in [("hub-0", "its volume is empty"), ("other-2", "has no such Pod")] {
+            choose(&pods, &line, pod).await?;
+            pods.wait_for_line(0, reason).await?;
+        }
         choose(&pods, &line, "hub-2").await?;
         pods.wait_for_line(2, "recovered").await?;
         wait_until(WAIT_DEADLINE, "the new record", async || {
@@ -155,6 +159,10 @@ fn a_single_hub_without_its_volume_waits_for_a_restore() -> Result<()> {
         pods.start([0])?;
         let (cluster, _) = pods.formed(1).await?;
         pods.write("kept").await?;
+        let key = pods.secret("hub-operator-key", "key").await?;
+        pods.plane.kubectl(&["delete", "secret", "hub-operator-key"]).await?;
+        pods.wait_for_line(0, "created it again").await?;
+        ensure!(pods.secret("hub-operator-key", "key").await? == key);
         let backup = pods.dir.join("backup");
         let mut command = Command::new(Binaries::locate()?.path("windlass")?);
         command.args(["admin", "backup"]).arg(&backup).env("WINDLASS_KUBECONFIG", pods.dir.join("admin.kubeconfig"));

@@ -192,57 +192,68 @@ impl Session<'_> {
             }
             let timer = self.machine.poll_timeout().map(|at| clock.instant(at));
             tokio::select! {
-                Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
-                () = shared.repair.notified() => {
-                    self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
-                    self.uplink.position = Position::default();
-                    return Ok(SessionEnd::Repair);
-                }
-                frame = control.recv::<HubControl>() => {
-                    let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
-                    self.machine.handle_control(frame)?;
-                }
-                frame = blobs.recv::<BlobReply>() => {
-                    let frame = frame?.context("the hub closed the stream on which it sends manifests to the agent")?;
-                    self.machine.handle_blob(frame)?;
-                }
-                frame = receipts.recv::<ReceiptReply>() => {
-                    let frame = frame?.context("the hub closed the stream on which the agent sends status reports")?;
-                    self.machine.handle_receipt_reply(&frame);
-                }
-                () = sleep_until(timer.unwrap_or(hello_by)), if timer.is_some() => {
-                    self.machine.handle_timeout(clock.now());
-                }
-                () = sleep_until(hello_by), if !self.connected => {
-                    return Err(anyhow!("the hub completed the TLS handshake but did not start the session within {} s", HELLO_DEADLINE.as_secs()));
-                }
-                answer = &mut facts, if self.connected && !facts_known => {
-                    facts_known = true;
-                    let known = answer.ok().and_then(Result::ok).or_else(|| self.uplink.facts.take());
-                    self.uplink.facts = Some(known.unwrap_or_else(|| serde_json::json!({})));
-                    self.send_facts().await?;
-                }
-                Ok(()) = unseen.changed(), if facts_known => {
-                    if unseen.borrow_and_update().is_none() {
-                        // The API server is reachable again, and may have been upgraded.
-                        facts.set(ask());
-                        facts_known = false;
-                    }
-                    self.send_facts().await?;
-                }
-                () = sleep_until(self.renewal), if self.connected => {
-                    self.renewal = Instant::now() + RENEWAL_CHECK;
-                    // The disk has recovered: a failed write would have ended this session by now.
-                    let has_recovered = asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
-                    self.update_facts(has_recovered).await?;
-                    self.renew_when_due().await?;
-                    if facts_known && asked.elapsed() >= FACTS_PERIOD {
-                        // New CRDs may have been installed.
-                        (asked, facts_known) = (Instant::now(), false);
-                        facts.set(ask());
-                    }
-                }
-            }
+                            Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
+                            () = shared.repair.notified() => {
+                                self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
+                                self.uplink.position = Position::default();
+                                return Ok(SessionEnd::Repair);
+                            }
+                            frame = control.recv::<HubControl>() => {
+                                let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
+                                self.warn_about_older_epoch(&frame);
+            self.machine.handle_control(frame)?;
+                            }
+                            frame = blobs.recv::<BlobReply>() => {
+                                let frame = frame?.context("the hub closed the stream on which it sends manifests to the agent")?;
+                                self.machine.handle_blob(frame)?;
+                            }
+                            frame = receipts.recv::<ReceiptReply>() => {
+                                let frame = frame?.context("the hub closed the stream on which the agent sends status reports")?;
+                                self.machine.handle_receipt_reply(&frame);
+                            }
+                            () = sleep_until(timer.unwrap_or(hello_by)), if timer.is_some() => {
+                                self.machine.handle_timeout(clock.now());
+                            }
+                            () = sleep_until(hello_by), if !self.connected => {
+                                return Err(anyhow!("the hub completed the TLS handshake but did not start the session within {} s", HELLO_DEADLINE.as_secs()));
+                            }
+                            answer = &mut facts, if self.connected && !facts_known => {
+                                facts_known = true;
+                                let known = answer.ok().and_then(Result::ok).or_else(|| self.uplink.facts.take());
+                                self.uplink.facts = Some(known.unwrap_or_else(|| serde_json::json!({})));
+                                self.send_facts().await?;
+                            }
+                            Ok(()) = unseen.changed(), if facts_known => {
+                                if unseen.borrow_and_update().is_none() {
+                                    // The API server is reachable again, and may have been upgraded.
+                                    facts.set(ask());
+                                    facts_known = false;
+                                }
+                                self.send_facts().await?;
+                            }
+                            () = sleep_until(self.renewal), if self.connected => {
+                                self.renewal = Instant::now() + RENEWAL_CHECK;
+                                // The disk has recovered: a failed write would have ended this session by now.
+                                let has_recovered = asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
+                                self.update_facts(has_recovered).await?;
+                                self.renew_when_due().await?;
+                                if facts_known && asked.elapsed() >= FACTS_PERIOD {
+                                    // New CRDs may have been installed.
+                                    (asked, facts_known) = (Instant::now(), false);
+                                    facts.set(ask());
+                                }
+                            }
+                        }
+        }
+    }
+
+    fn warn_about_older_epoch(&self, message: &HubControl) {
+        if matches!(message, HubControl::Hello { epoch, .. } if *epoch < self.uplink.position.epoch) {
+            tracing::error!(
+                hub = self.hub,
+                "this hub belongs to a hub cluster that a restore or recovery has replaced, so the agent ignores its \
+                 desired state; stop that hub"
+            );
         }
     }
 

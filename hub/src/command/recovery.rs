@@ -3,7 +3,10 @@
 use std::{io::Write as _, path::PathBuf};
 
 use clap::Args;
-use windlass_hub_state::{replica::wall_clock, trust::operator_key};
+use windlass_hub_state::{
+    replica::wall_clock,
+    trust::{keys_in_file, operator_key},
+};
 
 use crate::{
     admin_access::printable_token,
@@ -152,7 +155,8 @@ impl VerifyFlags {
 pub(super) async fn verify_backup(config: Config, flags: VerifyFlags) -> anyhow::Result<()> {
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
     let verifying = tokio::task::spawn_blocking(move || -> anyhow::Result<_> {
-        let sealer = operator_key(&config.trust(), None)?;
+        // A restore has only the key file, so the verification must not use other keys of this hub.
+        let sealer = keys_in_file(&config.operator_key_file)?;
         Ok(verify(open_source(&source, &settings)?, &sealer)?)
     });
     let found = verifying.await??;

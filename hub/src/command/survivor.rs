@@ -56,6 +56,10 @@ fn recover(config: &Config, code: RecoveryCode, access: AdminAccess, runtime: &H
     let (data, mut out) = (config.data.display(), std::io::stdout());
     match match_code(&config.data, code)? {
         CodeMatch::Pending => {}
+        CodeMatch::Done if matches!(access, AdminAccess::NewToken) => bail!(
+            "no admin token was created, because this hub has already been recovered with this code. To get a token, \
+             run `windlass-hub recover` for a new code, and confirm that code with --new-admin-token"
+        ),
         CodeMatch::Done => {
             writeln!(out, "This hub has already been recovered with this code. Nothing was changed.")?;
             return Ok(());

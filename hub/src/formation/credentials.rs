@@ -30,22 +30,33 @@ const IN_CLUSTER: &str = "in-cluster";
 /// The lifetime of a join token for the `in-cluster` agent. An unused token is replaced after half of it.
 const AGENT_TOKEN_LIFE: Duration = Duration::from_secs(3_600);
 
-/// Copies the operator key from its Secret to the key file, if the key comes from a Secret that exists.
+/// Keeps the key file equal to the operator key's Secret, if the key comes from a Secret.
+///
+/// The key file disappears with the Pod, so it must never hide that the Secret is unusable. A deleted Secret is created
+/// again from the file. Invalid content is copied, so that `windlass hub status` reports it.
 pub(super) async fn copy_operator_key(installation: &Installation<'_>) -> anyhow::Result<()> {
     let Some(name) = &installation.flags.operator_key_secret else { return Ok(()) };
-    let secret = installation.namespace.read(name).await?;
+    let mut secret = installation.namespace.read(name).await?;
     let path = &installation.config.operator_key_file;
-    let Some(text) = secret.get(OPERATOR_KEY) else {
-        bail!(
-            "the Secret {name} is missing or has no key {OPERATOR_KEY:?}: create it from your copy of the operator \
-             key. A hub cannot start without it, so do not delete a running Pod"
-        );
-    };
-    Sealer::parse(&text).with_context(|| format!("the Secret {name} contains no valid operator key"))?;
-    if fs::read_to_string(path).ok().as_ref() != Some(&text) {
+    let copy = fs::read_to_string(path).ok();
+    if !secret.exists() {
+        let Some(copy) = copy.filter(|copy| Sealer::parse(copy).is_ok()) else {
+            bail!(
+                "the Secret {name} does not exist: create it with your copy of the operator key in the key \
+                 {OPERATOR_KEY:?}. A hub cannot start without it, so do not delete a running Pod"
+            );
+        };
+        secret.set(OPERATOR_KEY, Some(&copy));
+        installation.namespace.write(&secret).await?;
+        tracing::warn!(secret = name, "the Secret with the operator key was deleted; created it again");
+        return Ok(());
+    }
+    let text = secret.get(OPERATOR_KEY).unwrap_or_default();
+    let parsed = Sealer::parse(&text);
+    if copy.map_or(parsed.is_ok(), |copy| copy != text) {
         write_private(path, text.as_bytes())?;
     }
-    Ok(())
+    parsed.map(drop).with_context(|| format!("the Secret {name} has no valid operator key in {OPERATOR_KEY:?}"))
 }
 
 /// Creates a hub cluster on the volume, marked as never served.

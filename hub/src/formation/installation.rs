@@ -119,7 +119,11 @@ impl<'a> Installation<'a> {
 
     /// Returns the command that makes the data of `pod` the hub cluster.
     pub(super) fn recover_command(&self, pod: &str) -> String {
-        format!("kubectl -n {} annotate secret {} {RECOVER_FROM}={pod}", self.namespace.name, self.record_secret())
+        format!(
+            "kubectl -n {} annotate --overwrite secret {} {RECOVER_FROM}={pod}",
+            self.namespace.name,
+            self.record_secret()
+        )
     }
 
     /// Returns the log message for a hub that waits, with the operator's next step.

@@ -310,7 +310,6 @@ impl Trust {
 /// Returns [`TrustError::OperatorKey`] if the file is missing or invalid.
 pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES]>) -> Result<Arc<Sealer>, TrustError> {
     let path = &config.operator_key_file;
-    let bad = |message: String| TrustError::OperatorKey { path: path.clone(), message };
     if let (Some(key), false) = (create, path.exists()) {
         if let Some(parent) = path.parent() {
             make_folder(parent)?;
@@ -318,9 +317,18 @@ pub fn operator_key(config: &TrustConfig, create: Option<[u8; OPERATOR_KEY_BYTES
         let text = hex::encode(&key);
         write_private(path, format!("{text}\n").as_bytes())?;
     }
-    let sealer = Sealer::parse(&read_key_file(path)?).map_err(|error| bad(error.to_string()))?;
+    let sealer = keys_in_file(path)?;
     rekeying::load_previous_keys(config, &sealer)?;
     Ok(Arc::new(sealer))
+}
+
+/// Loads only the keys in an operator key file, without the older keys that a hub keeps during a rotation.
+///
+/// # Errors
+/// Returns [`TrustError::OperatorKey`] if the file is missing or invalid.
+pub fn keys_in_file(path: &Path) -> Result<Sealer, TrustError> {
+    let bad = |message: String| TrustError::OperatorKey { path: path.to_owned(), message };
+    Sealer::parse(&read_key_file(path)?).map_err(|error| bad(error.to_string()))
 }
 
 /// Reads the operator key file.

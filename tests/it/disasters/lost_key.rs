@@ -12,7 +12,7 @@ use windlass_protocol::json;
 use windlass_tests::{WAIT_DEADLINE, scenario, wait_until};
 
 use super::{Runbook, create_secret, expect_secret};
-use crate::backup::{group, text};
+use crate::backup::{group, run, text};
 
 const KEYS: &str = "/apis/windlass.io/v1alpha1/hubkeys";
 /// The timeout for re-encrypting a disk. A hub first waits for pending writes, and takes two snapshots.
@@ -41,12 +41,26 @@ fn hubs_restart_right_after_the_rotation_and_end_up_without_the_lost_key() -> Re
         fs::create_dir(&backups)?;
         let mut runbook = Runbook::read("The operator key is lost", &group, 0, &kubeconfig)?;
         runbook.set("/backups/", &format!("{}/", text(&backups)?));
-        fs::remove_file(group.folder().join("operator.key"))?;
+        let (key_file, old_backup) = (group.folder().join("operator.key"), group.folder().join("old.windlass-backup"));
+        run("windlass", &kubeconfig, &["admin", "backup", text(&old_backup)?])?.expect_success()?;
+        fs::remove_file(&key_file)?;
         runbook.run(1, "").await?.succeeded("")?;
         // A slow hub may not have reported the new key yet, which the command's error says.
         wait_until(WAIT_DEADLINE, "the rotation", async || runbook.run(2, "").await?.succeeded("").map(Some)).await?;
         restart_and_read(&mut group, &delivery, &site).await?;
         runbook.run(3, "").await?.succeeded("")?;
+        // The hub still has the lost key on its disk, but a restore would not.
+        let data = group.data(0);
+        let verify = [
+            "verify-backup",
+            "--data",
+            text(&data)?,
+            "--operator-key-file",
+            text(&key_file)?,
+            "--backup",
+            text(&old_backup)?,
+        ];
+        run("windlass-hub", &kubeconfig, &verify)?.expect_failure(&[&lost])?;
 
         wait_until(REENCRYPTION_TIME_MAX, "the end of the re-encryption", async || {
             Ok((group.api().get(0, KEYS).await?["status"]["done"] == true).then_some(()))
