@@ -155,7 +155,8 @@ impl Survey {
             running.is_empty(),
             "cannot recover this hub while other hubs respond: {}. Run `windlass hub status` against them. If they \
              have a leader, no recovery is needed: replace the lost hubs. Otherwise stop all surviving hubs, and \
-             recover only the one with the newest last write",
+             recover only the one with the newest last write. In a StatefulSet, leave the Pods running, and name that \
+             Pod in the annotation windlass.io/recover-from",
             running.join(", ")
         );
         Ok(())

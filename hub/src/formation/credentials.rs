@@ -53,7 +53,7 @@ pub(super) async fn copy_operator_key(installation: &Installation<'_>) -> anyhow
     }
     let text = secret.get(OPERATOR_KEY).unwrap_or_default();
     let parsed = Sealer::parse(&text);
-    if copy.map_or(parsed.is_ok(), |copy| copy != text) {
+    if copy.map_or_else(|| parsed.is_ok(), |copy| copy != text) {
         write_private(path, text.as_bytes())?;
     }
     parsed.map(drop).with_context(|| format!("the Secret {name} has no valid operator key in {OPERATOR_KEY:?}"))

@@ -1,5 +1,7 @@
 //! Turns a token from the hub into the command or the manifests that start an agent.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use serde_json::Value;
 use windlass_protocol::json;
@@ -23,7 +25,10 @@ impl<'a> Join<'a> {
     /// # Errors
     /// The response contains no hub address for the agent.
     pub(super) fn of(cluster: &'a str, token: &'a Value) -> Result<Self> {
-        let hubs: Vec<&str> = view::items(token, &["status", "hubs"]).filter_map(Value::as_str).collect();
+        let mut hubs: Vec<&str> = view::items(token, &["status", "hubs"]).filter_map(Value::as_str).collect();
+        // Hubs behind one load balancer all advertise its address.
+        let mut seen = BTreeSet::new();
+        hubs.retain(|hub| seen.insert(*hub));
         if hubs.is_empty() {
             return Err(Failure::new("the hub advertises no address for agents: pass one with --hub HOST:PORT").into());
         }
@@ -117,7 +122,7 @@ mod tests {
     const PIN: &str = "sha256:00ff";
 
     fn token() -> Value {
-        json!({"status": {"token": "wj.abc", "rootPin": PIN, "hubs": ["hub-1:7443", "[::1]:7443"]}})
+        json!({"status": {"token": "wj.abc", "rootPin": PIN, "hubs": ["hub-1:7443", "[::1]:7443", "hub-1:7443"]}})
     }
 
     #[test]

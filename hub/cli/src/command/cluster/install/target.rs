@@ -118,7 +118,11 @@ impl TargetCluster {
             facts.enrolled_uids.insert(uid.to_owned());
             if !facts.has_agent() {
                 let holder = json::text(lease, &["spec", "holderIdentity"]);
-                facts.foreign_agent = Some(format!("the agent {holder} manages this cluster from outside"));
+                let (name, seconds) = (view::qualified(lease), LEASE_AGE_MAX.as_secs());
+                facts.foreign_agent = Some(format!(
+                    "the agent {holder} has renewed the Lease {name} within the last {seconds} s (if that agent is \
+                     gone, delete the Lease)"
+                ));
             }
         }
         facts.enrolled_uids.remove("");
