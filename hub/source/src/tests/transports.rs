@@ -95,7 +95,12 @@ async fn old_protocol_versions_return_the_same_files() {
 #[tokio::test]
 async fn ssh_supports_common_key_types_and_older_ciphers() {
     let (work, (_dir, sources)) = (Work::new(), start());
-    let settings = "Ciphers aes256-ctr\nMACs hmac-sha2-256\nKexAlgorithms diffie-hellman-group-exchange-sha256";
+    // Without moduli, sshd uses an 8192-bit group, which takes a debug build long enough to time out.
+    let settings = concat!(
+        "Ciphers aes256-ctr\nMACs hmac-sha2-256\nKexAlgorithms diffie-hellman-group-exchange-sha256\nModuliFile \"",
+        env!("CARGO_MANIFEST_DIR"),
+        "/src/tests/moduli\""
+    );
     let Some((sshd, mut repository)) = over_ssh(&work, settings).await else { return };
     for (host, user) in [("rsa", "-t rsa -b 2048 -m PEM"), ("ecdsa", "-t ecdsa")] {
         let known = sshd.dir.path().join("known_hosts");
