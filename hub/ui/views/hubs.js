@@ -85,7 +85,18 @@ function members(cluster) {
 }
 
 /** @param {Record<string, string | undefined>} data the data of the status ConfigMap */
-function backup({ lastSuccess, lastBytes, lastAddresses, lastMissing, lastFailure, lastError, attempts, nextAttempt, nextDue, retentionError }) {
+function backup({
+  lastSuccess,
+  lastBytes,
+  lastAddresses,
+  lastMissing,
+  lastFailure,
+  lastError,
+  attempts,
+  nextAttempt,
+  nextDue,
+  retentionError,
+}) {
   if (!lastSuccess && !lastFailure) {
     return notice("warn", "No scheduled backup has run", "To schedule backups, add a [backup] section to the configuration of every hub.");
   }
