@@ -15,9 +15,11 @@ struct Adapter {
     places: &'static [&'static str],
 }
 
-const ADAPTERS: [Adapter; 13] = [
+const ADAPTERS: [Adapter; 15] = [
     Adapter { crates: &["quinn", "rustls", "rcgen", "tokio_rustls", "x509_parser"], places: &["protocol/transport"] },
     Adapter { crates: &["prometheus_client"], places: &["protocol/metrics"] },
+    Adapter { crates: &["zstd"], places: &["protocol/compression"] },
+    Adapter { crates: &["age"], places: &["protocol/encryption"] },
     Adapter { crates: &["bincode"], places: &["protocol/src/codec"] },
     Adapter {
         crates: &["serde_saphyr", "saphyr", "granit_parser", "serde_yaml", "serde_yml", "yaml_rust2"],

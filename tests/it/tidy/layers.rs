@@ -6,10 +6,14 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
-const ALLOWED: [(&str, &[&str]); 28] = [
+const ALLOWED: [(&str, &[&str]); 32] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
     ("windlass-metrics", &["windlass-transport"]),
+    ("windlass-compression", &[]),
+    ("windlass-encryption", &[]),
+    ("windlass-airgap", &["windlass-protocol", "windlass-transport", "windlass-compression", "windlass-encryption"]),
+    ("windlass-images", &["windlass-protocol", "windlass-transport"]),
     ("windlass-hub-metrics", &["windlass-protocol", "windlass-metrics", "windlass-hub-core", "windlass-rollout"]),
     ("windlass-template", &["windlass-protocol"]),
     ("windlass-fields", &["windlass-protocol"]),
@@ -88,6 +92,8 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     (
         "windlass-hub",
         &[
+            "windlass-airgap",
+            "windlass-compression",
             "windlass-metrics",
             "windlass-hub-metrics",
             "windlass-protocol",
@@ -109,11 +115,23 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     ),
     (
         "windlass-agent",
-        &["windlass-protocol", "windlass-metrics", "windlass-transport", "windlass-engine", "windlass-interpreter"],
+        &[
+            "windlass-airgap",
+            "windlass-compression",
+            "windlass-encryption",
+            "windlass-images",
+            "windlass-protocol",
+            "windlass-metrics",
+            "windlass-transport",
+            "windlass-engine",
+            "windlass-interpreter",
+        ],
     ),
     (
         "windlass",
         &[
+            "windlass-airgap",
+            "windlass-images",
             "windlass-protocol",
             "windlass-transport",
             "windlass-source",

@@ -1,0 +1,1 @@
+//! The files that are carried to and from air-gapped sites.

@@ -1,0 +1,1 @@
+//! zstd compression and deltas.

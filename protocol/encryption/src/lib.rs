@@ -1,0 +1,1 @@
+//! Encryption to the age key of an agent.

@@ -1,0 +1,1 @@
+//! Copies container images between registries and OCI layouts.
