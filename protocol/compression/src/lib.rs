@@ -1,1 +1,91 @@
-//! zstd compression and deltas.
+//! zstd compression, and deltas between two versions of the same content.
+//!
+//! A delta is a zstd frame that uses the older version as its prefix, like the output of `zstd --patch-from`. An empty
+//! base therefore results in an ordinary frame.
+//!
+//! Invariant: decompression returns exactly the compressed content or an error, and never returns more than the
+//! caller's limit. Every frame has its content's size and checksum, so a wrong base is an error too.
+//!
+//! One build always produces the same frame for the same input. Different Windlass versions may not.
+
+use zstd::zstd_safe::{self, CCtx, CParameter, DCtx};
+
+/// The compression level. Higher levels need much more time and memory, and gain little on manifests.
+const LEVEL: i32 = 6;
+/// The base 2 logarithm of the smallest window that zstd supports.
+const WINDOW_LOG_MIN: u32 = 10;
+/// The base 2 logarithm of the largest window that zstd decoders accept by default.
+const WINDOW_LOG_MAX: u32 = 27;
+/// The size of a base in bytes above which long-distance matching is used. The ordinary match finder forgets the start
+/// of a large base.
+const LONG_BASE_BYTES: usize = 128 << 10;
+
+/// The reason why content could not be compressed or decompressed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CompressionError {
+    /// zstd failed to compress, which happens only without enough memory.
+    #[error("cannot compress: {0}")]
+    Failed(&'static str),
+    /// The frame is damaged, or was compressed against another base.
+    #[error("the compressed data is damaged: {0}")]
+    Damaged(&'static str),
+    /// The frame declares more content than the caller accepts.
+    #[error("the compressed data expands to {bytes} bytes, which exceeds the limit of {limit} bytes")]
+    TooLarge { bytes: u64, limit: usize },
+}
+
+/// Returns `content` as one zstd frame.
+pub fn compress(content: &[u8]) -> Result<Vec<u8>, CompressionError> {
+    compress_delta(&[], content)
+}
+
+/// Returns the content of a frame from [`compress`], if it has at most `limit` bytes.
+pub fn decompress(frame: &[u8], limit: usize) -> Result<Vec<u8>, CompressionError> {
+    decompress_delta(&[], frame, limit)
+}
+
+/// Returns `content` as one zstd frame that refers to `base` for the parts that both have in common.
+pub fn compress_delta(base: &[u8], content: &[u8]) -> Result<Vec<u8>, CompressionError> {
+    let failed = |code| CompressionError::Failed(zstd_safe::get_error_name(code));
+    let mut context = CCtx::try_create().ok_or(CompressionError::Failed("out of memory"))?;
+    context.set_parameter(CParameter::CompressionLevel(LEVEL)).map_err(failed)?;
+    context.set_parameter(CParameter::ChecksumFlag(true)).map_err(failed)?;
+    if !base.is_empty() {
+        let window = window_log(base.len().saturating_add(content.len()));
+        context.set_parameter(CParameter::WindowLog(window)).map_err(failed)?;
+        context.set_parameter(CParameter::EnableLongDistanceMatching(base.len() > LONG_BASE_BYTES)).map_err(failed)?;
+        context.ref_prefix(base).map_err(failed)?;
+    }
+    let mut frame: Vec<u8> = Vec::with_capacity(zstd_safe::compress_bound(content.len()));
+    context.compress2(&mut frame, content).map_err(failed)?;
+    frame.shrink_to_fit();
+    Ok(frame)
+}
+
+/// Returns the content of a frame from [`compress_delta`] with the same `base`, if it has at most `limit` bytes.
+pub fn decompress_delta(base: &[u8], frame: &[u8], limit: usize) -> Result<Vec<u8>, CompressionError> {
+    let damaged = |code| CompressionError::Damaged(zstd_safe::get_error_name(code));
+    let Ok(Some(bytes)) = zstd_safe::get_frame_content_size(frame) else {
+        return Err(CompressionError::Damaged("it does not start with a zstd header that declares its size"));
+    };
+    let size = usize::try_from(bytes).ok().filter(|size| *size <= limit);
+    let size = size.ok_or(CompressionError::TooLarge { bytes, limit })?;
+    let mut context = DCtx::try_create().ok_or(CompressionError::Failed("out of memory"))?;
+    if !base.is_empty() {
+        context.ref_prefix(base).map_err(damaged)?;
+    }
+    let mut content: Vec<u8> = Vec::with_capacity(size);
+    context.decompress(&mut content, frame).map_err(damaged)?;
+    if content.len() != size {
+        return Err(CompressionError::Damaged("its size differs from the size in its header"));
+    }
+    Ok(content)
+}
+
+/// Returns the base 2 logarithm of the smallest supported window that covers `bytes`.
+fn window_log(bytes: usize) -> u32 {
+    (usize::BITS - bytes.leading_zeros()).clamp(WINDOW_LOG_MIN, WINDOW_LOG_MAX)
+}
+
+#[cfg(test)]
+mod tests;

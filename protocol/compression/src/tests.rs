@@ -1,0 +1,70 @@
+//! Tests that frames decompress to exactly their content, or fail.
+
+use proptest::prelude::*;
+
+use super::*;
+
+/// Returns bytes that cannot be compressed.
+fn noise(length: usize) -> Vec<u8> {
+    let mut state = 0x9E37_79B9_7F4A_7C15_u64;
+    let mut next = || {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        state.to_be_bytes()[0]
+    };
+    (0..length).map(|_| next()).collect()
+}
+
+fn bytes() -> impl Strategy<Value = Vec<u8>> {
+    prop::collection::vec(0_u8..8, 0..2000)
+}
+
+#[test]
+fn a_small_change_of_large_content_has_a_small_delta() {
+    for (length, budget) in [(1000, 100), (100_000, 200), (200_000, 200), (4 << 20, 2000)] {
+        let base = noise(length);
+        let mut content = base.clone();
+        content.insert(length / 2, 1);
+        let delta = compress_delta(&base, &content).unwrap();
+        assert!(delta.len() < budget, "{} bytes for a change in {length}", delta.len());
+        assert!(decompress_delta(&base, &delta, content.len()).unwrap() == content);
+    }
+}
+
+#[test]
+fn content_above_the_limit_is_refused() {
+    let frame = compress(&[0; 100_000]).unwrap();
+    assert_eq!(decompress(&frame, 99_999), Err(CompressionError::TooLarge { bytes: 100_000, limit: 99_999 }));
+    // The limit also applies if further frames follow the one whose size was checked.
+    assert!(matches!(decompress(&frame.repeat(2), 100_000), Err(CompressionError::Damaged(_))));
+}
+
+#[test]
+fn a_wrong_base_is_detected() {
+    let base = noise(1000);
+    let delta = compress_delta(&base, &base).unwrap();
+    for wrong in [&[0; 1000][..], &[]] {
+        assert!(matches!(decompress_delta(wrong, &delta, 1000), Err(CompressionError::Damaged(_))));
+    }
+}
+
+proptest! {
+    #[test]
+    fn frames_decompress_to_their_content(base in bytes(), content in bytes()) {
+        prop_assert_eq!(&decompress(&compress(&content).unwrap(), content.len()).unwrap(), &content);
+        let delta = compress_delta(&base, &content).unwrap();
+        prop_assert_eq!(decompress_delta(&base, &delta, content.len()).unwrap(), content);
+    }
+
+    #[test]
+    fn a_damaged_frame_never_has_other_content(base in bytes(), content in bytes(), at: usize, byte: u8) {
+        let mut delta = compress_delta(&base, &content).unwrap();
+        let at = at % delta.len();
+        prop_assert!(decompress_delta(&base, &delta[..at], 4000).is_err());
+        delta[at] = byte;
+        if let Ok(result) = decompress_delta(&base, &delta, 4000) {
+            prop_assert_eq!(result, content);
+        }
+    }
+}
