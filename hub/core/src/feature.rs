@@ -87,6 +87,8 @@ pub enum Feature {
     SyncCounts,
     /// The names of removed Clusters are remembered, so that a fleet token needs approval to reuse one.
     RemovedClusterNames,
+    /// A Cluster can be air-gapped.
+    AirGaps,
 }
 
 impl Feature {
@@ -136,6 +138,7 @@ impl Feature {
             | Self::StampedOperations
             | Self::Notifications
             | Self::SyncCounts
+            | Self::AirGaps
             | Self::RemovedClusterNames => 7,
         }
     }

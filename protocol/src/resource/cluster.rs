@@ -33,6 +33,9 @@ pub struct ClusterSpec {
     /// The project that the cluster is reserved for. Empty means none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub project: String,
+    /// Whether the cluster has no link to the hub, so that exports and reports are carried instead.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub air_gapped: bool,
 }
 
 /// The connection status of a Cluster.

@@ -15,6 +15,7 @@ mod authority;
 mod key;
 mod peer;
 mod rotation;
+mod signature;
 mod spiffe;
 mod trust;
 

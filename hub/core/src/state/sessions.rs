@@ -9,6 +9,7 @@ use windlass_protocol::{
 };
 
 use super::{ObjectKey, State};
+use crate::feature::Feature;
 
 impl State {
     /// Returns why a process with this key may not have a session, or `None` if it may.
@@ -20,6 +21,18 @@ impl State {
             Dismissal::Standby { newest, .. } => (incarnation < newest).then_some(Dismissal::Superseded { newest }),
             refusal => Some(refusal),
         }
+    }
+
+    /// Returns whether the Cluster with this UID has `spec.airGapped` set, so that the hub expects no session.
+    #[must_use]
+    pub fn is_air_gapped(&self, cluster: &str) -> bool {
+        let Some(record) = self.cluster(cluster).filter(|_| self.has(Feature::AirGaps)) else { return false };
+        let object = self.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
+        // The search avoids parsing the objects of connected clusters.
+        object.is_some_and(|object| {
+            object.body.contains("\"airGapped\"")
+                && json::at(&object.value(), &["spec", "airGapped"]).is_some_and(|value| value.as_bool() == Some(true))
+        })
     }
 
     /// Returns the response for a standby agent with this key that asks whether the cluster has an active agent.

@@ -124,7 +124,7 @@ async fn destinations(client: &Client) -> Result<Option<Destinations>> {
         return Ok(None);
     }
     let entry = |cluster: &Value| {
-        let ClusterSpec { servers, project } = spec_of(cluster)?;
+        let ClusterSpec { servers, project, .. } = spec_of(cluster)?;
         let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).unwrap_or_default().to_owned();
         Ok(ClusterEntry { name: manifest::name(cluster).to_owned(), servers, project, alias })
     };
