@@ -10,6 +10,8 @@
 //!
 //! This module does no I/O; the hub connection calls [`Reporter::next_upload`].
 
+mod deltas;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_engine::{DeletionProgress, StatusView};
@@ -17,11 +19,15 @@ use windlass_protocol::{
     checks::CHECKS_CAPABILITY,
     clock::ClockOffset,
     ids::{Digest, NamespacedName, ReceiptSeq},
-    message::{AssignmentReceipt, CHUNK_BYTES, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY, Receipt, ReceiptUpload},
+    message::{
+        AssignmentReceipt, CHUNK_BYTES, COMPRESSED_MESSAGES_CAPABILITY, RECEIPT_MESSAGE_MAX, RELEASE_HEALTH_CAPABILITY,
+        Receipt, ReceiptUpload,
+    },
     status::{HealthStatus, SyncStatus},
     time::Millis,
 };
 
+use self::deltas::SentDetails;
 use crate::limits::Limits;
 
 /// The maximum number of status reports per upload. The hub accepts up to 500.
@@ -40,6 +46,7 @@ pub(crate) struct Reporter {
     /// The total size in bytes of the queued detailed statuses.
     detail_bytes: u64,
     assignments: BTreeMap<NamespacedName, Entry>,
+    sent_details: SentDetails,
     /// The newest status of each Application. Unlike `assignments`, it is kept when reports must be repeated.
     statuses: BTreeMap<NamespacedName, (SyncStatus, HealthStatus)>,
     /// The sequence number of the newest queued result for each Application and check.
@@ -100,6 +107,7 @@ pub(crate) struct Cursor {
     /// Whether the hub supports the results of rollout checks.
     takes_checks: bool,
     takes_release_health: bool,
+    pub(crate) takes_compression: bool,
 }
 
 impl Cursor {
@@ -109,6 +117,7 @@ impl Cursor {
             sent: None,
             takes_checks: knows(CHECKS_CAPABILITY),
             takes_release_health: knows(RELEASE_HEALTH_CAPABILITY),
+            takes_compression: knows(COMPRESSED_MESSAGES_CAPABILITY),
         }
     }
 }
@@ -121,6 +130,7 @@ impl Reporter {
             waiting: BTreeMap::new(),
             detail_bytes: 0,
             assignments: BTreeMap::new(),
+            sent_details: SentDetails::default(),
             statuses: BTreeMap::new(),
             checks: BTreeMap::new(),
             dropped: 0,
@@ -135,7 +145,7 @@ impl Reporter {
 
     /// Like [`Self::next_upload`], but stamps each report with the time of sending, using the clock offset from when
     /// the report was created. A difference from the hub's time then indicates clock skew, not queueing delay.
-    pub(crate) fn next_stamped_upload(&self, cursor: &mut Cursor, now: Millis) -> Option<Vec<ReceiptUpload>> {
+    pub(crate) fn next_stamped_upload(&mut self, cursor: &mut Cursor, now: Millis) -> Option<Vec<ReceiptUpload>> {
         let mut uploads = self.next_upload(cursor)?;
         for upload in &mut uploads {
             let ReceiptUpload::Receipts { receipts } = upload else { continue };
@@ -153,6 +163,7 @@ impl Reporter {
     /// Forgets which statuses were reported, so that all are reported again. The hub may have lost them, for example in
     /// a restore.
     pub(crate) fn report_all_again(&mut self) {
+        self.sent_details = SentDetails::default();
         for entry in self.assignments.values_mut() {
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
@@ -164,6 +175,7 @@ impl Reporter {
         self.statuses.insert(view.application.clone(), (view.sync, view.health));
         let entry = self.assignments.entry(view.application.clone()).or_default();
         if entry.told().is_some_and(|told| told.uid != view.uid) {
+            self.sent_details.forget(&view.application);
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
         for ended in view.ended.iter().filter(|ended| view.operation.as_ref() != Some(ended)) {
@@ -228,6 +240,7 @@ impl Reporter {
     /// Reports that the deletion of an Application has finished, and drops its queued status report.
     pub(crate) fn ended(&mut self, application: &NamespacedName, uid: &str) {
         self.statuses.remove(application);
+        self.sent_details.forget(application);
         if let Some(seq) = self.assignments.remove(application).and_then(|entry| entry.waiting) {
             self.remove(seq);
         }
@@ -259,6 +272,7 @@ impl Reporter {
     /// Removes the reports up to `up_to`, which the hub has committed. Returns the name and uid of each Application
     /// whose finished deletion was among them.
     pub(crate) fn committed(&mut self, up_to: ReceiptSeq) -> Vec<(NamespacedName, String)> {
+        self.sent_details.record_commit(up_to);
         let done: Vec<ReceiptSeq> = self.waiting.range(..=up_to).map(|(seq, _)| *seq).collect();
         let mut ended = Vec::new();
         for seq in done {
@@ -282,7 +296,10 @@ impl Reporter {
     }
 
     /// Returns the next batch of reports after `cursor` and advances the cursor. Returns `None` if there are none.
-    pub(crate) fn next_upload(&self, cursor: &mut Cursor) -> Option<Vec<ReceiptUpload>> {
+    pub(crate) fn next_upload(&mut self, cursor: &mut Cursor) -> Option<Vec<ReceiptUpload>> {
+        if cursor.sent.is_none() {
+            self.sent_details.restart();
+        }
         let from = cursor.sent.map_or(ReceiptSeq::ZERO, ReceiptSeq::next);
         let mut uploads = Vec::new();
         let mut receipts = Vec::new();
@@ -290,10 +307,13 @@ impl Reporter {
         let takes_checks = cursor.takes_checks;
         let is_known = |waiting: &QueuedReport| takes_checks || !matches!(waiting.receipt, Receipt::Checked { .. });
         for (seq, waiting) in self.waiting.range(from..).filter(|(_, waiting)| is_known(waiting)).take(BATCH) {
-            if let Some((digest, content)) = &waiting.detail
-                && sent.insert(*digest)
-            {
-                uploads.extend(chunks(*digest, content));
+            if let (Some((digest, content)), Some(report)) = (&waiting.detail, waiting.receipt.assignment()) {
+                if cursor.takes_compression {
+                    uploads.extend(self.sent_details.encode(&report.application, *seq, *digest, content));
+                } else if sent.insert(*digest) {
+                    self.sent_details.forget(&report.application);
+                    uploads.extend(chunks(*digest, content));
+                }
                 bytes = bytes.saturating_add(content.len());
             }
             let receipt = waiting.receipt.clone();

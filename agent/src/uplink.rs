@@ -11,6 +11,7 @@ mod renew;
 mod round;
 mod session;
 mod standby;
+mod uploads;
 
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 

@@ -6,6 +6,7 @@
 
 mod ask;
 mod balance;
+mod bandwidth;
 mod contact;
 mod enrol;
 mod outbox;
@@ -204,6 +205,11 @@ impl Gateway {
     }
 
     fn route(&self, effect: &Effect) {
+        if let Effect::Object(change) = effect
+            && bandwidth::is_changed_by(change)
+        {
+            self.registry.send(&change.object.uid, &SessionCommand::Rules);
+        }
         match effect {
             Effect::Object(change) => match affected_clusters(&self.replica.state(), change) {
                 AffectedClusters::All => self.registry.send_all(&SessionCommand::Rules),

@@ -3,11 +3,12 @@
 
 use crate::{
     ask,
+    bandwidth::BANDWIDTH_CAPABILITY,
     checks::{CHECKS_CAPABILITY, COMPLETE_RESULTS_CAPABILITY},
     clock::TIME_CAPABILITY,
     message::{
-        DISMISSAL_CAPABILITY, ENDED_CAPABILITY, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN,
-        RELEASE_HEALTH_CAPABILITY,
+        COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, ENDED_CAPABILITY, Hello, PROTOCOL_VERSION,
+        PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY,
     },
 };
 
@@ -32,6 +33,15 @@ pub fn hello(software: &str) -> Hello {
         capabilities: CAPABILITIES.iter().map(|name| (*name).to_owned()).collect(),
         software: software.to_owned(),
     }
+}
+
+/// Returns the hello message of a peer that also unpacks compressed messages and limits its send rate. Both happen
+/// outside of the session state machines.
+#[must_use]
+pub fn hello_for_slow_links(software: &str) -> Hello {
+    let mut hello = hello(software);
+    hello.capabilities.extend([COMPRESSED_MESSAGES_CAPABILITY, BANDWIDTH_CAPABILITY].map(str::to_owned));
+    hello
 }
 
 /// The negotiated protocol version and capabilities.

@@ -22,6 +22,7 @@ pub mod application_status;
 pub mod ask;
 pub mod audit;
 pub mod backup;
+pub mod bandwidth;
 pub mod checks;
 pub mod clock;
 pub mod codec;

@@ -12,6 +12,7 @@
 //! Never remove, reorder or change a variant. Add a new variant behind a handshake capability instead. Manifests are
 //! sent as opaque bytes. `protocol/tests/golden.rs` pins the encoding.
 
+mod compression;
 mod dismissal;
 mod receipt;
 
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    compression::{COMPRESSED_MESSAGES_CAPABILITY, DetailBase},
     dismissal::{DISMISSAL_CAPABILITY, Dismissal, Occupancy},
     receipt::{AssignmentReceipt, OperationReport, RELEASE_HEALTH_CAPABILITY, Receipt, ReleaseHealth},
 };
@@ -86,6 +88,12 @@ pub enum AgentControl {
     Facts { facts: Json },
     /// Requests a new certificate for the key in this DER-encoded signing request.
     Renew { signing_request: Vec<u8> },
+    /// Another message of this type, compressed against the earlier ones on this stream. Only for peers with
+    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    Compressed {
+        #[serde(with = "crate::codec::as_bytes")]
+        frame: Vec<u8>,
+    },
 }
 
 /// A message from hub to agent on the control stream.
@@ -114,6 +122,15 @@ pub enum HubControl {
     /// Refuses or closes the session with a typed reason. It is always the last frame. Only for agents with
     /// [`DISMISSAL_CAPABILITY`].
     Dismissed(Dismissal),
+    /// Another message of this type, compressed against the earlier ones on this stream. Only for peers with
+    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    Compressed {
+        #[serde(with = "crate::codec::as_bytes")]
+        frame: Vec<u8>,
+    },
+    /// Sets or removes the limit for the rate at which the agent sends in this session. Only for agents with
+    /// [`BANDWIDTH_CAPABILITY`](crate::bandwidth::BANDWIDTH_CAPABILITY).
+    Bandwidth(Option<crate::bandwidth::Bandwidth>),
 }
 
 /// Whether an agent may retry after a refusal.
@@ -402,6 +419,19 @@ pub enum ReceiptUpload {
     Receipts { receipts: Vec<(ReceiptSeq, Receipt)> },
     /// A part, of at most [`CHUNK_BYTES`], of a [`Detail`] blob that a later status report references.
     Detail { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
+    /// Another message of this type, compressed against the earlier ones on this stream. Only for peers with
+    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    Compressed {
+        #[serde(with = "crate::codec::as_bytes")]
+        frame: Vec<u8>,
+    },
+    /// A whole [`Detail`] blob as one zstd frame, compressed against `base`. Only for hubs with
+    /// [`COMPRESSED_MESSAGES_CAPABILITY`].
+    CompressedDetail {
+        base: Option<DetailBase>,
+        #[serde(with = "crate::codec::as_bytes")]
+        frame: Vec<u8>,
+    },
 }
 
 /// A message from hub to agent on the status report stream.

@@ -70,6 +70,10 @@ fn announced_digest(hello: &Hello, prefix: &str) -> Option<Digest> {
     hello.capabilities.iter().find_map(|capability| capability.strip_prefix(prefix)?.parse().ok())
 }
 
+/// The error for a message that the caller handles itself if it has offered the capability.
+const NOT_NEGOTIATED: SessionError =
+    SessionError::Unexpected { message: "message", phase: "its capability has not been negotiated" };
+
 /// A protocol violation by the peer. The connection is closed with this error as the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {

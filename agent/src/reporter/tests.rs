@@ -36,7 +36,7 @@ fn reporter() -> Reporter {
 }
 
 /// Returns the sequence number, health and worst health of each report that a new connection would send.
-fn sent(reporter: &Reporter) -> Vec<(u64, HealthStatus, HealthStatus)> {
+fn sent(reporter: &mut Reporter) -> Vec<(u64, HealthStatus, HealthStatus)> {
     let mut cursor = Cursor::default();
     let mut all = Vec::new();
     while let Some(uploads) = reporter.next_upload(&mut cursor) {
@@ -58,18 +58,18 @@ fn only_changes_are_reported_and_the_worst_health_is_kept() {
     let mut reporter = reporter();
     reporter.offer(&view(Healthy), Millis(1));
     reporter.offer(&view(Healthy), Millis(2));
-    assert_eq!(sent(&reporter), [(1, Healthy, Healthy)]);
+    assert_eq!(sent(&mut reporter), [(1, Healthy, Healthy)]);
     reporter.offer(&view(Degraded), Millis(3));
     reporter.offer(&view(Healthy), Millis(4));
     assert_eq!(
-        sent(&reporter),
+        sent(&mut reporter),
         [(3, Healthy, Degraded)],
         "a newer report replaces the queued one and keeps its worst health"
     );
     reporter.committed(ReceiptSeq(3));
-    assert_eq!(sent(&reporter), []);
+    assert_eq!(sent(&mut reporter), []);
     reporter.offer(&view(Healthy), Millis(5));
-    assert_eq!(sent(&reporter), [], "nothing changed");
+    assert_eq!(sent(&mut reporter), [], "nothing changed");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_failure_between_two_reports_is_reported() {
     reporter.offer(&view(Healthy), Millis(1));
     reporter.committed(ReceiptSeq(1));
     reporter.offer(&StatusView { worst_health: Degraded, ..view(Healthy) }, Millis(2));
-    assert_eq!(sent(&reporter), [(2, Healthy, Degraded)]);
+    assert_eq!(sent(&mut reporter), [(2, Healthy, Degraded)]);
 }
 
 #[test]
@@ -87,15 +87,15 @@ fn details_are_rate_limited_except_at_the_end_of_an_operation() {
     let with = |text: &str, phase: Option<OperationPhase>| with_operation(text, phase, 0);
     let mut reporter = reporter();
     assert_eq!(reporter.offer(&with("a", None), Millis(0)), None);
-    assert_eq!(details(&reporter), 1);
+    assert_eq!(details(&mut reporter), 1);
     reporter.committed(ReceiptSeq(1));
     assert_eq!(reporter.offer(&with("b", Some(OperationPhase::Running)), Millis(1_000)), Some(Millis(10_000)));
-    assert_eq!(details(&reporter), 0);
+    assert_eq!(details(&mut reporter), 0);
     assert_eq!(reporter.offer(&with("c", Some(OperationPhase::Succeeded)), Millis(2_000)), None);
-    assert_eq!(details(&reporter), 1);
+    assert_eq!(details(&mut reporter), 1);
     assert_eq!(reporter.offer(&with("d", Some(OperationPhase::Succeeded)), Millis(3_000)), Some(Millis(12_000)));
     assert_eq!(reporter.offer(&with("d", Some(OperationPhase::Succeeded)), Millis(12_000)), None);
-    assert_eq!(details(&reporter), 1);
+    assert_eq!(details(&mut reporter), 1);
 }
 
 #[test]
@@ -105,22 +105,22 @@ fn the_first_failure_of_an_operation_is_reported_immediately() {
     assert_eq!(reporter.offer(&with("a", 0), Millis(0)), None);
     reporter.committed(ReceiptSeq(1));
     assert_eq!(reporter.offer(&with("b", 1), Millis(1_000)), None);
-    assert_eq!(details(&reporter), 1);
+    assert_eq!(details(&mut reporter), 1);
     reporter.committed(ReceiptSeq(2));
     assert_eq!(reporter.offer(&with("c", 2), Millis(2_000)), Some(Millis(11_000)), "later failures are rate-limited");
-    assert_eq!(details(&reporter), 0);
+    assert_eq!(details(&mut reporter), 0);
 }
 
 #[test]
 fn an_empty_status_does_not_delay_the_first_useful_detail() {
     let mut reporter = reporter();
     reporter.offer(&StatusView { sync: SyncStatus::Unknown, ..view(HealthStatus::Unknown) }, Millis(0));
-    assert_eq!(details(&reporter), 0);
+    assert_eq!(details(&mut reporter), 0);
     reporter.offer(&StatusView { sync: SyncStatus::OutOfSync, ..view(HealthStatus::Missing) }, Millis(100));
-    assert_eq!(details(&reporter), 1);
+    assert_eq!(details(&mut reporter), 1);
 }
 
-fn details(reporter: &Reporter) -> usize {
+fn details(reporter: &mut Reporter) -> usize {
     let uploads = reporter.next_upload(&mut Cursor::default()).unwrap_or_default();
     uploads.iter().filter(|upload| matches!(upload, ReceiptUpload::Detail { .. })).count()
 }
@@ -197,12 +197,12 @@ fn the_result_of_a_requested_operation_is_never_replaced() {
     let mut reporter = reporter();
     reporter.offer(&of(done.clone(), vec![done]), Millis(3));
     reporter.offer(&of(next, Vec::new()), Millis(4));
-    assert_eq!(sent(&reporter).len(), 2, "the result stays queued next to the newer report");
+    assert_eq!(sent(&mut reporter).len(), 2, "the result stays queued next to the newer report");
     reporter.committed(ReceiptSeq(2));
     // The next operation started before the previous one's result was reported.
     let (second, third) = (report(Some(2), 5, OperationPhase::Failed), report(None, 6, OperationPhase::Running));
     reporter.offer(&of(third, vec![second]), Millis(7));
-    assert_eq!(sent(&reporter).len(), 2);
+    assert_eq!(sent(&mut reporter).len(), 2);
 }
 
 #[test]
@@ -211,10 +211,10 @@ fn statuses_are_reported_again_to_a_restored_hub() {
     reporter.offer(&view(HealthStatus::Healthy), Millis(1));
     reporter.committed(ReceiptSeq(1));
     reporter.offer(&view(HealthStatus::Healthy), Millis(2));
-    assert_eq!(sent(&reporter), []);
+    assert_eq!(sent(&mut reporter), []);
     reporter.report_all_again();
     reporter.offer(&view(HealthStatus::Healthy), Millis(3));
-    assert_eq!(sent(&reporter).len(), 1);
+    assert_eq!(sent(&mut reporter).len(), 1);
 }
 
 #[test]

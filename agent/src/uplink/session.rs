@@ -6,12 +6,9 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow};
-use tokio::{
-    sync::Notify,
-    task::AbortHandle,
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
+use windlass_compression::MessageHistory;
 use windlass_metrics::GaugeGuard;
 use windlass_protocol::{
     handshake,
@@ -28,18 +25,16 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink};
+use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, uploads::Uploads};
 use crate::{
     ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
     clock::{Clock, SessionTime},
-    executor::{Command, ExecutorShared},
+    executor::Command,
     identity::IdentityRecord,
     reporter::Cursor,
 };
 
-/// The delay before resending status reports that the hub could not commit.
-const BUSY_WAIT: Duration = Duration::from_secs(2);
 /// The interval for checking whether the certificate is due for renewal. It is polled instead of using one long timer,
 /// because the clock may be changed.
 const RENEWAL_CHECK: Duration = Duration::from_secs(10);
@@ -62,6 +57,10 @@ struct Session<'a> {
     /// The stream for status reports. It is handed to the upload task once the hub has accepted the session.
     receipts: Option<FrameSender>,
     uploads: Option<Uploads>,
+    /// The history of the control messages from the hub.
+    received: MessageHistory,
+    /// The history of the control messages to the hub, if the hub supports compression.
+    sent: Option<MessageHistory>,
     connected: bool,
     /// Keeps the session in the metrics, from the moment that the hub accepts it.
     counted: Option<GaugeGuard<0>>,
@@ -75,18 +74,6 @@ struct Session<'a> {
     /// The time of the next check for certificate renewal.
     renewal: Instant,
     time: SessionTime,
-}
-
-/// A handle to the task that sends status reports. Dropping it stops the task.
-struct Uploads {
-    task: AbortHandle,
-    again: Arc<Notify>,
-}
-
-impl Drop for Uploads {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 /// Runs a session on a new connection, and returns the reason why it ended.
@@ -107,7 +94,7 @@ pub(super) async fn run(
         Err(error) => return SessionEnd::Failed { error, connected: false },
     };
     let Position { epoch, generation } = uplink.position;
-    let mut hello = handshake::hello(SOFTWARE);
+    let mut hello = handshake::hello_for_slow_links(SOFTWARE);
     if let Some(enrolled) = &record.enrolled {
         hello.capabilities.push(trust_capability(&enrolled.roots, &enrolled.hubs));
     }
@@ -126,6 +113,8 @@ pub(super) async fn run(
         blobs: blobs.0,
         receipts: Some(receipts.0),
         uploads: None,
+        received: MessageHistory::default(),
+        sent: None,
         connected: false,
         counted: None,
         connection: connection.clone(),
@@ -192,59 +181,67 @@ impl Session<'_> {
             }
             let timer = self.machine.poll_timeout().map(|at| clock.instant(at));
             tokio::select! {
-                            Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
-                            () = shared.repair.notified() => {
-                                self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
-                                self.uplink.position = Position::default();
-                                return Ok(SessionEnd::Repair);
-                            }
-                            frame = control.recv::<HubControl>() => {
-                                let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
-                                self.warn_about_older_epoch(&frame);
-            self.machine.handle_control(frame)?;
-                            }
-                            frame = blobs.recv::<BlobReply>() => {
-                                let frame = frame?.context("the hub closed the stream on which it sends manifests to the agent")?;
-                                self.machine.handle_blob(frame)?;
-                            }
-                            frame = receipts.recv::<ReceiptReply>() => {
-                                let frame = frame?.context("the hub closed the stream on which the agent sends status reports")?;
-                                self.machine.handle_receipt_reply(&frame);
-                            }
-                            () = sleep_until(timer.unwrap_or(hello_by)), if timer.is_some() => {
-                                self.machine.handle_timeout(clock.now());
-                            }
-                            () = sleep_until(hello_by), if !self.connected => {
-                                return Err(anyhow!("the hub completed the TLS handshake but did not start the session within {} s", HELLO_DEADLINE.as_secs()));
-                            }
-                            answer = &mut facts, if self.connected && !facts_known => {
-                                facts_known = true;
-                                let known = answer.ok().and_then(Result::ok).or_else(|| self.uplink.facts.take());
-                                self.uplink.facts = Some(known.unwrap_or_else(|| serde_json::json!({})));
-                                self.send_facts().await?;
-                            }
-                            Ok(()) = unseen.changed(), if facts_known => {
-                                if unseen.borrow_and_update().is_none() {
-                                    // The API server is reachable again, and may have been upgraded.
-                                    facts.set(ask());
-                                    facts_known = false;
-                                }
-                                self.send_facts().await?;
-                            }
-                            () = sleep_until(self.renewal), if self.connected => {
-                                self.renewal = Instant::now() + RENEWAL_CHECK;
-                                // The disk has recovered: a failed write would have ended this session by now.
-                                let has_recovered = asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
-                                self.update_facts(has_recovered).await?;
-                                self.renew_when_due().await?;
-                                if facts_known && asked.elapsed() >= FACTS_PERIOD {
-                                    // New CRDs may have been installed.
-                                    (asked, facts_known) = (Instant::now(), false);
-                                    facts.set(ask());
-                                }
-                            }
-                        }
+                Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
+                () = shared.repair.notified() => {
+                    self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
+                    self.uplink.position = Position::default();
+                    return Ok(SessionEnd::Repair);
+                }
+                frame = control.recv::<HubControl>() => {
+                    let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
+                    self.receive_control(frame)?;
+                }
+                frame = blobs.recv::<BlobReply>() => {
+                    let frame = frame?.context("the hub closed the stream on which it sends manifests to the agent")?;
+                    self.machine.handle_blob(frame)?;
+                }
+                frame = receipts.recv::<ReceiptReply>() => {
+                    let frame = frame?.context("the hub closed the stream on which the agent sends status reports")?;
+                    self.machine.handle_receipt_reply(&frame);
+                }
+                () = sleep_until(timer.unwrap_or(hello_by)), if timer.is_some() => {
+                    self.machine.handle_timeout(clock.now());
+                }
+                () = sleep_until(hello_by), if !self.connected => {
+                    return Err(anyhow!("the hub completed the TLS handshake but did not start the session within {} s", HELLO_DEADLINE.as_secs()));
+                }
+                answer = &mut facts, if self.connected && !facts_known => {
+                    facts_known = true;
+                    let known = answer.ok().and_then(Result::ok).or_else(|| self.uplink.facts.take());
+                    self.uplink.facts = Some(known.unwrap_or_else(|| serde_json::json!({})));
+                    self.send_facts().await?;
+                }
+                Ok(()) = unseen.changed(), if facts_known => {
+                    if unseen.borrow_and_update().is_none() {
+                        // The API server is reachable again, and may have been upgraded.
+                        facts.set(ask());
+                        facts_known = false;
+                    }
+                    self.send_facts().await?;
+                }
+                () = sleep_until(self.renewal), if self.connected => {
+                    self.renewal = Instant::now() + RENEWAL_CHECK;
+                    // The disk has recovered: a failed write would have ended this session by now.
+                    let has_recovered = asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
+                    self.update_facts(has_recovered).await?;
+                    self.renew_when_due().await?;
+                    if facts_known && asked.elapsed() >= FACTS_PERIOD {
+                        // New CRDs may have been installed.
+                        (asked, facts_known) = (Instant::now(), false);
+                        facts.set(ask());
+                    }
+                }
+            }
         }
+    }
+
+    fn receive_control(&mut self, message: HubControl) -> anyhow::Result<()> {
+        self.warn_about_older_epoch(&message);
+        match self.received.unpack(message)? {
+            HubControl::Bandwidth(limit) => self.connection.set_send_rate(limit),
+            message => self.machine.handle_control(message)?,
+        }
+        Ok(())
     }
 
     fn warn_about_older_epoch(&self, message: &HubControl) {
@@ -267,6 +264,7 @@ impl Session<'_> {
                     let cursor = Cursor::new(|capability| agreed.has_capability(capability));
                     tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected to the hub");
                     self.connected = true;
+                    self.sent = cursor.takes_compression.then(MessageHistory::default);
                     self.counted = Some(self.uplink.metrics.open_session());
                     self.time.connected(&agreed);
                     self.uplink.has_proven_key = false;
@@ -318,7 +316,7 @@ impl Session<'_> {
                 AgentAction::Committed(up_to) => self.committed(up_to).await?,
                 AgentAction::Busy => {
                     if let Some(uploads) = &self.uploads {
-                        uploads.again.notify_one();
+                        uploads.resend();
                     }
                 }
                 AgentAction::Leave(reason) => return Ok(Some(SessionEnd::Away(reason))),
@@ -411,7 +409,11 @@ impl Session<'_> {
                 json::set(&mut facts, &["trust", "issuedBelow"], root.to_string().into());
             }
         }
-        self.control.send(&AgentControl::Facts { facts: Json(facts) }).await?;
+        let mut message = AgentControl::Facts { facts: Json(facts) };
+        if let Some(history) = &mut self.sent {
+            message = history.pack(message);
+        }
+        self.control.send(&message).await?;
         Ok(())
     }
 
@@ -435,34 +437,4 @@ impl Session<'_> {
 /// Maps a random `u64` to a number between 0 and 1.
 fn fraction(random: u64) -> f64 {
     f64::from(u32::try_from(random >> 32).unwrap_or_default()) / f64::from(u32::MAX)
-}
-
-impl Uploads {
-    fn start(mut sender: FrameSender, shared: Arc<ExecutorShared>, beginning: Cursor) -> Self {
-        let again = Arc::new(Notify::new());
-        let restart = Arc::clone(&again);
-        let task = tokio::spawn(async move {
-            let mut cursor = beginning;
-            loop {
-                let uploads = shared.reporter().next_stamped_upload(&mut cursor, shared.time.clock().now());
-                if let Some(uploads) = uploads {
-                    for upload in uploads {
-                        if let Err(error) = sender.send(&upload).await {
-                            tracing::debug!(%error, "cannot send status reports to the hub");
-                            return;
-                        }
-                    }
-                    continue;
-                }
-                tokio::select! {
-                    () = shared.reports.notified() => {}
-                    () = restart.notified() => {
-                        sleep(BUSY_WAIT).await;
-                        cursor = beginning;
-                    }
-                }
-            }
-        });
-        Self { task: task.abort_handle(), again }
-    }
 }

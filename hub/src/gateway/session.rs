@@ -7,6 +7,7 @@
 
 mod admission;
 mod blobs;
+mod compression;
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -23,8 +24,8 @@ use windlass_protocol::{
     ask, handshake,
     ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq},
     message::{
-        AgentControl, BlobRequest, DISMISSAL_CAPABILITY, ENDED_CAPABILITY, FACTS_BYTES_MAX, GoAway, HubControl,
-        Receipt, ReceiptUpload, StreamOpen,
+        AgentControl, BlobRequest, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, ENDED_CAPABILITY,
+        FACTS_BYTES_MAX, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen,
     },
     session::{HubAction, HubSession},
 };
@@ -35,10 +36,11 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use self::{admission::refused, blobs::BlobStream};
+use self::{admission::refused, blobs::BlobStream, compression::Histories};
 use super::{
     CLOSE_TIMEOUT, Gateway, SessionCommand,
     ask::AgentClient,
+    bandwidth,
     enrol::positive,
     outbox::{CommitOutcome, RECEIPTS_BYTES_MAX},
     registry::Registration,
@@ -109,6 +111,10 @@ struct Session {
     /// committed.
     details: VecDeque<BlobLease>,
     storing: JoinSet<Result<BlobLease, BundleError>>,
+    /// The digests of the blobs that were added to `storing` since it was last empty.
+    unstored: Vec<Digest>,
+    /// The state of message compression, if the agent supports it.
+    histories: Option<Histories>,
     /// The time at which the agent's certificate expires and the session must end. A renewal in this session extends
     /// it.
     expiry: Instant,
@@ -152,6 +158,8 @@ pub(super) async fn serve(
         blobs: BlobStream::new(blobs),
         details: VecDeque::new(),
         storing: JoinSet::new(),
+        unstored: Vec::new(),
+        histories: None,
         expiry: Instant::now() + left,
         rules_at: Instant::now() + RULES_EVERY,
         time_at: Instant::now() + TIME_EVERY,
@@ -175,7 +183,7 @@ pub(super) async fn serve(
 fn machine(gateway: &Gateway, cluster: &str) -> HubSession {
     let state = gateway.replica.state();
     let generation = state.cluster(cluster).map(|record| record.generation).unwrap_or_default();
-    let hello = handshake::hello(concat!("windlass-hub/", env!("CARGO_PKG_VERSION")));
+    let hello = handshake::hello_for_slow_links(concat!("windlass-hub/", env!("CARGO_PKG_VERSION")));
     HubSession::new(hello, gateway.node, state.meta().epoch, generation)
 }
 
@@ -236,13 +244,13 @@ impl Session {
                 frame = streams.from_control.recv::<AgentControl>() => {
                     // This is also how an agent that was asked to move ends its session.
                     let Some(frame) = frame? else { bail!("the agent closed the control stream of its connection") };
-                    self.machine.handle_control(frame)?;
+                    self.receive_control(frame)?;
                 }
                 frame = streams.from_blobs.recv::<BlobRequest>(), if self.blobs.has_room() => {
                     self.machine.handle_blob_request(frame?.context("the agent closed the stream on which it receives manifests")?)?;
                 }
                 frame = streams.from_receipts.recv::<ReceiptUpload>(), if self.waiting.is_none() || self.gathers() => {
-                    self.machine.handle_receipts(frame?.context("the agent closed the stream on which it sends status reports")?)?;
+                    self.receive_upload(frame?.context("the agent closed the stream on which it sends status reports")?).await?;
                 }
             }
         }
@@ -313,6 +321,9 @@ impl Session {
 
     fn send_rules(&mut self, state: &State) {
         self.rules_at = Instant::now() + RULES_EVERY;
+        let limit = bandwidth::limit_of(state, &self.cluster);
+        self.connection.set_send_rate(limit);
+        self.machine.handle_bandwidth(limit);
         self.machine.reconsider_withheld();
         if let Some(rules) = self.gateway.rules.document(state, &self.cluster) {
             self.machine.handle_rules(&rules);
@@ -354,13 +365,14 @@ impl Session {
     async fn act(&mut self, streams: &mut Streams) -> anyhow::Result<()> {
         while let Some(action) = self.machine.poll() {
             match action {
-                HubAction::Control(message) => streams.control.send(&message).await?,
+                HubAction::Control(message) => streams.control.send(&self.pack(message)).await?,
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
                 HubAction::Admit { incarnation, agreed } => {
                     self.supports_requests = agreed.has_capability(ask::CAPABILITY);
                     self.enforces_scope = agreed.has_capability(ask::SCOPE_CAPABILITY);
                     self.takes_ended = agreed.has_capability(ENDED_CAPABILITY);
                     self.takes_dismissals = agreed.has_capability(DISMISSAL_CAPABILITY);
+                    self.histories = agreed.has_capability(COMPRESSED_MESSAGES_CAPABILITY).then(Histories::default);
                     self.admit(incarnation).await?;
                 }
                 HubAction::Acknowledged { epoch, generation } => {
@@ -374,9 +386,10 @@ impl Session {
                     self.commit(receipts);
                 }
                 HubAction::StoreDetail { digest, content } => {
-                    if self.storing.len() >= DETAILS_STORED_AT_ONCE {
-                        self.stored().await?;
+                    if self.unstored.len() >= DETAILS_STORED_AT_ONCE {
+                        while self.stored().await? {}
                     }
+                    self.unstored.push(digest);
                     let bundles = self.gateway.bundles.clone();
                     self.storing.spawn(async move { bundles.put_detail(digest, content).await });
                 }
@@ -422,7 +435,10 @@ impl Session {
 
     /// Waits until one status detail blob has been stored. Returns `false` if no write was in progress.
     async fn stored(&mut self) -> anyhow::Result<bool> {
-        let Some(stored) = self.storing.join_next().await else { return Ok(false) };
+        let Some(stored) = self.storing.join_next().await else {
+            self.unstored = Vec::new();
+            return Ok(false);
+        };
         let lease = stored
             .context("the agent's per-resource status could not be stored")?
             .context("the agent's per-resource status could not be stored")?;

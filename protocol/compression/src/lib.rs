@@ -8,7 +8,11 @@
 //!
 //! One build always produces the same frame for the same input. Different Windlass versions may not.
 
+mod messages;
+
 use zstd::zstd_safe::{self, CCtx, CParameter, DCtx};
+
+pub use self::messages::{Compressible, MessageHistory, UnpackError};
 
 /// The compression level. Higher levels need much more time and memory, and gain little on manifests.
 const LEVEL: i32 = 6;

@@ -235,6 +235,7 @@ impl AgentSession {
                 Ok(())
             }
             HubControl::Rules { digest, offset, total, content } => self.handle_rules(digest, offset, total, content),
+            HubControl::Compressed { .. } | HubControl::Bandwidth(_) => Err(super::NOT_NEGOTIATED),
             HubControl::Time { now } => {
                 self.actions.push_back(AgentAction::Time(now));
                 Ok(())

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use super::{SessionError, assembly::Assembly};
 use crate::{
     agent_feature::AgentFeature,
+    bandwidth::{BANDWIDTH_CAPABILITY, Bandwidth},
     clock::TIME_CAPABILITY,
     handshake::{self, NegotiatedProtocol},
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
@@ -90,6 +91,10 @@ pub struct HubSession {
     withheld_from: Option<(Epoch, Generation)>,
     /// Whether the agent supports [`HubControl::Time`].
     takes_time: bool,
+    /// Whether the agent supports [`HubControl::Bandwidth`].
+    takes_bandwidth: bool,
+    /// The rate limit that the agent has received in this session.
+    bandwidth: Option<Bandwidth>,
     actions: VecDeque<HubAction>,
 }
 
@@ -111,6 +116,8 @@ impl HubSession {
             missing_features: Vec::new(),
             withheld_from: None,
             takes_time: false,
+            takes_bandwidth: false,
+            bandwidth: None,
             actions: VecDeque::new(),
         }
     }
@@ -132,6 +139,7 @@ impl HubSession {
                 self.rules = super::announced_digest(&hello, super::RULES_CAPABILITY);
                 self.missing_features = AgentFeature::missing_from(&hello);
                 self.takes_time = agreed.has_capability(TIME_CAPABILITY);
+                self.takes_bandwidth = agreed.has_capability(BANDWIDTH_CAPABILITY);
                 self.phase = Phase::Admitting;
                 self.actions.push_back(HubAction::Admit { incarnation, agreed });
                 Ok(())
@@ -155,6 +163,7 @@ impl HubSession {
                 self.actions.push_back(HubAction::Facts(facts));
                 Ok(())
             }
+            (Phase::Ready, AgentControl::Compressed { .. }) => Err(super::NOT_NEGOTIATED),
             (Phase::Ready, AgentControl::Renew { signing_request }) => {
                 self.actions.push_back(HubAction::Renew(signing_request));
                 Ok(())
@@ -207,6 +216,14 @@ impl HubSession {
     pub fn handle_time(&mut self, now: Millis) {
         if self.phase == Phase::Ready && self.takes_time {
             self.actions.push_back(HubAction::Control(HubControl::Time { now }));
+        }
+    }
+
+    /// Sends the rate limit if it has changed and the agent supports it. Ignored before admission.
+    pub fn handle_bandwidth(&mut self, limit: Option<Bandwidth>) {
+        if self.phase == Phase::Ready && self.takes_bandwidth && self.bandwidth != limit {
+            self.bandwidth = limit;
+            self.actions.push_back(HubAction::Control(HubControl::Bandwidth(limit)));
         }
     }
 
@@ -283,6 +300,9 @@ impl HubSession {
                     return Err(SessionError::TooLarge { what: "receipt", size: limit + 1, limit });
                 }
                 self.actions.push_back(HubAction::Commit(receipts));
+            }
+            ReceiptUpload::Compressed { .. } | ReceiptUpload::CompressedDetail { .. } => {
+                return Err(super::NOT_NEGOTIATED);
             }
             ReceiptUpload::Detail { digest, offset, total, content } => {
                 if let Some((digest, content)) = self.detail.add(digest, offset, total, content)? {

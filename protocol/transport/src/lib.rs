@@ -31,6 +31,7 @@ pub mod stream;
 pub mod subjects;
 
 mod admission;
+mod throttle;
 mod tls;
 
 pub use tls::install_crypto_provider;

@@ -19,7 +19,10 @@ use tokio::{
 };
 use windlass_protocol::codec::{self, CodecError, FrameDecoder};
 
-use crate::endpoint::{CloseCode, Closed, FrameLimits, UnauthenticatedAllowance};
+use crate::{
+    endpoint::{CloseCode, Closed, FrameLimits, UnauthenticatedAllowance},
+    throttle::Throttle,
+};
 
 /// An error in sending or receiving a frame. The stream is unusable afterwards, unless the method documents otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,11 +78,12 @@ pub struct FrameSender {
     limits: FrameLimits,
     /// The unsent remainder of a frame whose send was cancelled.
     pending: Bytes,
+    throttle: Throttle,
 }
 
 impl FrameSender {
-    pub(crate) fn new(stream: quinn::SendStream, limits: FrameLimits) -> Self {
-        Self { stream, limits, pending: Bytes::new() }
+    pub(crate) fn new(stream: quinn::SendStream, limits: FrameLimits, throttle: Throttle) -> Self {
+        Self { stream, limits, pending: Bytes::new(), throttle }
     }
 
     /// Sends one value as a frame. Returns when the frame is in the connection's send buffer, which may be before it is
@@ -112,9 +116,10 @@ impl FrameSender {
             return Ok(());
         }
         let after = self.limits.send_deadline;
-        let deadline = deadline_in(after);
         while !self.pending.is_empty() {
-            match timeout_at(deadline, self.stream.write(&self.pending)).await {
+            let allowed = self.throttle.admit(self.pending.len()).await;
+            let slice = self.pending.slice(..allowed);
+            match timeout_at(deadline_in(after), self.stream.write(&slice)).await {
                 // There is no await between writing and advancing, so cancellation cannot cause bytes to be sent twice.
                 Ok(Ok(written)) => self.pending.advance(written),
                 Ok(Err(error)) => {

@@ -10,7 +10,7 @@ const ALLOWED: [(&str, &[&str]); 32] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
     ("windlass-metrics", &["windlass-transport"]),
-    ("windlass-compression", &[]),
+    ("windlass-compression", &["windlass-protocol"]),
     ("windlass-encryption", &[]),
     ("windlass-airgap", &["windlass-protocol", "windlass-transport", "windlass-compression", "windlass-encryption"]),
     ("windlass-images", &["windlass-protocol", "windlass-transport"]),

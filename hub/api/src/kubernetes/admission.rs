@@ -15,6 +15,7 @@ use windlass_hub_core::{
 };
 use windlass_hub_state::{calendar, replica::wall_clock, sealing::Sealer};
 use windlass_protocol::{
+    bandwidth::{BANDWIDTH_ANNOTATION, Bandwidth},
     ids::StateRevision,
     json,
     resource::{FieldError, Kind},
@@ -127,6 +128,7 @@ pub(crate) fn check(
         errors.retain(|error| !before.contains(error));
     }
     errors.extend(immutable_changes(key, value, old));
+    errors.extend(invalid_bandwidth(key, value, old));
     if !errors.is_empty() {
         errors.extend(other_policy_problems(key, value, &errors));
         errors.iter_mut().for_each(|error| error.message = wording::translate(&error.message).into_owned());
@@ -184,6 +186,14 @@ fn ineffective_settings(
         _ => None,
     };
     link.into_iter().chain(warnings.iter().map(|warning| wording::translate(warning).into_owned())).collect()
+}
+
+/// Returns the error in a Cluster's rate limit, unless the stored Cluster already has it.
+fn invalid_bandwidth(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
+    let error = Bandwidth::of_cluster(new).err().filter(|_| key.kind == Kind::Cluster)?;
+    let is_new = old.and_then(|old| Bandwidth::of_cluster(old).err()).as_ref() != Some(&error);
+    let path = format!("metadata.annotations[{BANDWIDTH_ANNOTATION}]");
+    is_new.then(|| FieldError { path, message: format!("Invalid value: {error}") })
 }
 
 /// Returns the other problems of an invalid RolloutPolicy, which would normally be warnings, so that the user can fix

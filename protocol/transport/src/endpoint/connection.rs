@@ -15,11 +15,13 @@ use std::{
 use quinn::VarInt;
 use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
+use windlass_protocol::bandwidth::Bandwidth;
 
 use super::{CloseCode, Closed, FrameLimits, Tuning, UnauthenticatedLimits};
 use crate::{
     identity::{IdentityError, PeerIdentity},
     stream::{FrameReceiver, FrameSender, StreamError},
+    throttle::Throttle,
 };
 
 /// The identity of the remote peer, as verified by the TLS handshake.
@@ -41,6 +43,7 @@ pub struct Connection {
     frames: FrameLimits,
     send_limits: FrameLimits,
     allowance: Option<Arc<UnauthenticatedAllowance>>,
+    throttle: Throttle,
 }
 
 /// The remaining stream and byte allowance of a peer without a certificate.
@@ -75,6 +78,11 @@ impl Connection {
     pub fn traffic(&self) -> (u64, u64) {
         let stats = self.inner.stats();
         (stats.udp_tx.bytes, stats.udp_rx.bytes)
+    }
+
+    /// Sets or removes the limit for the rate at which all streams of the connection send together.
+    pub fn set_send_rate(&self, rate: Option<Bandwidth>) {
+        self.throttle.set_rate(rate);
     }
 
     /// Opens a bidirectional stream, which the peer sees when the first frame arrives. Fails with
@@ -157,6 +165,7 @@ impl Connection {
                 frames,
                 send_limits: answers,
                 allowance: Some(Arc::new(stranger)),
+                throttle: Throttle::default(),
             });
         };
         inner.set_max_concurrent_bi_streams(VarInt::from_u32(tuning.bidirectional_streams));
@@ -172,11 +181,18 @@ impl Connection {
     }
 
     fn with_full_limits(inner: quinn::Connection, peer: Peer, tuning: &Tuning) -> Self {
-        Self { inner, peer: Arc::new(peer), frames: tuning.frames, send_limits: tuning.frames, allowance: None }
+        Self {
+            inner,
+            peer: Arc::new(peer),
+            frames: tuning.frames,
+            send_limits: tuning.frames,
+            allowance: None,
+            throttle: Throttle::default(),
+        }
     }
 
     fn sender(&self, stream: quinn::SendStream) -> FrameSender {
-        FrameSender::new(stream, self.send_limits)
+        FrameSender::new(stream, self.send_limits, self.throttle.clone())
     }
 
     fn receiver(&self, stream: quinn::RecvStream) -> FrameReceiver {

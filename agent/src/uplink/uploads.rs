@@ -1,0 +1,81 @@
+//! The task that sends the queued status reports of one session.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{sync::Notify, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+use windlass_compression::MessageHistory;
+use windlass_protocol::{
+    codec::{self, MAX_FRAME},
+    message::ReceiptUpload,
+};
+use windlass_transport::stream::{FrameSender, StreamError};
+
+use crate::{executor::ExecutorShared, reporter::Cursor};
+
+/// The delay before resending status reports that the hub could not commit.
+const BUSY_WAIT: Duration = Duration::from_secs(2);
+
+/// A handle to the task that sends status reports. Dropping it stops the task.
+pub(super) struct Uploads {
+    _task: AbortOnDropHandle<()>,
+    again: Arc<Notify>,
+}
+
+impl Uploads {
+    pub(super) fn start(sender: FrameSender, shared: Arc<ExecutorShared>, beginning: Cursor) -> Self {
+        let again = Arc::new(Notify::new());
+        let restart = Arc::clone(&again);
+        let task = tokio::spawn(async move {
+            if let Err(error) = send_reports(sender, &shared, beginning, &restart).await {
+                tracing::debug!(%error, "cannot send status reports to the hub");
+            }
+        });
+        Self { _task: AbortOnDropHandle::new(task), again }
+    }
+
+    /// Sends all uncommitted reports again after a delay.
+    pub(super) fn resend(&self) {
+        self.again.notify_one();
+    }
+}
+
+async fn send_reports(
+    mut sender: FrameSender,
+    shared: &ExecutorShared,
+    beginning: Cursor,
+    restart: &Notify,
+) -> Result<(), StreamError> {
+    let mut cursor = beginning;
+    let mut history = beginning.takes_compression.then(MessageHistory::default);
+    loop {
+        let uploads = shared.reporter().next_stamped_upload(&mut cursor, shared.time.clock().now());
+        if let Some(uploads) = uploads {
+            // One write lets a report share a packet with its detailed status.
+            sender.send_frame(encode_frames(uploads, history.as_mut())?.into()).await?;
+            continue;
+        }
+        tokio::select! {
+            () = shared.reports.notified() => {}
+            () = restart.notified() => {
+                sleep(BUSY_WAIT).await;
+                cursor = beginning;
+            }
+        }
+    }
+}
+
+/// Returns the frames of `uploads`, one after the other. They are compressed if there is a history.
+fn encode_frames(
+    uploads: Vec<ReceiptUpload>,
+    mut history: Option<&mut MessageHistory>,
+) -> Result<Vec<u8>, StreamError> {
+    let mut frames = Vec::new();
+    for mut upload in uploads {
+        if let Some(history) = &mut history {
+            upload = history.pack(upload);
+        }
+        frames.extend(codec::encode(&upload, MAX_FRAME)?);
+    }
+    Ok(frames)
+}

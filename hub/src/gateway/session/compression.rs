@@ -1,0 +1,69 @@
+//! Compresses the control messages for an agent, and restores the agent's compressed messages, so that the session
+//! state machine sees only plain ones.
+
+use anyhow::{Context as _, ensure};
+use windlass_compression::{MessageHistory, decompress_delta};
+use windlass_protocol::{
+    ids::Digest,
+    message::{AgentControl, DetailBase, HubControl, ReceiptUpload},
+    session::BLOB_BYTES_MAX,
+};
+
+use super::Session;
+
+/// The histories of a session whose agent supports compressed messages.
+#[derive(Debug, Default)]
+pub(super) struct Histories {
+    to_control: MessageHistory,
+    from_control: MessageHistory,
+    from_receipts: MessageHistory,
+}
+
+impl Session {
+    /// Returns the message to send instead of `message`.
+    pub(super) fn pack(&mut self, message: HubControl) -> HubControl {
+        match &mut self.histories {
+            Some(histories) => histories.to_control.pack(message),
+            None => message,
+        }
+    }
+
+    /// Passes a message of the control stream to the state machine.
+    pub(super) fn receive_control(&mut self, mut message: AgentControl) -> anyhow::Result<()> {
+        if let Some(histories) = self.histories.as_mut().filter(|_| self.admitted) {
+            message = histories.from_control.unpack(message)?;
+        }
+        Ok(self.machine.handle_control(message)?)
+    }
+
+    /// Passes a message of the status report stream to the state machine.
+    pub(super) async fn receive_upload(&mut self, mut upload: ReceiptUpload) -> anyhow::Result<()> {
+        if let Some(histories) = self.histories.as_mut().filter(|_| self.admitted) {
+            upload = histories.from_receipts.unpack(upload)?;
+            if let ReceiptUpload::CompressedDetail { base, frame } = upload {
+                upload = self.expand_detail(base, frame).await?;
+            }
+        }
+        Ok(self.machine.handle_receipts(upload)?)
+    }
+
+    async fn expand_detail(&mut self, base: Option<DetailBase>, frame: Vec<u8>) -> anyhow::Result<ReceiptUpload> {
+        if base.is_some_and(|base| self.unstored.contains(&base.digest)) {
+            while self.stored().await? {}
+        }
+        let bundles = self.gateway.bundles.clone();
+        let expand = move || -> anyhow::Result<ReceiptUpload> {
+            let earlier = base.and_then(|base| bundles.detail_text(&base.digest)).unwrap_or_default();
+            ensure!(
+                base.is_none_or(|base| base == DetailBase::of(earlier.as_bytes())),
+                "this hub lacks the earlier per-resource status that the agent's report refers to; the agent will \
+                 reconnect and send the whole status"
+            );
+            let content = decompress_delta(earlier.as_bytes(), &frame, BLOB_BYTES_MAX)
+                .context("cannot decompress the agent's per-resource status")?;
+            let total = u64::try_from(content.len())?;
+            Ok(ReceiptUpload::Detail { digest: Digest::of(&content), offset: 0, total, content })
+        };
+        tokio::task::spawn_blocking(expand).await.context("cannot decompress the agent's per-resource status")?
+    }
+}
