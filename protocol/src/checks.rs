@@ -17,6 +17,10 @@ pub const CHECK_INTERVAL: Millis = Millis::from_secs(15);
 /// The maximum number of characters of an error message or value in a check result, so that it fits into a status
 /// report.
 pub const CHECK_MESSAGE_MAX: usize = 120;
+/// The number of consecutive results outside the limits that fails a check.
+pub const CHECK_OUTSIDE_MAX: usize = 3;
+/// The age at which a result is stale. By then, three newer results should have arrived.
+pub const CHECK_RESULT_AGE_MAX: Millis = Millis(4 * CHECK_INTERVAL.0);
 /// The name of the default endpoint for queries.
 pub const PROMETHEUS: &str = "prometheus";
 
@@ -44,6 +48,24 @@ pub struct AssignedChecks {
     pub ordinal: Ordinal,
 }
 
+/// The limits of a check. Only an air-gapped site receives them, because it measures the soak itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CheckLimits {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub passes_without_data: bool,
+}
+
+/// Parses a limit or a result.
+#[must_use]
+pub fn parse_number(text: &str) -> Option<f64> {
+    text.parse::<f64>().ok().filter(|number| !number.is_nan())
+}
+
 /// The result of running one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckResult {
@@ -63,6 +85,23 @@ impl CheckResult {
     #[must_use]
     pub fn unanswered(why: &str) -> Self {
         Self::Unanswered(why.chars().take(CHECK_MESSAGE_MAX).collect())
+    }
+
+    /// Returns whether the result is within the limits, or `None` if it is no evidence either way. `apply` of state
+    /// version 6 calls this, so its answers must not change.
+    #[must_use]
+    pub fn passes(&self, min: Option<&str>, max: Option<&str>, passes_without_data: bool) -> Option<bool> {
+        match self {
+            Self::Values { lowest, highest } => {
+                let (lowest, highest) = parse_number(lowest).zip(parse_number(highest))?;
+                let is_below = min.and_then(parse_number).is_some_and(|min| lowest < min);
+                let is_above = max.and_then(parse_number).is_some_and(|max| highest > max);
+                Some(!is_below && !is_above)
+            }
+            Self::Status(status) => Some((200..=299).contains(status)),
+            Self::NoData => passes_without_data.then_some(true),
+            Self::Unanswered(_) => None,
+        }
     }
 
     /// Returns whether the strings in the result are within [`CHECK_MESSAGE_MAX`].

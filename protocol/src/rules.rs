@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    checks::{AssignedChecks, CheckDefinition},
+    checks::{AssignedChecks, CheckDefinition, CheckLimits},
     ids::{Digest, NamespacedName},
     message::{OperationReport, Permitted},
     time::Millis,
@@ -92,6 +92,9 @@ pub struct ApplicationRules {
     /// The rollout checks to run while the Application's step soaks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked: Option<AssignedChecks>,
+    /// The limits of those checks, by name. They are set only for air-gapped sites.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub check_limits: BTreeMap<String, CheckLimits>,
     /// The digest of the bundle that a rollback would restore, or has restored. It is a digest and not a flag, because
     /// rules arrive before their assignment and must also be correct for the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -205,6 +205,7 @@ impl Transaction {
             Command::RedeemToken { hash, key, serial } => self.redeem_token(hash, *key, *serial),
             Command::RenewCertificate { cluster, key, serial } => self.renew_certificate(cluster, *key, *serial),
             Command::Fleet { command } => self.fleet_command(command, source),
+            Command::AirGap { command } => self.air_gap_command(command).map(done),
             Command::Operate { application, uid, operation } => {
                 self.operate(application, uid, operation, subject).map(done)
             }
@@ -281,6 +282,7 @@ impl Transaction {
             | Command::AddToken { .. }
             | Command::RedeemToken { .. }
             | Command::Fleet { .. }
+            | Command::AirGap { .. }
             | Command::RenewCertificate { .. }
             | Command::Operate { .. }
             | Command::RefuseOperation { .. }

@@ -137,6 +137,7 @@ pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent
             plain("join", &format!("Cluster {}", state.cluster(cluster).map_or(cluster, |record| &record.name)))
         }
         Command::Fleet { command } => command.describe(state),
+        Command::AirGap { command } => return command.describe(state).map(deed).into_iter().collect(),
         Command::AdmitHub { hub, .. } => plain("join", &format!("hub {}", hub.name)),
         Command::Withdraw { set, changes, .. } => {
             ("withdraw", set.to_string(), join_details(changes.iter().map(|one| one.name.clone())))

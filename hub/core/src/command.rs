@@ -13,6 +13,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    air_gap::AirGapCommand,
     audit::AuditEvent,
     fleet_tokens::FleetCommand,
     gating::Opening,
@@ -401,6 +402,8 @@ pub enum Command {
     },
     /// Creates, revokes or redeems a fleet token, or decides a request for a Cluster.
     Fleet { command: Box<FleetCommand> },
+    /// Records an export for an air-gapped Cluster, or imports its report.
+    AirGap { command: Box<AirGapCommand> },
 }
 
 impl Command {
@@ -455,6 +458,7 @@ impl Command {
             | Self::Transition { .. }
             | Self::ContinueTransition { .. }
             | Self::Fleet { .. }
+            | Self::AirGap { .. }
             | Self::Notifications { .. } => 7,
         }
     }

@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod agent_upgrade;
+pub mod air_gap;
 pub mod app_of_apps;
 pub mod apply;
 pub mod audit;

@@ -14,6 +14,7 @@ mod objects;
 mod outlook;
 mod records;
 mod refusals;
+mod sites;
 mod view;
 
 use windlass_protocol::{ids::NamespacedName, resource::Kind};

@@ -14,6 +14,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    air_gap::AirGapRecord,
     app_of_apps::ParentRecord,
     command::PlannedChange,
     fleet_tokens::FleetRecord,
@@ -78,6 +79,7 @@ enum Record {
     SyncCounts(NamespacedName, SyncCounts),
     SyncTotal(PhaseCounts),
     Fleet(Box<FleetRecord>),
+    AirGap(String, Box<AirGapRecord>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -226,6 +228,9 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     for (name, counts) in &state.sync_counters.applications {
         put(&Record::SyncCounts(name.clone(), (**counts).clone()))?;
     }
+    for (uid, record) in &state.air_gaps {
+        put(&Record::AirGap(uid.clone(), Box::new((**record).clone())))?;
+    }
     if state.sync_counters.total != PhaseCounts::default() {
         put(&Record::SyncTotal(state.sync_counters.total))?;
     }
@@ -335,6 +340,7 @@ impl Reader {
             Record::SyncCounts(name, it) => state.sync_counters.applications.insert_mut(name, Arc::new(it)),
             Record::SyncTotal(total) => state.sync_counters.total = total,
             Record::Fleet(record) => state.fleet.load(*record),
+            Record::AirGap(uid, record) => state.air_gaps.insert_mut(uid, Arc::new(*record)),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -411,6 +417,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::SyncCounts(..)
         | Record::SyncTotal(_)
         | Record::Fleet(_)
+        | Record::AirGap(..)
         | Record::GroupKey(_)
         | Record::HeldKeys(..) => Ok(Vec::new()),
     }

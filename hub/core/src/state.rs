@@ -56,6 +56,7 @@ pub(crate) use self::{
 };
 pub use crate::legacy::NewApplication;
 use crate::{
+    air_gap::AirGapRecord,
     app_of_apps::{self, ParentRecord},
     command::PlannedChange,
     feature::Feature,
@@ -309,6 +310,8 @@ pub struct State {
     pub(crate) tokens: Map<Digest, TokenRecord>,
     /// Fleet tokens and their requests, from state version 7.
     pub(crate) fleet: FleetRecords,
+    /// The Clusters that are or were air-gapped, by UID, from state version 7.
+    pub(crate) air_gaps: Map<String, AirGapRecord>,
     /// Assignments, by Application name.
     pub(crate) assignments: Map<NamespacedName, AssignmentRecord>,
     /// An index of the assignments by Cluster UID and Application name.

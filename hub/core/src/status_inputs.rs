@@ -215,10 +215,13 @@ impl<'a> StatusInputs<'a> {
     pub(crate) fn agent_pending(&self) -> Option<Condition> {
         let name = &self.cluster.filter(|cluster| cluster.key.is_none() && cluster.session.is_none())?.name;
         (self.has_no_report() && self.unreachable_since.is_none()).then(|| {
-            let message = format!(
-                "No agent has joined cluster {name} yet, so this Application cannot be synced. Check that windlass-agent is \
-                 running and can reach the hub over UDP"
-            );
+            let next = if self.is_air_gapped() {
+                "Run `windlass-agent report` at the site, and import its file with `windlass airgap import`"
+            } else {
+                "Check that windlass-agent is running and can reach the hub over UDP"
+            };
+            let message =
+                format!("No agent has joined cluster {name} yet, so this Application cannot be synced. {next}");
             Condition::new(conditions::AGENT_PENDING, message)
         })
     }
@@ -232,6 +235,7 @@ impl<'a> StatusInputs<'a> {
         };
         let why = match self.unreachable_message() {
             Some(silence) => format!(": {silence}"),
+            None if self.is_air_gapped() => ": it is air-gapped, so it needs an export and then a report".to_owned(),
             None if cluster.session.is_none() => ": it is not connected".to_owned(),
             None => String::new(),
         };
@@ -245,6 +249,12 @@ impl<'a> StatusInputs<'a> {
         let same = self.tried.filter(|tried| target.is_some() && tried.outcome == TriedOutcome::Same);
         let named = record.bundles().chain(self.replaced).find(|bundle| bundle.digest == *digest);
         same.map(|tried| tried.revision.as_str()).or_else(|| named.map(|bundle| bundle.revision.as_str()))
+    }
+
+    fn is_air_gapped(&self) -> bool {
+        self.stored
+            .zip(self.assignment)
+            .is_some_and(|((state, _), record)| state.offline_site(&record.cluster).is_some())
     }
 
     fn unreachable_message(&self) -> Option<String> {

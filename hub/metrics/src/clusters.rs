@@ -107,7 +107,10 @@ impl<'a> Clusters<'a> {
             out.gauges("argocd_cluster_connection_status", "Whether the cluster's agent is connected.")?;
         let mut counts: BTreeMap<(ClusterPhase, &str), u64> = BTreeMap::new();
         for (name, fields) in &self.rows {
-            samples.add(&labels(name, fields), fields.phase == ClusterPhase::Connected)?;
+            // An air-gapped cluster has no series, so that alerts on disconnected clusters do not fire for it.
+            if fields.phase != ClusterPhase::AirGapped {
+                samples.add(&labels(name, fields), fields.phase == ClusterPhase::Connected)?;
+            }
             *counts.entry((fields.phase, &fields.facts.agent_version)).or_default() += 1;
         }
         let mut samples = out.gauges("windlass_clusters", "The number of clusters.")?;

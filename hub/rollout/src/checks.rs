@@ -2,16 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
-    checks::{CHECK_INTERVAL, CheckDefinition, CheckResult},
+    checks::{CHECK_OUTSIDE_MAX, CHECK_RESULT_AGE_MAX, CheckDefinition, CheckResult, parse_number},
     time::Millis,
 };
 
 /// The number of results that are kept for each check and Application.
 pub const CHECK_RESULTS_MAX: usize = 12;
-/// The age at which a result is stale. By then, three newer results should have arrived.
-const RESULT_AGE_MAX: Millis = Millis(4 * CHECK_INTERVAL.0);
-/// The number of consecutive results outside the limits that fails an Application.
-const OUTSIDE_MAX: usize = 3;
 
 /// A check with the limits that its results must meet. State version 6 stores it too, so never change its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,19 +53,10 @@ impl CheckRules {
     /// Compares a result with the limits. `apply` of state version 6 calls this, so its answers must not change.
     #[must_use]
     pub fn evaluate(&self, answer: &CheckResult) -> CheckOutcome {
-        match answer {
-            CheckResult::Values { lowest, highest } => {
-                let Some((lowest, highest)) = Self::number(Some(lowest)).zip(Self::number(Some(highest))) else {
-                    return CheckOutcome::Open;
-                };
-                let is_below = Self::number(self.min.as_ref()).is_some_and(|min| lowest < min);
-                let is_above = Self::number(self.max.as_ref()).is_some_and(|max| highest > max);
-                if is_below || is_above { CheckOutcome::Outside } else { CheckOutcome::Within }
-            }
-            CheckResult::Status(200..=299) => CheckOutcome::Within,
-            CheckResult::Status(_) => CheckOutcome::Outside,
-            CheckResult::NoData if self.passes_without_data => CheckOutcome::Within,
-            CheckResult::NoData | CheckResult::Unanswered(_) => CheckOutcome::Open,
+        match answer.passes(self.min.as_deref(), self.max.as_deref(), self.passes_without_data) {
+            Some(true) => CheckOutcome::Within,
+            Some(false) => CheckOutcome::Outside,
+            None => CheckOutcome::Open,
         }
     }
 
@@ -81,9 +68,9 @@ impl CheckRules {
         let series = outcomes.take_while(|outcome| *outcome != CheckOutcome::Within);
         let outside = series.filter(|outcome| *outcome == CheckOutcome::Outside).count();
         let latest = results.last();
-        let recent = latest.filter(|(at, _)| now.since(*at) < RESULT_AGE_MAX);
+        let recent = latest.filter(|(at, _)| now.since(*at) < CHECK_RESULT_AGE_MAX);
         let state = match recent.map(|(_, result)| self.evaluate(result)) {
-            _ if outside >= OUTSIDE_MAX => CheckState::Failed,
+            _ if outside >= CHECK_OUTSIDE_MAX => CheckState::Failed,
             Some(CheckOutcome::Within) => CheckState::Within,
             Some(CheckOutcome::Outside) => CheckState::Outside,
             Some(CheckOutcome::Open) | None => CheckState::Waiting,
@@ -105,6 +92,6 @@ impl CheckRules {
     /// Parses a limit or a result.
     #[must_use]
     pub fn number(text: Option<&String>) -> Option<f64> {
-        text?.parse::<f64>().ok().filter(|number| !number.is_nan())
+        parse_number(text?)
     }
 }

@@ -80,6 +80,23 @@ pub struct Facts {
     pub is_denied: bool,
     /// Whether the sync is waiting for a user's confirmation or for the rollouts of child Applications.
     pub is_waiting: bool,
+    /// Set if the cluster is air-gapped. `report` is then as old as the site's last report file.
+    pub site: Option<SiteFacts>,
+}
+
+/// What an air-gapped site has measured for an Application's current release. The durations are zero without a report
+/// about that release.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SiteFacts {
+    /// The time for which a step waits for a report that verifies the release.
+    pub deadline: Millis,
+    /// The value of [`Fleet::now`] at which the site's last report was imported.
+    pub reported_at: Millis,
+    pub healthy_for: Millis,
+    pub unhealthy_for: Millis,
+    pub degraded_for: Millis,
+    /// The time for which every check has passed.
+    pub checked_for: Millis,
 }
 
 /// The state of the connection to an Application's agent.

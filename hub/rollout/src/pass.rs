@@ -12,6 +12,7 @@ mod observe;
 mod quarantine;
 mod requests;
 mod retention;
+mod sites;
 mod start;
 mod steps;
 mod tracks;

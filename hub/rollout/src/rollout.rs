@@ -109,6 +109,10 @@ pub enum Wait {
     Unhealthy,
     Misconfigured,
     Unverified(Unverified),
+    /// Only members on air-gapped clusters are in progress.
+    Reports,
+    /// The reports of all those members are overdue, and the policy has `unreachable: wait`.
+    ReportsOverdue,
 }
 
 /// The reason why a step that has nothing left to do is no evidence for the change.
@@ -124,7 +128,7 @@ impl Wait {
     /// Returns whether the step cannot pass unless something outside the rollout changes.
     #[must_use]
     pub const fn is_blocked(&self) -> bool {
-        matches!(self, Self::Unhealthy | Self::Misconfigured | Self::Unverified(_))
+        matches!(self, Self::Unhealthy | Self::Misconfigured | Self::Unverified(_) | Self::ReportsOverdue)
     }
 }
 

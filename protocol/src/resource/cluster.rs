@@ -50,6 +50,8 @@ pub enum ClusterPhase {
     Disconnected,
     /// Reserved. The hub does not currently set this phase.
     Revoked,
+    /// An agent has enrolled, and exchanges files with the hub instead of connecting to it.
+    AirGapped,
 }
 
 impl ClusterPhase {
@@ -60,6 +62,7 @@ impl ClusterPhase {
             Self::Connected => "Connected",
             Self::Disconnected => "Disconnected",
             Self::Revoked => "Revoked",
+            Self::AirGapped => "AirGapped",
         }
     }
 }

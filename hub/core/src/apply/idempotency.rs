@@ -36,6 +36,7 @@ impl State {
             | Command::AddToken { .. }
             | Command::RedeemToken { .. }
             | Command::Fleet { .. }
+            | Command::AirGap { .. }
             | Command::RenewCertificate { .. }
             | Command::Reserved7
             | Command::Reserved8

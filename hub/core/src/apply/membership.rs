@@ -1,5 +1,6 @@
 //! Commands that change the hubs, the agents and their keys.
 
+mod air_gap;
 pub(crate) mod bootstrap;
 pub(crate) mod disconnection;
 mod fleet_tokens;

@@ -292,6 +292,7 @@ impl Transaction {
                     self.state.clusters.insert_mut(uid.to_owned(), Arc::new(record));
                 }
                 self.dirty_clusters.insert(uid.to_owned());
+                self.follow_air_gap(uid);
             }
             Kind::Cluster => self.forget_cluster(uid),
             Kind::Application if self.state.object(key).is_some_and(|record| record.deleting) => {

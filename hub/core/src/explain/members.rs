@@ -97,6 +97,9 @@ impl MemberExplainer<'_> {
     /// Returns a message if a member's cluster is disconnected.
     pub(crate) fn disconnection_message(&self, uid: &str) -> Option<String> {
         let cluster = self.state.cluster(uid)?;
+        if self.state.offline_site(uid).is_some() {
+            return Some(format!("cluster {} is air-gapped, and no report has confirmed the change", cluster.name));
+        }
         if let Some(silence) = self.state.silent(uid) {
             return Some(format!(
                 "no word from the agent of cluster {} since {}",

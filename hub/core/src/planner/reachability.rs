@@ -42,7 +42,7 @@ impl ReachabilityMonitor {
     pub fn poll(&mut self, state: &State, now: Millis) -> Vec<Command> {
         let (mut away, mut back, mut changes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let agents = state.clusters().filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
-        for (uid, record) in agents {
+        for (uid, record) in agents.filter(|(uid, _)| state.air_gap(uid).is_none()) {
             match (record.session, state.silent(uid)) {
                 (None, None) => {
                     let began = self.disconnected_since.get(uid).copied().unwrap_or(now);

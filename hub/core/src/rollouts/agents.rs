@@ -1,7 +1,7 @@
 //! The rules that an agent gets for an Application whose rollout is not complete.
 
 use windlass_protocol::{
-    checks::{AssignedChecks, CheckDefinition},
+    checks::{AssignedChecks, CheckDefinition, CheckLimits},
     ids::{Digest, NamespacedName},
     rules::ApplicationRules,
     status::HealthStatus,
@@ -25,9 +25,15 @@ pub(crate) fn add_agent_rules(
     }
     let runs_it = state.on_agent(application).is_some_and(|record| record.cluster == cluster)
         || state.assignment(application).is_some_and(|record| record.cluster == cluster);
-    if let Some((_, _, track)) = state.ledger().track(application).filter(|_| runs_it) {
+    if let Some((_, scope, track)) = state.ledger().track(application).filter(|_| runs_it) {
         let guard = &track.guard;
         (rules.way_back, rules.keeps_data, rules.min_ready) = (guard.way_back, guard.keeps_data, guard.min_ready);
+        let step = guard.checks.filter(|_| state.air_gap(cluster).is_some());
+        let step = step.and_then(|(rollout, step)| scope.rollout(rollout)?.rules(step));
+        for check in step.into_iter().flat_map(|step| &step.checks) {
+            let (min, max, passes_without_data) = (check.min.clone(), check.max.clone(), check.passes_without_data);
+            rules.check_limits.insert(check.question.name.clone(), CheckLimits { min, max, passes_without_data });
+        }
     }
 }
 

@@ -122,7 +122,9 @@ fn member_wait(
         MemberState::Updating if view.rollout.is_finished() && !member.is_late => {
             look(format!("keeps the change: {}", reported(view.state, name)))
         }
-        MemberState::Updating => in_progress(&deadline(view, member), if member.is_late { own_exits() } else { exits }),
+        MemberState::Updating => view
+            .site_wait(name, member)
+            .unwrap_or_else(|| in_progress(&deadline(view, member), if member.is_late { own_exits() } else { exits })),
         MemberState::Verified => {
             let checks =
                 view.rollout.rules(member.step).filter(|_| member.step == view.rollout.step && view.rollout.is_open());

@@ -18,6 +18,7 @@ use super::{
     Observation,
     controller::{ApplicationEntry, Memory},
     messages, placement,
+    sites::site_facts,
 };
 use crate::{
     app_of_apps,
@@ -139,6 +140,7 @@ impl Surroundings<'_> {
             is_held: record.is_none() || is_pinned || entry.has_rollback_request,
             is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied),
             is_waiting: !is_quiet && record.is_some_and(|record| awaits_consent(record) || awaits_children(record)),
+            site: record.and_then(|record| site_facts(state, name, record)),
             render,
         }
     }
@@ -146,6 +148,8 @@ impl Surroundings<'_> {
     fn link(&self, cluster: &str) -> Link {
         match (self.state.silent(cluster), self.state.has_no_session(cluster)) {
             (Some(_), _) => Link::Lost,
+            // Exports reach the site, and its reports arrive, without a session.
+            (None, true) if self.state.air_gap(cluster).is_some() => Link::Connected,
             (None, true) => Link::Disconnected,
             (None, false) => Link::Connected,
         }
@@ -211,7 +215,12 @@ pub(super) fn check_progress<'a>(
     let observation = observation(state, application);
     // An app-of-apps Application has no agent to run checks. Its child Applications have their own.
     let has_agent = state.assignment(application).is_some_and(|record| record.cluster != app_of_apps::CLUSTER);
+    let site = state.site_evidence(application);
     checks.iter().filter(move |_| has_agent).map(move |check| {
+        if let Some(site) = site {
+            let results = site.checks.get(&check.question.name).map(|check| check.results.as_slice());
+            return (check, check.progress(results.unwrap_or_default(), site.observed_for));
+        }
         let results = observation.and_then(|observation| observation.results.get(&check.question.name));
         (check, check.progress(results.map(Vec::as_slice).unwrap_or_default(), state.meta().now))
     })

@@ -81,8 +81,13 @@ impl RolloutView<'_> {
                 };
                 let away =
                     self.members().filter(|(name, member)| member.state == MemberState::RolledBack && is_away(name));
+                let is_on_site = |name: &NamespacedName| {
+                    self.state.assignment(name).is_some_and(|it| self.state.offline_site(&it.cluster).is_some())
+                };
+                let has_site = self.members().any(|(name, _)| is_on_site(name) && is_away(name));
+                let site = if has_site { " or imports a new export" } else { "" };
                 let away = some(away.map(|(name, _)| name)).map(|names| {
-                    format!("; {names} could not be reached and may run the change until the cluster reconnects")
+                    format!("; {names} could not be reached and may run the change until the cluster reconnects{site}")
                 });
                 let is_blocking =
                     self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
@@ -158,6 +163,7 @@ impl RolloutView<'_> {
                 }
                 None => Wait::new(format!("{step} is updating its Applications")),
             },
+            Reason::Reports | Reason::ReportsOverdue => self.reports_wait(&step),
             Reason::ManualSync => self.manual_sync(&step),
             Reason::Soak(end) => {
                 let until = self.wall_at(*end);

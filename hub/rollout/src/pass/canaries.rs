@@ -85,7 +85,8 @@ impl Pass<'_> {
         let mut candidates = self.members(id, |it| it.step > step && it.selection.contains(&step) && is_useful(it));
         candidates.retain(|(name, member)| self.is_suitable(name, member));
         // An Application that an earlier change broke has nothing to lose. The sort is stable, so names break ties.
-        candidates.sort_by_key(|(_, member)| (!member.is_first, member.was_unhealthy));
+        // An air-gapped canary would delay the rollout by days.
+        candidates.sort_by_key(|(name, member)| (!member.is_first, self.site(name).is_some(), member.was_unhealthy));
         candidates
     }
 

@@ -21,6 +21,9 @@ impl Pass<'_> {
             let Some(id) = is_ready.then(|| self.offer(name, track)).flatten() else { continue };
             let Some((rollout, member)) = scope.rollout(id).zip(scope.member(id, name)) else { continue };
             let Some((step, version)) = rollout.steps.get(member.step).zip(member.version.as_ref()) else { continue };
+            if self.awaits_report(name, member) {
+                continue;
+            }
             let size = || scope.members(id).filter(|(_, other)| other.step == member.step).count();
             let size = *sizes.entry((id, member.step)).or_insert_with(size);
             let count = updating.entry(step.name.clone()).or_default();
@@ -66,7 +69,7 @@ impl Pass<'_> {
             let Some(rollout) = self.rollout(id) else { continue };
             let mut has_late_members = false;
             for (name, member) in self.members(id, |member| member.is_late) {
-                let is_verified = member.state == Verified && self.is_ready(&rollout, &member);
+                let is_verified = member.state == Verified && self.is_ready(&rollout, &name, &member);
                 if is_verified {
                     self.confirm(&name, &member, rollout.has_succeeded());
                 }

@@ -3,7 +3,7 @@
 use windlass_protocol::{ids::NamespacedName, time::Millis};
 
 use super::Pass;
-use crate::{Guard, MemberState, Track};
+use crate::{Guard, Member, MemberState, Track};
 
 impl Pass<'_> {
     pub(super) fn update_guards(&mut self) {
@@ -63,7 +63,9 @@ impl Pass<'_> {
             is_released && (member.is_late || !rollout.is_finished() && member.step == rollout.step)
         });
         let rules = verifying.and_then(|(rollout, member)| rollout.rules(member.step));
-        let is_checked = verifying.is_some_and(|(_, member)| !member.is_late && member.state != MemberState::Updating)
+        // An air-gapped site must get its checks in the same export as the release.
+        let has_checks = |member: &Member| member.state != MemberState::Updating || self.site(application).is_some();
+        let is_checked = verifying.is_some_and(|(_, member)| !member.is_late && has_checks(member))
             && rules.is_some_and(|rules| !rules.checks.is_empty());
         Guard {
             way_back: last_good.as_ref().filter(|_| !running.is_settled || track.is_rolled_back).map(|it| it.digest),

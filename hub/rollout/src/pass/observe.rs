@@ -14,13 +14,13 @@ const ROLLBACK_RETRY_INTERVAL: Millis = Millis::from_secs(60);
 
 /// One member with everything that its evaluation reads.
 #[derive(Clone, Copy)]
-struct Observed<'a> {
-    id: RolloutId,
-    rollout: &'a Rollout,
-    rules: &'a Rules,
-    name: &'a NamespacedName,
-    member: &'a Member,
-    facts: &'a Facts,
+pub(super) struct Observed<'a> {
+    pub(super) id: RolloutId,
+    pub(super) rollout: &'a Rollout,
+    pub(super) rules: &'a Rules,
+    pub(super) name: &'a NamespacedName,
+    pub(super) member: &'a Member,
+    pub(super) facts: &'a Facts,
 }
 
 impl Pass<'_> {
@@ -35,7 +35,8 @@ impl Pass<'_> {
                     MemberState::Updating | MemberState::Verified | MemberState::Failed => self.observe_release(it),
                     MemberState::RollingBack | MemberState::RollbackFailed => self.observe_rollback(it),
                     MemberState::Deferred => {
-                        let is_ahead = rollout.is_open() && member.step >= rollout.step;
+                        let is_ahead =
+                            rollout.is_open() && member.step >= rollout.step && !self.awaits_report(name, member);
                         if is_ahead && facts.link == Link::Connected && !facts.is_denied {
                             self.set_state(id, name, MemberState::Waiting);
                         }
@@ -69,6 +70,8 @@ impl Pass<'_> {
             if !is_decided {
                 self.set_state(id, name, MemberState::Deferred);
             }
+        } else if let Some(site) = facts.site {
+            self.observe_site(it, site);
         } else if member.state == MemberState::Updating && member.is_canary() && is_out_of_reach(facts) {
             self.set_state(id, name, MemberState::Deferred);
         } else if facts.report.is_healthy() && (facts.link != Link::Lost || is_decided) {
@@ -105,7 +108,7 @@ impl Pass<'_> {
     }
 
     fn observe_healthy(&mut self, it: Observed<'_>) {
-        let Observed { id, rollout, rules, name, member, facts } = it;
+        let Observed { rollout, rules, name, member, facts, .. } = it;
         let is_checked = !rules.checks.is_empty() && member.step == rollout.step && !member.is_late;
         let checks = is_checked.then(|| self.fleet.checks(name, &rules.checks));
         let has_failed_check = member.failure.as_ref().is_some_and(|failure| failure.reason == FailureReason::Check);
@@ -113,21 +116,22 @@ impl Pass<'_> {
             MemberState::Failed if has_failed_check && checks != Some(CheckState::Within) => {}
             MemberState::Verified if checks == Some(CheckState::Failed) => self.fail(it, FailureReason::Check),
             MemberState::Verified if member.since.is_some_and(|since| since >= facts.report.interrupted_at) => {}
-            _ => {
-                let before = self.scope.track(name).and_then(|track| track.history.iter().nth_back(1));
-                let digest = member.version.as_ref().map(|version| version.bundle.digest);
-                let mut earlier = before
-                    .map(|entry| entry.version.bundle.digest)
-                    .into_iter()
-                    .chain(member.previous.map(|it| it.bundle));
-                let has_new_manifests = before.is_none() || earlier.any(|earlier| Some(earlier) != digest);
-                self.set_state(id, name, MemberState::Verified);
-                self.edit_member(id, name, |member| {
-                    member.has_unverified_hooks = has_new_manifests && !facts.report.has_synced;
-                    member.failure = None;
-                });
-            }
+            _ => self.mark_verified(it),
         }
+    }
+
+    pub(super) fn mark_verified(&mut self, it: Observed<'_>) {
+        let Observed { id, name, member, facts, .. } = it;
+        let before = self.scope.track(name).and_then(|track| track.history.iter().nth_back(1));
+        let digest = member.version.as_ref().map(|version| version.bundle.digest);
+        let mut earlier =
+            before.map(|entry| entry.version.bundle.digest).into_iter().chain(member.previous.map(|it| it.bundle));
+        let has_new_manifests = before.is_none() || earlier.any(|earlier| Some(earlier) != digest);
+        self.set_state(id, name, MemberState::Verified);
+        self.edit_member(id, name, |member| {
+            member.has_unverified_hooks = has_new_manifests && !facts.report.has_synced;
+            member.failure = None;
+        });
     }
 
     fn observe_unhealthy(&mut self, it: Observed<'_>) {
@@ -165,8 +169,8 @@ impl Pass<'_> {
         let report = facts.report;
         let is_replaced = self.scope.track(name).is_some_and(|track| !track.is_rolled_back);
         let is_restored = report.is_applied && report.new_health == HealthStatus::Healthy;
-        // An unreachable cluster applies the rollback when it returns.
-        if is_replaced || is_restored || matches!(facts.link, Link::Lost | Link::Paused) {
+        // An unreachable cluster applies the rollback when it returns, and an air-gapped one with its next import.
+        if is_replaced || is_restored || facts.site.is_some() || matches!(facts.link, Link::Lost | Link::Paused) {
             return self.set_state(id, name, MemberState::RolledBack);
         }
         if member.state == MemberState::RollbackFailed {
@@ -196,11 +200,11 @@ impl Pass<'_> {
             && (self.fleet.led_since().plus(NEW_LEADER_GRACE) <= self.now || since >= Some(self.fleet.led_since()))
     }
 
-    fn has_expired(&self, since: Option<Millis>, limit: Millis) -> bool {
+    pub(super) fn has_expired(&self, since: Option<Millis>, limit: Millis) -> bool {
         since.is_some_and(|since| since.plus(limit) <= self.now) && self.scope.pause().is_none()
     }
 
-    fn fail(&mut self, it: Observed<'_>, reason: FailureReason) {
+    pub(super) fn fail(&mut self, it: Observed<'_>, reason: FailureReason) {
         let Observed { id, rollout, rules, name, member, facts } = it;
         // One cluster that was broken before must not roll back a change that is healthy elsewhere.
         let is_preexisting = reason == FailureReason::Deadline

@@ -142,7 +142,8 @@ impl Pass<'_> {
         let merged = self.members(id, |member| (current..end).contains(&member.step));
         let has_proof = self.scope.members(id).any(|(_, member)| member.state == MemberState::Verified);
         let rank = |(name, member): &&(_, std::sync::Arc<Member>)| {
-            let is_connected = self.facts(name).is_some_and(|facts| facts.link == Link::Connected);
+            let is_connected =
+                self.facts(name).is_some_and(|facts| facts.link == Link::Connected && facts.site.is_none());
             (
                 member.state != MemberState::Updating,
                 member.state != MemberState::Waiting,

@@ -156,12 +156,12 @@ impl Pass<'_> {
     /// Updates as many members of the current step as `maxUpdate` allows. Returns a wait until all have an outcome.
     fn release_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
         let (mut size, mut updating, mut failed, mut has_led, mut is_leading) = (0, 0, 0, false, false);
-        for (_, member) in self.scope.members(id).filter(|(_, member)| !member.is_late) {
+        for (name, member) in self.scope.members(id).filter(|(_, member)| !member.is_late) {
             size += usize::from(member.step == rollout.step);
             updating += usize::from(member.state == MemberState::Updating);
             failed += usize::from(member.state == MemberState::Failed && rollout.is_plain());
             let is_first = member.is_first && member.step == rollout.step;
-            has_led |= is_first && member.state == MemberState::Verified && self.is_ready(rollout, member);
+            has_led |= is_first && member.state == MemberState::Verified && self.is_ready(rollout, name, member);
             is_leading |= is_first && matches!(member.state, MemberState::Updating | MemberState::Verified);
         }
         let mut waiting =
@@ -193,7 +193,7 @@ impl Pass<'_> {
             (0, 0, 0) => None,
             (0, 0, _) if rules.is_manual() => Some(Wait::ManualSync),
             (0, 1.., _) => Some(Wait::Unhealthy),
-            _ => Some(Wait::Updating),
+            _ => Some(self.progress_wait(id, rollout.resumed_at)),
         }
     }
 

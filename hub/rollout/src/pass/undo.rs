@@ -129,12 +129,13 @@ impl Pass<'_> {
     pub(super) fn finish_rollbacks(&mut self) {
         for id in self.rollouts(|rollout| matches!(rollout.stage, Stage::Undoing(_))) {
             let Some(rollout) = self.rollout(id) else { continue };
-            let is_busy = |member: &Member| match member.state {
+            let is_busy = |name: &NamespacedName, member: &Member| match member.state {
                 MemberState::RollingBack | MemberState::RollbackFailed | MemberState::Updating => true,
-                MemberState::Verified => member.step == rollout.step && !self.is_ready(&rollout, member),
+                MemberState::Verified => member.step == rollout.step && !self.is_ready(&rollout, name, member),
                 _ => false,
             };
-            if let Some(cause) = rollout.rollback_cause().filter(|_| !self.scope.members(id).any(|(_, it)| is_busy(it)))
+            if let Some(cause) =
+                rollout.rollback_cause().filter(|_| !self.scope.members(id).any(|(name, it)| is_busy(name, it)))
             {
                 self.end(id, Outcome::RolledBack(cause.clone()));
             }
@@ -142,8 +143,8 @@ impl Pass<'_> {
     }
 
     /// Returns whether a verified member has been healthy for `minReady`.
-    pub(super) fn is_ready(&self, rollout: &Rollout, member: &Member) -> bool {
+    pub(super) fn is_ready(&self, rollout: &Rollout, application: &NamespacedName, member: &Member) -> bool {
         let min_ready = rollout.rules(member.step).map(|rules| rules.min_ready).unwrap_or_default();
-        member.since.is_some_and(|since| since.plus(min_ready) <= self.now)
+        self.site(application).is_some() || member.since.is_some_and(|since| since.plus(min_ready) <= self.now)
     }
 }

@@ -137,7 +137,8 @@ impl Pass<'_> {
         let (mut healthy_since, mut count, mut disconnected, mut checks) = (None, 0_usize, 0_usize, CheckState::Within);
         let step =
             self.scope.members(id).filter(|(_, it)| it.step == rollout.step && it.state == MemberState::Verified);
-        for (name, member) in step {
+        // An air-gapped site has completed its own soak before it is verified.
+        for (name, member) in step.filter(|(name, _)| self.site(name).is_none()) {
             healthy_since = healthy_since.max(member.since);
             count += 1;
             disconnected += usize::from(self.facts(name).is_some_and(|facts| facts.link != Link::Connected));
@@ -164,6 +165,7 @@ impl Pass<'_> {
             run.stalled_since.is_some_and(|since| since.max(rollout.resumed_at).plus(rules.deadline) <= now);
         // A member of an earlier step that has recovered must stay healthy for its own `minReady` too.
         let verified = self.scope.members(id).filter(|(_, it)| it.state == MemberState::Verified && !it.is_late);
+        let verified = verified.filter(|(name, _)| self.site(name).is_none());
         let ready = verified.filter_map(|(_, it)| Some(it.since?.plus(rollout.rules(it.step)?.min_ready))).max();
         let end = run.calm_since.plus(rules.soak).max(ready.unwrap_or_default());
         if run != rollout.run {

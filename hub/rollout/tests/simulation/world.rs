@@ -142,6 +142,7 @@ impl World {
                     is_held: false,
                     is_denied: false,
                     is_waiting: false,
+                    site: None,
                 };
                 self.applications.insert(name(cluster, element), new);
                 self.facts.insert(name(cluster, element), facts);

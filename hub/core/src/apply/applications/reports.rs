@@ -52,19 +52,23 @@ impl Transaction {
         record.receipts = up_to;
         self.state.clusters.insert_mut(cluster.to_owned(), std::sync::Arc::new(record));
         for receipt in receipts {
-            match receipt {
-                Receipt::V1(receipt) => self.receipt(cluster, receipt, None),
-                Receipt::V2(receipt, release) => self.receipt(cluster, receipt, Some(release)),
-                Receipt::Ended { application, uid } => self.ended(cluster, application, uid),
-                Receipt::Orphaned { application, uid } => self.orphaned(cluster, application, uid),
-                Receipt::EndFailed { application, uid, message } => {
-                    self.end_failed(cluster, application, uid, message);
-                }
-                Receipt::Checked { .. } if self.state.has_legacy_rollouts() => self.legacy_check(cluster, receipt),
-                Receipt::Checked { .. } => self.observe_check(cluster, receipt),
-            }
+            self.apply_receipt(cluster, receipt);
         }
         Ok(())
+    }
+
+    pub(in crate::apply) fn apply_receipt(&mut self, cluster: &str, receipt: &Receipt) {
+        match receipt {
+            Receipt::V1(receipt) => self.receipt(cluster, receipt, None),
+            Receipt::V2(receipt, release) => self.receipt(cluster, receipt, Some(release)),
+            Receipt::Ended { application, uid } => self.ended(cluster, application, uid),
+            Receipt::Orphaned { application, uid } => self.orphaned(cluster, application, uid),
+            Receipt::EndFailed { application, uid, message } => {
+                self.end_failed(cluster, application, uid, message);
+            }
+            Receipt::Checked { .. } if self.state.has_legacy_rollouts() => self.legacy_check(cluster, receipt),
+            Receipt::Checked { .. } => self.observe_check(cluster, receipt),
+        }
     }
 
     fn receipt(&mut self, cluster: &str, receipt: &AssignmentReceipt, release: Option<&ReleaseHealth>) {

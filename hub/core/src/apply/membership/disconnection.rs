@@ -23,6 +23,7 @@ impl Transaction {
             // The agent may have connected or disconnected since this was proposed.
             let Some(record) = self.state.cluster(cluster).cloned() else { continue };
             let is_true = match change {
+                ReachabilityChange::Begins { .. } if self.state.air_gap(cluster).is_some() => false,
                 ReachabilityChange::Begins { since, .. } if record.session.is_none() => {
                     self.state.silent.insert_mut(cluster.clone(), Arc::new(DisconnectionRecord { since: *since }));
                     true

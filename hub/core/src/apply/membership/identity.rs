@@ -138,6 +138,7 @@ impl Transaction {
         record.key = Some(key);
         record.serial = Some(serial);
         if !same_key {
+            self.reset_site(&token.cluster);
             // This is a different agent, so the counters of the previous one do not apply.
             record.incarnation = Incarnation::ZERO;
             record.acknowledged = windlass_protocol::ids::Generation::ZERO;
@@ -195,6 +196,7 @@ impl Transaction {
                 }
                 record.incarnation = *incarnation;
                 record.session = Some(hub);
+                self.forget_site_content(cluster);
                 if self.state.unproven.remove_mut(cluster) {
                     record.serial = Some(*serial);
                     record.previous_serial = None;
@@ -248,6 +250,7 @@ impl Transaction {
         self.forget_tokens(|token| token.cluster == uid);
         self.state.clusters.remove_mut(uid);
         self.state.silent.remove_mut(uid);
+        self.state.air_gaps.remove_mut(uid);
         let endings: Vec<_> = self.state.endings_of(uid).map(|(name, _)| (uid.to_owned(), name.clone())).collect();
         for ending in endings {
             self.state.endings.remove_mut(&ending);
@@ -282,12 +285,16 @@ impl Transaction {
         let assignments = self.state.assignments_of(uid).count();
         let phase = match (record.session, record.key) {
             (Some(_), _) => ClusterPhase::Connected,
+            (None, Some(_)) if self.state.air_gap(uid).is_some() => ClusterPhase::AirGapped,
             (None, Some(_)) => ClusterPhase::Disconnected,
             (None, None) => ClusterPhase::Pending,
         };
         let now = self.wall.rfc3339();
         let silent = self.state.silent(uid).map(|silence| silence.since.rfc3339());
+        let site = self.state.air_gaps.get(uid).cloned();
+        let epoch = self.state.meta.epoch;
         self.edit_status(&key, |status| {
+            site.iter().for_each(|site| site.write_status(status, &record, epoch));
             if json::text(status, &["phase"]) != phase.as_str() {
                 json::set(status, &["phase"], json!(phase.as_str()));
                 json::set(status, &["lastTransitionTime"], json!(now));

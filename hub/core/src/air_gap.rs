@@ -1,0 +1,262 @@
+//! The replicated record of an air-gapped Cluster, and the commands that change it.
+//!
+//! Invariant: a report takes effect at most once, and never after a newer one. Reports are cumulative, so the state
+//! after the newest report does not depend on which earlier reports were lost.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use windlass_protocol::{
+    codec,
+    ids::{Digest, Epoch, Generation, NamespacedName},
+    json::{self, Json},
+    manifest,
+    site_status::{REPORT_DEADLINE_ANNOTATION, SiteEvidence, SiteInventory, SiteStatus},
+    time::Millis,
+};
+
+use crate::{
+    Command, State,
+    command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
+    state::ClusterRecord,
+};
+
+const DAY: Millis = Millis::from_secs(86_400);
+/// The default time for which a rollout step waits for a site's report.
+pub const REPORT_DEADLINE: Millis = Millis(14 * DAY.0);
+/// The encoded size of statuses at which a log entry is closed.
+const PART_BYTES_MAX: usize = ENVELOPE_BYTES_MAX / 2;
+
+/// What the hub knows about a Cluster that is or was air-gapped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AirGapRecord {
+    /// Whether the Cluster is air-gapped now. The record outlives that, so that old reports stay refused.
+    pub is_active: bool,
+    /// The value of [`REPORT_DEADLINE_ANNOTATION`], or `None` if it is invalid.
+    pub(crate) deadline: Option<Millis>,
+    pub export: Option<ExportRecord>,
+    /// The number of the newest imported report, or zero.
+    pub report: u64,
+    /// `state.now` when that report was imported.
+    pub(crate) reported_at: Millis,
+    /// The wall-clock time at which that report was imported.
+    pub imported_at: Millis,
+    /// The time at which that report was written, on the site's clock.
+    pub created_at: Millis,
+    /// The number of a report whose import has not finished, and how many of its parts are stored.
+    pub(crate) unfinished: (u64, u32),
+    /// The age recipient to which the site's Secrets are encrypted.
+    pub recipient: String,
+    pub inventory: SiteInventory,
+    /// The measurements of each Application, with its UID.
+    pub(crate) evidence: BTreeMap<NamespacedName, (String, SiteEvidence)>,
+}
+
+/// The newest export for a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportRecord {
+    pub at: Millis,
+    pub epoch: Epoch,
+    pub generation: Generation,
+}
+
+/// A change to an [`AirGapRecord`]. This enum is stored, so only append variants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AirGapCommand {
+    /// Records that this generation of a cluster's desired state was exported.
+    Exported { cluster: String, generation: Generation },
+    /// Binds an agent's key to the cluster. It is rejected unless the cluster's key is still `replaces`.
+    Enrol { cluster: String, key: Digest, replaces: Option<Digest> },
+    /// Stores one part of the statuses of a report.
+    Statuses { report: ReportHeader, part: u32, statuses: Vec<SiteStatus> },
+    /// Completes the import of a report whose `parts` are stored.
+    Reported {
+        report: ReportHeader,
+        parts: u32,
+        created_at: Millis,
+        recipient: String,
+        facts: Json,
+        inventory: SiteInventory,
+    },
+}
+
+/// The fields that decide whether a report is accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportHeader {
+    /// The UID of the Cluster.
+    pub cluster: String,
+    /// The fingerprint of the key that signed the report.
+    pub key: Digest,
+    pub number: u64,
+    /// The desired state that the site has.
+    pub epoch: Epoch,
+    pub generation: Generation,
+}
+
+/// The reason why a correctly signed report has no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReportRefusal {
+    #[error("the cluster is not air-gapped; set spec.airGapped on the Cluster first")]
+    NotAirGapped,
+    #[error("the cluster's agent is connected to a hub, which has its current status")]
+    Connected,
+    #[error("the report is signed by a key that is not enrolled for the cluster")]
+    OtherKey,
+    #[error("the hub has already imported this report or a newer one (number {newest})")]
+    Known { newest: u64 },
+    #[error(
+        "the site has confirmed generation {acknowledged} of its desired state, but this report describes the older \
+         generation {reported}; if the agent lost its data directory, import an export made with --full there and \
+         write a new report"
+    )]
+    Behind { reported: Generation, acknowledged: Generation },
+}
+
+impl From<AirGapCommand> for Command {
+    fn from(command: AirGapCommand) -> Self {
+        Self::AirGap { command: Box::new(command) }
+    }
+}
+
+impl AirGapCommand {
+    /// Returns the UID of the Cluster.
+    pub(crate) fn cluster(&self) -> &str {
+        match self {
+            Self::Exported { cluster, .. } | Self::Enrol { cluster, .. } => cluster,
+            Self::Statuses { report, .. } | Self::Reported { report, .. } => &report.cluster,
+        }
+    }
+
+    /// Returns the verb, object and detail for the audit log. The API audits exports, and a report has one record.
+    pub(crate) fn describe(&self, state: &State) -> Option<(&'static str, String, String)> {
+        let object = format!("Cluster {}", state.cluster(self.cluster())?.name);
+        match self {
+            Self::Exported { .. } | Self::Statuses { .. } => None,
+            Self::Enrol { key, .. } => Some(("join", object, format!("agent key sha256:{key}"))),
+            Self::Reported { report, .. } => Some(("import-report", object, format!("report {}", report.number))),
+        }
+    }
+}
+
+/// Splits statuses into parts that each fit into one log entry. The same report always yields the same parts.
+#[must_use]
+pub fn split_statuses(statuses: Vec<SiteStatus>) -> Vec<Vec<SiteStatus>> {
+    let (mut parts, mut open, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+    for status in statuses {
+        let size = codec::to_bytes(&status, PART_BYTES_MAX).map_or(PART_BYTES_MAX, |encoded| encoded.len());
+        if !open.is_empty() && (bytes + size > PART_BYTES_MAX || open.len() >= ENVELOPE_OBJECTS_MAX) {
+            parts.push(std::mem::take(&mut open));
+            bytes = 0;
+        }
+        bytes += size;
+        open.push(status);
+    }
+    parts.extend((!open.is_empty()).then_some(open));
+    parts
+}
+
+/// Returns a Cluster's report deadline, or `None` if its annotation is neither a number of days nor a duration.
+pub(crate) fn parse_deadline(cluster: &Value) -> Option<Millis> {
+    let Some(text) = manifest::annotation(cluster, REPORT_DEADLINE_ANNOTATION) else { return Some(REPORT_DEADLINE) };
+    let deadline = match text.strip_suffix('d') {
+        Some(days) => Millis(days.parse::<u64>().ok()?.checked_mul(DAY.0)?),
+        // A bare number would mean seconds, where a user probably means days.
+        None => Millis::parse_duration(text).filter(|_| text.ends_with(['h', 'm', 's']))?,
+    };
+    (deadline > Millis(0)).then_some(deadline)
+}
+
+impl AirGapRecord {
+    /// Returns the time for which a rollout step waits for the site's report.
+    #[must_use]
+    pub fn report_deadline(&self) -> Millis {
+        self.deadline.unwrap_or(REPORT_DEADLINE)
+    }
+
+    /// Returns whether neither an export nor the site has the cluster's current desired state.
+    #[must_use]
+    pub fn needs_export(&self, cluster: &ClusterRecord, epoch: Epoch) -> bool {
+        let is_exported = self.export.is_some_and(|it| (it.epoch, it.generation) == (epoch, cluster.generation));
+        let is_delivered = cluster.acknowledged == cluster.generation && cluster.generation > Generation::ZERO;
+        cluster.key.is_some() && !is_exported && !is_delivered
+    }
+
+    /// Writes the Cluster's `status.airGap` and `status.recipient`.
+    pub(crate) fn write_status(&self, status: &mut Value, cluster: &ClusterRecord, epoch: Epoch) {
+        if !self.is_active {
+            json::remove(status, &["airGap"]);
+            return;
+        }
+        json::set(status, &["airGap"], self.status(cluster, epoch));
+        if !self.recipient.is_empty() {
+            json::set(status, &["recipient"], json!(self.recipient));
+        }
+    }
+
+    fn status(&self, cluster: &ClusterRecord, epoch: Epoch) -> Value {
+        let awaits_report = self.export.is_some_and(|it| it.epoch == epoch && it.generation > cluster.acknowledged);
+        let mut fields = vec![
+            ("needsExport", json!(self.needs_export(cluster, epoch))),
+            ("awaitsReport", json!(awaits_report)),
+            ("reportDeadline", json!(self.report_deadline().human_duration())),
+        ];
+        if let Some(export) = self.export {
+            fields.push(("lastExportAt", json!(export.at.rfc3339())));
+            fields.push(("exportedGeneration", json!(export.generation.0)));
+        }
+        if self.report > 0 {
+            fields.push(("reportNumber", json!(self.report)));
+            fields.push(("lastReportAt", json!(self.imported_at.rfc3339())));
+            fields.push(("reportCreatedAt", json!(self.created_at.rfc3339())));
+        }
+        if self.deadline.is_none() {
+            let problem = format!(
+                "the annotation {REPORT_DEADLINE_ANNOTATION} must be a duration such as 30d or 12h; the default applies"
+            );
+            fields.push(("problem", json!(problem)));
+        }
+        Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+}
+
+impl State {
+    /// Returns the record of the cluster with this UID, if it is air-gapped.
+    #[must_use]
+    pub fn air_gap(&self, cluster: &str) -> Option<&AirGapRecord> {
+        self.air_gaps.get(cluster).map(|record| &**record).filter(|record| record.is_active)
+    }
+
+    /// Returns the record of an air-gapped cluster whose agent has no session, so that only reports show its status.
+    #[must_use]
+    pub fn offline_site(&self, cluster: &str) -> Option<&AirGapRecord> {
+        self.air_gap(cluster).filter(|_| self.has_no_session(cluster))
+    }
+
+    /// Returns what an air-gapped site has measured for an Application's current release.
+    pub(crate) fn site_evidence(&self, application: &NamespacedName) -> Option<&SiteEvidence> {
+        let record = self.assignment(application)?;
+        let (uid, evidence) = self.offline_site(&record.cluster)?.evidence.get(application)?;
+        (*uid == record.uid && evidence.ordinal == record.ordinal).then_some(evidence)
+    }
+
+    /// Returns why a report would have no effect, or `None` if it can be imported.
+    #[must_use]
+    pub fn report_refusal(&self, report: &ReportHeader) -> Option<ReportRefusal> {
+        let Some((site, cluster)) = self.air_gap(&report.cluster).zip(self.cluster(&report.cluster)) else {
+            return Some(ReportRefusal::NotAirGapped);
+        };
+        let (reported, acknowledged) = (report.generation, cluster.acknowledged);
+        // An acknowledged generation always belongs to the current epoch.
+        let is_behind = acknowledged > Generation::ZERO && (report.epoch, reported) < (self.meta.epoch, acknowledged);
+        if cluster.key != Some(report.key) {
+            Some(ReportRefusal::OtherKey)
+        } else if report.number <= site.report || report.number < site.unfinished.0 {
+            Some(ReportRefusal::Known { newest: site.report.max(site.unfinished.0) })
+        } else if cluster.session.is_some() {
+            Some(ReportRefusal::Connected)
+        } else {
+            is_behind.then_some(ReportRefusal::Behind { reported, acknowledged })
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Keeps the record of air-gapped Clusters, and applies their reports. See [`crate::air_gap`].
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    ids::{Digest, Generation, Incarnation, ReceiptSeq},
+    resource::Kind,
+    site_status::{PAST_SYNCS_MAX, SiteInventory, SiteStatus},
+};
+
+use crate::{
+    air_gap::{AirGapCommand, AirGapRecord, ExportRecord, ReportHeader, ReportRefusal, parse_deadline},
+    apply::{Transaction, within_limit},
+    command::{Rejection, SessionChange},
+    effect::Effect,
+    state::{ClusterRecord, ObjectKey},
+};
+
+/// The node ID for session changes that no hub's session has made.
+const NO_HUB: u64 = 0;
+
+impl Transaction {
+    /// Updates a cluster's record from its Cluster object.
+    pub(in crate::apply) fn follow_air_gap(&mut self, uid: &str) {
+        let is_active = self.state.is_air_gapped(uid);
+        let was_active = self.state.air_gap(uid).is_some();
+        let Some(cluster) = self.state.cluster(uid).filter(|_| is_active || was_active) else { return };
+        let object = self.state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()));
+        let deadline = object.and_then(|object| parse_deadline(&object.value()));
+        self.edit_air_gap(uid, |site| (site.is_active, site.deadline) = (is_active, deadline));
+        if is_active != was_active {
+            // A site that is not expected to connect is not unreachable.
+            self.state.silent.remove_mut(uid);
+            self.dirty_applications.extend(self.state.assignments_of(uid).map(|(name, _)| name.clone()));
+            self.clusters_with_new_rules.insert(uid.to_owned());
+        }
+    }
+
+    /// Drops what a site's last report confirmed. A connected agent changes its content without reporting it.
+    pub(in crate::apply) fn forget_site_content(&mut self, uid: &str) {
+        let has_content = |site: &Arc<AirGapRecord>| !site.inventory.blobs.is_empty() || !site.evidence.is_empty();
+        if self.state.air_gaps.get(uid).is_some_and(has_content) {
+            self.edit_air_gap(uid, |site| {
+                site.inventory.blobs.clear();
+                site.evidence.clear();
+            });
+        }
+    }
+
+    pub(in crate::apply) fn air_gap_command(&mut self, command: &AirGapCommand) -> Result<(), Rejection> {
+        let uid = command.cluster();
+        // The Cluster may have been written before the state version was raised.
+        self.follow_air_gap(uid);
+        if self.state.air_gap(uid).is_none() {
+            return Err(refused(ReportRefusal::NotAirGapped));
+        }
+        let (now, wall, epoch) = (self.state.meta.now, self.wall, self.state.meta.epoch);
+        match command {
+            AirGapCommand::Exported { generation, .. } => {
+                let export = ExportRecord { at: wall, epoch, generation: *generation };
+                self.edit_air_gap(uid, |site| site.export = Some(export));
+            }
+            AirGapCommand::Enrol { key, replaces, .. } => self.enrol_site(uid, *key, *replaces)?,
+            AirGapCommand::Statuses { report, part, statuses } => self.store_site_statuses(report, *part, statuses)?,
+            AirGapCommand::Reported { report, parts, created_at, recipient, facts, inventory } => {
+                self.check_last_part(report, *parts, inventory)?;
+                let ReportHeader { number, epoch, generation, .. } = *report;
+                self.session(NO_HUB, &SessionChange::Acknowledged { cluster: uid.to_owned(), epoch, generation });
+                if facts.is_object() {
+                    self.session(NO_HUB, &SessionChange::Facts { cluster: uid.to_owned(), facts: facts.clone() });
+                }
+                let state = self.state.clone();
+                self.edit_air_gap(uid, |site| {
+                    (site.report, site.unfinished) = (number, (0, 0));
+                    (site.reported_at, site.imported_at, site.created_at) = (now, wall, *created_at);
+                    site.recipient.clone_from(recipient);
+                    site.inventory.clone_from(inventory);
+                    site.evidence.retain(|name, _| state.assignment(name).is_some_and(|it| it.cluster == uid));
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn enrol_site(&mut self, uid: &str, key: Digest, replaces: Option<Digest>) -> Result<(), Rejection> {
+        let known = self.state.cluster(uid).filter(|record| record.key == replaces).cloned();
+        let known = known.ok_or_else(|| refused(ReportRefusal::OtherKey))?;
+        let record = ClusterRecord {
+            key: Some(key),
+            serial: None,
+            previous_serial: None,
+            session: None,
+            incarnation: Incarnation::ZERO,
+            acknowledged: Generation::ZERO,
+            receipts: ReceiptSeq::ZERO,
+            ..(*known).clone()
+        };
+        self.put_cluster(uid, record);
+        self.reset_site(uid);
+        let reason = "another agent enrolled for this cluster".to_owned();
+        self.effects.push(Effect::Disconnect { cluster: uid.to_owned(), keep_serial: None, reason });
+        Ok(())
+    }
+
+    /// Forgets the reports and exports of a cluster's previous agent.
+    pub(in crate::apply) fn reset_site(&mut self, uid: &str) {
+        if self.state.air_gaps.contains_key(uid) {
+            self.edit_air_gap(uid, |site| {
+                *site = AirGapRecord { is_active: site.is_active, deadline: site.deadline, ..AirGapRecord::default() };
+            });
+        }
+    }
+
+    /// Returns how many parts of a report are stored, or an error if the report cannot be imported.
+    fn stored_parts(&self, report: &ReportHeader) -> Result<u32, Rejection> {
+        if let Some(refusal) = self.state.report_refusal(report) {
+            return Err(refused(refusal));
+        }
+        let unfinished = self.state.air_gap(&report.cluster).map(|site| site.unfinished);
+        Ok(unfinished.filter(|(number, _)| *number == report.number).map_or(0, |(_, parts)| parts))
+    }
+
+    fn check_last_part(&self, report: &ReportHeader, parts: u32, inventory: &SiteInventory) -> Result<(), Rejection> {
+        if !inventory.is_within_limits() {
+            return Err(Rejection::Invalid("the report lists too many manifests or image layers".to_owned()));
+        }
+        if self.stored_parts(report)? == parts { Ok(()) } else { Err(incomplete()) }
+    }
+
+    fn store_site_statuses(
+        &mut self,
+        report: &ReportHeader,
+        part: u32,
+        statuses: &[SiteStatus],
+    ) -> Result<(), Rejection> {
+        within_limit(statuses.len())?;
+        let stored = self.stored_parts(report)?;
+        if part != stored {
+            // An import that was interrupted is repeated from its first part.
+            return if part < stored { Ok(()) } else { Err(incomplete()) };
+        }
+        let uid = report.cluster.as_str();
+        let passed = self.state.air_gap(uid).map_or(0, |site| site.report);
+        let mut measured = Vec::new();
+        for status in statuses {
+            for sync in status.history.iter().take(PAST_SYNCS_MAX).filter(|sync| sync.report > passed) {
+                self.apply_receipt(uid, &sync.status);
+                let updates = sync.status.assignment().and_then(|it| self.reported.get_mut(&it.application));
+                let operation = sync.status.assignment().and_then(|it| it.operation.as_ref());
+                let update = updates.and_then(|it| it.last_mut()).filter(|it| Some(&it.report) == operation);
+                if let Some(update) = update.filter(|it| it.revision.is_none() && !sync.revision.is_empty()) {
+                    update.revision = Some(sync.revision.clone());
+                }
+            }
+            self.apply_receipt(uid, &status.current);
+            let Some(current) = status.current.assignment() else { continue };
+            if self.state.assignment(&current.application).is_some_and(|record| record.cluster == uid) {
+                let evidence = status.evidence.clone().unwrap_or_default();
+                measured.push((current.application.clone(), (current.uid.clone(), evidence)));
+            }
+        }
+        self.edit_air_gap(uid, |site| {
+            site.unfinished = (report.number, part.saturating_add(1));
+            site.evidence.extend(measured);
+        });
+        Ok(())
+    }
+
+    fn edit_air_gap(&mut self, uid: &str, edit: impl FnOnce(&mut AirGapRecord)) {
+        let mut site = self.state.air_gaps.get(uid).map(|known| (**known).clone()).unwrap_or_default();
+        edit(&mut site);
+        self.state.air_gaps.insert_mut(uid.to_owned(), Arc::new(site));
+        self.dirty_clusters.insert(uid.to_owned());
+    }
+}
+
+fn refused(refusal: ReportRefusal) -> Rejection {
+    Rejection::Precondition(refusal.to_string())
+}
+
+fn incomplete() -> Rejection {
+    Rejection::Precondition("an earlier part of the report is not stored; import the report again".to_owned())
+}
