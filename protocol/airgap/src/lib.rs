@@ -1,1 +1,3 @@
 //! The files that are carried to and from air-gapped sites.
+
+pub mod export;
