@@ -14,6 +14,7 @@ use crate::{
     clock::SharedTime,
     cluster::{self, ClusterPort, EmbeddedCluster, SecretStore},
     config::{ClusterConfig, Config, IdentityStore},
+    hold::HoldKeeper,
     identity::IdentityStorage,
     limits::Limits,
     liveness,
@@ -107,9 +108,10 @@ async fn assemble(
     // From here on, every write except to the Lease and the identity Secret requires a write permit.
     let port: Arc<dyn ClusterPort> = Arc::new(GatedCluster::new(port, writer.clone()));
     let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?;
+    let hold = HoldKeeper::new(&place);
     let uplink = Uplink::new(config.clone(), place, Arc::clone(&port), checkpoint.clone(), writer.clone());
     let (time, current) = (SharedTime::start(), watch::Sender::default());
-    let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, current };
+    let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, hold, current };
     let limits = terms.config.limits.clone();
     let metrics = AgentExporter { limits, port: ungated, uplink: uplink.metrics(), term: terms.current.subscribe() };
     let keep_lease = async {

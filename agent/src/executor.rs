@@ -8,6 +8,7 @@ mod cgroup;
 mod conflicting_fields;
 mod interest;
 mod loading;
+mod local_hold;
 mod memory;
 pub(crate) mod merge;
 pub(crate) mod perform;
@@ -42,6 +43,7 @@ use windlass_protocol::{
     message::{Assignment, Cascade, Tombstone},
     rules::ClusterRules,
     session::DesiredChange,
+    site::LocalHold,
     time::Millis,
 };
 
@@ -102,6 +104,8 @@ pub(crate) struct ExecutorShared {
     pub(crate) wanted: watch::Sender<RequestedChecks>,
     pub(crate) usage: watch::Sender<ExecutorUsage>,
     pub(crate) time: SharedTime,
+    /// The hold that a user at the site has placed on updates.
+    pub(crate) hold: watch::Sender<Option<LocalHold>>,
     scripts: Mutex<Scripts>,
 }
 
@@ -115,6 +119,7 @@ impl ExecutorShared {
             wanted: watch::Sender::default(),
             usage: watch::Sender::default(),
             time: SharedTime::start(),
+            hold: watch::Sender::default(),
             scripts: Mutex::default(),
         }
     }
@@ -143,6 +148,8 @@ pub(crate) struct Executor {
     clock: Clock,
     /// The time of day that the assignments use.
     time: TimeOfDay,
+    /// Whether the assignments have been told of a local hold.
+    is_on_hold: bool,
     environment: Arc<Environment>,
     rules: ClusterRules,
     /// The hub's epoch of the newest desired state, or zero if it is unknown.
@@ -206,6 +213,7 @@ impl Executor {
             watches: Watches::new(Arc::clone(&port), changes, interest.clone()),
             clock: shared.time.clock(),
             time: TimeOfDay::default(),
+            is_on_hold: false,
             loader: Loader::new(&limits),
             write_budget: Arc::new(WriteBudget::new()),
             port,
@@ -267,11 +275,12 @@ impl Executor {
         self.discover(Freshness::Fresh, None, Duration::ZERO);
         self.schedule_probe();
         let mut garbage = Instant::now() + GARBAGE_INTERVAL;
-        let mut time_changes = self.shared.time.subscribe();
+        let (mut time_changes, mut holds) = (self.shared.time.subscribe(), self.shared.hold.subscribe());
         loop {
             // Read first: a wait that ends between these two lines must still wake the loop.
             let provisional_until = self.shared.time.provisional_until();
             self.follow_time_of_day();
+            self.follow_local_hold();
             self.track_outage();
             self.pump();
             self.publish_usage(changes.len());
@@ -298,6 +307,7 @@ impl Executor {
                     }
                 }
                 Some(()) = time_changes.next() => {}
+                Ok(()) = holds.changed() => {}
                 () = sleep_until(provisional_until.map_or(wake, |until| until.min(wake))) => {
                     if garbage <= Instant::now() {
                         garbage = Instant::now() + GARBAGE_INTERVAL;
@@ -485,6 +495,7 @@ impl Executor {
         let resync = Millis::from_secs(self.limits.resync_seconds);
         let mut slot = Slot::new(assignment, resume, Arc::clone(&self.environment), now, resync);
         slot.reconciler.handle_time_of_day(self.time);
+        slot.reconciler.handle_local_hold(self.is_on_hold);
         slot.reconciler.handle_epoch(self.epoch);
         slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
         if let Some(discovery) = &self.discovery {

@@ -21,6 +21,7 @@ mod clock;
 pub mod cluster;
 pub mod config;
 mod executor;
+mod hold;
 mod identity;
 pub mod limits;
 mod liveness;

@@ -21,6 +21,7 @@ use crate::{
     cluster::ClusterPort,
     config::Config,
     executor::{Command, Executor, ExecutorShared},
+    hold::HoldKeeper,
     writer::SharedWriter,
 };
 
@@ -31,6 +32,8 @@ const COMMANDS: usize = 16;
 const PRUNE_DELAY: Millis = Millis(5_000);
 /// The pause between attempts to discard the checkpoint. The process stays a standby until one succeeds.
 const DISCARD_RETRY: Duration = Duration::from_secs(5);
+/// The pause between attempts to read the local hold. No term starts until one succeeds.
+const HOLD_RETRY: Duration = Duration::from_secs(2);
 
 /// The handles through which the hub connection reaches the executor during one term (a period as the active agent).
 #[derive(Clone, Debug)]
@@ -58,6 +61,7 @@ pub(crate) struct TermRunner {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) writer: SharedWriter,
     pub(crate) time: SharedTime,
+    pub(crate) hold: HoldKeeper,
     /// The current term, or `None` while this process is not the active agent.
     pub(crate) current: watch::Sender<Option<Term>>,
 }
@@ -72,6 +76,10 @@ impl TermRunner {
             self.writer.until(|writer| writer.must_discard() || writer.role() == Role::Active).await;
             if self.writer.read(|writer, _| writer.must_discard()) {
                 self.discard().await;
+            } else if let Err(error) = self.hold.load().await {
+                let error = format!("{:#}", anyhow::Error::from(error));
+                tracing::error!(error, "cannot tell whether updates are on hold at this site; retrying");
+                sleep(HOLD_RETRY).await;
             } else {
                 let restored = self.checkpoint.run(Checkpoint::restore).await;
                 self.serve(restored.context("cannot load the agent's checkpoint (the desired state on its disk)")?)
@@ -110,6 +118,7 @@ impl TermRunner {
         }
         let mut shared = ExecutorShared::new(&self.config.limits);
         shared.time = self.time.for_new_term();
+        shared.hold = self.hold.current.clone();
         let shared = Arc::new(shared);
         let (commands, received) = mpsc::channel(COMMANDS);
         let settings = Settings { looks_at_pods: true, prune_delay: PRUNE_DELAY, ..Settings::default() };

@@ -306,7 +306,7 @@ impl Uplink {
                     // Agents time out on a dead hub at different moments, so they can reconnect without jitter.
                     return if is_timeout(&error) { NextAttempt::Leave } else { NextAttempt::Reset };
                 }
-                if !is_expired(record) && !is_untrusted(&error) {
+                if !is_expired(record, self.shared.time.now()) && !is_untrusted(&error) {
                     return NextAttempt::Wait;
                 }
                 self.renew_certificate(dialer, hub, record).await

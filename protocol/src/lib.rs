@@ -44,6 +44,7 @@ pub mod schema;
 pub mod secrets;
 pub mod semver;
 pub mod session;
+pub mod site;
 pub mod site_status;
 pub mod sources;
 pub mod status;

@@ -45,6 +45,7 @@ mod facts;
 mod hooks;
 mod hub_restore;
 mod live_cache;
+mod local_hold;
 mod managed;
 mod observe;
 mod outcome;
@@ -153,6 +154,8 @@ pub struct Reconciler {
     /// The time of the last poll.
     seen_at: Millis,
     time: TimeOfDay,
+    /// Whether a user at the site has put updates on hold.
+    is_on_hold: bool,
     /// The monotonic time at which the newest operation began.
     began_at: Option<Millis>,
     in_flight: BTreeMap<ActionId, Purpose>,
@@ -233,6 +236,7 @@ impl Reconciler {
             next_restart_list: Millis(0),
             seen_at: Millis(0),
             time: TimeOfDay::default(),
+            is_on_hold: false,
             began_at: None,
             in_flight: BTreeMap::new(),
             next_action: 0,
@@ -483,7 +487,7 @@ impl Reconciler {
                 return Some(action);
             }
             if self.ending.is_some() {
-                match self.poll_end(now) {
+                match if self.is_on_hold { DeletionStep::Operate } else { self.poll_end(now) } {
                     DeletionStep::Act(action) => return Some(action),
                     DeletionStep::Wait => return None,
                     DeletionStep::Operate => {}

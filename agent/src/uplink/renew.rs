@@ -5,11 +5,14 @@
 //! hubs know.
 
 use anyhow::{Context as _, bail};
-use windlass_protocol::message::{EnrolReply, EnrolRequest, Retry};
+use windlass_protocol::{
+    message::{EnrolReply, EnrolRequest, Retry},
+    time::Millis,
+};
 use windlass_transport::endpoint::{ClientTls, Closed, Dialer};
 
 use super::{SOFTWARE, Uplink, enrol::exchange};
-use crate::{clock, identity::IdentityRecord};
+use crate::identity::IdentityRecord;
 
 /// The result of a certificate renewal request.
 #[derive(Debug)]
@@ -52,11 +55,11 @@ impl Uplink {
     }
 }
 
-/// Returns whether the agent's certificate has expired.
-pub(super) fn is_expired(record: &IdentityRecord) -> bool {
+/// Returns whether the agent's certificate has expired at `now`.
+pub(super) fn is_expired(record: &IdentityRecord, now: Millis) -> bool {
     let expires = |identity: &windlass_transport::identity::Identity| identity.describe().not_after_unix;
     match record.identity() {
-        Ok(Some((identity, _))) => clock::wall().as_secs() > expires(&identity),
+        Ok(Some((identity, _))) => now.as_secs() > expires(&identity),
         _ => false,
     }
 }

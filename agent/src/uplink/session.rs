@@ -174,6 +174,7 @@ impl Session<'_> {
         let facts = ask();
         tokio::pin!(facts);
         let (mut unseen, mut notice) = (shared.cluster_outage.subscribe(), self.uplink.writer.notice.subscribe());
+        let mut holds = shared.hold.subscribe();
         let (mut asked, mut facts_known) = (Instant::now(), false);
         loop {
             if let Some(ended) = self.perform().await? {
@@ -182,6 +183,7 @@ impl Session<'_> {
             let timer = self.machine.poll_timeout().map(|at| clock.instant(at));
             tokio::select! {
                 Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
+                Ok(()) = holds.changed(), if facts_known => self.send_facts().await?,
                 () = shared.repair.notified() => {
                     self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
                     self.uplink.position = Position::default();
@@ -396,6 +398,9 @@ impl Session<'_> {
             json::set(&mut facts, &[API_SERVER_ERROR], error.as_str().into());
         }
         self.time.add_skew(&mut facts);
+        if let Some(hold) = &*self.uplink.shared.hold.borrow() {
+            json::set(&mut facts, &[windlass_protocol::site::LOCAL_HOLD], serde_json::json!(hold));
+        }
         if let Some((name, message)) = &*self.uplink.writer.notice.borrow() {
             json::set(&mut facts, &[*name], message.as_str().into());
         }

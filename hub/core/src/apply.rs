@@ -374,6 +374,7 @@ impl Transaction {
         self.state.meta.version = previous.max(version);
         self.mark_targets_outdated(previous);
         self.set_notification_baseline(previous);
+        self.refresh_sites(previous);
         Ok(())
     }
 }

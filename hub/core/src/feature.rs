@@ -87,6 +87,10 @@ pub enum Feature {
     SyncCounts,
     /// The names of removed Clusters are remembered, so that a fleet token needs approval to reuse one.
     RemovedClusterNames,
+    /// A Cluster with a connection schedule is not disconnected between two connections.
+    ScheduledSites,
+    /// A Cluster can request a label with its Kubernetes version.
+    VersionLabels,
     /// A Cluster can be air-gapped.
     AirGaps,
 }
@@ -138,6 +142,8 @@ impl Feature {
             | Self::StampedOperations
             | Self::Notifications
             | Self::SyncCounts
+            | Self::ScheduledSites
+            | Self::VersionLabels
             | Self::AirGaps
             | Self::RemovedClusterNames => 7,
         }

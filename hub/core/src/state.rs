@@ -15,6 +15,7 @@ mod quarantine;
 mod rerendering;
 mod sessions;
 mod sets;
+mod sites;
 mod sources;
 mod sync_counts;
 mod waits;
@@ -46,6 +47,7 @@ pub use self::{
     quarantine::QuarantineRecord,
     rerendering::{RenderingRecord, Rerendered},
     sets::{SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
+    sites::{BetweenConnections, schedule_error},
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
     sync_counts::{PhaseCounts, SyncCounters, SyncCounts},
     waits::{SuggestedCommand, Wait},

@@ -5,6 +5,7 @@ mod summary;
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
     message::BundleRef,
+    site::LocalHold,
     status::{Condition, HealthStatus, SyncStatus, conditions},
     time::Millis,
 };
@@ -174,6 +175,7 @@ impl<'a> StatusInputs<'a> {
             conditions
                 .push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
         }
+        conditions.extend(self.age_condition(now));
         if let Some(held @ QuarantineRecord { revision, by, at, .. }) = self.quarantine {
             let is_legacy = self.stored.is_some_and(|(state, _)| state.has_legacy_rollouts());
             let message = held.legacy_message(self.may_retry).filter(|_| is_legacy).unwrap_or_else(|| {
@@ -210,6 +212,17 @@ impl<'a> StatusInputs<'a> {
         conditions
     }
 
+    /// Returns the age of the status while the Application's cluster is between two scheduled connections.
+    fn age_condition(&self, now: Millis) -> Option<Condition> {
+        let cluster = self.cluster.filter(|cluster| cluster.session.is_none())?;
+        let (state, application) = self.stored?;
+        let absence = state.between_connections(&state.on_agent(application)?.cluster)?;
+        let age = age(now.since(absence.last_contact));
+        let message = format!("the status is {age} old: {}", absence.message(&cluster.name));
+        let last_transition_time = Some(absence.last_contact.rfc3339());
+        Some(Condition { last_transition_time, ..Condition::new(conditions::STATUS_OUTDATED, message) })
+    }
+
     /// Returns the `AgentPending` condition if no agent has joined the Application's cluster yet. It is not an error,
     /// because the agent may be about to join.
     pub(crate) fn agent_pending(&self) -> Option<Condition> {
@@ -233,7 +246,9 @@ impl<'a> StatusInputs<'a> {
             let what = if by_hub { "the hub" } else { "a cluster that is not registered any more" };
             return format!("waiting for {what}");
         };
-        let why = match self.unreachable_message() {
+        let hold = self.stored.and_then(|(state, application)| state.local_hold(&state.on_agent(application)?.cluster));
+        let hold = hold.filter(|_| Feature::ScheduledSites.is_in(self.version)).map(LocalHold::message);
+        let why = match self.unreachable_message().or(hold) {
             Some(silence) => format!(": {silence}"),
             None if self.is_air_gapped() => ": it is air-gapped, so it needs an export and then a report".to_owned(),
             None if cluster.session.is_none() => ": it is not connected".to_owned(),

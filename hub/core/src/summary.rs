@@ -22,10 +22,27 @@ const USUAL_BYTES: usize = 512;
 const NAMES: &[&str] = &["name", "namespace", "labels", "resourceVersion", "creationTimestamp", "deletionTimestamp"];
 const METADATA: (&str, FieldSelection) = ("metadata", only(NAMES));
 /// The Cluster facts in a summary: the Kubernetes version and the problems that an agent reports.
-const CLUSTER_FACTS: FieldSelection =
-    only(&["kubernetesVersion", "apiServerError", "diskError", "writesBlocked", "leaseWarning", "clockSkewSeconds"]);
+const CLUSTER_FACTS: FieldSelection = only(&[
+    "kubernetesVersion",
+    "apiServerError",
+    "diskError",
+    "writesBlocked",
+    "leaseWarning",
+    "clockSkewSeconds",
+    "localHold",
+]);
 const CLUSTER_STATUS: FieldSelection = FieldSelection(
-    &["phase", "message", "silentSince", "assignments", "generation", "hub"],
+    &[
+        "phase",
+        "message",
+        "silentSince",
+        "schedule",
+        "scheduleError",
+        "lastTransitionTime",
+        "assignments",
+        "generation",
+        "hub",
+    ],
     &[("facts", CLUSTER_FACTS)],
 );
 const CLUSTER: FieldSelection = FieldSelection(&["spec"], &[METADATA, ("status", CLUSTER_STATUS)]);

@@ -103,13 +103,18 @@ impl<'a> Clusters<'a> {
         };
         let mut samples = out.gauges("argocd_cluster_info", "Information about a cluster.")?;
         self.rows.iter().try_for_each(|(name, fields)| samples.add(&labels(name, fields), true))?;
-        let mut samples =
-            out.gauges("argocd_cluster_connection_status", "Whether the cluster's agent is connected.")?;
+        let mut samples = out.gauges(
+            "argocd_cluster_connection_status",
+            "Whether the cluster's agent is connected, or is between two scheduled connections.",
+        )?;
         let mut counts: BTreeMap<(ClusterPhase, &str), u64> = BTreeMap::new();
         for (name, fields) in &self.rows {
             // An air-gapped cluster has no series, so that alerts on disconnected clusters do not fire for it.
             if fields.phase != ClusterPhase::AirGapped {
-                samples.add(&labels(name, fields), fields.phase == ClusterPhase::Connected)?;
+                samples.add(
+                    &labels(name, fields),
+                    matches!(fields.phase, ClusterPhase::Connected | ClusterPhase::Scheduled),
+                )?;
             }
             *counts.entry((fields.phase, &fields.facts.agent_version)).or_default() += 1;
         }

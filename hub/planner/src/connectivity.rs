@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{feature::Feature, planner::ReachabilityMonitor};
-use windlass_hub_state::replica::Replica;
+use windlass_hub_state::{calendar::CronCalendar, replica::Replica};
 use windlass_protocol::time::Millis;
 
 /// The interval between two checks of agent connectivity. A reconnected cluster's status is delayed by up to this long.
@@ -30,7 +30,7 @@ pub async fn monitor_agents(replica: Replica, limit: Duration, shutdown: Cancell
             continue;
         }
         let now = Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
-        for command in listener.poll(&state, now) {
+        for command in listener.poll(&state, &CronCalendar, now) {
             if let Err(error) = replica.propose("hub", "silence", Vec::new(), command).await {
                 tracing::debug!(%error, "failed to record which clusters are disconnected; will retry");
             }

@@ -105,7 +105,7 @@ pub enum Link {
     Connected,
     /// The agent has no session, but its heartbeat timeout has not expired.
     Disconnected,
-    /// The agent's heartbeat timeout has expired.
+    /// The agent's heartbeat timeout has expired, or a local hold or a connection schedule keeps the change from it.
     Lost,
     /// A user has stopped the reconciliation of the Application or its cluster.
     Paused,

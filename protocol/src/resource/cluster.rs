@@ -52,6 +52,8 @@ pub enum ClusterPhase {
     Revoked,
     /// An agent has enrolled, and exchanges files with the hub instead of connecting to it.
     AirGapped,
+    /// The agent is not connected, as the cluster's connection schedule allows.
+    Scheduled,
 }
 
 impl ClusterPhase {
@@ -63,6 +65,7 @@ impl ClusterPhase {
             Self::Disconnected => "Disconnected",
             Self::Revoked => "Revoked",
             Self::AirGapped => "AirGapped",
+            Self::Scheduled => "Scheduled",
         }
     }
 }
@@ -72,6 +75,11 @@ impl ClusterPhase {
 pub const CLUSTER_ALIAS_ANNOTATION: &str = "windlass.io/cluster-name";
 /// The annotation on an Argo CD cluster Secret that contains the UID of the Cluster created from it.
 pub const CLUSTER_MADE_ANNOTATION: &str = "windlass.io/cluster";
+
+/// Argo CD's label that requests [`KUBERNETES_VERSION_LABEL`] for a cluster if its value is `true`.
+pub const AUTO_LABEL_CLUSTER_INFO_LABEL: &str = "argocd.argoproj.io/auto-label-cluster-info";
+/// Argo CD's label with the Kubernetes version of a cluster, such as `v1.31.2`.
+pub const KUBERNETES_VERSION_LABEL: &str = "argocd.argoproj.io/kubernetes-version";
 
 /// Argo CD's label for the purpose of a Secret in the control namespace: `cluster`, `repository` or `repo-creds`.
 pub const SECRET_TYPE_LABEL: &str = "argocd.argoproj.io/secret-type";

@@ -95,6 +95,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Correct the file or setting that the message names.",
     },
     CatalogueEntry {
+        name: conditions::STATUS_OUTDATED,
+        meaning: "The cluster is not always connected, so the status is from its last contact. The message has its age.",
+        next_step: "Wait for the cluster's next contact.",
+    },
+    CatalogueEntry {
         name: conditions::SYNC_ERROR,
         meaning: "A sync failed, or a safeguard blocked an automated sync.",
         next_step: "Fix the resource that the message names, or [approve the \
@@ -128,6 +133,11 @@ pub const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
         name: LEASE_WARNING,
         meaning: "The agent is running without a leader election Lease.",
         next_step: "Grant the agent [permission to use Leases](agent.md#without-permission-for-leases).",
+    },
+    CatalogueEntry {
+        name: crate::site::LOCAL_HOLD,
+        meaning: "A user at the site has put updates on hold.",
+        next_step: "Run [`windlass-agent resume`](../how-to/edge-sites.md#hold-updates-at-a-site) at the site.",
     },
     CatalogueEntry {
         name: WRITES_BLOCKED,

@@ -30,6 +30,8 @@ pub const SETTINGS_WARNING: &str = "SettingsWarning";
 pub const SHARED_RESOURCE_WARNING: &str = "SharedResourceWarning";
 /// Windlass only: the source was rendered, but part of it was ignored.
 pub const SOURCE_WARNING: &str = "SourceWarning";
+/// Windlass only: the status is from the cluster's last contact, because the cluster is not always connected.
+pub const STATUS_OUTDATED: &str = "StatusOutdated";
 /// An automated sync has failed or was blocked by a safeguard.
 pub const SYNC_ERROR: &str = "SyncError";
 /// Windlass only: a sync is waiting, for example for a sync window or another Application.

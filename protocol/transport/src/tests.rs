@@ -2,6 +2,7 @@
 //!
 //! The tests wait for frames and closed connections instead of sleeping, and use small limits.
 
+mod clocks;
 mod identities;
 mod keep_alive;
 mod links;

@@ -141,6 +141,11 @@ const CLUSTER_PHASES: &[CatalogueEntry] = &[
     ),
     entry(ClusterPhase::Connected.as_str(), "The agent is connected to a hub.", NO_ACTION),
     entry(
+        ClusterPhase::Scheduled.as_str(),
+        "The agent is between two connections of the cluster's [schedule](../how-to/edge-sites.md#declare-a-connection-schedule).",
+        NO_ACTION,
+    ),
+    entry(
         ClusterPhase::Disconnected.as_str(),
         "An agent has joined, but is not connected to any hub.",
         "Check that the agent is running and can reach a hub over UDP.",

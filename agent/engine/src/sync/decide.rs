@@ -44,7 +44,7 @@ impl Reconciler {
         if self.assignment.policy.automated.is_some() && !self.rules.held {
             if self.closed(now).is_some() {
                 self.blocked_reason = self.window_message(now);
-            } else if !self.is_blocked_by_signatures() {
+            } else if !self.is_blocked_by_signatures() && !self.is_blocked_by_hold(self.has_unattempted_release()) {
                 self.decide_automatic(now);
             }
         }
@@ -52,6 +52,13 @@ impl Reconciler {
             self.adopt();
             self.record_delete_hook_bundle();
         }
+    }
+
+    /// Returns whether an automatic operation would deploy something new, as opposed to correcting drift.
+    fn has_unattempted_release(&self) -> bool {
+        let attempt = self.record.attempt.as_ref().zip(self.assignment.released.as_ref());
+        self.record.placement_change.is_some()
+            || attempt.is_none_or(|(attempt, released)| !self.is_same(attempt, released))
     }
 
     /// Returns whether the released bundle is blocked because signature verification failed, and records the reason.
@@ -92,6 +99,9 @@ impl Reconciler {
             }
             return;
         }
+        if self.is_blocked_by_hold(!asked.dry_run) {
+            return;
+        }
         let is_by_step = asked.sync_options.iter().any(|option| option == BY_STEP_OPTION);
         let Some(running) = &self.record.running else {
             if is_by_step && self.closed(now).is_some() {
@@ -119,7 +129,7 @@ impl Reconciler {
 
     /// Supersedes the running operation if a newer bundle has been released, because it would only delay that bundle.
     fn decide_superseded(&mut self) {
-        let Some(running) = &self.record.running else { return };
+        let Some(running) = self.record.running.as_ref().filter(|_| !self.is_on_hold) else { return };
         let follows = match &running.cause {
             Cause::Asked(asked) => asked.bundle.is_none() && self.assignment.policy.automated.is_some(),
             Cause::Automatic | Cause::Heal(_) => true,
@@ -266,7 +276,7 @@ impl Reconciler {
             self.begin(Cause::Heal(vec![namespace]), released, now);
             return;
         }
-        if succeeded && self.is_grace_over() {
+        if succeeded && !self.is_on_hold && self.is_grace_over() {
             return self.prune_spared(&prunable, &released, now);
         }
         if !automated.self_heal {

@@ -76,6 +76,9 @@ impl Reconciler {
                      remove the annotation to continue"
                     ))
                 }
+                DeletionProgress::Pending(_) | DeletionProgress::Failing(_) if self.is_on_hold => {
+                    DeletionProgress::Failing(format!("deletion is paused because {}", super::local_hold::ON_HOLD))
+                }
                 state => state.clone(),
             }),
         }

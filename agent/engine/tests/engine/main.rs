@@ -12,6 +12,7 @@ mod health;
 mod hooks;
 mod hub_restore;
 mod lifecycle;
+mod local_hold;
 mod min_ready;
 mod operations;
 mod options;

@@ -25,9 +25,13 @@ const CHECKPOINT_KEY_ENTRY: &str = "checkpoint-key";
 /// The field manager of the checkpoint key. It differs from the identity's manager, so applying the identity does not
 /// remove the key.
 const CHECKPOINT_KEY_MANAGER: &str = "windlass-checkpoint";
+/// The Secret's data key for a local hold.
+const HOLD_ENTRY: &str = "hold";
+/// The field manager of the hold, which also differs from the identity's manager.
+const HOLD_MANAGER: &str = "windlass-hold";
 
 /// The Kubernetes Secret that stores the agent's identity record and checkpoint encryption key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SecretStore {
     cluster: KubernetesCluster,
     namespace: String,
@@ -96,6 +100,26 @@ impl SecretStore {
             self.cluster.bounded(secrets.replace(NAME, &params, &secret)).await?;
         }
         Ok(candidate.to_vec())
+    }
+
+    /// Returns the record of the local hold, or `None` if there is none.
+    ///
+    /// # Errors
+    /// Fails if the API server is unreachable or rejects the request.
+    pub async fn read_hold(&self) -> Result<Option<Vec<u8>>, ClusterError> {
+        let secret = self.cluster.bounded(self.secrets().get_opt(NAME)).await?;
+        Ok(secret.and_then(|secret| secret.data?.remove(HOLD_ENTRY)).map(|bytes| bytes.0))
+    }
+
+    /// Stores the record of the local hold, or removes it.
+    ///
+    /// # Errors
+    /// Fails if the Secret does not exist, or if the API server is unreachable or rejects the request.
+    pub async fn write_hold(&self, record: Option<&[u8]>) -> Result<(), ClusterError> {
+        let patch = serde_json::json!({"data": {HOLD_ENTRY: record.map(|record| ByteString(record.to_vec()))}});
+        let params = PatchParams { field_manager: Some(HOLD_MANAGER.to_owned()), ..PatchParams::default() };
+        self.cluster.bounded(self.secrets().patch(NAME, &params, &Patch::Merge(&patch))).await?;
+        Ok(())
     }
 
     fn secrets(&self) -> Api<Secret> {

@@ -88,7 +88,7 @@ fn to_argo_cluster(cluster: &Value) -> Value {
     let is_stale = status(&["status", "stale"]) == true;
     let connection = match json::text(cluster, &["status", "phase"]) {
         _ if is_stale => "Unknown",
-        "Connected" => "Successful",
+        "Connected" | "Scheduled" => "Successful",
         "Disconnected" | "Revoked" => "Failed",
         _ => "Unknown",
     };

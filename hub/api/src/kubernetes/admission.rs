@@ -9,6 +9,7 @@ use windlass_hub_core::{
     gating::Policy,
     planner::cluster_secrets,
     settings,
+    state::schedule_error,
     validate::{Scope, prune, validate},
     windows::{self, Moment},
     wording,
@@ -17,8 +18,8 @@ use windlass_hub_state::{calendar, replica::wall_clock, sealing::Sealer};
 use windlass_protocol::{
     bandwidth::{BANDWIDTH_ANNOTATION, Bandwidth},
     ids::StateRevision,
-    json,
-    resource::{FieldError, Kind},
+    json, manifest,
+    resource::{FieldError, Kind, SECRET_TYPE_LABEL},
     schema::prune::suggest_field,
     suggest,
 };
@@ -129,6 +130,7 @@ pub(crate) fn check(
     }
     errors.extend(immutable_changes(key, value, old));
     errors.extend(invalid_bandwidth(key, value, old));
+    errors.extend(invalid_connection_schedule(key, value, old));
     if !errors.is_empty() {
         errors.extend(other_policy_problems(key, value, &errors));
         errors.iter_mut().for_each(|error| error.message = wording::translate(&error.message).into_owned());
@@ -160,6 +162,14 @@ pub(crate) fn check(
     let message =
         format!("{kind} in version \"{version}\" cannot be handled as a {kind}: strict decoding error: {all}");
     Err(ApiError::bad_request(message))
+}
+
+/// Returns the error in the connection schedule of a Cluster or a cluster Secret, unless the stored object has it too.
+fn invalid_connection_schedule(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
+    let is_secret = key.kind == Kind::Secret && manifest::label(new, SECRET_TYPE_LABEL) == Some("cluster");
+    let error = |object: &Value| schedule_error(object, &calendar::CronCalendar, wall_clock());
+    let found = (key.kind == Kind::Cluster || is_secret).then(|| error(new))?;
+    found.filter(|found| old.and_then(error).as_ref() != Some(found))
 }
 
 /// Returns the warnings about settings that have no effect. A ConfigMap or a Secret gets all of them on every write,

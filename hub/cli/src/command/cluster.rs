@@ -14,6 +14,7 @@ use windlass_protocol::{
     clock::CLOCK_SKEW,
     json,
     resource::{Kind, own_server},
+    site::LocalHold,
     status::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED},
     time::Millis,
 };
@@ -125,6 +126,12 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     output.field("Name", &list::plain_name(&cluster))?;
     output.field("Status", &shown_phase(&cluster))?;
     output.field("Since", json::text(&cluster, &["status", "lastTransitionTime"]))?;
+    if let Some(schedule) = json::at(&cluster, &["status", "schedule"]).and_then(Value::as_str) {
+        output.field("Connects", schedule)?;
+    }
+    if let Some(hold) = LocalHold::of_cluster(&cluster) {
+        output.field("Hold", &hold.message())?;
+    }
     output.field("Project", json::text(&cluster, &["spec", "project"]))?;
     output.field("Server", &servers(&cluster))?;
     output.field("Labels", &view::labels(json::at(&cluster, &["metadata", "labels"])))?;
@@ -166,11 +173,13 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     Ok(())
 }
 
-/// Returns the column MESSAGE: a pause, and any problem of the agent.
+/// Returns the column MESSAGE: a pause, a local hold, and any problem of the agent.
 fn message(cluster: &Value) -> String {
     let pause = windlass_protocol::application::is_skipped(cluster).then(|| "paused by skip-reconcile".to_owned());
     let problem = Some(agent_problem(cluster)).filter(|problem| !problem.is_empty());
-    pause.into_iter().chain(problem).collect::<Vec<_>>().join("; ")
+    let hold = LocalHold::of_cluster(cluster).map(|hold| hold.message());
+    let schedule = json::at(cluster, &["status", "scheduleError"]).and_then(Value::as_str).map(str::to_owned);
+    pause.into_iter().chain(hold).chain(schedule).chain(problem).collect::<Vec<_>>().join("; ")
 }
 
 fn agent_problem(cluster: &Value) -> String {
@@ -183,9 +192,10 @@ fn agent_problem(cluster: &Value) -> String {
     match phase(cluster) {
         _ if !own.is_empty() => own.to_owned(),
         "Pending" => "no agent has joined".to_owned(),
-        "Connected" | "Disconnected" if !full.is_empty() => {
+        "Connected" | "Disconnected" | "Scheduled" if !full.is_empty() => {
             format!("the agent cannot save the desired state to its disk: {full}")
         }
+        "Scheduled" => format!("connects {}; last contact {since}", json::text(cluster, &["status", "schedule"])),
         "Disconnected" if !since.is_empty() => format!("since {since}"),
         "Connected" if !unseen.is_empty() => unseen.to_owned(),
         "Connected" if !blocked.is_empty() => blocked.to_owned(),

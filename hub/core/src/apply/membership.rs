@@ -7,3 +7,4 @@ mod fleet_tokens;
 pub(super) mod hubs;
 pub(crate) mod identity;
 pub(super) mod keys;
+mod version_label;

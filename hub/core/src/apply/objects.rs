@@ -235,6 +235,7 @@ impl Transaction {
     /// Stores an object with the next resource version, unless it is unchanged.
     pub(crate) fn put(&mut self, key: &ObjectKey, mut value: Value, sealed: Option<Vec<u8>>) {
         let previous = self.state.object(key).cloned();
+        self.set_version_label(key, &mut value, previous.as_deref());
         if let Some(previous) = &previous {
             json::set(&mut value, &["metadata", "resourceVersion"], json!(previous.revision.to_string()));
             let text = value.to_string();

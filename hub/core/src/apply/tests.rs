@@ -13,6 +13,7 @@ mod owners;
 pub(crate) mod plans;
 mod quarantine;
 mod rules;
+mod sites;
 mod status;
 mod sync_counts;
 

@@ -94,7 +94,7 @@ impl MemberExplainer<'_> {
         Wait::new(format!("{why}{deadline}")).and(exits)
     }
 
-    /// Returns a message if a member's cluster is disconnected.
+    /// Returns a message if a member's cluster is disconnected or has a local hold.
     pub(crate) fn disconnection_message(&self, uid: &str) -> Option<String> {
         let cluster = self.state.cluster(uid)?;
         if self.state.offline_site(uid).is_some() {
@@ -106,6 +106,12 @@ impl MemberExplainer<'_> {
                 cluster.name,
                 silence.since.rfc3339()
             ));
+        }
+        if let Some(hold) = self.state.local_hold(uid) {
+            return Some(format!("cluster {}: {}", cluster.name, hold.message()));
+        }
+        if let Some(absence) = self.state.between_connections(uid) {
+            return Some(absence.message(&cluster.name));
         }
         self.state.has_no_session(uid).then(|| format!("the agent of cluster {} is not connected", cluster.name))
     }

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use windlass_generate::normalize;
 use windlass_protocol::{
-    json,
+    json, manifest,
     resource::{
-        CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME,
-        IN_CLUSTER_SERVER, Kind, SECRET_TYPE_LABEL,
+        AUTO_LABEL_CLUSTER_INFO_LABEL, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, CONTROL_NAMESPACE,
+        ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KUBERNETES_VERSION_LABEL, Kind, SECRET_TYPE_LABEL,
     },
 };
 
@@ -217,7 +217,14 @@ fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
         annotations.insert(CLUSTER_ALIAS_ANNOTATION, &alias);
     }
     json::set(&mut value, &["metadata", "name"], json!(name));
-    json::set(&mut value, &["metadata", "labels"], json!(secret.labels));
+    let mut labels = secret.labels.clone();
+    if labels.get(AUTO_LABEL_CLUSTER_INFO_LABEL).is_some_and(|wanted| wanted == "true")
+        && let Some(version) = manifest::label(&value, KUBERNETES_VERSION_LABEL)
+    {
+        // The hub maintains this label. The Secret may still have the value that Argo CD last wrote.
+        labels.insert(KUBERNETES_VERSION_LABEL.to_owned(), version.to_owned());
+    }
+    json::set(&mut value, &["metadata", "labels"], json!(labels));
     if annotations.is_empty() {
         json::remove(&mut value, &["metadata", "annotations"]);
     } else {

@@ -1,14 +1,16 @@
 //! Detects unreachable agents on the leader. The timeout starts when this leader first sees an agent disconnected, so
-//! elections and hub outages are not counted against agents.
+//! elections and hub outages are not counted against agents. For a cluster with a connection schedule, it starts when the
+//! agent has missed a connection.
 
 use std::collections::BTreeMap;
 
-use windlass_protocol::{json, resource::Kind, time::Millis};
+use windlass_protocol::{json, resource::Kind, site::ConnectionSchedule, time::Millis};
 
 use crate::{
     app_of_apps,
     command::{Command, ReachabilityChange},
     state::{ClusterRecord, ObjectKey, State},
+    windows::Calendar,
 };
 
 /// How long it takes the hub to notice that a dead agent's session has ended.
@@ -27,6 +29,16 @@ pub struct ReachabilityMonitor {
     disconnected_since: BTreeMap<String, Millis>,
     /// The time at which each unreachable cluster, by UID, reconnected.
     reconnected_at: BTreeMap<String, Millis>,
+    /// The next connection of each absent cluster with a schedule, by UID. Cron expressions are slow to evaluate.
+    expected: BTreeMap<String, ExpectedConnection>,
+}
+
+/// The time by which an agent must connect, and the values from which it was computed.
+#[derive(Clone, Debug)]
+struct ExpectedConnection {
+    schedule: ConnectionSchedule,
+    last_contact: Millis,
+    due: Millis,
 }
 
 impl ReachabilityMonitor {
@@ -35,14 +47,19 @@ impl ReachabilityMonitor {
     pub fn new(limit: Millis) -> Self {
         // Even with a short limit, agents get some time to reconnect.
         let limit = Millis(limit.0.saturating_sub(DISCONNECT_DETECTION_TIME.0).max(limit.0 / 2));
-        Self { limit, disconnected_since: BTreeMap::new(), reconnected_at: BTreeMap::new() }
+        Self { limit, disconnected_since: BTreeMap::new(), reconnected_at: BTreeMap::new(), expected: BTreeMap::new() }
     }
 
     /// Returns the commands for clusters whose reachability has changed. `now` is the leader's monotonic time.
-    pub fn poll(&mut self, state: &State, now: Millis) -> Vec<Command> {
+    pub fn poll(&mut self, state: &State, calendar: &dyn Calendar, now: Millis) -> Vec<Command> {
+        self.expected.retain(|uid, _| state.has_no_session(uid));
         let (mut away, mut back, mut changes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let agents = state.clusters().filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
         for (uid, record) in agents.filter(|(uid, _)| state.air_gap(uid).is_none()) {
+            if self.is_absent_on_schedule(state, uid, calendar) {
+                changes.extend(state.silent(uid).map(|_| ReachabilityChange::Ends { cluster: uid.clone() }));
+                continue;
+            }
             match (record.session, state.silent(uid)) {
                 (None, None) => {
                     let began = self.disconnected_since.get(uid).copied().unwrap_or(now);
@@ -66,6 +83,21 @@ impl ReachabilityMonitor {
         }
         (self.disconnected_since, self.reconnected_at) = (away, back);
         commands(state, changes)
+    }
+
+    /// Returns whether a cluster has no session and its schedule does not require one yet.
+    fn is_absent_on_schedule(&mut self, state: &State, cluster: &str, calendar: &dyn Calendar) -> bool {
+        let Some(absence) = state.scheduled_absence(cluster) else { return false };
+        let known = self.expected.get(cluster);
+        let known = known.filter(|it| it.last_contact == absence.last_contact && it.schedule == *absence.schedule);
+        let known = known.map(|it| it.due);
+        let due = known.unwrap_or_else(|| {
+            let (schedule, due) = (absence.schedule.clone(), absence.due(calendar));
+            self.expected
+                .insert(cluster.to_owned(), ExpectedConnection { schedule, last_contact: absence.last_contact, due });
+            due
+        });
+        state.meta().wall < due
     }
 }
 

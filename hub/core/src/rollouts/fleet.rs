@@ -126,6 +126,14 @@ impl Surroundings<'_> {
         let is_quiet = track
             .is_some_and(|it| !it.is_unsettled() && !it.is_rolled_back && target.is_none_or(|target| it.runs(target)));
         let report = record.map_or(Report::NONE, |record| report(record, observation_of(state, name, record)));
+        // A step must not spend its deadline on a scheduled cluster that cannot receive the change yet. Once the cluster
+        // has applied the change, its reports remain evidence between connections.
+        if link == Link::Disconnected
+            && record.is_some_and(|record| state.between_connections(&record.cluster).is_some())
+            && !(report.is_applied && track.zip(target).is_some_and(|(track, target)| track.runs(target)))
+        {
+            link = Link::Lost;
+        }
         let awaits_children = |record: &AssignmentRecord| {
             record.cluster == app_of_apps::CLUSTER
                 && report.health != HealthStatus::Degraded
@@ -148,6 +156,7 @@ impl Surroundings<'_> {
     fn link(&self, cluster: &str) -> Link {
         match (self.state.silent(cluster), self.state.has_no_session(cluster)) {
             (Some(_), _) => Link::Lost,
+            _ if self.state.local_hold(cluster).is_some() => Link::Lost,
             // Exports reach the site, and its reports arrive, without a session.
             (None, true) if self.state.air_gap(cluster).is_some() => Link::Connected,
             (None, true) => Link::Disconnected,

@@ -2,6 +2,7 @@
 //! [`windlass_rollout`].
 
 mod agents;
+mod availability;
 mod placement;
 mod scopes;
 mod site;

@@ -21,6 +21,7 @@ enum Target {
     Application,
     ApplicationSet,
     ApplicationOrCluster,
+    Cluster,
 }
 
 /// The values that have an effect.
@@ -54,6 +55,9 @@ const ANNOTATIONS: &[Entry] = &[
     ("tracking-id", Target::Any, Values::Any),
 ];
 const LABELS: &[Entry] = &[
+    ("auto-label-cluster-info", Target::Cluster, Values::OneOf(BOOLEANS)),
+    // ApplicationSets may copy it from a Cluster to the objects that they generate.
+    ("kubernetes-version", Target::Any, Values::Any),
     // The usual value of `application.instanceLabelKey`.
     ("instance", Target::Any, Values::Any),
     // Resources that generate a Secret, such as SealedSecrets, carry it too.
@@ -147,6 +151,7 @@ impl Target {
             Self::Any => return None,
             Self::Application => (kind == Some(Kind::Application), "Applications"),
             Self::ApplicationSet => (kind == Some(Kind::ApplicationSet), "ApplicationSets"),
+            Self::Cluster => (is_cluster(), "Clusters and cluster Secrets"),
             Self::ApplicationOrCluster => {
                 (kind == Some(Kind::Application) || is_cluster(), "Applications, Clusters and cluster Secrets")
             }

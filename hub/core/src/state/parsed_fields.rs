@@ -5,7 +5,7 @@ use std::{any::Any, sync::OnceLock};
 use serde::Deserialize;
 use windlass_protocol::{ids::NamespacedName, manifest::TRACKING_ANNOTATION, resource::Kind};
 
-use super::ObjectRecord;
+use super::{ObjectRecord, sites::SiteFields};
 use crate::{app_of_apps, summary};
 
 /// The cached values of one object. They are not replicated, and a clone starts empty because its JSON may be replaced.
@@ -14,6 +14,7 @@ pub struct ParsedFields {
     project: OnceLock<Box<str>>,
     parent: OnceLock<Option<Box<NamespacedName>>>,
     summary: OnceLock<Option<Box<str>>>,
+    site: OnceLock<Option<Box<SiteFields>>>,
     derived: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
@@ -39,6 +40,11 @@ impl ObjectRecord {
     pub(crate) fn parent(&self) -> Option<&NamespacedName> {
         let parse = || self.body.contains(TRACKING_ANNOTATION).then(|| app_of_apps::tracker(&self.value()))?;
         self.known.parent.get_or_init(|| parse().map(Box::new)).as_deref()
+    }
+
+    /// Returns the schedule and the hold of a Cluster, or `None` if it has neither.
+    pub(super) fn site(&self) -> Option<&SiteFields> {
+        self.known.site.get_or_init(|| SiteFields::parse(self)).as_deref()
     }
 
     /// Returns a value that another crate derives from the JSON, and caches it. An object caches one such value, so this returns

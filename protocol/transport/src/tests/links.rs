@@ -90,7 +90,7 @@ async fn another_trust_domain_is_refused_by_both_sides() {
 #[tokio::test]
 async fn expired_certificates_are_refused_by_both_sides() {
     let world = World::new("fleet.example");
-    let past = Validity::new(now() - 2 * DAY, now() - DAY).unwrap();
+    let past = Validity::new(now() - 3 * DAY, now() - 2 * DAY).unwrap();
     let listener = world.listen(ListenerLimits::default());
     let dialer = dialer();
     let tls = ClientTls::enrolled(world.bundle(), world.agent(past));

@@ -29,6 +29,10 @@ impl Transaction {
                     true
                 }
                 ReachabilityChange::Ends { .. } if record.session.is_some() => self.state.silent.remove_mut(cluster),
+                // A new or longer schedule can allow an absence that had been marked.
+                ReachabilityChange::Ends { .. } if self.state.scheduled_absence(cluster).is_some() => {
+                    self.state.silent.remove_mut(cluster)
+                }
                 ReachabilityChange::Begins { .. } | ReachabilityChange::Ends { .. } => false,
             };
             if is_true {

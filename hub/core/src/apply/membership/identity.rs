@@ -283,21 +283,33 @@ impl Transaction {
         let Some(record) = self.state.cluster(uid).cloned() else { return };
         let key = ObjectKey::new(Kind::Cluster, "", record.name.as_str());
         let assignments = self.state.assignments_of(uid).count();
+        let schedule =
+            self.state.connection_schedule(uid).map(|it| it.map(ToString::to_string).map_err(ToString::to_string));
+        let is_scheduled = matches!(schedule, Some(Ok(_))) && self.state.silent(uid).is_none();
         let phase = match (record.session, record.key) {
             (Some(_), _) => ClusterPhase::Connected,
             (None, Some(_)) if self.state.air_gap(uid).is_some() => ClusterPhase::AirGapped,
+            (None, Some(_)) if is_scheduled => ClusterPhase::Scheduled,
             (None, Some(_)) => ClusterPhase::Disconnected,
             (None, None) => ClusterPhase::Pending,
         };
-        let now = self.wall.rfc3339();
+        let (now, has_schedules) = (self.wall.rfc3339(), self.state.has(Feature::ScheduledSites));
         let silent = self.state.silent(uid).map(|silence| silence.since.rfc3339());
         let site = self.state.air_gaps.get(uid).cloned();
         let epoch = self.state.meta.epoch;
         self.edit_status(&key, |status| {
             site.iter().for_each(|site| site.write_status(status, &record, epoch));
             if json::text(status, &["phase"]) != phase.as_str() {
+                // While the agent has no session, the time stays that of its last contact.
+                let absent = [ClusterPhase::Scheduled.as_str(), ClusterPhase::Disconnected.as_str()];
+                let stays_absent = absent.contains(&json::text(status, &["phase"])) && absent.contains(&phase.as_str());
                 json::set(status, &["phase"], json!(phase.as_str()));
-                json::set(status, &["lastTransitionTime"], json!(now));
+                if !(has_schedules && stays_absent) {
+                    json::set(status, &["lastTransitionTime"], json!(now));
+                }
+            }
+            if has_schedules {
+                set_schedule(status, schedule);
             }
             json::set(status, &["generation"], json!(record.generation.0));
             json::set(status, &["acknowledgedGeneration"], json!(record.acknowledged.0));
@@ -327,5 +339,16 @@ impl Transaction {
         edit(&mut status);
         json::set(&mut value, &["status"], status);
         self.put(key, value, record.sealed.clone());
+    }
+}
+
+/// Writes a Cluster's connection schedule, or the reason why it has no effect, to its status.
+fn set_schedule(status: &mut serde_json::Value, schedule: Option<Result<String, String>>) {
+    let (valid, error) = schedule.map_or((None, None), |it| (it.clone().ok(), it.err()));
+    for (field, text) in [("schedule", valid), ("scheduleError", error)] {
+        match text {
+            Some(text) => json::set(status, &[field], json!(text)),
+            None => drop(json::remove(status, &[field])),
+        }
     }
 }

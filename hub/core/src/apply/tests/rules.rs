@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A calendar in which every schedule opens on the hour.
-struct Hourly;
+pub(super) struct Hourly;
 
 impl Calendar for Hourly {
     fn next(&self, _: &SyncWindow, after: Millis) -> Result<Option<Millis>, String> {
