@@ -430,7 +430,8 @@ impl Checkpoint {
         }
         for ScannedRecord { record: bytes, .. } in self.inner.store.scan("resume/")? {
             if let Ok(stored) = serde_json::from_slice::<StoredResume>(&bytes?) {
-                let ResumePoint { running, applied, farewell, .. } = stored.point;
+                let ResumePoint { running, applied, farewell, site, .. } = stored.point;
+                referenced.extend(site.iter().flat_map(|site| site.bundles()));
                 let running = running.map(|running| running.bundle);
                 referenced.extend([running, applied, farewell].into_iter().flatten().map(|bundle| bundle.digest));
             }

@@ -14,6 +14,7 @@ pub(crate) mod merge;
 pub(crate) mod perform;
 mod probe;
 mod search;
+pub(crate) mod site_rollback;
 mod slot;
 mod time_of_day;
 mod usage;
@@ -23,6 +24,7 @@ mod write_budget;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -88,6 +90,8 @@ pub(crate) enum Command {
     Refresh { application: NamespacedName, hard: bool },
     /// Return the objects that an assignment manages, with their desired and live state.
     Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<ManagedObjects>> },
+    /// List, start or cancel rollbacks at an air-gapped site.
+    SiteRollback(site_rollback::RollbackCommand),
 }
 
 /// The state that the executor shares with the hub connection.
@@ -152,6 +156,8 @@ pub(crate) struct Executor {
     is_on_hold: bool,
     environment: Arc<Environment>,
     rules: ClusterRules,
+    /// The times of day for which no timetable in `rules` needs to be renewed.
+    timetables_cover: Range<Millis>,
     /// The hub's epoch of the newest desired state, or zero if it is unknown.
     epoch: Epoch,
     discovery: Option<Arc<Discovery>>,
@@ -222,6 +228,7 @@ impl Executor {
             limits,
             environment: Arc::new(environment),
             rules: ClusterRules::default(),
+            timetables_cover: Range::default(),
             epoch: Epoch::ZERO,
             discovery: None,
             cluster_error: None,
@@ -281,6 +288,7 @@ impl Executor {
             let provisional_until = self.shared.time.provisional_until();
             self.follow_time_of_day();
             self.follow_local_hold();
+            self.renew_timetables();
             self.track_outage();
             self.pump();
             self.publish_usage(changes.len());
@@ -352,6 +360,7 @@ impl Executor {
     fn handle_command(&mut self, command: Command) {
         match command {
             Command::Rules(rules) => self.handle_rules(*rules),
+            Command::SiteRollback(command) => self.handle_site_rollback(command),
             Command::Desired(change, orphaned) => {
                 let mut change = *change;
                 self.epoch = change.epoch;
@@ -413,6 +422,7 @@ impl Executor {
         let wanted = checks::requested_checks(&rules);
         self.shared.wanted.send_if_modified(|known| std::mem::replace(known, wanted) != *known);
         self.rules = rules;
+        self.timetables_cover = Range::default();
         if is_customized_otherwise {
             let customizations = Arc::new(Customizations::new(&self.rules.settings));
             let scripts = self.shared.scripts().with(Arc::clone(&customizations));

@@ -51,4 +51,5 @@ pub mod status;
 pub mod strategic;
 pub mod suggest;
 pub mod time;
+pub mod windows;
 pub mod yaml;

@@ -107,6 +107,21 @@ pub struct ApplicationRules {
     /// release until the Application's step has passed, and is never zero.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_ready: Option<Millis>,
+    /// The rules for rollbacks at the site. They are set only for the Applications of an air-gapped cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteRules>,
+}
+
+/// The rules by which the agent of an air-gapped cluster rolls back an Application without a hub.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SiteRules {
+    /// Whether the agent rolls back a failed release automatically. A user can always request a rollback.
+    pub rolls_back: bool,
+    /// The time for which the Application may stay unhealthy before the release has failed.
+    pub deadline: Millis,
+    /// The time for which the Application must stay healthy before later problems no longer cause a rollback.
+    pub soak: Millis,
 }
 
 /// The last status that an agent reported for an Application, which the hub sends back after the agent loses its disk.
@@ -140,11 +155,31 @@ pub enum SyncIdentity {
 pub struct SyncWindowSchedule {
     /// The blocked periods, in order. Two periods are adjacent where only their exceptions differ.
     pub closed: Vec<BlockedPeriod>,
-    /// The end of the precomputed range. Syncs are blocked after it, because the windows are unknown.
+    /// The start of the precomputed range.
+    pub from: Millis,
+    /// The end of the precomputed range. Syncs are blocked after it, until the timetable is renewed.
     pub until: Millis,
+    /// The windows from which an agent renews the timetable. Older hubs send none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub definitions: Vec<WindowDefinition>,
+    /// A time that had passed when the hub computed the timetable. A clock that shows an earlier time is wrong, so it
+    /// cannot open a window.
+    pub earliest: Millis,
     /// The error that prevented the hub from evaluating the sync windows. Empty if there was none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
+}
+
+/// A sync window without the selectors that choose its Applications.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WindowDefinition {
+    pub kind: String,
+    pub schedule: String,
+    pub duration: String,
+    pub time_zone: String,
+    pub manual_sync: bool,
+    pub sync_overrun: bool,
 }
 
 /// A period in which sync windows block automated syncs.
@@ -167,6 +202,9 @@ impl SyncWindowSchedule {
     /// Returns the blocked period that contains `now`, if any. After the precomputed range, all syncs are blocked.
     #[must_use]
     pub fn at(&self, now: Millis) -> Option<BlockedPeriod> {
+        if now < self.earliest {
+            return Some(BlockedPeriod { until: self.earliest, ..BlockedPeriod::default() });
+        }
         if now >= self.until {
             return Some(BlockedPeriod { from: self.until, until: Millis(u64::MAX), by_hand: false, may_end: false });
         }
@@ -192,6 +230,12 @@ impl SyncWindowSchedule {
     pub fn blocked_message(&self, now: Millis) -> String {
         if !self.problem.is_empty() {
             return format!("{BLOCKED}: {}", self.problem);
+        }
+        if now < self.earliest {
+            return format!(
+                "{BLOCKED}: the agent's clock shows {}, which is in the past; set the clock",
+                now.rfc3339()
+            );
         }
         match self.opens_at(now) {
             Some(at) => format!("{BLOCKED} until {}", at.rfc3339()),
@@ -326,6 +370,7 @@ mod tests {
                 way_back: Some(Digest::of(b"")),
                 keeps_data: true,
                 min_ready: Some(Millis(u64::MAX)),
+                site: Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) }),
             };
             rules.applications.insert(name, said);
         }

@@ -37,6 +37,7 @@ pub mod resume;
 pub mod scope;
 pub mod settings;
 pub mod sim;
+pub mod site;
 pub mod status;
 pub mod sync;
 pub mod takeover;

@@ -12,7 +12,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use crate::order::Phase;
+use crate::{order::Phase, site::SiteReleases};
 
 /// The maximum number of per-resource sync results to store. They are written with every resume point.
 pub const RESULTS_KEPT_MAX: usize = 500;
@@ -86,6 +86,9 @@ pub struct ResumePoint {
     /// The resources from before the hub's last restore that no released bundle has contained since.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub kept_after_restore: BTreeSet<ResourceKey>,
+    /// The releases between which the agent of an air-gapped cluster can roll back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteReleases>,
 }
 
 /// The destination namespace and its metadata in one release.

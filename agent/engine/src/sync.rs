@@ -22,6 +22,7 @@
 //! | `build`, `plan`, `dry_run` | the tasks of an attempt, and the dry run before the first change |
 //! | `run`, `outcome`, `hooks` | running tasks, handling their results, and cleaning up hooks |
 //! | `rollback` | rollbacks |
+//! | `site_rollback` | rollbacks that the agent of an air-gapped cluster decides |
 //! | `placement` | releases that change the destination namespace or its metadata |
 //! | `restarts` | containers that restart within a rollout's `minReady` |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
@@ -58,6 +59,7 @@ mod report;
 mod restarts;
 mod rollback;
 mod run;
+mod site_rollback;
 mod succession;
 mod time_of_day;
 mod walk;
@@ -99,6 +101,7 @@ use crate::{
 
 pub use self::{
     managed::{DesiredManifest, ManagedObject},
+    site_rollback::{SiteRollbackProgress, SiteRollbackView},
     time_of_day::TimeOfDay,
 };
 
@@ -171,6 +174,7 @@ pub struct Reconciler {
     /// The bundle that, according to the hub, made no resource unhealthy. Set after the agent has lost its disk.
     bundle_without_new_failures: Option<Digest>,
     timeout: Option<Millis>,
+    site: site_rollback::SiteState,
 }
 
 /// The backoff state while the API server is unavailable.
@@ -248,12 +252,14 @@ impl Reconciler {
             worst_of_release: None,
             bundle_without_new_failures: None,
             timeout: None,
+            site: site_rollback::SiteState::default(),
         };
+        reconciler.assignment = reconciler.with_site_rollback(reconciler.assignment.clone());
         reconciler.note_placement();
         reconciler
     }
 
-    /// Returns the desired state that the hub last sent for this Application.
+    /// Returns the desired state that the hub last sent for this Application, as changed by a rollback at the site.
     #[must_use]
     pub const fn assignment(&self) -> &Assignment {
         &self.assignment
@@ -262,6 +268,7 @@ impl Reconciler {
     /// Updates the desired state. The UID must be the same; for a different UID, end this reconciler and create a new
     /// one.
     pub fn handle_assignment(&mut self, assignment: Assignment) {
+        let assignment = self.with_site_rollback(assignment);
         let placed_otherwise = assignment.namespace != self.assignment.namespace
             || assignment.policy.permitted != self.assignment.policy.permitted
             || assignment.policy.ignore_differences != self.assignment.policy.ignore_differences
@@ -338,6 +345,8 @@ impl Reconciler {
     /// Call this before the first poll, so that no forbidden sync starts.
     pub fn handle_rules(&mut self, mut rules: ApplicationRules) -> bool {
         let last = rules.last.take().filter(|_| std::mem::take(&mut self.is_blank));
+        self.site.hub_way_back = rules.way_back;
+        rules.way_back = self.site_way_back();
         let is_new = self.rules != rules;
         self.rules = rules;
         if let Some(last) = last {
@@ -457,6 +466,7 @@ impl Reconciler {
         self.timeout = None;
         self.seen_at = now;
         self.is_blank = false;
+        self.follow_site_release();
         if self.is_skipped() {
             // Other Applications still need this one's manifests to decide whether they may prune.
             self.bring_up_to_date();
@@ -498,7 +508,7 @@ impl Reconciler {
             }
             match self.step(now) {
                 run::OperationStep::Act(work, purpose) => return Some(self.act(*work, purpose)),
-                run::OperationStep::Wait if self.record_changed => {}
+                run::OperationStep::Wait if self.record_changed || self.evaluate_site_release(now) => {}
                 run::OperationStep::Wait => return self.poll_restarts(now).or_else(|| self.poll_pods(now)),
                 run::OperationStep::Again => {}
             }

@@ -1,6 +1,12 @@
-//! Passes corrections of the time of day on to the assignments.
+//! Passes corrections of the time of day on to the assignments, and renews the timetables of their sync windows.
 
-use windlass_protocol::time::Millis;
+use std::collections::BTreeMap;
+
+use windlass_calendar::CronCalendar;
+use windlass_protocol::{
+    rules::{SyncWindowSchedule, WindowDefinition},
+    time::Millis,
+};
 
 use super::Executor;
 
@@ -9,6 +15,30 @@ use super::Executor;
 const CORRECTION_MIN: Millis = Millis(1_000);
 
 impl Executor {
+    /// Replaces each timetable that does not cover the current time. It runs before every poll, so sync windows apply for
+    /// as long as the agent is without a hub.
+    pub(super) fn renew_timetables(&mut self) {
+        let now = self.time.offset.apply(self.clock.now());
+        if self.timetables_cover.contains(&now) {
+            return;
+        }
+        let mut covered = Millis(0)..Millis(u64::MAX);
+        let mut renewed: BTreeMap<Vec<WindowDefinition>, SyncWindowSchedule> = BTreeMap::new();
+        for table in self.rules.applications.values_mut().filter_map(|rules| rules.windows.as_mut()) {
+            if let Some(new) = renewed.get(&table.definitions).cloned().or_else(|| table.renewed(&CronCalendar, now)) {
+                renewed.insert(new.definitions.clone(), new.clone());
+                *table = new;
+            }
+            if (table.from..table.until).contains(&now) {
+                covered = covered.start.max(table.from)..covered.end.min(table.until);
+            }
+        }
+        if !renewed.is_empty() {
+            self.handle_rules(self.rules.clone());
+        }
+        self.timetables_cover = covered;
+    }
+
     /// Updates the time of day. It runs before every poll, so no assignment acts on an outdated time.
     pub(super) fn follow_time_of_day(&mut self) {
         let time = self.shared.time.time_of_day();

@@ -21,7 +21,7 @@ use windlass_protocol::{ids::NamespacedName, resource::Kind};
 pub use windlass_rollout::{Action, Comparison, JoinRender, Ledger, Recipe, Repetition, RolloutId, ScopeId, Version};
 
 pub(crate) use self::{
-    agents::{add_agent_rules, has_no_attributed_failure, requested_checks},
+    agents::{add_agent_rules, has_no_attributed_failure, requested_checks, site_rules},
     applications::{condition, is_rolling_out, keep_placement, placement},
     explain::explain,
     records::{MIGRATED_INPUTS_END, NOT_COMPARED, RolloutState, needed_bundles},

@@ -57,6 +57,16 @@ const CHANGES_MIN: usize = 50;
 const CHECKS_BYTES_MAX: usize = 400 * 1024;
 const DAY: Millis = Millis::from_secs(86_400);
 
+/// The amount of sync window data in a rules document. The largest that fits is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WindowDetail {
+    Full,
+    /// A timetable with at most [`CHANGES_MIN`] changes, which the agent renews from the definitions.
+    ShortTimetable,
+    /// A short timetable that the agent cannot renew.
+    NoDefinitions,
+}
+
 /// The agent rules that all clusters share, cached for one revision of `argocd-cm`.
 #[derive(Debug)]
 pub struct CommonRules {
@@ -103,9 +113,9 @@ impl CommonRules {
     pub fn document(&self, state: &State, cluster: &str, moment: Moment<'_>) -> Result<RulesDocument, RulesTooLarge> {
         let needs_names = self.differs_by_cluster || accounts::is_on(state);
         let names = if needs_names { names(state, cluster) } else { Vec::new() };
-        let of = |changes: usize| {
+        let of = |detail: WindowDetail| {
             let ClusterApplicationRules { applications, projects, checks } =
-                applications(state, cluster, moment, changes, &names);
+                applications(state, cluster, moment, detail, &names);
             let newcomers = deletions::incoming_applications(state, cluster);
             if applications.is_empty() && newcomers.is_empty() && !self.differs_by_cluster {
                 return self.document.clone();
@@ -116,8 +126,9 @@ impl CommonRules {
             }
             rules.document()
         };
-        // If windows open every few minutes, send a timetable that covers hours instead of days.
-        of(windows::CHANGES_MAX).or_else(|_| of(CHANGES_MIN))
+        of(WindowDetail::Full)
+            .or_else(|_| of(WindowDetail::ShortTimetable))
+            .or_else(|_| of(WindowDetail::NoDefinitions))
     }
 
     /// Returns the rules document for an agent that requests the full state. It includes each Application's last
@@ -209,7 +220,7 @@ pub(crate) fn impersonates(state: &State) -> bool {
 #[must_use]
 pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) -> ApplicationRules {
     let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
-    let said = RulesBuilder::new(state, moment, windows::CHANGES_MAX, &[]).rules_for(name, record);
+    let said = RulesBuilder::new(state, moment, WindowDetail::Full, &[]).rules_for(name, record);
     let skip_reconcile = said.skip_reconcile || PausedCluster::with_uid(state, app_of_apps::CLUSTER).is_some();
     let mut rules = ApplicationRules { skip_reconcile, ..said };
     rollouts::add_agent_rules(state, app_of_apps::CLUSTER, name, &mut rules);
@@ -220,7 +231,7 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
 struct RulesBuilder<'a> {
     state: &'a State,
     moment: Moment<'a>,
-    changes: usize,
+    detail: WindowDetail,
     has_windows: bool,
     /// The cluster's URLs and name, if impersonation is enabled.
     accounts: Option<&'a [String]>,
@@ -228,10 +239,10 @@ struct RulesBuilder<'a> {
 }
 
 impl<'a> RulesBuilder<'a> {
-    fn new(state: &'a State, moment: Moment<'a>, changes: usize, names: &'a [String]) -> Self {
+    fn new(state: &'a State, moment: Moment<'a>, detail: WindowDetail, names: &'a [String]) -> Self {
         let accounts = accounts::is_on(state).then_some(names);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
-        Self { state, moment, changes, has_windows, accounts, tables: BTreeMap::new() }
+        Self { state, moment, detail, has_windows, accounts, tables: BTreeMap::new() }
     }
 
     fn rules_for(&mut self, name: &NamespacedName, record: &ObjectRecord) -> ApplicationRules {
@@ -251,11 +262,16 @@ impl<'a> RulesBuilder<'a> {
     /// Returns the timetable for `windows`. It starts at midnight UTC, so that the document changes at most once a day.
     fn table(&mut self, windows: Windows) -> SyncWindowSchedule {
         let today = Millis(self.moment.now.0 / DAY.0 * DAY.0);
-        let table = || windows.timetable(self.moment.calendar, today, today.plus(DAY).plus(HORIZON), self.changes);
+
         if let Some(known) = self.tables.get(&windows) {
             return known.clone();
         }
-        let table = table();
+        let changes = if self.detail == WindowDetail::Full { windows::CHANGES_MAX } else { CHANGES_MIN };
+        let table = SyncWindowSchedule {
+            definitions: if self.detail == WindowDetail::NoDefinitions { Vec::new() } else { windows.definitions() },
+            earliest: today.since(DAY),
+            ..windows.timetable(self.moment.calendar, today, today.plus(DAY).plus(HORIZON), changes)
+        };
         self.tables.insert(windows, table.clone());
         table
     }
@@ -273,10 +289,11 @@ fn applications(
     state: &State,
     cluster: &str,
     moment: Moment<'_>,
-    changes: usize,
+    detail: WindowDetail,
     names: &[String],
 ) -> ClusterApplicationRules {
-    let mut sayer = RulesBuilder::new(state, moment, changes, names);
+    let mut sayer = RulesBuilder::new(state, moment, detail, names);
+    let is_air_gapped = state.is_air_gapped(cluster);
     let assigned = state.assignments_of(cluster).map(|(name, _)| name);
     let tombstones = state.cluster(cluster).map(|record| record.tombstones.values());
     let ending = tombstones.into_iter().flatten().map(|tombstone| &tombstone.application);
@@ -286,6 +303,7 @@ fn applications(
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
         rollouts::add_agent_rules(state, cluster, name, &mut said);
+        said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
         if record.deleting
             && let Some((project, permitted)) = deletions::permitted(state, cluster, record)
         {

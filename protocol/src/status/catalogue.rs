@@ -74,6 +74,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Remove the duplicate, unless one source is meant to override another.",
     },
     CatalogueEntry {
+        name: conditions::ROLLED_BACK_AT_SITE,
+        meaning: "The agent of an air-gapped cluster has rolled back the released revision, automatically or on request.",
+        next_step: "Fix or revert the commit, and [carry a new export to the site](../how-to/air-gapped-sites.md).",
+    },
+    CatalogueEntry {
         name: conditions::ROLLOUT_PENDING,
         meaning: "The target revision is waiting for its rollout step, or its RolloutPolicy is missing or invalid.",
         next_step: "Run `windlass rollout explain NAME` to see the reason for the wait.",

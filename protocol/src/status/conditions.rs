@@ -22,6 +22,8 @@ pub const QUARANTINED: &str = "Quarantined";
 pub const RENDERING_CHANGED: &str = "RenderingChanged";
 /// The source contains the same resource more than once.
 pub const REPEATED_RESOURCE_WARNING: &str = "RepeatedResourceWarning";
+/// Windlass only: the agent of an air-gapped cluster has rolled back the released revision.
+pub const ROLLED_BACK_AT_SITE: &str = "RolledBackAtSite";
 /// Windlass only: the target revision is waiting for its rollout step.
 pub const ROLLOUT_PENDING: &str = "RolloutPending";
 /// Windlass only: a setting is invalid or has no effect.

@@ -6,11 +6,12 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
-const ALLOWED: [(&str, &[&str]); 32] = [
+const ALLOWED: [(&str, &[&str]); 33] = [
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
     ("windlass-metrics", &["windlass-transport"]),
     ("windlass-compression", &["windlass-protocol"]),
+    ("windlass-calendar", &["windlass-protocol"]),
     ("windlass-encryption", &[]),
     ("windlass-airgap", &["windlass-protocol", "windlass-transport", "windlass-compression", "windlass-encryption"]),
     ("windlass-images", &["windlass-protocol", "windlass-transport"]),
@@ -49,6 +50,7 @@ const ALLOWED: [(&str, &[&str]); 32] = [
     (
         "windlass-hub-state",
         &[
+            "windlass-calendar",
             "windlass-protocol",
             "windlass-transport",
             "windlass-store",
@@ -116,6 +118,7 @@ const ALLOWED: [(&str, &[&str]); 32] = [
     (
         "windlass-agent",
         &[
+            "windlass-calendar",
             "windlass-airgap",
             "windlass-compression",
             "windlass-encryption",
@@ -130,6 +133,7 @@ const ALLOWED: [(&str, &[&str]); 32] = [
     (
         "windlass",
         &[
+            "windlass-calendar",
             "windlass-airgap",
             "windlass-images",
             "windlass-protocol",

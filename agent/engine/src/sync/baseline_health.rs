@@ -204,7 +204,7 @@ impl Reconciler {
         }
     }
 
-    fn has_begun(&self, release: Digest) -> bool {
+    pub(super) fn has_begun(&self, release: Digest) -> bool {
         let record = &self.record;
         let running = record.running.as_ref().map(|running| running.bundle.digest);
         let ended = record.report.as_ref().map(|report| report.bundle);

@@ -47,6 +47,7 @@ impl Reconciler {
         if let Some(withheld) = self.blocked_reason.as_ref().filter(|_| sync == SyncStatus::OutOfSync) {
             conditions.push(Condition::new(conditions::SYNC_PENDING, withheld.clone()));
         }
+        conditions.extend(self.site_rollback_condition());
         conditions.sort();
         conditions.dedup();
         StatusView {
@@ -60,7 +61,7 @@ impl Reconciler {
             worst_health: self.worst.map_or(health, |worst| worst.max(health)),
             message: self.message(comparison, &resources, &conditions, health),
             release: self.release_health(),
-            operation: self.operation_report(),
+            operation: self.site_rollback_report().or_else(|| self.operation_report()),
             is_retrying: self.reported_operation().is_some_and(|running| {
                 running.retries > 0 || self.operation.as_ref().is_some_and(Operation::awaits_retry)
             }),
@@ -115,7 +116,7 @@ impl Reconciler {
 
     /// Returns the worst health of the released bundle's resources, or `None` while any is unknown. A target bundle
     /// that awaits its rollout step or was rolled back does not affect health.
-    fn health(&self) -> Option<HealthStatus> {
+    pub(super) fn health(&self) -> Option<HealthStatus> {
         let bundle = self.assignment.released.as_ref().or(self.assignment.target.as_ref())?;
         let comparison = self.comparisons.get(&bundle.digest)?;
         let items = &comparison.placed.items;
@@ -242,7 +243,7 @@ impl Reconciler {
         self.record.running.as_ref().filter(|running| !self.is_quiet(&running.cause))
     }
 
-    fn operation_report(&self) -> Option<OperationReport> {
+    pub(super) fn operation_report(&self) -> Option<OperationReport> {
         let Some(running) = self.reported_operation() else { return self.record.report.clone() };
         let operation = self.operation.as_ref();
         // Only a user's request is reported as Terminating. Hubs treat that phase as a request, and would terminate the

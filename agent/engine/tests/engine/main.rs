@@ -23,4 +23,5 @@ mod random;
 mod resume;
 mod rollback;
 mod rules;
+mod site_rollback;
 mod time_of_day;

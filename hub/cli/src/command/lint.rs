@@ -3,7 +3,6 @@
 //! The whole repository is read, because checking an Application needs its project and its manifests. Only findings in
 //! the specified paths are reported.
 
-mod calendar;
 mod machine;
 mod text;
 
@@ -16,12 +15,12 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use windlass_calendar::CronCalendar;
 use windlass_hub_core::windows::Moment;
 use windlass_interpreter::Jsonnet;
 use windlass_lint::{Finding, Limits, Report, Severity, apply_fixes, lint_with, rules};
 use windlass_render::{MemoryTree, Tree};
 
-use self::calendar::CronCalendar;
 use super::{now, render::Disk};
 use crate::{failure::Failure, output::Output};
 

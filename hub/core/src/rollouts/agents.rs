@@ -3,9 +3,11 @@
 use windlass_protocol::{
     checks::{AssignedChecks, CheckDefinition, CheckLimits},
     ids::{Digest, NamespacedName},
-    rules::ApplicationRules,
+    rules::{ApplicationRules, SiteRules},
     status::HealthStatus,
 };
+
+use windlass_rollout::OnFailure;
 
 use crate::{
     legacy,
@@ -35,6 +37,20 @@ pub(crate) fn add_agent_rules(
             rules.check_limits.insert(check.question.name.clone(), CheckLimits { min, max, passes_without_data });
         }
     }
+}
+
+/// Returns the rules by which an air-gapped site rolls back an Application. They are those of the step that released its
+/// version, or of the newest rollout's last step if that rollout is no longer stored.
+pub(crate) fn site_rules(state: &State, application: &NamespacedName) -> SiteRules {
+    let of_step = || {
+        let (_, scope, track) = state.ledger().track(application)?;
+        let rollout = scope.rollout(track.reached).or_else(|| Some(scope.rollouts().next_back()?.1))?;
+        let step = scope.member(track.reached, application).map(|member| member.step);
+        let rules = rollout.rules(step.unwrap_or_else(|| rollout.steps.len().saturating_sub(1)))?;
+        let rolls_back = !rollout.is_plain() && rules.on_failure == OnFailure::Rollback && !track.is_rolled_back;
+        Some(SiteRules { rolls_back, deadline: rules.deadline, soak: rules.soak.max(rules.min_ready) })
+    };
+    of_step().unwrap_or_default()
 }
 
 /// Returns the checks that an Application's agent must currently run, and an identifier for this set of checks.

@@ -1,0 +1,115 @@
+//! The stored record of an Application's releases at an air-gapped site, from which its agent rolls back without a hub.
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::{
+    ids::{Digest, OperationId, Ordinal},
+    message::{Assignment, BundleRef},
+    time::Millis,
+};
+
+/// The current release of an Application and the version that a rollback restores.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteReleases {
+    /// The hub's ordinal of `current`.
+    pub ordinal: Ordinal,
+    pub current: SiteVersion,
+    pub trial: ReleaseTrial,
+    /// The newest other version that was healthy at this site. The hub's last good bundle may never have arrived here.
+    pub previous: Option<SiteVersion>,
+    pub rollback: Option<SiteRollback>,
+}
+
+/// A bundle with the destination namespace that it was released for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteVersion {
+    pub bundle: BundleRef,
+    pub namespace: String,
+    pub namespace_labels: Vec<(String, String)>,
+    pub namespace_annotations: Vec<(String, String)>,
+}
+
+/// The progress of a release towards being verified at the site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ReleaseTrial {
+    /// The release is not applied or not healthy.
+    Unhealthy,
+    /// The release is healthy, and its soak has not finished.
+    Soaking,
+    /// The release has been healthy for the whole soak. Only a user rolls it back.
+    Verified,
+    /// A user has cancelled a rollback, so only a user rolls the release back again. It is not healthy yet.
+    Kept,
+}
+
+/// A rollback from [`SiteReleases::current`] to [`SiteReleases::previous`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteRollback {
+    pub reason: String,
+    /// The time of day at which the rollback was decided.
+    pub at: Millis,
+    /// The newest operation that the hub had requested at that time.
+    pub operation: OperationId,
+    /// The agent's count of operations at that time. Later operations carry out the rollback.
+    pub sequence: u64,
+}
+
+impl SiteVersion {
+    /// Returns the released version of an assignment.
+    #[must_use]
+    pub fn of(assignment: &Assignment) -> Option<Self> {
+        Some(Self {
+            bundle: assignment.released.clone()?,
+            namespace: assignment.namespace.clone(),
+            namespace_labels: assignment.policy.namespace_labels.clone(),
+            namespace_annotations: assignment.policy.namespace_annotations.clone(),
+        })
+    }
+
+    /// Returns whether both versions deploy the same resources, even if they come from different revisions.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.bundle.digest, &self.namespace, &self.namespace_labels, &self.namespace_annotations)
+            == (other.bundle.digest, &other.namespace, &other.namespace_labels, &other.namespace_annotations)
+    }
+}
+
+impl SiteReleases {
+    /// Returns the digests of the bundles that must stay on the agent's disk.
+    pub fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
+        self.previous.iter().chain([&self.current]).map(|version| version.bundle.digest)
+    }
+
+    /// Returns whether `assignment` still has the release that this record describes.
+    pub(crate) fn describes(&self, assignment: &Assignment) -> bool {
+        let released = assignment.released.as_ref().map(|bundle| bundle.digest);
+        assignment.ordinal == self.ordinal && released == Some(self.current.bundle.digest)
+    }
+
+    /// Returns the assignment to reconcile in place of the hub's, or `None` if no rollback applies to it. A new release
+    /// or a newly requested sync ends a rollback.
+    pub(crate) fn rolled_back(&self, assignment: &Assignment) -> Option<Assignment> {
+        let (rollback, previous) = self.rollback.as_ref().zip(self.previous.clone())?;
+        let requested = assignment.operation.as_ref().filter(|operation| operation.id > rollback.operation);
+        if !self.describes(assignment) || requested.is_some_and(|operation| !operation.dry_run && !operation.terminate)
+        {
+            return None;
+        }
+        let mut assignment = Assignment {
+            released: Some(previous.bundle.clone()),
+            last_good: Some(previous.bundle),
+            namespace: previous.namespace,
+            operation: requested.cloned(),
+            ..assignment.clone()
+        };
+        let policy = &mut assignment.policy;
+        (policy.namespace_labels, policy.namespace_annotations) =
+            (previous.namespace_labels, previous.namespace_annotations);
+        // An automated sync without pruning or self-heal applies the bundle exactly once.
+        policy.automated = Some(policy.automated.unwrap_or_default());
+        Some(assignment)
+    }
+}

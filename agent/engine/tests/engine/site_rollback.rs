@@ -1,0 +1,182 @@
+//! Tests of rollbacks that the agent of an air-gapped cluster decides without a hub.
+
+use proptest::prelude::*;
+use serde_json::Value;
+use windlass_engine::sync::SiteRollbackProgress;
+use windlass_protocol::{
+    resource::BY_STEP_OPTION,
+    rules::{ApplicationRules, SiteRules},
+    status::{HealthStatus, OperationPhase, SyncStatus, conditions},
+    time::Millis,
+};
+
+use crate::{driver::*, rollback::claim};
+
+const MINUTE: Millis = Millis(60_000);
+const POLICY: SiteRules = SiteRules { rolls_back: true, deadline: Millis(300_000), soak: MINUTE };
+
+/// An Application on an air-gapped cluster.
+struct Site {
+    driver: Driver,
+    rules: ApplicationRules,
+}
+
+impl Site {
+    fn new(is_automated: bool, rules: SiteRules) -> Self {
+        let rules = ApplicationRules { site: Some(rules), keeps_data: true, ..ApplicationRules::default() };
+        let mut site = Self { driver: Driver::new(is_automated.then_some(ALL)), rules };
+        site.import(&[deployment("web", "good:0")]);
+        site
+    }
+
+    fn assign(&mut self, manifests: &[Value]) {
+        self.rules.way_back = self.driver.assignment.released.as_ref().map(|bundle| bundle.digest);
+        self.driver.reconciler.handle_rules(self.rules.clone());
+        self.driver.release(manifests);
+        if self.driver.assignment.policy.automated.is_none() {
+            self.driver.sync(|operation| operation.sync_options.push(BY_STEP_OPTION.to_owned()));
+        }
+    }
+
+    fn import(&mut self, manifests: &[Value]) {
+        self.assign(manifests);
+        self.settle();
+    }
+
+    fn settle(&mut self) {
+        self.driver.run(Millis(10 * MINUTE.0));
+    }
+
+    fn restart(&mut self) {
+        self.driver.restart();
+        self.driver.reconciler.handle_rules(self.rules.clone());
+    }
+
+    fn image(&self) -> String {
+        let live = self.driver.live("Deployment", "web").unwrap();
+        live["spec"]["template"]["spec"]["containers"][0]["image"].as_str().unwrap().to_owned()
+    }
+
+    fn progress(&self) -> Option<SiteRollbackProgress> {
+        self.driver.reconciler.site_rollback().unwrap().progress
+    }
+}
+
+#[test]
+fn a_failed_release_is_rolled_back_and_reported_as_a_failed_sync() {
+    for is_automated in [true, false] {
+        let mut site = Site::new(is_automated, POLICY);
+        site.import(&[deployment("web", "bad:1"), config("new", "1"), claim("data", "1Gi")]);
+        assert_eq!((site.image().as_str(), site.progress()), ("good:0", Some(SiteRollbackProgress::Applied)));
+        site.driver.assert_state(SyncStatus::OutOfSync, HealthStatus::Healthy);
+        assert!(site.driver.live("ConfigMap", "new").is_none(), "the rollback deletes what the release created");
+        assert!(site.driver.live("PersistentVolumeClaim", "data").is_some(), "the rollback keeps data");
+        let (status, assignment) = (site.driver.status(), &site.driver.assignment);
+        let operation = status.operation.unwrap();
+        assert_eq!(
+            (operation.bundle, operation.phase),
+            (assignment.released.as_ref().unwrap().digest, OperationPhase::Failed)
+        );
+        assert_eq!(operation.id, assignment.operation.as_ref().map(|operation| operation.id));
+        assert!(operation.message.starts_with("rolled back at the site: Degraded"), "{}", operation.message);
+        assert!(status.conditions.iter().any(|condition| condition.kind == conditions::ROLLED_BACK_AT_SITE));
+    }
+}
+
+#[test]
+fn a_release_that_the_api_server_rejects_is_rolled_back() {
+    let mut site = Site::new(true, POLICY);
+    site.driver.cluster.reject("ConfigMap", "late", "denied");
+    site.import(&[deployment("web", "good:1"), wave(config("late", "1"), 1)]);
+    assert_eq!((site.image().as_str(), site.progress()), ("good:0", Some(SiteRollbackProgress::Applied)));
+}
+
+#[test]
+fn a_requested_sync_ends_a_rollback() {
+    let mut site = Site::new(true, POLICY);
+    site.import(&[deployment("web", "good:1")]);
+    assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+    site.settle();
+    assert_eq!(site.image(), "good:0");
+    site.driver.sync(|_| {});
+    site.settle();
+    assert_eq!((site.image().as_str(), site.progress()), ("good:1", None));
+}
+
+#[test]
+fn a_first_release_has_no_version_to_restore() {
+    let mut site = Site::new(true, POLICY);
+    assert!(!site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+}
+
+#[test]
+fn a_version_that_the_hub_rolled_back_is_not_restored() {
+    let mut site = Site::new(true, POLICY);
+    site.import(&[deployment("web", "good:1")]);
+    site.rules.keeps_data = false;
+    site.driver.reconciler.handle_rules(site.rules.clone());
+    site.driver.release(&[deployment("web", "good:0")]);
+    site.settle();
+    assert_eq!(site.driver.reconciler.site_rollback().unwrap().previous, None);
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    /// An import of a good or a bad release, with a restart after this many seconds.
+    Import(bool, u64),
+    ImportAgain,
+    Restart,
+    RollBack,
+    Cancel,
+}
+
+fn any_event() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        3 => (any::<bool>(), 0..120_u64).prop_map(|(is_good, seconds)| Event::Import(is_good, seconds)),
+        1 => Just(Event::ImportAgain),
+        1 => Just(Event::Restart),
+        1 => Just(Event::RollBack),
+        1 => Just(Event::Cancel),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_rollback_restores_the_newest_healthy_version_and_lasts(
+        rolls_back in any::<bool>(),
+        events in prop::collection::vec(any_event(), 1..10),
+    ) {
+        let mut site = Site::new(true, SiteRules { rolls_back, ..POLICY });
+        let (mut released, mut previous, mut is_rolled_back) = ("good:0".to_owned(), None, false);
+        for (number, event) in (1..).zip(events) {
+            match event {
+                Event::Import(is_good, seconds) => {
+                    if !is_rolled_back && released.starts_with("good") {
+                        previous = Some(released);
+                    }
+                    released = format!("{}:{number}", if is_good { "good" } else { "bad" });
+                    is_rolled_back = rolls_back && !is_good;
+                    site.assign(&[deployment("web", &released)]);
+                    site.driver.run(Millis::from_secs(seconds));
+                    site.restart();
+                }
+                Event::ImportAgain => site.driver.assign(),
+                Event::Restart => site.restart(),
+                Event::RollBack => {
+                    let has_started = site.driver.reconciler.roll_back_at_site("test", site.driver.now);
+                    prop_assert_eq!(has_started, !is_rolled_back && previous.is_some());
+                    is_rolled_back |= has_started;
+                }
+                Event::Cancel => {
+                    prop_assert_eq!(site.driver.reconciler.cancel_site_rollback(), std::mem::take(&mut is_rolled_back));
+                }
+            }
+            site.settle();
+            let expected = previous.as_ref().filter(|_| is_rolled_back).unwrap_or(&released);
+            prop_assert_eq!(&site.image(), expected);
+            prop_assert_eq!(site.progress(), is_rolled_back.then_some(SiteRollbackProgress::Applied));
+        }
+    }
+}

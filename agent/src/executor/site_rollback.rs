@@ -1,0 +1,36 @@
+//! Carries out a user's requests for rollbacks at an air-gapped site.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::sync::oneshot;
+use windlass_engine::sync::SiteRollbackView;
+use windlass_protocol::ids::NamespacedName;
+
+use super::Executor;
+
+/// A request to start or cancel rollbacks. One without Applications only reads the state.
+#[derive(Debug)]
+pub(crate) struct RollbackCommand {
+    pub(crate) applications: BTreeSet<NamespacedName>,
+    pub(crate) cancels: bool,
+    /// The receiver of the resulting state of every Application that has a release at the site.
+    pub(crate) reply: oneshot::Sender<BTreeMap<NamespacedName, SiteRollbackView>>,
+}
+
+impl Executor {
+    pub(super) fn handle_site_rollback(&mut self, command: RollbackCommand) {
+        let now = self.clock.now();
+        for (key, slot) in self.slots.iter_mut().filter(|(key, _)| command.applications.contains(&key.0)) {
+            let reconciler = &mut slot.reconciler;
+            if command.cancels && reconciler.cancel_site_rollback() {
+                tracing::info!(application = %key.0, "a user cancelled the rollback at the site");
+            } else if !command.cancels && reconciler.roll_back_at_site("requested by a user", now) {
+                tracing::info!(application = %key.0, "a user requested a rollback at the site");
+            }
+            self.dirty.insert(key.clone());
+        }
+        let views = self.slots.iter().filter_map(|(key, slot)| Some((key.0.clone(), slot.reconciler.site_rollback()?)));
+        // Sending fails only if the request was cancelled.
+        let _ = command.reply.send(views.collect());
+    }
+}
