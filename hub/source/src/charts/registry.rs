@@ -7,6 +7,7 @@
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use reqwest::Url;
 use serde::Deserialize;
+use windlass_protocol::challenge::{parameters, strip_scheme};
 
 use super::{
     archive::ArchiveDigest,
@@ -205,29 +206,6 @@ impl<'a> Registry<'a> {
     }
 }
 
-/// Returns the parameters of a `WWW-Authenticate` challenge if it uses `scheme`.
-fn strip_scheme<'c>(challenge: &'c str, scheme: &str) -> Option<&'c str> {
-    let (name, rest) = challenge.trim_start().split_once(' ')?;
-    name.eq_ignore_ascii_case(scheme).then_some(rest)
-}
-
-/// Parses comma-separated `name="value"` pairs. Quoted values can contain commas.
-fn parameters(text: &str) -> Vec<(String, String)> {
-    let mut parameters = Vec::new();
-    let mut rest = text;
-    while let Some((name, after)) = rest.split_once('=') {
-        let after = after.trim_start();
-        let (value, next) = match after.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
-            None => after.split_once(',').unwrap_or((after, "")),
-        };
-        let name = name.trim_matches([',', ' ']).to_ascii_lowercase();
-        parameters.push((name, value.trim().to_owned()));
-        rest = next;
-    }
-    parameters
-}
-
 /// Returns the URL of the next page from a `Link` header such as `</v2/redis/tags/list?last=1.0.0&n=100>; rel="next"`.
 fn next_page(headers: &HeaderMap) -> Option<&str> {
     let links = headers.get_all(header::LINK).iter().filter_map(|value| value.to_str().ok());
@@ -241,20 +219,6 @@ fn next_page(headers: &HeaderMap) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn authentication_challenges_are_parsed() {
-        let challenge =
-            "Bearer realm=\"https://auth.example/token\",service=\"registry\", scope=\"repository:a/b:pull,push\"";
-        let found = parameters(strip_scheme(challenge, "bearer").unwrap());
-        let pairs: Vec<(&str, &str)> = found.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        let expect =
-            [("realm", "https://auth.example/token"), ("service", "registry"), ("scope", "repository:a/b:pull,push")];
-        assert_eq!(pairs, expect);
-        assert_eq!(parameters("realm=a, x=b"), [("realm".into(), "a".into()), ("x".into(), "b".into())]);
-        assert_eq!(strip_scheme("Basic realm=\"x\"", "bearer"), None);
-        assert_eq!(parameters("realm=\"open"), [("realm".into(), "open".into())]);
-    }
 
     #[test]
     fn the_next_page_is_found() {
