@@ -1,0 +1,173 @@
+//! Pushes the images of an export to a site's registry.
+//!
+//! Planning only reads, and finds a verified source for every blob. Pushing moves the tags that workloads use only
+//! after all images are complete in the registry, so a damaged export or a full disk changes no workload's image.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    ImageError, Inventory, LAYOUT_DIRECTORY, Pins, RegistryOptions, SiteRegistry,
+    digest::Digest,
+    layout::Layout,
+    manifest::{Descriptor, Manifest, Traversal},
+    name::ImageName,
+    registry::Registry,
+};
+
+/// A verified plan for pushing images. It blocks its thread while it uses the disk.
+#[derive(Debug)]
+pub struct Delivery {
+    layout: Layout,
+    registry: Registry,
+    data: PathBuf,
+    inventory: Inventory,
+    images: Vec<PlannedImage>,
+    /// A repository that contains each blob once the images that were planned so far are pushed.
+    repositories: BTreeMap<Digest, String>,
+}
+
+/// The size of a delivery. The configuration of an image is counted as a layer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeliverySummary {
+    pub images: usize,
+    /// The number of layers that the registry lacks.
+    pub layers: usize,
+    pub bytes: u64,
+}
+
+#[derive(Debug)]
+struct PlannedImage {
+    name: ImageName,
+    repository: String,
+    root: Manifest,
+    manifests: Vec<Manifest>,
+    /// The blobs that the repository lacks.
+    transfers: Vec<(Descriptor, BlobSource)>,
+}
+
+#[derive(Debug)]
+enum BlobSource {
+    Layout,
+    Repository(String),
+}
+
+impl Delivery {
+    /// Verifies the images of the export in `directory`, and determines which blobs the registry lacks. `data` is the
+    /// agent's data directory.
+    ///
+    /// # Errors
+    /// Fails if a needed file is damaged or missing, or if the registry cannot be read.
+    pub async fn plan(
+        pins: &Pins,
+        directory: &Path,
+        data: &Path,
+        site: &SiteRegistry,
+        mut options: RegistryOptions,
+    ) -> Result<Self, ImageError> {
+        options.plain_http.extend(site.is_plain.then(|| site.host.clone()));
+        let mut delivery = Self {
+            layout: Layout::new(directory.join(LAYOUT_DIRECTORY)),
+            registry: Registry::new(options.client()?, &site.host, &options)?,
+            data: data.to_owned(),
+            inventory: Inventory::load(data)?,
+            images: Vec::new(),
+            repositories: BTreeMap::new(),
+        };
+        for (name, digest) in pins {
+            let planned = Box::pin(delivery.plan_image(name.parse()?, digest.parse()?, site)).await;
+            delivery.images.push(planned.map_err(|error| error.in_image(name))?);
+        }
+        Ok(delivery)
+    }
+
+    async fn plan_image(
+        &mut self,
+        name: ImageName,
+        digest: Digest,
+        site: &SiteRegistry,
+    ) -> Result<PlannedImage, ImageError> {
+        let root = self.layout.read_manifest(&digest)?;
+        let mut traversal = Traversal::new(root.clone());
+        while let Some(child) = traversal.next_digest() {
+            traversal.add(self.layout.read_manifest(&child)?)?;
+        }
+        let (manifests, repository) = (traversal.finish(), site.repository(&name));
+        let blobs: Vec<Descriptor> = manifests.iter().flat_map(|manifest| manifest.blobs.clone()).collect();
+        let (mut transfers, mut seen) = (Vec::new(), BTreeSet::new());
+        for blob in blobs {
+            let digest = blob.digest.clone();
+            if !seen.insert(digest.clone()) || self.repositories.get(&digest) == Some(&repository) {
+                continue;
+            }
+            if !self.registry.has_blob(&repository, &digest).await? {
+                let source = self.find_source(&blob).await?;
+                transfers.push((blob, source));
+            }
+            self.repositories.insert(digest, repository.clone());
+        }
+        Ok(PlannedImage { name, repository, root, manifests, transfers })
+    }
+
+    async fn find_source(&mut self, blob: &Descriptor) -> Result<BlobSource, ImageError> {
+        if let Some(repository) = self.repositories.get(&blob.digest) {
+            return Ok(BlobSource::Repository(repository.clone()));
+        }
+        if self.layout.verify(blob)? {
+            return Ok(BlobSource::Layout);
+        }
+        if let Some(repository) = self.inventory.repository(&blob.digest)
+            && self.registry.has_blob(repository, &blob.digest).await?
+        {
+            return Ok(BlobSource::Repository(repository.to_owned()));
+        }
+        Err(ImageError::Missing { digest: blob.digest.to_string() })
+    }
+
+    /// Returns the amount of data that [`Self::push`] uploads.
+    #[must_use]
+    pub fn summary(&self) -> DeliverySummary {
+        let transfers = self.images.iter().flat_map(|image| &image.transfers);
+        let uploads = transfers.filter(|(_, source)| matches!(source, BlobSource::Layout));
+        let sizes: Vec<u64> = uploads.map(|(blob, _)| blob.size).collect();
+        DeliverySummary { images: self.images.len(), layers: sizes.len(), bytes: sizes.iter().sum() }
+    }
+
+    /// Pushes the images and records their layers in the inventory. It can be repeated after a failure.
+    ///
+    /// # Errors
+    /// Fails if the registry refuses a request, or if the inventory cannot be written.
+    pub async fn push(self) -> Result<(), ImageError> {
+        let Self { layout, mut registry, data, mut inventory, images, repositories } = self;
+        for image in &images {
+            let pushed = Box::pin(push_content(&mut registry, &layout, image)).await;
+            pushed.map_err(|error| error.in_image(&image.name.to_string()))?;
+        }
+        inventory.record(repositories);
+        inventory.save(&data)?;
+        for image in &images {
+            // A runtime ignores the tag of a name that has a digest, and another name may pin that tag differently.
+            if let (Some(tag), None) = (&image.name.tag, &image.name.digest) {
+                let tagged = Box::pin(registry.put_manifest(&image.repository, tag, &image.root)).await;
+                tagged.map_err(|error| error.in_image(&image.name.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn push_content(registry: &mut Registry, layout: &Layout, image: &PlannedImage) -> Result<(), ImageError> {
+    for (blob, source) in &image.transfers {
+        match source {
+            BlobSource::Layout => registry.upload(&image.repository, blob, layout).await?,
+            BlobSource::Repository(source) => registry.mount(&image.repository, blob, source).await?,
+        }
+    }
+    for manifest in &image.manifests {
+        registry.put_manifest(&image.repository, &manifest.digest.to_string(), manifest).await?;
+    }
+    // Registries can delete untagged manifests, which workloads and rollbacks may still need.
+    registry.put_manifest(&image.repository, &format!("windlass-{}", image.root.digest.hex()), &image.root).await
+}

@@ -1,0 +1,60 @@
+//! The errors of copying images.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+/// A failure to copy an image.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    #[error("invalid {subject} {value:?}: expected {expected}")]
+    Invalid { subject: &'static str, value: String, expected: &'static str },
+    #[error("failed to access {}: {cause}", path.display())]
+    File { path: PathBuf, cause: io::Error },
+    #[error("{} is damaged: its content does not match its digest. Copy the export again", path.display())]
+    Damaged { path: PathBuf },
+    #[error("{} is missing. Copy the export again, including its directory of images", path.display())]
+    Incomplete { path: PathBuf },
+    #[error(
+        "{digest} is neither in the export nor in the site's registry. Copy the export again, or create one with --full"
+    )]
+    Missing { digest: String },
+    #[error("failed to get the credentials for {registry}: {reason}")]
+    Credentials { registry: String, reason: String },
+    #[error("failed to create the registry client: {0}")]
+    Client(String),
+    #[error("the connection to the registry {registry} failed: {reason}")]
+    Connection { registry: String, reason: String },
+    #[error(
+        "the registry {registry} denied access to {repository}. Check the name, and log in with `docker login \
+         {registry}` or set DOCKER_CONFIG to a directory with a config.json"
+    )]
+    Denied { registry: String, repository: String },
+    #[error("the registry {registry} responded with status {status}: {message}")]
+    Status { registry: String, status: u16, message: String },
+    #[error("the registry {registry} sent an invalid response: {reason}")]
+    Response { registry: String, reason: String },
+    #[error("unsupported manifest {digest}: {reason}")]
+    Manifest { digest: String, reason: String },
+    #[error("none of the image's platforms ({available}) is selected. Change --platform")]
+    NoPlatform { available: String },
+    #[error("image {name}: {cause}")]
+    Image { name: String, cause: Box<Self> },
+}
+
+impl ImageError {
+    pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+        let path = path.to_owned();
+        move |cause| Self::File { path, cause }
+    }
+
+    pub(crate) fn in_image(self, name: &str) -> Self {
+        Self::Image { name: name.to_owned(), cause: Box::new(self) }
+    }
+
+    /// Returns whether repeating the request can succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Self::Connection { .. } | Self::Status { status: 408 | 429 | 500.., .. })
+    }
+}

@@ -1,0 +1,83 @@
+//! The record of the layers that imports have pushed to a site's registry.
+//!
+//! A registry stores layers by repository, while an export omits them by digest. The inventory therefore remembers a
+//! repository for each layer, from which a later import can mount it. It remembers more layers than a report lists,
+//! because an export can be based on an old report.
+
+use std::{collections::BTreeSet, fs, io, path::Path};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ImageError, digest::Digest, layout::replace_file};
+
+const FILE: &str = "images.json";
+/// The maximum number of layers in a report.
+const REPORTED_MAX: usize = 4_096;
+/// The maximum number of layers that a site remembers.
+const REMEMBERED_MAX: usize = 4 * REPORTED_MAX;
+
+/// The layers in a site's registry.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Inventory {
+    /// Each layer with a repository that contains it, the most recently needed first.
+    layers: Vec<(Digest, String)>,
+}
+
+impl Inventory {
+    /// Reads the inventory in an agent's data directory. It is empty before the first import of images.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read.
+    pub fn load(data: &Path) -> Result<Self, ImageError> {
+        let path = data.join(FILE);
+        match fs::read(&path) {
+            // The inventory only saves bytes, so its loss must not block imports or reports.
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+                tracing::warn!(%error, path = %path.display(), "ignoring a damaged inventory of image layers");
+                Self::default()
+            })),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(cause) => Err(ImageError::File { path, cause }),
+        }
+    }
+
+    /// Returns the digests that the site's report confirms.
+    #[must_use]
+    pub fn layers(&self) -> BTreeSet<String> {
+        self.layers.iter().take(REPORTED_MAX).map(|(digest, _)| digest.to_string()).collect()
+    }
+
+    pub(crate) fn save(&self, data: &Path) -> Result<(), ImageError> {
+        let path = data.join(FILE);
+        let bytes = serde_json::to_vec(self).map_err(io::Error::from).map_err(ImageError::file(&path))?;
+        replace_file(&path, &bytes)
+    }
+
+    pub(crate) fn repository(&self, digest: &Digest) -> Option<&str> {
+        self.layers.iter().find(|(known, _)| known == digest).map(|(_, repository)| repository.as_str())
+    }
+
+    pub(crate) fn record(&mut self, newest: impl IntoIterator<Item = (Digest, String)>) {
+        let mut seen = BTreeSet::new();
+        let all = newest.into_iter().chain(std::mem::take(&mut self.layers));
+        self.layers = all.filter(|(digest, _)| seen.insert(digest.clone())).take(REMEMBERED_MAX).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_layers_leave_the_report_before_they_are_forgotten() {
+        let layer = |number: usize| (Digest::of(&number.to_le_bytes()), "web".to_owned());
+        let (first, _) = layer(0);
+        let mut inventory = Inventory::default();
+        inventory.record([layer(0)]);
+        inventory.record((1..=REPORTED_MAX).map(layer));
+        assert!(!inventory.layers().contains(&first.to_string()));
+        assert_eq!(inventory.repository(&first), Some("web"));
+        inventory.record((1..=REMEMBERED_MAX).map(layer));
+        assert_eq!(inventory.repository(&first), None);
+    }
+}

@@ -1,0 +1,97 @@
+//! The place of each image in a site's registry, and the settings that make container runtimes look there.
+//!
+//! Images are stored below the name of their original registry, so images of different registries cannot collide.
+
+use std::{collections::BTreeSet, str::FromStr};
+
+use reqwest::Url;
+
+use crate::{
+    ImageError, Pins,
+    name::{ImageName, is_repository},
+};
+
+/// The registry of a site, such as `https://registry.plant:5000/mirror`.
+#[derive(Clone, Debug)]
+pub struct SiteRegistry {
+    pub(crate) is_plain: bool,
+    pub(crate) host: String,
+    /// The path below which all images are stored. It is empty or ends with a slash.
+    prefix: String,
+}
+
+impl FromStr for SiteRegistry {
+    type Err = ImageError;
+
+    fn from_str(text: &str) -> Result<Self, ImageError> {
+        let invalid = || ImageError::Invalid {
+            subject: "registry",
+            // The part before an at sign is a password.
+            value: text.rsplit('@').next().unwrap_or_default().to_owned(),
+            expected: "[http://]HOST[:PORT][/PATH], without credentials",
+        };
+        let scheme = if text.contains("://") { "" } else { "https://" };
+        let url = Url::parse(&format!("{scheme}{text}")).map_err(|_| invalid())?;
+        let path = url.path().trim_matches('/');
+        let is_valid = matches!(url.scheme(), "http" | "https")
+            && !text.contains(['@', '?', '#'])
+            && (path.is_empty() || is_repository(path));
+        if !is_valid {
+            return Err(invalid());
+        }
+        let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
+        Ok(Self { is_plain: url.scheme() == "http", host: url.authority().to_owned(), prefix })
+    }
+}
+
+impl SiteRegistry {
+    fn namespace(&self, registry: &str) -> String {
+        format!("{}{}", self.prefix, registry.to_ascii_lowercase().replace(':', "_"))
+    }
+
+    pub(crate) fn repository(&self, name: &ImageName) -> String {
+        format!("{}/{}", self.namespace(&name.registry), name.repository)
+    }
+
+    /// Returns the files that make containerd and k3s pull the images from this registry.
+    #[must_use]
+    pub fn mirror_settings(&self, pins: &Pins) -> String {
+        let names = pins.keys().filter_map(|name| name.parse::<ImageName>().ok());
+        let registries: BTreeSet<String> = names.map(|name| name.registry).collect();
+        let origin = format!("{}://{}", if self.is_plain { "http" } else { "https" }, self.host);
+        let mut containerd = String::new();
+        let mut k3s = "# k3s and RKE2, instead: /etc/rancher/{k3s,rke2}/registries.yaml\nmirrors:\n".to_owned();
+        for registry in registries {
+            let endpoint = format!("{origin}/v2/{}", self.namespace(&registry));
+            containerd += &format!(
+                "# /etc/containerd/certs.d/{registry}/hosts.toml\n[host.\"{endpoint}\"]\n  \
+                 capabilities = [\"pull\", \"resolve\"]\n  override_path = true\n\n"
+            );
+            k3s += &format!("  \"{registry}\":\n    endpoint: [\"{endpoint}\"]\n");
+        }
+        containerd + &k3s
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mirror_settings_point_at_the_pushed_repositories() {
+        let site: SiteRegistry = "http://plant:5000/mirror/".parse().unwrap();
+        let name = "Quay.io:8443/team/web:1";
+        assert_eq!(site.repository(&name.parse().unwrap()), "mirror/quay.io_8443/team/web");
+        let settings = site.mirror_settings(&Pins::from([(name.to_owned(), String::new())]));
+        let expected = "certs.d/Quay.io:8443/hosts.toml\n[host.\"http://plant:5000/v2/mirror/quay.io_8443\"]\n";
+        assert!(settings.contains(expected), "{settings}");
+    }
+
+    #[test]
+    fn invalid_registries_are_refused_without_their_password() {
+        assert!(!"plant:5000".parse::<SiteRegistry>().unwrap().is_plain);
+        for text in ["", "ftp://plant", "plant/Upper", "plant?a", "https://user:secret@plant"] {
+            assert!(!text.parse::<SiteRegistry>().unwrap_err().to_string().contains("secret"), "{text}");
+        }
+    }
+}

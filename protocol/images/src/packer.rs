@@ -1,0 +1,126 @@
+//! Pins the images of sites and writes them to one OCI layout.
+//!
+//! Each name is resolved once, so all sites of an export get the same digest. The layout contains every manifest of
+//! every image, and each layer that at least one site has not confirmed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    path::Path,
+};
+
+use reqwest::Client;
+
+use crate::{
+    ImageError, LAYOUT_DIRECTORY, Pins, Platform, RegistryOptions,
+    digest::Digest,
+    layout::Layout,
+    manifest::{Descriptor, Manifest, Traversal},
+    name::ImageName,
+    registry::Registry,
+};
+
+/// A writer of the images of one export. It blocks its thread while it uses the disk.
+#[derive(Debug)]
+pub struct Packer {
+    layout: Layout,
+    client: Client,
+    options: RegistryOptions,
+    platforms: Vec<Platform>,
+    registries: BTreeMap<String, Registry>,
+    /// The pinned manifest of each full name.
+    roots: BTreeMap<String, Manifest>,
+    /// The blobs of each pinned manifest and its children.
+    blobs: BTreeMap<Digest, Vec<Descriptor>>,
+    packed: BTreeSet<Digest>,
+}
+
+/// The contents of a layout. The configuration of an image is counted as a layer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PackSummary {
+    pub images: usize,
+    pub layers: usize,
+    pub bytes: u64,
+    /// The number of layers that every site that needs them has confirmed.
+    pub omitted_layers: usize,
+}
+
+impl Packer {
+    /// Creates a writer for the export in `directory`. If `platforms` is empty, all platforms are packed.
+    ///
+    /// # Errors
+    /// Fails if the CA file is invalid.
+    pub fn new(directory: &Path, options: RegistryOptions, platforms: Vec<Platform>) -> Result<Self, ImageError> {
+        Ok(Self {
+            layout: Layout::new(directory.join(LAYOUT_DIRECTORY)),
+            client: options.client()?,
+            options,
+            platforms,
+            registries: BTreeMap::new(),
+            roots: BTreeMap::new(),
+            blobs: BTreeMap::new(),
+            packed: BTreeSet::new(),
+        })
+    }
+
+    /// Packs an image for a site, except for the layers in `confirmed`, and adds it to the site's `pins`.
+    ///
+    /// # Errors
+    /// Fails if the name is invalid, or if the image cannot be pulled or written.
+    pub async fn pack(&mut self, name: &str, confirmed: &BTreeSet<String>, pins: &mut Pins) -> Result<(), ImageError> {
+        let image: ImageName = name.parse()?;
+        let digest = Box::pin(self.pack_image(&image, confirmed)).await.map_err(|error| error.in_image(name))?;
+        pins.insert(image.to_string(), digest.to_string());
+        Ok(())
+    }
+
+    async fn pack_image(&mut self, image: &ImageName, confirmed: &BTreeSet<String>) -> Result<Digest, ImageError> {
+        let registry = match self.registries.entry(image.registry.clone()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(Registry::new(self.client.clone(), &image.registry, &self.options)?),
+        };
+        let root = match self.roots.entry(image.to_string()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let root = registry.manifest(&image.repository, &image.reference()).await?;
+                // An index that a workload names by digest cannot be changed.
+                entry.insert(if image.digest.is_some() { root } else { root.select(&self.platforms)? })
+            }
+        };
+        let blobs = match self.blobs.entry(root.digest.clone()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let mut traversal = Traversal::new(root.clone());
+                while let Some(digest) = traversal.next_digest() {
+                    traversal.add(registry.manifest(&image.repository, &digest.to_string()).await?)?;
+                }
+                let manifests = traversal.finish();
+                manifests.iter().try_for_each(|manifest| self.layout.write_manifest(manifest))?;
+                entry.insert(manifests.into_iter().flat_map(|manifest| manifest.blobs).collect())
+            }
+        };
+        for blob in blobs.iter().filter(|blob| !confirmed.contains(&blob.digest.to_string())) {
+            // An interrupted export has left its complete layers in the directory.
+            if !self.packed.contains(&blob.digest) && !self.layout.verify(blob).unwrap_or(false) {
+                registry.download(&image.repository, blob, &self.layout).await?;
+            }
+            self.packed.insert(blob.digest.clone());
+        }
+        Ok(root.digest.clone())
+    }
+
+    /// Writes the index of the layout.
+    ///
+    /// # Errors
+    /// Fails if the index cannot be written.
+    pub fn finish(self) -> Result<PackSummary, ImageError> {
+        self.layout.write_index(&self.roots)?;
+        let sizes: BTreeMap<&Digest, u64> =
+            self.blobs.values().flatten().map(|blob| (&blob.digest, blob.size)).collect();
+        Ok(PackSummary {
+            images: self.roots.len(),
+            layers: self.packed.len(),
+            bytes: self.packed.iter().filter_map(|digest| sizes.get(digest)).sum(),
+            omitted_layers: sizes.len().saturating_sub(self.packed.len()),
+        })
+    }
+}
