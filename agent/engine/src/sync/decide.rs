@@ -44,7 +44,9 @@ impl Reconciler {
         if self.assignment.policy.automated.is_some() && !self.rules.held {
             if self.closed(now).is_some() {
                 self.blocked_reason = self.window_message(now);
-            } else if !self.is_blocked_by_signatures() && !self.is_blocked_by_hold(self.has_unattempted_release()) {
+            } else if !self.is_blocked_by_signatures()
+                && !self.is_blocked_by_hold(self.has_unattempted_release() && !self.is_rolled_back_at_site())
+            {
                 self.decide_automatic(now);
             }
         }

@@ -1,7 +1,8 @@
 //! The hold that a user at the site places on updates.
 //!
-//! During a hold, the only operations that start are dry runs and the self-heal of a release that was already synced. A
-//! running operation finishes, because a half-applied release is worse than either release. A deletion does not proceed.
+//! During a hold, the only operations that start are dry runs, rollbacks at the site, and the self-heal of a release that
+//! was already synced. A running operation finishes, because a half-applied release is worse than either release.
+//! A deletion does not proceed.
 
 use super::Reconciler;
 

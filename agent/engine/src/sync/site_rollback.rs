@@ -98,6 +98,10 @@ impl Reconciler {
         true
     }
 
+    pub(super) const fn is_rolled_back_at_site(&self) -> bool {
+        self.site.replaced.is_some()
+    }
+
     fn switch_release(&mut self) {
         if let Some(running) = self.record.running.as_mut().filter(|running| running.stop.is_none()) {
             running.stop = Some(StopReason::Released);
@@ -133,7 +137,7 @@ impl Reconciler {
 
     /// Starts the trial of a new release, and chooses the version that a rollback would restore.
     pub(super) fn follow_site_release(&mut self) {
-        if self.site.replaced.is_some() {
+        if self.is_rolled_back_at_site() {
             return;
         }
         if self.rules.site.is_none() {

@@ -104,6 +104,16 @@ fn a_requested_sync_ends_a_rollback() {
 }
 
 #[test]
+fn a_hold_does_not_block_a_rollback() {
+    let mut site = Site::new(true, POLICY);
+    site.import(&[deployment("web", "good:1")]);
+    site.driver.reconciler.handle_local_hold(true);
+    assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+    site.settle();
+    assert_eq!(site.image(), "good:0");
+}
+
+#[test]
 fn a_first_release_has_no_version_to_restore() {
     let mut site = Site::new(true, POLICY);
     assert!(!site.driver.reconciler.roll_back_at_site("test", site.driver.now));
