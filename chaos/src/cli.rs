@@ -13,6 +13,7 @@ use crate::{
     cluster::cli::{self, ClusterArguments},
     load::{self, cli::LoadArguments},
     recording, simulate,
+    slow_links::{self, cli::LinksArguments},
 };
 
 /// Test Windlass with seeded simulations, injected faults and load
@@ -47,6 +48,12 @@ enum Command {
         ("Measure how fast 1,000 agents reconnect to three hubs", "load --agents 1000 --hubs 3 reconnect"),
     ]))]
     Load(LoadArguments),
+    /// Measure the traffic and delivery times of an agent on a slow link
+    #[command(after_help = examples(&[
+        ("Measure every row, which takes about an hour", "links"),
+        ("Measure the bytes for a new image tag", "links image-tag"),
+    ]))]
+    Links(LinksArguments),
 }
 
 #[derive(Args, Debug)]
@@ -81,6 +88,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Command::Sim(arguments) => run_simulations(arguments),
         Command::Cluster(arguments) => cli::run(arguments),
         Command::Load(arguments) => load::cli::run(arguments),
+        Command::Links(arguments) => slow_links::cli::run(arguments),
     }
 }
 

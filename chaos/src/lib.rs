@@ -15,8 +15,8 @@
 //! # Cluster
 //!
 //! [`cluster`] kills, pauses, isolates and restarts hub binaries on loopback while clients record the responses.
-//! [`load`] measures hubs with thousands of agents. [`shim`] injects disk faults. [`host`] provides processes, ports
-//! and directories for these and for the end-to-end tests.
+//! [`load`] measures hubs with thousands of agents. [`slow_links`] measures one agent on a slow link. [`shim`]
+//! injects disk faults. [`host`] provides processes, ports and directories for these and for the end-to-end tests.
 
 pub mod cli;
 pub mod cluster;
@@ -26,6 +26,7 @@ pub mod load;
 pub mod plant;
 pub mod shim;
 pub mod sim;
+pub mod slow_links;
 pub mod trouble;
 
 pub use self::{

@@ -9,6 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use windlass_protocol::{
     ask::{AskControl, AskFailure, AskReply, AskRequest, AskScope, LogQuery, ObjectChange, RequestedApplication},
+    bandwidth::Bandwidth,
     checks::CheckResult,
     codec,
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, OperationId, Ordinal, ReceiptSeq},
@@ -16,8 +17,8 @@ use windlass_protocol::{
     manifest::ResourceKey,
     message::{
         AgentControl, AgentEnrolment, Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BlobReply,
-        BlobRequest, BundleIndex, BundleRef, Cascade, Delta, Dismissal, EnrolReply, EnrolRequest, GoAway, Hello,
-        HubControl, KindPattern, Occupancy, Operation, OperationReport, Permitted, Receipt, ReceiptReply,
+        BlobRequest, BundleIndex, BundleRef, Cascade, Delta, DetailBase, Dismissal, EnrolReply, EnrolRequest, GoAway,
+        Hello, HubControl, KindPattern, Occupancy, Operation, OperationReport, Permitted, Receipt, ReceiptReply,
         ReceiptUpload, ReleaseHealth, ResourceRef, Retry, StreamOpen, Tombstone,
     },
     status::{HealthStatus, OperationPhase, SyncStatus},
@@ -295,6 +296,15 @@ fn dismissals(lines: &mut Lines) {
     }
 }
 
+fn compressed(lines: &mut Lines) {
+    lines.add("agent.compressed", &AgentControl::Compressed { frame: vec![7, 8] });
+    lines.add("hub.compressed", &HubControl::Compressed { frame: vec![7, 8] });
+    lines.add("hub.bandwidth", &HubControl::Bandwidth(Some(Bandwidth(64_000))));
+    lines.add("receipts.compressed", &ReceiptUpload::Compressed { frame: vec![7, 8] });
+    let base = Some(DetailBase { digest: Digest([4; 32]), proof: [5; 16] });
+    lines.add("receipts.compressed-detail", &ReceiptUpload::CompressedDetail { base, frame: vec![7, 8] });
+}
+
 #[test]
 fn no_message_has_changed_its_bytes() {
     let mut lines = Lines(Vec::new());
@@ -303,6 +313,7 @@ fn no_message_has_changed_its_bytes() {
     questions(&mut lines);
     added(&mut lines);
     dismissals(&mut lines);
+    compressed(&mut lines);
     let golden: Vec<&str> = include_str!("golden/messages.txt").lines().collect();
     for (number, line) in lines.0.iter().enumerate() {
         assert_eq!(Some(&line.as_str()), golden.get(number), "line {}:\n{line}", number + 1);

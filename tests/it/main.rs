@@ -53,6 +53,7 @@ mod sign_in;
 mod size;
 mod sources;
 mod tidy;
+mod traffic;
 mod trigger_conditions;
 mod trust_store;
 mod tutorials;

@@ -22,7 +22,7 @@ const SEED: u64 = 1;
 const WORK: Duration = Duration::from_millis(1_500);
 
 /// Returns the hub binary of the released version. Returns `None` and reports a skip if it is unavailable.
-fn released_hub() -> Option<PathBuf> {
+pub(crate) fn released_hub() -> Option<PathBuf> {
     let released = skip::peer("WINDLASS_RELEASED_HUB")?;
     if released.as_os_str() == "none" {
         skip::skipped("the release's commit is neither in this clone nor available from its origin");

@@ -201,8 +201,8 @@ impl Delivery {
     }
 }
 
-const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
-const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
+pub(crate) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
+pub(crate) const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 
 fn settings(color: &str) -> Value {
     json!({
@@ -211,7 +211,7 @@ fn settings(color: &str) -> Value {
     })
 }
 
-fn git(folder: &Path, arguments: &[&str]) -> Result<()> {
+pub(crate) fn git(folder: &Path, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new("git");
     command.arg("-C").arg(folder).args(["-c", "user.name=chaos", "-c", "user.email=chaos@localhost"]).args(arguments);
     // Ignore the user's Git configuration.

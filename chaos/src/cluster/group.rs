@@ -45,6 +45,8 @@ pub enum Network {
     Direct,
     /// Each hub is behind a [`Links`] proxy that can inject network faults.
     Proxied,
+    /// The hubs connect directly, and advertise this address of a relay to agents.
+    AgentsThrough(SocketAddr),
 }
 
 /// A Raft cluster of hub processes.
@@ -90,7 +92,7 @@ impl Group {
             .map(|_| Ok(HubAddresses { api: address()?, peers: address()? }))
             .collect::<Result<_>>()?;
         let links = match options.network {
-            Network::Direct => None,
+            Network::Direct | Network::AgentsThrough(_) => None,
             Network::Proxied => {
                 let ports: Vec<u16> = places.iter().map(|place| place.peers.port()).collect();
                 Some(Links::start(&ports, options.seed).await?)
@@ -99,7 +101,9 @@ impl Group {
         let mut hubs = Vec::new();
         for (number, place) in places.iter().enumerate() {
             let front = links.as_ref().and_then(|links| links.front(number)).unwrap_or(place.peers);
-            let config = dir.write(format!("hub-{}.toml", number + 1), configuration(&dir, number, place, front))?;
+            let advertised = if let Network::AgentsThrough(relay) = options.network { relay } else { place.api };
+            let text = configuration(&dir, number, place, front, advertised);
+            let config = dir.write(format!("hub-{}.toml", number + 1), text)?;
             hubs.push(Hub {
                 config,
                 program: program.clone(),
@@ -403,13 +407,14 @@ fn data(dir: &Workdir, hub: usize) -> PathBuf {
     dir.join(format!("data-{}", hub + 1))
 }
 
-/// Returns the TOML configuration of one hub. `front` is the address that it advertises to its peers.
-fn configuration(dir: &Workdir, hub: usize, place: &HubAddresses, front: SocketAddr) -> String {
+/// Returns the TOML configuration of one hub. `front` is the address that it advertises to its peers, and
+/// `advertised` the one for agents.
+fn configuration(dir: &Workdir, hub: usize, place: &HubAddresses, front: SocketAddr, advertised: SocketAddr) -> String {
     let (data, key) = (data(dir, hub), dir.join("operator.key"));
     let HubAddresses { api, peers } = place;
     format!(
         "data = {data:?}\noperator_key_file = {key:?}\n\
-         listen_agents = \"{api}\"\nlisten_api = \"{api}\"\nadvertise = [\"{api}\"]\n\
+         listen_agents = \"{api}\"\nlisten_api = \"{api}\"\nadvertise = [\"{advertised}\"]\n\
          listen_peers = \"{peers}\"\nadvertise_peers = \"{front}\"\n\
          [git]\npoll_seconds = 1\njitter_seconds = 0\n"
     )

@@ -10,7 +10,7 @@
 //! nothing leaks through a partition; QUIC retransmits them. The proxy never inspects payloads. Its queues and flows
 //! are bounded, and it drops the excess as a real link does.
 
-mod delay;
+pub(crate) mod delay;
 mod owner;
 
 use std::{

@@ -19,29 +19,29 @@ const QUEUED_MAX: usize = 5_000;
 
 /// A datagram to send at a later time.
 #[derive(Debug)]
-pub(super) struct DelayedDatagram {
-    pub(super) due: Instant,
-    pub(super) socket: Arc<UdpSocket>,
+pub(crate) struct DelayedDatagram {
+    pub(crate) due: Instant,
+    pub(crate) socket: Arc<UdpSocket>,
     /// The destination, or `None` if the socket is connected.
-    pub(super) to: Option<SocketAddr>,
-    pub(super) bytes: Vec<u8>,
+    pub(crate) to: Option<SocketAddr>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// A handle for adding datagrams to the delay queue.
 #[derive(Debug)]
-pub(super) struct DelayLine {
+pub(crate) struct DelayLine {
     queue: mpsc::Sender<DelayedDatagram>,
 }
 
 impl DelayLine {
-    pub(super) fn start(tasks: &TaskTracker, stop: CancellationToken) -> Self {
+    pub(crate) fn start(tasks: &TaskTracker, stop: CancellationToken) -> Self {
         let (queue, incoming) = mpsc::channel(QUEUED_MAX);
         tasks.spawn(run(incoming, stop));
         Self { queue }
     }
 
     /// Queues a datagram. Returns `false` and drops it if the queue is full, as a congested router would.
-    pub(super) fn push(&self, delayed: DelayedDatagram) -> bool {
+    pub(crate) fn push(&self, delayed: DelayedDatagram) -> bool {
         self.queue.try_send(delayed).is_ok()
     }
 }

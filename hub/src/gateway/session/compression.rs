@@ -52,18 +52,44 @@ impl Session {
             while self.stored().await? {}
         }
         let bundles = self.gateway.bundles.clone();
-        let expand = move || -> anyhow::Result<ReceiptUpload> {
-            let earlier = base.and_then(|base| bundles.detail_text(&base.digest)).unwrap_or_default();
-            ensure!(
-                base.is_none_or(|base| base == DetailBase::of(earlier.as_bytes())),
-                "this hub lacks the earlier per-resource status that the agent's report refers to; the agent will \
-                 reconnect and send the whole status"
-            );
-            let content = decompress_delta(earlier.as_bytes(), &frame, BLOB_BYTES_MAX)
-                .context("cannot decompress the agent's per-resource status")?;
-            let total = u64::try_from(content.len())?;
-            Ok(ReceiptUpload::Detail { digest: Digest::of(&content), offset: 0, total, content })
-        };
-        tokio::task::spawn_blocking(expand).await.context("cannot decompress the agent's per-resource status")?
+        let task = tokio::task::spawn_blocking(move || expand(base, &frame, |digest| bundles.detail_text(digest)));
+        task.await.context("cannot decompress the agent's per-resource status")?
+    }
+}
+
+/// Returns the plain message for a compressed per-resource status. `read` returns a stored status.
+fn expand(
+    base: Option<DetailBase>,
+    frame: &[u8],
+    read: impl FnOnce(&Digest) -> Option<String>,
+) -> anyhow::Result<ReceiptUpload> {
+    let earlier = base.and_then(|base| read(&base.digest)).unwrap_or_default();
+    ensure!(
+        base.is_none_or(|base| base == DetailBase::of(earlier.as_bytes())),
+        "this hub lacks the earlier per-resource status that the agent's report refers to; the agent will reconnect \
+         and send the whole status"
+    );
+    let content = decompress_delta(earlier.as_bytes(), frame, BLOB_BYTES_MAX)
+        .context("cannot decompress the agent's per-resource status")?;
+    let total = u64::try_from(content.len())?;
+    Ok(ReceiptUpload::Detail { digest: Digest::of(&content), offset: 0, total, content })
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_compression::compress_delta;
+
+    use super::*;
+
+    #[test]
+    fn a_delta_needs_a_stored_base_whose_content_the_agent_knows() {
+        let (earlier, content) = (r#"{"images":["shop:1"]}"#, br#"{"images":["shop:2"]}"#.to_vec());
+        let (base, frame) = (DetailBase::of(earlier.as_bytes()), compress_delta(earlier.as_bytes(), &content).unwrap());
+        let stored = |_: &Digest| Some(earlier.to_owned());
+        let plain = ReceiptUpload::Detail { digest: Digest::of(&content), offset: 0, total: 21, content };
+        assert_eq!(expand(Some(base), &frame, stored).unwrap(), plain);
+        let missing = expand(Some(base), &frame, |_| None).unwrap_err();
+        let guessed = expand(Some(DetailBase { proof: [0; 16], ..base }), &frame, stored).unwrap_err();
+        assert_eq!(missing.to_string(), guessed.to_string(), "an agent must not learn which blobs exist");
     }
 }
