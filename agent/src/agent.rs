@@ -92,7 +92,8 @@ async fn assemble(
     let (checkpoint, position) = tokio::task::spawn_blocking(move || {
         let checkpoint = Checkpoint::open_with_key(&folder, cache, key)?;
         let restored = checkpoint.restore()?;
-        let position = (restored.position.epoch, restored.position.generation);
+        let newest = restored.newest_position();
+        let position = (newest.epoch, newest.generation);
         anyhow::Ok((checkpoint, (!restored.is_empty()).then_some(position)))
     })
     .await

@@ -2,18 +2,20 @@
 //! lets the agent keep working while no hub is reachable.
 //!
 //! Records are in a small embedded database, and manifests are in encrypted files next to it. A change of desired state
-//! is written as one atomic batch, after all of its manifests. All reads are verified; damaged data is dropped and
+//! is written as one atomic batch, after its manifests. All reads are verified; damaged data is dropped and
 //! fetched from the hub again. Methods block on disk I/O, so async callers use [`Checkpoint::run`].
 
 mod blobs;
 mod discard;
+mod download;
 mod key;
+mod partial;
 mod store;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 
 use serde::{Deserialize, Serialize};
@@ -23,7 +25,7 @@ use windlass_protocol::{
     ids::{Digest, Epoch, Generation, NamespacedName},
     message::{Assignment, BundleIndex, ResourceRef, Tombstone},
     rules::{ClusterRules, RulesDocument},
-    session::{BLOB_BYTES_MAX, DesiredChange},
+    session::{BLOB_BYTES_MAX, DesiredChange, DownloadingApplication},
 };
 
 pub(crate) use self::key::{CheckpointKey, external_key};
@@ -45,6 +47,8 @@ pub(crate) struct Checkpoint {
 struct Inner {
     store: Store,
     blobs: BlobFiles,
+    /// The bundles that are being downloaded but that no record names yet.
+    pinned_bundles: Mutex<BTreeSet<Digest>>,
     /// Shared by all disk work in progress, so that [`Checkpoint::discard`] can wait for it.
     work: Arc<tokio::sync::RwLock<()>>,
 }
@@ -57,6 +61,10 @@ pub(crate) struct RestoredState {
     /// The version of the newest stored desired state. It is zero if a record was damaged, so that the hub resends
     /// everything.
     pub position: Position,
+    /// The version of which only some assignments are stored, or zero if no download is unfinished.
+    pub partial_position: Position,
+    /// The Applications whose assignments of `partial_position` are not stored yet.
+    pub downloading: BTreeMap<NamespacedName, DownloadingApplication>,
     pub assignments: Vec<AssignmentRecord>,
     /// The Application deletions that are still in progress, or whose completion the hub has not acknowledged.
     pub tombstones: Vec<Tombstone>,
@@ -67,7 +75,7 @@ pub(crate) struct RestoredState {
 impl RestoredState {
     /// Returns whether the checkpoint has no desired state.
     pub(crate) fn is_empty(&self) -> bool {
-        self.position == Position::default() && self.assignments.is_empty() && self.tombstones.is_empty()
+        self.newest_position() == Position::default() && self.assignments.is_empty() && self.tombstones.is_empty()
     }
 }
 
@@ -146,7 +154,7 @@ impl Checkpoint {
         // The store's lock keeps a second process from creating another key.
         let key = key.map_or_else(|| CheckpointKey::in_folder(folder), Ok)?;
         let blobs = BlobFiles::open(&folder.join("blobs"), key)?;
-        Ok(Self { inner: Arc::new(Inner { store, blobs, work: Arc::default() }) })
+        Ok(Self { inner: Arc::new(Inner { store, blobs, pinned_bundles: Mutex::default(), work: Arc::default() }) })
     }
 
     /// Runs `work` on a blocking thread, so that disk I/O does not stall async tasks.
@@ -186,6 +194,7 @@ impl Checkpoint {
         } else if let Some(StoredPosition::V1(position)) = self.read_record(POSITION)? {
             restored.position = position;
         }
+        self.restore_download(&mut restored, &mut forget)?;
         match self.rules().and_then(|document| read_rules(&document)) {
             Ok(rules) => restored.rules = rules,
             Err(error) => forget(RULES, &error)?,
@@ -217,7 +226,7 @@ impl Checkpoint {
             }
         }
         if damaged > 0 {
-            restored.position = Position::default();
+            (restored.position, restored.partial_position) = Default::default();
             self.reset_position()?;
         }
         Ok(restored)
@@ -237,8 +246,7 @@ impl Checkpoint {
                 reason,
             });
         }
-        let position = Position { epoch: change.epoch, generation: change.to };
-        let mut batch = vec![(POSITION.to_owned(), Some(encode(&StoredPosition::V1(position))?))];
+        let mut batch = download::position_records(change)?;
         for (application, assignment) in &change.assignments {
             let record = StoredAssignment::V1 { assignment: assignment.clone(), orphaned: false };
             batch.push((assignment_key(application), Some(encode(&record)?)));
@@ -255,6 +263,7 @@ impl Checkpoint {
             batch.push((assignment_key(&assignment.application), Some(encode(&record)?)));
         }
         self.commit(&batch)?;
+        self.pinned_bundles().clear();
         Ok(orphans.into_iter().map(|assignment| assignment.application).collect())
     }
 
@@ -283,7 +292,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails if the write fails.
     pub(crate) fn reset_position(&self) -> Result<(), CheckpointError> {
-        self.commit(&[(POSITION.to_owned(), None)])
+        self.commit(&[(POSITION.to_owned(), None), (download::NEWEST_POSITION.to_owned(), None)])
     }
 
     /// Returns the stored cluster rules, or empty rules if none have been received yet.
@@ -419,7 +428,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails if a disk operation fails or an assignment record is damaged.
     pub(crate) fn collect_garbage(&self) -> Result<usize, CheckpointError> {
-        let mut referenced = BTreeSet::new();
+        let mut referenced = self.downloading_bundles()?;
         for ScannedRecord { record, .. } in self.scan::<StoredAssignment>("assignment/")? {
             // A damaged record hides which blobs are in use, so stop. The next start fetches the full state from the
             // hub.

@@ -44,7 +44,7 @@ use windlass_protocol::{
     ids::{Epoch, NamespacedName},
     message::{Assignment, Cascade, Tombstone},
     rules::ClusterRules,
-    session::DesiredChange,
+    session::{DesiredChange, DownloadingApplication},
     site::LocalHold,
     time::Millis,
 };
@@ -171,6 +171,8 @@ pub(crate) struct Executor {
     /// Deleted Applications that are missing from the checkpoint, whose objects must be searched for in the cluster.
     forgotten: Vec<UntrackedDeletion>,
     is_searching: bool,
+    /// The Applications whose newest assignments are still being downloaded.
+    downloading: BTreeMap<NamespacedName, DownloadingApplication>,
     /// Assignments beyond `limits.assignments`, which wait until another assignment is removed.
     surplus: BTreeMap<Key, Assignment>,
     /// The assignments whose reconcilers need to be polled.
@@ -237,6 +239,7 @@ impl Executor {
             waiting: BTreeMap::new(),
             forgotten: Vec::new(),
             is_searching: false,
+            downloading: BTreeMap::new(),
             surplus: BTreeMap::new(),
             dirty: BTreeSet::new(),
             interest,
@@ -248,7 +251,8 @@ impl Executor {
 
     /// Loads the rules, assignments and tombstones from a restored checkpoint.
     pub(crate) fn restore(&mut self, mut restored: RestoredState) {
-        self.epoch = restored.position.epoch;
+        self.epoch = restored.newest_position().epoch;
+        self.downloading = restored.downloading;
         self.handle_rules(restored.rules);
         for record in restored.assignments {
             let key = key_of(&record.assignment);
@@ -366,8 +370,10 @@ impl Executor {
                 self.epoch = change.epoch;
                 self.loader.retry_refused();
                 // The hub sends the full state to an agent that has none, so earlier records may have been lost.
-                let memory = if change.known.is_some() { CheckpointHistory::Lost } else { CheckpointHistory::Whole };
-                if memory == CheckpointHistory::Lost {
+                let is_full = change.known.is_some() || change.continues_full_state;
+                let memory = if is_full { CheckpointHistory::Lost } else { CheckpointHistory::Whole };
+                self.downloading = change.downloading;
+                if change.known.is_some() {
                     self.shared.reporter().report_all_again();
                     let now = self.clock.now();
                     for (key, slot) in &mut self.slots {
@@ -440,9 +446,11 @@ impl Executor {
     }
 
     /// Drops the last known statuses that the hub included in the rules. They apply only to the assignments that
-    /// arrived with those rules.
+    /// arrived with those rules, some of which may still be downloading.
     fn clear_last_statuses(&mut self) {
-        self.rules.applications.values_mut().for_each(|rules| rules.last = None);
+        let downloading: BTreeSet<String> = self.downloading.keys().map(ToString::to_string).collect();
+        let arrived = self.rules.applications.iter_mut().filter(|(name, _)| !downloading.contains(*name));
+        arrived.for_each(|(_, rules)| rules.last = None);
     }
 
     fn uids(&self, application: &NamespacedName) -> Vec<String> {

@@ -114,7 +114,8 @@ impl TermRunner {
         );
         if !restored.is_empty() {
             // The last term may have ended between storing a change and reporting it to the writer.
-            self.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
+            let newest = restored.newest_position();
+            self.writer.update(|writer, _| writer.handle_accepted((newest.epoch, newest.generation)));
         }
         let mut shared = ExecutorShared::new(&self.config.limits);
         shared.time = self.time.for_new_term();

@@ -7,8 +7,8 @@ use crate::{
     checks::{CHECKS_CAPABILITY, COMPLETE_RESULTS_CAPABILITY},
     clock::TIME_CAPABILITY,
     message::{
-        COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, ENDED_CAPABILITY, Hello, PROTOCOL_VERSION,
-        PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY,
+        COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, DOWNLOAD_CAPABILITY, ENDED_CAPABILITY, Hello,
+        PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY,
     },
 };
 
@@ -35,12 +35,14 @@ pub fn hello(software: &str) -> Hello {
     }
 }
 
-/// Returns the hello message of a peer that also unpacks compressed messages and limits its send rate. Both happen
-/// outside of the session state machines.
+/// Returns the hello message of a peer that also unpacks compressed messages and blobs, and limits its send rate.
+/// These happen outside of the session state machines.
 #[must_use]
 pub fn hello_for_slow_links(software: &str) -> Hello {
     let mut hello = hello(software);
-    hello.capabilities.extend([COMPRESSED_MESSAGES_CAPABILITY, BANDWIDTH_CAPABILITY].map(str::to_owned));
+    hello
+        .capabilities
+        .extend([COMPRESSED_MESSAGES_CAPABILITY, BANDWIDTH_CAPABILITY, DOWNLOAD_CAPABILITY].map(str::to_owned));
     hello
 }
 

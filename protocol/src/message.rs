@@ -14,6 +14,7 @@
 
 mod compression;
 mod dismissal;
+mod download;
 mod receipt;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,10 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     compression::{COMPRESSED_MESSAGES_CAPABILITY, DetailBase},
     dismissal::{DISMISSAL_CAPABILITY, Dismissal, Occupancy},
+    download::{
+        BlobEncoding, BlobPart, ContentChecksum, DOWNLOAD_CAPABILITY, DOWNLOAD_FACT, DeltaBase, DownloadProgress,
+        FETCH_BYTES_MAX, FetchRequest, ResumeOffset, WantedBlob,
+    },
     receipt::{AssignmentReceipt, OperationReport, RELEASE_HEALTH_CAPABILITY, Receipt, ReleaseHealth},
 };
 use crate::{
@@ -94,6 +99,11 @@ pub enum AgentControl {
         #[serde(with = "crate::codec::as_bytes")]
         frame: Vec<u8>,
     },
+    /// Requests the changes after a delta that is still being downloaded, without acknowledging it. Only for hubs with
+    /// [`DOWNLOAD_CAPABILITY`].
+    Received { epoch: Epoch, generation: Generation },
+    /// Acknowledges the desired state on the agent's disk, after [`Self::Received`] has requested the later changes.
+    Stored { epoch: Epoch, generation: Generation },
 }
 
 /// A message from hub to agent on the control stream.
@@ -401,6 +411,8 @@ pub enum Cascade {
 pub enum BlobRequest {
     /// Requests up to [`WANT_MAX`] blobs by digest. The agent's assignments must reference them.
     Want { digests: Vec<Digest> },
+    /// Requests compressed blobs, or ranges of them. Only for hubs with [`DOWNLOAD_CAPABILITY`].
+    Fetch(FetchRequest),
 }
 
 /// A message from hub to agent on the blob stream. Blobs arrive in the order in which they were requested.
@@ -410,6 +422,10 @@ pub enum BlobReply {
     Chunk { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
     /// The hub does not have the blob, or the agent's assignments do not reference it.
     Unavailable { digest: Digest },
+    /// A part of the response to a [`BlobRequest::Fetch`].
+    Part(BlobPart),
+    /// The end of the response to a [`BlobRequest::Fetch`].
+    End,
 }
 
 /// A message from agent to hub on the status report stream.

@@ -18,15 +18,30 @@
 //!   Receipts(seq..) --------------------->  commit
 //!   <---------------------- Committed(seq)
 //! ```
+//!
+//! If both sides have [`DOWNLOAD_CAPABILITY`](crate::message::DOWNLOAD_CAPABILITY), a download takes this form instead:
+//!
+//! ```text
+//!   <------------------------- Desired(delta, parts)
+//!   Received(epoch, generation) --------->  the next delta may follow at once
+//!   Fetch(blobs, byte limit) ------------>  repeated, the most urgent blobs first
+//!   <----------------------- Part*, End
+//!   [checkpoint of each complete Application]
+//!   Stored(epoch, generation) ----------->  the acknowledgement, once all are complete
+//! ```
 
 mod agent;
 mod assembly;
+mod downloads;
 mod hub;
+mod transfer;
 
 pub use self::{
-    agent::{AgentAction, AgentSession, DesiredChange},
+    agent::{AgentAction, AgentSession, DesiredChange, DownloadStart},
     assembly::BLOB_BYTES_MAX,
+    downloads::DownloadingApplication,
     hub::{HubAction, HubSession},
+    transfer::{PlannedBlob, TransferAction},
 };
 use crate::{handshake::IncompatibleVersions, ids::Digest, message::Hello, rules::RulesDocument};
 

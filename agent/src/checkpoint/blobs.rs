@@ -21,7 +21,7 @@ use std::{
 use windlass_protocol::ids::Digest;
 
 use self::pack::{Entry, Pack};
-use super::{CheckpointError, CheckpointKey};
+use super::{CheckpointError, CheckpointKey, partial::PartialFiles};
 
 /// The extension of encrypted pack files. Earlier versions ignore these files and fetch the blobs again.
 const EXTENSION: &str = "enc";
@@ -83,6 +83,11 @@ impl BlobFiles {
     /// Makes all blobs written so far durable.
     pub(super) fn sync(&self) -> Result<(), CheckpointError> {
         self.keep(&mut self.contents()).map_err(|error| self.failed("cannot flush the manifest cache to disk", error))
+    }
+
+    /// Returns the directory of partly received blobs, which is next to this one.
+    pub(super) fn partial_files(&self) -> PartialFiles<'_> {
+        PartialFiles { folder: self.folder.with_file_name("partial"), key: &self.key }
     }
 
     pub(super) fn contains(&self, digest: Digest) -> bool {

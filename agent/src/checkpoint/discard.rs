@@ -3,7 +3,7 @@
 use super::{Checkpoint, CheckpointError, POSITION, RULES};
 
 /// The keys, or the prefixes of the keys, of all records about desired state and its progress.
-const DESIRED_STATE: [&str; 5] = [POSITION, RULES, "assignment/", "tombstone/", "resume/"];
+const DESIRED_STATE: [&str; 6] = [POSITION, RULES, "download/", "assignment/", "tombstone/", "resume/"];
 
 impl Checkpoint {
     /// Removes all desired state and sync progress in one batch. Blobs remain until garbage collection, so they need

@@ -180,6 +180,11 @@ impl Executor {
     fn is_wanted_elsewhere(&self, key: &Key, leaver: DeletingApplication, object: &ResourceKey) -> MoveCheck {
         let goes_with = self.deleted_with(object);
         let is_such = |other: &ResourceKey| other == object || goes_with(other);
+        if let Some((name, _)) = self.downloading.iter().find(|(_, other)| other.may_want(&is_such)) {
+            return MoveCheck::Unknown(format!(
+                "the resource may have moved to Application {name}, whose manifests are still downloading"
+            ));
+        }
         let beside = self.slots.get(key).map(|slot| slot.failed_sibling.as_str()).unwrap_or_default();
         let others = self.slots.iter().filter(|(other, slot)| *other != key && !slot.ending);
         let neighbours = others.map(|(other, slot)| Neighbour {

@@ -3,6 +3,8 @@
 //! The protocol's state machine determines the order of events, and this module performs its network and disk actions.
 //! Status reports are sent by a separate task, so a large report never delays the hub's messages.
 
+mod download;
+
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow};
@@ -14,7 +16,7 @@ use windlass_protocol::{
     handshake,
     ids::ReceiptSeq,
     json::{self, Json},
-    message::{AgentControl, BlobReply, HubControl, ReceiptReply, StreamOpen},
+    message::{AgentControl, BlobReply, DOWNLOAD_FACT, HubControl, ReceiptReply, StreamOpen},
     rules::RulesDocument,
     session::{AgentAction, AgentSession, DesiredChange, rules_capability, trust_capability},
     status::{API_SERVER_ERROR, DISK_ERROR},
@@ -25,6 +27,7 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
+use self::download::ProgressReport;
 use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, uploads::Uploads};
 use crate::{
     ask::RequestHandler,
@@ -74,6 +77,7 @@ struct Session<'a> {
     /// The time of the next check for certificate renewal.
     renewal: Instant,
     time: SessionTime,
+    progress: ProgressReport,
 }
 
 /// Runs a session on a new connection, and returns the reason why it ended.
@@ -122,6 +126,7 @@ pub(super) async fn run(
         renewal_asked: false,
         root_asked: false,
         renewal: Instant::now(),
+        progress: ProgressReport::default(),
     };
     let ended = match session.drive(&mut control.1, blobs.1, receipts.1).await {
         Ok(ended) => ended,
@@ -163,6 +168,7 @@ impl Session<'_> {
         mut blobs: FrameReceiver,
         mut receipts: FrameReceiver,
     ) -> anyhow::Result<SessionEnd> {
+        self.resume_download().await?;
         let clock = Clock::start();
         let shared = Arc::clone(&self.uplink.shared);
         let hello_by = Instant::now() + HELLO_DEADLINE;
@@ -191,12 +197,15 @@ impl Session<'_> {
                 }
                 frame = control.recv::<HubControl>() => {
                     let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
+                    self.machine.handle_timeout(clock.now());
                     self.receive_control(frame)?;
                 }
                 frame = blobs.recv::<BlobReply>() => {
                     let frame = frame?.context("the hub closed the stream on which it sends manifests to the agent")?;
+                    self.machine.handle_timeout(clock.now());
                     self.machine.handle_blob(frame)?;
                 }
+                () = sleep_until(self.progress.due.unwrap_or(hello_by)), if self.progress.due.is_some() => self.report_progress().await?,
                 frame = receipts.recv::<ReceiptReply>() => {
                     let frame = frame?.context("the hub closed the stream on which the agent sends status reports")?;
                     self.machine.handle_receipt_reply(&frame);
@@ -282,10 +291,8 @@ impl Session<'_> {
                         self.uploads = Some(Uploads::start(sender, Arc::clone(&self.uplink.shared), cursor));
                     }
                 }
-                AgentAction::Load(digest) => {
-                    let content = self.uplink.checkpoint.run(move |disk| disk.blob(digest)).await?;
-                    self.machine.handle_loaded(digest, content.as_deref())?;
-                }
+                AgentAction::Load(digest) => self.load_index(digest).await?,
+                AgentAction::Transfer(action) => self.transfer(action).await?,
                 AgentAction::Lookup(digests) => {
                     let missing = self.uplink.checkpoint.run(move |disk| Ok(disk.missing(&digests))).await?;
                     self.machine.handle_missing(missing);
@@ -334,17 +341,24 @@ impl Session<'_> {
         let position = Position { epoch: change.epoch, generation: change.to };
         let (change, orphaned) =
             self.uplink.checkpoint.run(move |disk| disk.accept(&change).map(|orphaned| (change, orphaned))).await?;
-        self.uplink.position = position;
+        let is_complete = change.downloading.is_empty();
+        if is_complete {
+            self.uplink.position = position;
+        }
         self.uplink.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
         tracing::info!(
             epoch = position.epoch.0,
             generation = position.generation.0,
             assignments = change.assignments.len(),
             tombstones = change.tombstones.len(),
+            downloading = change.downloading.len(),
             "stored new desired state from the hub"
         );
         self.command(Command::Desired(Box::new(change), orphaned)).await?;
         self.machine.handle_checkpointed();
+        if is_complete {
+            self.report_progress().await?;
+        }
         if self.uplink.disk_error.take().is_some() {
             self.send_facts().await?;
         }
@@ -400,6 +414,9 @@ impl Session<'_> {
         self.time.add_skew(&mut facts);
         if let Some(hold) = &*self.uplink.shared.hold.borrow() {
             json::set(&mut facts, &[windlass_protocol::site::LOCAL_HOLD], serde_json::json!(hold));
+        }
+        if let Some(progress) = &self.progress.reported {
+            json::set(&mut facts, &[DOWNLOAD_FACT], serde_json::to_value(progress)?);
         }
         if let Some((name, message)) = &*self.uplink.writer.notice.borrow() {
             json::set(&mut facts, &[*name], message.as_str().into());

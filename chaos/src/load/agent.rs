@@ -197,6 +197,7 @@ impl Agent {
                 AgentAction::Dismissed(dismissal) => bail!("dismissed: {dismissal:?}"),
                 AgentAction::Refused { reason, .. } => bail!("the hub refused the session: {reason}"),
                 AgentAction::Store { .. }
+                | AgentAction::Transfer(_)
                 | AgentAction::Refresh { .. }
                 | AgentAction::Certificate(_)
                 | AgentAction::Rules(_)

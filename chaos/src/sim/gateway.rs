@@ -232,7 +232,7 @@ impl World {
                 HubAction::Serve(digests) => self.serve(id, hub, &cluster, digests),
                 HubAction::Commit(receipts) => self.commit(id, receipts),
                 HubAction::Facts(facts) => self.session_change(hub, SessionChange::Facts { cluster, facts }),
-                HubAction::StoreDetail { .. } | HubAction::Renew(_) => {}
+                HubAction::Fetch(_) | HubAction::StoreDetail { .. } | HubAction::Renew(_) => {}
             }
         }
     }

@@ -379,7 +379,12 @@ impl Session {
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
                 }
                 HubAction::Delta { epoch, generation } => self.send_delta(epoch, generation),
-                HubAction::Serve(digests) => self.blobs.serve(&self.gateway, &self.cluster, digests),
+                HubAction::Serve(digests) => {
+                    self.blobs.serve(&self.gateway, &self.cluster, BlobRequest::Want { digests })
+                }
+                HubAction::Fetch(request) => {
+                    self.blobs.serve(&self.gateway, &self.cluster, BlobRequest::Fetch(request))
+                }
                 HubAction::Commit(receipts) => {
                     // Finish storing the detail blobs first, because the reports reference them.
                     while self.stored().await? {}

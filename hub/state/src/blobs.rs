@@ -291,6 +291,14 @@ impl Bundles {
             };
             keep.extend(resources.iter().map(|resource| resource.digest));
         }
+        // The bundle that a disconnected agent last applied is the base for the deltas of its next download.
+        for applied in state.assignments().filter_map(|(_, record)| record.receipt.as_ref()?.applied) {
+            if keep.insert(applied)
+                && let Some(resources) = self.index(&applied)?
+            {
+                keep.extend(resources.iter().filter(|resource| !resource.sealed).map(|resource| resource.digest));
+            }
+        }
         self.shared
             .complete_bundles
             .lock()

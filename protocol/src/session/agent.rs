@@ -1,16 +1,23 @@
-//! The agent side of a session. It reports the agent's generation, fetches the blobs that a delta needs, and then emits
-//! one checkpoint.
+//! The agent side of a session. It reports the agent's generation, fetches the blobs that a delta needs, and emits
+//! checkpoints.
+
+mod fetch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{SessionError, assembly::Assembly};
+pub use self::fetch::DownloadStart;
+use super::{
+    SessionError,
+    assembly::Assembly,
+    downloads::{DownloadingApplication, Downloads},
+    transfer::{TransferAction, Transfers},
+};
 use crate::{
-    codec,
     handshake::{self, NegotiatedProtocol},
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     message::{
-        AgentControl, Assignment, BlobReply, BlobRequest, BundleIndex, Delta, Dismissal, GoAway, Hello, HubControl,
-        ReceiptReply, Retry, Tombstone, WANT_MAX,
+        AgentControl, Assignment, BlobRequest, DOWNLOAD_CAPABILITY, Delta, Dismissal, GoAway, Hello, HubControl,
+        ReceiptReply, Retry, Tombstone,
     },
     rules::{RULES_BYTES_MAX, RulesDocument},
     time::Millis,
@@ -21,6 +28,9 @@ const UNAVAILABLE_WAIT: Millis = Millis(2_000);
 /// The maximum number of assignments in one delta. A cluster has at most 1,000, so this leaves room to replace them
 /// all.
 const DELTA_ASSIGNMENTS_MAX: usize = 4_000;
+/// The error for a blob that the agent has not requested.
+pub(super) const UNREQUESTED_BLOB: SessionError =
+    SessionError::Unexpected { message: "blob", phase: "the agent has not requested that manifest" };
 
 /// An action that the caller of [`AgentSession::poll`] must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +39,8 @@ pub enum AgentAction {
     Control(AgentControl),
     /// Send this request on the blob stream.
     Blobs(BlobRequest),
+    /// Perform this step of a resumable transfer. It occurs only if the agent's hello has [`DOWNLOAD_CAPABILITY`].
+    Transfer(TransferAction),
     /// The hub has admitted this agent.
     Connected {
         /// The node ID of the hub.
@@ -84,7 +96,7 @@ pub enum AgentAction {
 pub struct DesiredChange {
     /// The epoch that generation `to` belongs to.
     pub epoch: Epoch,
-    /// The agent's generation after the change.
+    /// The generation that the change comes from. It is the agent's new generation if `downloading` is empty.
     pub to: Generation,
     /// New and changed assignments.
     pub assignments: BTreeMap<NamespacedName, Assignment>,
@@ -95,6 +107,10 @@ pub struct DesiredChange {
     /// The digests of the indexes and manifests that the change needs, except for bundles that this session has already
     /// checkpointed.
     pub content: BTreeSet<Digest>,
+    /// The Applications whose changes up to generation `to` follow later, because their blobs have not arrived.
+    pub downloading: BTreeMap<NamespacedName, DownloadingApplication>,
+    /// Whether this is a later part of a full state, whose first part had `known`.
+    pub continues_full_state: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,32 +128,39 @@ pub struct AgentSession {
     have: (Epoch, Generation),
     /// The merged parts of a delta that is still being received.
     parts: Option<Delta>,
-    /// A complete delta whose content is being fetched.
-    pending: Option<Fetch>,
-    checkpointing: bool,
-    /// The bundles that this session has checkpointed for each Application. They stay on disk while the assignment
-    /// references them. If one turns out to be corrupted, the agent starts a new session.
-    held: BTreeMap<NamespacedName, BTreeSet<Digest>>,
+    /// The position of the last delta that was accepted. The next delta must continue it.
+    received: (Epoch, Generation),
+    /// The newest position of which any assignment may be stored.
+    newest: (Epoch, Generation),
+    /// Whether the changes after `received` have been requested.
+    has_requested_delta: bool,
+    /// Whether both sides have [`DOWNLOAD_CAPABILITY`].
+    is_resumable: bool,
+    is_all_or_nothing: bool,
+    /// Whether part of a received delta has not been passed to a checkpoint yet.
+    is_downloading: bool,
+    downloads: Downloads,
+    transfers: Transfers,
+    /// The number of actions whose result from the disk is outstanding.
+    disk_requests: usize,
+    /// The blobs that are being decoded and have saved parts.
+    decoding_saved: BTreeSet<Digest>,
+    /// The blobs that the hub could not send. They are requested again at `fetch_again_at`.
+    unavailable: BTreeSet<Digest>,
+    fetch_again_at: Option<Millis>,
+    /// The agent's position once the checkpoint in progress is durable.
+    checkpointing: Option<(Epoch, Generation)>,
+    /// The time of the last checkpoint, or of the start of the download.
+    saved_at: Millis,
+    has_unsaved_blobs: bool,
+    /// The blobs that were requested from an older hub and have not arrived.
+    requested: BTreeSet<Digest>,
     assembly: Assembly,
     /// The rules document that is being received.
     rules: Assembly,
-    /// The number of outstanding blob responses for an abandoned delta. They arrive before any others and are
-    /// discarded.
-    abandoned: usize,
     retry_at: Option<Millis>,
     now: Millis,
     actions: VecDeque<AgentAction>,
-}
-
-#[derive(Debug, Default)]
-struct Fetch {
-    change: DesiredChange,
-    indexes_open: BTreeSet<Digest>,
-    indexes_done: BTreeSet<Digest>,
-    sealed: BTreeSet<Digest>,
-    lookups: usize,
-    want: VecDeque<Digest>,
-    asked: BTreeSet<Digest>,
 }
 
 impl AgentSession {
@@ -150,12 +173,24 @@ impl AgentSession {
             phase: Phase::AwaitHello,
             have: (epoch, generation),
             parts: None,
-            pending: None,
-            checkpointing: false,
-            held: BTreeMap::new(),
+            received: (epoch, generation),
+            newest: (epoch, generation),
+            has_requested_delta: false,
+            is_resumable: false,
+            is_all_or_nothing: false,
+            is_downloading: false,
+            downloads: Downloads::default(),
+            transfers: Transfers::new(),
+            disk_requests: 0,
+            decoding_saved: BTreeSet::new(),
+            unavailable: BTreeSet::new(),
+            fetch_again_at: None,
+            checkpointing: None,
+            saved_at: Millis::default(),
+            has_unsaved_blobs: false,
+            requested: BTreeSet::new(),
             assembly: Assembly::default(),
             rules: Assembly::default(),
-            abandoned: 0,
             retry_at: None,
             now: Millis::default(),
             actions,
@@ -169,16 +204,22 @@ impl AgentSession {
 
     /// Returns the time at which [`Self::handle_timeout`] must be called, if a timer is running.
     #[must_use]
-    pub const fn poll_timeout(&self) -> Option<Millis> {
-        self.retry_at
+    pub fn poll_timeout(&self) -> Option<Millis> {
+        self.retry_at.into_iter().chain(self.fetch_again_at).min()
     }
 
-    /// Advances the session's clock, and requests a new delta if the retry timer has expired.
+    /// Advances the session's clock, and repeats the requests whose retry timers have expired. Also call this before
+    /// each frame is handled, so that the session can measure the link's rate.
     pub fn handle_timeout(&mut self, now: Millis) {
         self.now = self.now.max(now);
         if self.retry_at.is_some_and(|at| at <= self.now) {
             self.retry_at = None;
-            self.send_have();
+            self.request_delta();
+        }
+        if self.fetch_again_at.is_some_and(|at| at <= self.now) {
+            self.fetch_again_at = None;
+            self.unavailable.clear();
+            self.advance();
         }
     }
 
@@ -206,8 +247,9 @@ impl AgentSession {
             };
             let agreed = handshake::negotiate_protocol(&self.hello, &hello)?;
             self.phase = Phase::Ready;
+            self.is_resumable = agreed.has_capability(DOWNLOAD_CAPABILITY);
             self.actions.push_back(AgentAction::Connected { hub, agreed });
-            self.send_have();
+            self.request_delta();
             return Ok(());
         }
         if self.phase == Phase::Ended {
@@ -258,7 +300,7 @@ impl AgentSession {
     }
 
     fn handle_delta(&mut self, delta: Delta) -> Result<(), SessionError> {
-        if self.pending.is_some() {
+        if !self.is_resumable && (self.is_downloading || self.checkpointing.is_some()) {
             return Err(SessionError::Unexpected {
                 message: "delta",
                 phase: "the manifests of the previous update are still being fetched",
@@ -288,8 +330,8 @@ impl AgentSession {
             self.parts = Some(whole);
             return Ok(());
         }
-        let older = (whole.epoch, whole.to) < self.have;
-        let applies_here = whole.known.is_some() || (whole.epoch, whole.from) == self.have;
+        let older = (whole.epoch, whole.to) < self.newest;
+        let applies_here = whole.known.is_some() || (whole.epoch, whole.from) == self.received;
         if older || !applies_here {
             // The delta is a late response to an earlier `Have`, or the hub lags behind. Resend `Have` after a delay,
             // to avoid a tight loop.
@@ -300,171 +342,6 @@ impl AgentSession {
         Ok(())
     }
 
-    fn begin(&mut self, delta: Delta) {
-        let mut fetch = Fetch {
-            change: DesiredChange {
-                epoch: delta.epoch,
-                to: delta.to,
-                assignments: BTreeMap::new(),
-                tombstones: delta.tombstones,
-                known: delta.known.map(|known| known.into_iter().collect()),
-                content: BTreeSet::new(),
-            },
-            ..Fetch::default()
-        };
-        for assignment in delta.assignments {
-            let held = self.held.get(&assignment.application);
-            for bundle in bundles(&assignment) {
-                let is_held = held.is_some_and(|held| held.contains(&bundle));
-                if !is_held && fetch.indexes_open.insert(bundle) {
-                    self.actions.push_back(AgentAction::Load(bundle));
-                }
-            }
-            fetch.change.assignments.insert(assignment.application.clone(), assignment);
-        }
-        self.pending = Some(fetch);
-        self.advance();
-    }
-
-    /// Handles the result of [`AgentAction::Load`]. `None` means that the blob is not on disk.
-    ///
-    /// # Errors
-    /// Fails if the blob is not a valid bundle index. The caller should then delete it.
-    pub fn handle_loaded(&mut self, digest: Digest, content: Option<&[u8]>) -> Result<(), SessionError> {
-        let Some(fetch) = &mut self.pending else { return Ok(()) };
-        match content {
-            Some(content) => self.index(digest, content)?,
-            None => fetch.want.push_back(digest),
-        }
-        self.advance();
-        Ok(())
-    }
-
-    /// Handles the result of [`AgentAction::Lookup`]: the blobs that are not on disk.
-    pub fn handle_missing(&mut self, missing: Vec<Digest>) {
-        let Some(fetch) = &mut self.pending else { return };
-        fetch.lookups = fetch.lookups.saturating_sub(1);
-        fetch.want.extend(missing);
-        self.advance();
-    }
-
-    /// Handles a frame on the blob stream.
-    ///
-    /// # Errors
-    /// Fails if the blob was not requested, is too large, or does not match its digest.
-    pub fn handle_blob(&mut self, reply: BlobReply) -> Result<(), SessionError> {
-        if self.abandoned > 0 {
-            let is_last = match &reply {
-                BlobReply::Chunk { offset, total, content, .. } => {
-                    offset.saturating_add(content.len() as u64) >= *total
-                }
-                BlobReply::Unavailable { .. } => true,
-            };
-            self.abandoned -= usize::from(is_last);
-            return Ok(());
-        }
-        let (digest, offset, total, content) = match reply {
-            BlobReply::Chunk { digest, offset, total, content } => (digest, offset, total, content),
-            BlobReply::Unavailable { digest } => {
-                return self.unavailable(digest);
-            }
-        };
-        let asked = self.pending.as_ref().is_some_and(|fetch| fetch.asked.contains(&digest));
-        if !asked {
-            return Err(SessionError::Unexpected {
-                message: "blob",
-                phase: "the agent has not requested that manifest",
-            });
-        }
-        let Some((digest, content)) = self.assembly.add(digest, offset, total, content)? else { return Ok(()) };
-        let Some(fetch) = &mut self.pending else { return Ok(()) };
-        fetch.asked.remove(&digest);
-        // Only the hub has the key to verify a Secret's digest. The frame checksum still protects the transfer.
-        if !fetch.sealed.contains(&digest) && Digest::of(&content) != digest {
-            return Err(SessionError::WrongContent(digest));
-        }
-        if fetch.indexes_open.contains(&digest) {
-            self.index(digest, &content)?;
-        }
-        self.actions.push_back(AgentAction::Store { digest, content });
-        self.advance();
-        Ok(())
-    }
-
-    fn unavailable(&mut self, digest: Digest) -> Result<(), SessionError> {
-        let Some(fetch) = &self.pending else { return Ok(()) };
-        if !fetch.asked.contains(&digest) {
-            return Err(SessionError::Unexpected {
-                message: "blob response",
-                phase: "the agent has not requested that manifest",
-            });
-        }
-        // The hub's desired state changed while this delta was in transit, so start again from the state on disk.
-        self.abandoned = fetch.asked.len().saturating_sub(1);
-        self.pending = None;
-        self.assembly = Assembly::default();
-        self.retry_at = Some(self.now.plus(UNAVAILABLE_WAIT));
-        Ok(())
-    }
-
-    fn index(&mut self, digest: Digest, content: &[u8]) -> Result<(), SessionError> {
-        let Some(fetch) = &mut self.pending else { return Ok(()) };
-        if !fetch.indexes_open.remove(&digest) {
-            return Ok(());
-        }
-        fetch.indexes_done.insert(digest);
-        let decoded = codec::from_bytes::<BundleIndex>(content, super::BLOB_BYTES_MAX);
-        let BundleIndex::V1 { resources } =
-            decoded.map_err(|error| SessionError::BadIndex { digest, message: error.to_string() })?;
-        let mut lookup = Vec::new();
-        for resource in resources {
-            if resource.sealed {
-                fetch.sealed.insert(resource.digest);
-            }
-            if fetch.change.content.insert(resource.digest) {
-                lookup.push(resource.digest);
-            }
-        }
-        if !lookup.is_empty() {
-            fetch.lookups += 1;
-            self.actions.push_back(AgentAction::Lookup(lookup));
-        }
-        Ok(())
-    }
-
-    /// Requests the next batch of blobs, or emits the checkpoint if none is missing.
-    fn advance(&mut self) {
-        let Some(fetch) = &mut self.pending else { return };
-        if self.checkpointing || !fetch.asked.is_empty() {
-            return;
-        }
-        if !fetch.want.is_empty() {
-            let count = fetch.want.len().min(WANT_MAX);
-            let digests: Vec<Digest> = fetch.want.drain(..count).collect();
-            fetch.asked.extend(digests.iter().copied());
-            self.actions.push_back(AgentAction::Blobs(BlobRequest::Want { digests }));
-            return;
-        }
-        if fetch.indexes_open.is_empty() && fetch.lookups == 0 {
-            fetch.change.content.extend(fetch.indexes_done.iter().copied());
-            self.checkpointing = true;
-            self.actions.push_back(AgentAction::Checkpoint(fetch.change.clone()));
-        }
-    }
-
-    /// Acknowledges the new generation to the hub. Call this once the change in [`AgentAction::Checkpoint`] is durable.
-    pub fn handle_checkpointed(&mut self) {
-        let Some(fetch) = self.pending.take() else { return };
-        self.checkpointing = false;
-        self.have = (fetch.change.epoch, fetch.change.to);
-        for tombstone in &fetch.change.tombstones {
-            self.held.remove(&tombstone.application);
-        }
-        let assignments = fetch.change.assignments.into_iter();
-        self.held.extend(assignments.map(|(application, assignment)| (application, bundles(&assignment).collect())));
-        self.send_have();
-    }
-
     /// Handles a frame on the status report stream.
     pub fn handle_receipt_reply(&mut self, reply: &ReceiptReply) {
         self.actions.push_back(match reply {
@@ -472,16 +349,4 @@ impl AgentSession {
             ReceiptReply::Busy => AgentAction::Busy,
         });
     }
-
-    fn send_have(&mut self) {
-        let (epoch, generation) = self.have;
-        self.actions.push_back(AgentAction::Control(AgentControl::Have { epoch, generation }));
-    }
-}
-
-/// Returns the digests of the bundles that an assignment needs on disk.
-fn bundles(assignment: &Assignment) -> impl Iterator<Item = Digest> {
-    let operation = assignment.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
-    let named = [assignment.target.as_ref(), assignment.released.as_ref(), operation];
-    named.into_iter().flatten().map(|bundle| bundle.digest)
 }

@@ -11,8 +11,8 @@ use crate::{
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     json::Json,
     message::{
-        AgentControl, BlobRequest, CHUNK_BYTES, Delta, GoAway, Hello, HubControl, RECEIPT_BYTES_MAX, Receipt,
-        ReceiptReply, ReceiptUpload, WANT_MAX,
+        AgentControl, BlobRequest, CHUNK_BYTES, Delta, FetchRequest, GoAway, Hello, HubControl, RECEIPT_BYTES_MAX,
+        Receipt, ReceiptReply, ReceiptUpload, WANT_MAX,
     },
     rules::RulesDocument,
     time::Millis,
@@ -47,6 +47,8 @@ pub enum HubAction {
     },
     /// Send these blobs in order on the blob stream, but only those that the agent's assignments reference.
     Serve(Vec<Digest>),
+    /// Respond to this request on the blob stream, but only with blobs that the agent's assignments reference.
+    Fetch(FetchRequest),
     /// Propose these status reports to Raft, then call [`HubSession::handle_committed`].
     Commit(Vec<(ReceiptSeq, Receipt)>),
     /// Store this per-resource status blob, whose digest has been verified.
@@ -74,7 +76,7 @@ pub struct HubSession {
     hello: Hello,
     hub: u64,
     phase: Phase,
-    /// The latest (epoch, generation) that the agent acknowledged.
+    /// The (epoch, generation) after which the agent last requested changes.
     have: Option<(Epoch, Generation)>,
     /// The latest (epoch, generation) of this cluster in the hub state.
     current: (Epoch, Generation),
@@ -156,6 +158,16 @@ impl HubSession {
                 self.in_flight = false;
                 self.actions.push_back(HubAction::Acknowledged { epoch, generation });
                 self.advance();
+                Ok(())
+            }
+            (Phase::Ready, AgentControl::Received { epoch, generation }) => {
+                self.have = Some((epoch, generation));
+                self.in_flight = false;
+                self.advance();
+                Ok(())
+            }
+            (Phase::Ready, AgentControl::Stored { epoch, generation }) => {
+                self.actions.push_back(HubAction::Acknowledged { epoch, generation });
                 Ok(())
             }
             (Phase::Ready, AgentControl::Facts { mut facts }) => {
@@ -274,12 +286,15 @@ impl HubSession {
     /// Fails before admission, or if the request has too many digests.
     pub fn handle_blob_request(&mut self, request: BlobRequest) -> Result<(), SessionError> {
         self.admitted("blob request")?;
-        let BlobRequest::Want { digests } = request;
-        if digests.len() > WANT_MAX {
-            let (size, limit) = (digests.len() as u64, WANT_MAX as u64);
+        let (count, action) = match request {
+            BlobRequest::Want { digests } => (digests.len(), HubAction::Serve(digests)),
+            BlobRequest::Fetch(request) => (request.blobs.len(), HubAction::Fetch(request)),
+        };
+        if count > WANT_MAX {
+            let (size, limit) = (count as u64, WANT_MAX as u64);
             return Err(SessionError::TooLarge { what: "blob request", size, limit });
         }
-        self.actions.push_back(HubAction::Serve(digests));
+        self.actions.push_back(action);
         Ok(())
     }
 

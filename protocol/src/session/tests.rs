@@ -93,7 +93,7 @@ fn drive(agent: &mut AgentSession, disk: &mut Disk, hub: &mut HubSession, state:
                 HubAction::StoreDetail { digest, .. } => {
                     state.details.insert(digest);
                 }
-                HubAction::Facts(_) | HubAction::Renew(_) => {}
+                HubAction::Fetch(_) | HubAction::Facts(_) | HubAction::Renew(_) => {}
             }
         }
         if idle {

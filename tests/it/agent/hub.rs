@@ -369,7 +369,7 @@ async fn session(world: &FakeHubState, connection: &Connection) -> Result<()> {
                     world.state().facts = Some(facts.0);
                     world.raise();
                 }
-                HubAction::Renew(_) => {}
+                HubAction::Fetch(_) | HubAction::Renew(_) => {}
             }
         }
         tokio::select! {

@@ -205,7 +205,10 @@ impl World {
                     return;
                 }
                 AgentAction::Rules(document) => self.follow_rules(name, document),
-                AgentAction::Certificate(_) | AgentAction::Trust { .. } | AgentAction::Time(_) => {}
+                AgentAction::Transfer(_)
+                | AgentAction::Certificate(_)
+                | AgentAction::Trust { .. }
+                | AgentAction::Time(_) => {}
             }
         }
     }

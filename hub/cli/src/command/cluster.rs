@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use windlass_protocol::{
     clock::CLOCK_SKEW,
     json,
+    message::{DOWNLOAD_FACT, DownloadProgress},
     resource::{Kind, own_server},
     site::LocalHold,
     status::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED},
@@ -200,11 +201,21 @@ fn agent_problem(cluster: &Value) -> String {
         "Connected" if !unseen.is_empty() => unseen.to_owned(),
         "Connected" if !blocked.is_empty() => blocked.to_owned(),
         "Connected" => {
-            let warnings = [Some(unfenced.to_owned()).filter(|warning| !warning.is_empty()), describe_skew(cluster)];
+            let warnings = [
+                Some(unfenced.to_owned()).filter(|warning| !warning.is_empty()),
+                describe_skew(cluster),
+                describe_download(cluster),
+            ];
             warnings.into_iter().flatten().collect::<Vec<_>>().join("; ")
         }
         _ => String::new(),
     }
+}
+
+/// Returns the progress of the agent's download, if one is taking long.
+fn describe_download(cluster: &Value) -> Option<String> {
+    let progress = json::at(cluster, &["status", "facts", DOWNLOAD_FACT])?.clone();
+    Some(serde_json::from_value::<DownloadProgress>(progress).ok()?.message())
 }
 
 /// Returns a warning if the agent reports that its system clock differs much from the hub's.

@@ -1,15 +1,18 @@
 //! Sends requested blobs to an agent. A task exists only while a request is being served.
 
+mod fetch;
+
 use std::{collections::VecDeque, sync::Arc};
 
 use anyhow::Context as _;
 use tokio_util::task::AbortOnDropHandle;
 use windlass_protocol::{
     ids::Digest,
-    message::{BlobReply, CHUNK_BYTES},
+    message::{BlobReply, BlobRequest, CHUNK_BYTES},
 };
 use windlass_transport::stream::FrameSender;
 
+use self::fetch::EncodingCache;
 use super::super::Gateway;
 
 /// The maximum number of queued blob requests. At this limit, the session stops reading requests.
@@ -17,14 +20,14 @@ const WAITING_MAX: usize = 8;
 
 /// The sending half of a session's blob stream, which serves requests in order.
 pub(super) struct BlobStream {
-    idle: Option<FrameSender>,
-    sending: Option<AbortOnDropHandle<anyhow::Result<FrameSender>>>,
-    waiting: VecDeque<(Gateway, String, Vec<Digest>)>,
+    idle: Option<(FrameSender, EncodingCache)>,
+    sending: Option<AbortOnDropHandle<anyhow::Result<(FrameSender, EncodingCache)>>>,
+    waiting: VecDeque<(Gateway, String, BlobRequest)>,
 }
 
 impl BlobStream {
-    pub(super) const fn new(sender: FrameSender) -> Self {
-        Self { idle: Some(sender), sending: None, waiting: VecDeque::new() }
+    pub(super) fn new(sender: FrameSender) -> Self {
+        Self { idle: Some((sender, EncodingCache::default())), sending: None, waiting: VecDeque::new() }
     }
 
     pub(super) const fn is_sending(&self) -> bool {
@@ -35,8 +38,8 @@ impl BlobStream {
         self.waiting.len() < WAITING_MAX
     }
 
-    pub(super) fn serve(&mut self, gateway: &Gateway, cluster: &str, digests: Vec<Digest>) {
-        self.waiting.push_back((gateway.clone(), cluster.to_owned(), digests));
+    pub(super) fn serve(&mut self, gateway: &Gateway, cluster: &str, request: BlobRequest) {
+        self.waiting.push_back((gateway.clone(), cluster.to_owned(), request));
         self.next();
     }
 
@@ -56,26 +59,34 @@ impl BlobStream {
             return;
         }
         let Some(sender) = self.idle.take() else { return };
-        let Some((gateway, cluster, digests)) = self.waiting.pop_front() else { return };
-        self.sending = Some(AbortOnDropHandle::new(tokio::spawn(send(gateway, cluster, digests, sender))));
+        let Some((gateway, cluster, request)) = self.waiting.pop_front() else { return };
+        self.sending = Some(AbortOnDropHandle::new(tokio::spawn(send(gateway, cluster, request, sender))));
     }
 }
 
 async fn send(
     gateway: Gateway,
     cluster: String,
-    digests: Vec<Digest>,
-    mut sender: FrameSender,
-) -> anyhow::Result<FrameSender> {
-    let state = gateway.replica.state();
-    let contents = gateway.bundles.serve(state, cluster, digests).await?;
-    for (digest, content) in contents {
-        match content {
-            None => sender.send(&BlobReply::Unavailable { digest }).await?,
-            Some(content) => send_blob(&mut sender, digest, &content).await?,
+    request: BlobRequest,
+    (mut sender, mut cache): (FrameSender, EncodingCache),
+) -> anyhow::Result<(FrameSender, EncodingCache)> {
+    match request {
+        BlobRequest::Want { digests } => {
+            let state = gateway.replica.state();
+            for (digest, content) in gateway.bundles.serve(state, cluster, digests).await? {
+                match content {
+                    None => sender.send(&BlobReply::Unavailable { digest }).await?,
+                    Some(content) => send_blob(&mut sender, digest, &content).await?,
+                }
+            }
+        }
+        BlobRequest::Fetch(request) => {
+            for reply in fetch::respond(&gateway, cluster, request, &mut cache).await? {
+                sender.send(&reply).await?;
+            }
         }
     }
-    Ok(sender)
+    Ok((sender, cache))
 }
 
 async fn send_blob(sender: &mut FrameSender, digest: Digest, content: &Arc<Vec<u8>>) -> anyhow::Result<()> {

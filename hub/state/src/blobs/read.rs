@@ -8,7 +8,10 @@ use std::{
 
 use serde_json::Value;
 use windlass_hub_core::State;
-use windlass_protocol::{ids::Digest, message::ResourceRef};
+use windlass_protocol::{
+    ids::Digest,
+    message::{DeltaBase, ResourceRef},
+};
 use windlass_store::blobs::BlobDigest;
 
 use super::{BundleError, Bundles, blocking, fetch::distinct};
@@ -101,6 +104,14 @@ impl Bundles {
                 return Ok(digests.into_iter().map(|digest| (digest, found.get(&digest).cloned())).collect());
             }
         }
+    }
+
+    /// Returns the blob that an agent offers as the base of a delta, if this hub has it and the agent has proved that it
+    /// knows the content. Blocks on disk IO.
+    #[must_use]
+    pub fn delta_base(&self, base: &DeltaBase) -> Option<Vec<u8>> {
+        let content = self.read(&BlobDigest(base.digest.0)).ok()??;
+        (DeltaBase::new(base.digest, &content) == *base).then(|| content.to_vec())
     }
 
     /// Fetches the `missed` blobs from other hubs. Returns whether any arrived, in which case the read should be
