@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{future::BoxFuture, stream::BoxStream};
 use http::HeaderMap;
 use serde_json::Value;
 use windlass_engine::sync::ManagedObject;
@@ -47,6 +47,7 @@ use windlass_source::{
 use windlass_transport::identity::RootPin;
 
 use crate::{
+    airgap_export::Exporter,
     app_of_apps,
     backup::{BackupError, OnDemandBackups},
     config::{Config, Limits},
@@ -73,6 +74,7 @@ pub(crate) struct NodeBackend {
     pub(crate) webhook_secret: Option<Vec<u8>>,
     pub(crate) backups: OnDemandBackups,
     pub(crate) previews: Previews,
+    pub(crate) exporter: Exporter,
 }
 
 impl NodeBackend {
@@ -362,6 +364,19 @@ impl Backend for NodeBackend {
             self.replica.propose(subject, source, Vec::new(), command).await?;
             Ok(JoinToken { token, expires_at, root_pin: self.trust.pin().to_string(), hubs: self.hubs() })
         })
+    }
+
+    fn export_preview<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<Value, BackendError>> {
+        Box::pin(self.exporter.preview(cluster))
+    }
+
+    fn export<'a>(
+        &'a self,
+        by: (&'a str, &'a str),
+        cluster: &'a str,
+        request: Value,
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Bytes>, BackendError>> {
+        Box::pin(self.exporter.export(by, cluster, request))
     }
 
     fn root_pin(&self) -> RootPin {

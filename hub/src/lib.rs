@@ -13,11 +13,13 @@
 //! | `app_of_apps` | Syncing of Applications whose destination is the hub's own API |
 //! | `metrics` | The Prometheus metrics of this hub |
 //! | `notifications` | The evaluation of triggers and the delivery of their messages, on the leader |
+//! | `airgap_export` | The signed exports for air-gapped clusters |
 //! | `api_backend` | The implementation of the API's `Backend` trait |
 //!
 //! This crate never changes the replicated state except by proposing a command, and never depends on the agent.
 
 mod admin_access;
+mod airgap_export;
 mod api_backend;
 mod app_of_apps;
 pub mod backup;

@@ -37,6 +37,7 @@ use windlass_transport::{https::ApiListener, identity::RootPin, secret_files};
 
 use self::sockets::Sockets;
 use crate::{
+    airgap_export::Exporter,
     api_backend::{self, NodeBackend},
     app_of_apps::{HubApiAdapter, sync_parents},
     backup::{BackupSource, Backups, OnDemandBackups},
@@ -256,6 +257,7 @@ impl Components {
         let backend = Arc::new(NodeBackend {
             backups: OnDemandBackups::new(backup_source),
             previews: Previews::new(limits.generation()),
+            exporter: Exporter::new(replica.clone(), bundles.clone(), Arc::clone(trust)),
             replica: replica.clone(),
             bundles: bundles.clone(),
             renderer,

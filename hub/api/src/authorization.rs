@@ -234,7 +234,7 @@ fn is_audited(route: &Route, request: &ApiRequest) -> bool {
         Route::Resource(target) => {
             target.kind == Kind::Secret && request.method != Method::POST && !request.is_for_argo
         }
-        Route::Live { .. } | Route::Credential(_) => request.method != Method::GET,
+        Route::Live { .. } | Route::Credential(_) | Route::Export { .. } => request.method != Method::GET,
         Route::HubBackup | Route::HubAction { action: HubAction::Lead, .. } => true,
         _ => false,
     }
@@ -266,6 +266,7 @@ fn audit_event(route: &Route, request: &ApiRequest, content: &Value, lack: Optio
             let target = live::object_of(&request.query, "namespace");
             request.audit_event(&request.method.as_str().to_lowercase(), format!("{object}: {target}"), lack)
         }
+        Route::Export { .. } => request.audit_event("export", object, lack),
         Route::HubBackup => request.audit_event("backup", "hubs".to_owned(), lack),
         _ => request.audit_event(&request.method.as_str().to_lowercase(), object, lack),
     }

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod confirmation;
 pub(crate) mod explanation;
+pub(crate) mod export;
 pub(crate) mod fleet_tokens;
 pub(crate) mod generate;
 pub(crate) mod join_token;

@@ -117,6 +117,9 @@ pub(crate) enum Command {
     /// Manage clusters and the join tokens of their agents
     #[command(subcommand, visible_alias = "clusters")]
     Cluster(command::cluster::Cluster),
+    /// Exchange exports and reports with clusters that have no link to the hub
+    #[command(subcommand)]
+    Airgap(command::airgap::AirgapCommand),
     /// Inspect and control rollouts
     ///
     /// A rollout delivers one change, such as a commit, to the Applications that it affects. With a RolloutPolicy, the

@@ -133,6 +133,16 @@ impl Client {
     /// Sends a GET request and returns the response body as a stream.
     pub(crate) async fn stream(&self, path: &str) -> Result<Body, ApiError> {
         let request = Request::builder().method(Method::GET).uri(path).header(MEMBERS_HEADER, "1").body(Body::empty());
+        self.send_for_stream(path, request).await
+    }
+
+    /// Sends a POST request with a JSON body and returns the response body as a stream.
+    pub(crate) async fn create_stream(&self, path: &str, object: &Value) -> Result<Body, ApiError> {
+        let request = Request::builder().method(Method::POST).uri(path).header(header::CONTENT_TYPE, JSON);
+        self.send_for_stream(path, request.body(Body::from(object.to_string().into_bytes()))).await
+    }
+
+    async fn send_for_stream(&self, path: &str, request: http::Result<Request<Body>>) -> Result<Body, ApiError> {
         let request =
             request.map_err(|error| ApiError::Request { path: path.to_owned(), reason: error.to_string() })?;
         let HubConnection { inner, server } = self.link();

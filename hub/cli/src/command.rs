@@ -2,6 +2,7 @@
 
 pub(crate) mod account;
 pub(crate) mod admin;
+pub(crate) mod airgap;
 pub(crate) mod app;
 pub(crate) mod apply;
 pub(crate) mod appset;
@@ -68,6 +69,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Appset(command) => appset::run(&client().await?, command, output).await,
         Command::Proj(command) => proj::run(&client().await?, command, output).await,
         Command::Cluster(command) => cluster::run(&client().await?, command, output).await,
+        Command::Airgap(command) => Box::pin(airgap::run(&client().await?, command, output)).await,
         Command::Rollout(command) => rollout::run(&client().await?, command, output).await,
         Command::Audit(command) => audit::run(&global, command, output).await,
         Command::Notifications(command) => notifications::run(&client().await?, command, output).await,

@@ -14,9 +14,10 @@ use std::collections::BTreeMap;
 use clap::Command;
 
 /// The contents of the example files.
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     include_str!("help/access.txt"),
     include_str!("help/admin.txt"),
+    include_str!("help/airgap.txt"),
     include_str!("help/app.txt"),
     include_str!("help/appset.txt"),
     include_str!("help/cluster.txt"),

@@ -14,7 +14,7 @@ pub use self::{
     listeners::{Listeners, follow_trust_bundle},
     rekeying::StoredKeys,
     root::{SigningRoot, TrustMaterial},
-    rotation::{RotationError, begin, finish, is_rotating, unready_clusters},
+    rotation::{RotationError, begin, finish, is_rotating, unready_clusters, with_earlier_roots},
 };
 
 use std::{
@@ -93,9 +93,19 @@ struct Keys {
     issuer: IssuingAuthority,
     bundle: TrustBundle,
     pin: RootPin,
-    /// The current root cross-signed by the previous root, for clients that trust only the previous one. Empty before
-    /// the first rotation.
+    /// The current root cross-signed by the previous root, for clients that trust only the previous one, followed by
+    /// the certificates of [`with_earlier_roots`]. Empty before the first rotation.
     cross: String,
+}
+
+/// The key with which this hub signs files for sites that never connect, and the certificates that verify it.
+#[derive(Debug)]
+pub struct FileSigner {
+    pub key: KeyMaterial,
+    /// The certificate of `key`, followed by its root and the earlier roots, in PEM.
+    pub chain: String,
+    /// The roots that are trusted now, in PEM.
+    pub roots: String,
 }
 
 /// An error from creating, reading or writing keys or certificates.
@@ -283,6 +293,15 @@ impl Trust {
     ) -> Result<String, TrustError> {
         let validity = validity(now, self.agent_life)?;
         Ok(self.keys().issuer.issue_agent(key, cluster, uid, u128::from_be_bytes(serial), validity)?)
+    }
+
+    /// Returns this hub's issuing key and certificates, for signing a file.
+    #[must_use]
+    pub fn file_signer(&self) -> FileSigner {
+        let keys = self.keys();
+        let roots = keys.bundle.pem().to_owned();
+        let chain = format!("{}{}{roots}", keys.issuer.chain_pem(), keys.cross);
+        FileSigner { key: keys.issuer.key().clone(), chain, roots }
     }
 
     /// Returns the lifetime of newly issued agent certificates.

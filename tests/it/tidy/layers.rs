@@ -94,6 +94,7 @@ const ALLOWED: [(&str, &[&str]); 33] = [
     (
         "windlass-hub",
         &[
+            "windlass-encryption",
             "windlass-airgap",
             "windlass-compression",
             "windlass-metrics",

@@ -4,7 +4,7 @@
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_hub_core::{Command, state::TrustRecord};
+use windlass_hub_core::{Command, feature::Feature, state::TrustRecord};
 use windlass_hub_state::trust::{self, RotationError};
 use windlass_protocol::json;
 use windlass_transport::identity::{RootPin, TrustBundle};
@@ -37,7 +37,12 @@ impl ApiServer {
                 let serials = [replica.new_serial()?, replica.new_serial()?];
                 let mut serials = serials.into_iter();
                 let now = replica.time_of_day();
-                trust::begin(state.trust(), &self.context.sealer, now, || serials.next().unwrap_or(1))
+                let begun = trust::begin(state.trust(), &self.context.sealer, now, || serials.next().unwrap_or(1));
+                if state.has(Feature::AirGaps) {
+                    begun.map(|begun| trust::with_earlier_roots(begun, state.trust()))
+                } else {
+                    begun
+                }
             }
             RotationStep::Finish => {
                 let forced = json::at(&input, &["spec", "force"]).and_then(Value::as_bool).unwrap_or_default();

@@ -61,6 +61,8 @@ impl Route {
             Self::RolloutDecisions => whole_audit().or(some_application()),
             Self::Resource(target) => resource(target, input.method, objects),
             Self::JoinToken { cluster } => objects.on_join_token(cluster),
+            // An export reveals as much as the cluster's agent can download.
+            Self::Export { cluster } => objects.on_join_token(cluster),
             Self::Fleet(route) => fleet_tokens::permission(route, input.method, objects),
             Self::Confirmation { namespace, name } => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
@@ -103,7 +105,7 @@ impl Route {
             Self::Resource(ResourceTarget { kind, namespace, name, .. }) => {
                 ObjectKey::new(*kind, namespace.as_deref().unwrap_or_default(), name.as_ref()?)
             }
-            Self::JoinToken { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
+            Self::JoinToken { cluster } | Self::Export { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
             Self::Confirmation { namespace, name }
             | Self::Manifests { namespace, name }
             | Self::Live { namespace, name, .. } => ObjectKey::new(Kind::Application, namespace, name),

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, State,
     access::{Permission, sets},
+    feature::Feature,
     gating::Policy,
     planner::cluster_secrets,
     settings,
@@ -129,6 +130,7 @@ pub(crate) fn check(
         errors.retain(|error| !before.contains(error));
     }
     errors.extend(immutable_changes(key, value, old));
+    errors.extend(unsupported_air_gap(state, key, value));
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_connection_schedule(key, value, old));
     if !errors.is_empty() {
@@ -204,6 +206,15 @@ fn invalid_bandwidth(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Optio
     let is_new = old.and_then(|old| Bandwidth::of_cluster(old).err()).as_ref() != Some(&error);
     let path = format!("metadata.annotations[{BANDWIDTH_ANNOTATION}]");
     is_new.then(|| FieldError { path, message: format!("Invalid value: {error}") })
+}
+
+/// Returns an error for an air-gapped Cluster while an older hub is a member, because the setting would have no effect.
+fn unsupported_air_gap(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
+    let is_set = key.kind == Kind::Cluster && json::at(value, &["spec", "airGapped"]) == Some(&Value::Bool(true));
+    (is_set && !state.has(Feature::AirGaps)).then(|| FieldError {
+        path: "spec.airGapped".to_owned(),
+        message: "Forbidden: not all hubs support air-gapped clusters: upgrade all hubs first".to_owned(),
+    })
 }
 
 /// Returns the other problems of an invalid RolloutPolicy, which would normally be warnings, so that the user can fix

@@ -86,6 +86,18 @@ pub trait Backend: Send + Sync {
         expires_in: Duration,
     ) -> BoxFuture<'a, Result<JoinToken, BackendError>>;
 
+    /// Describes the next export of the air-gapped Cluster with this name.
+    fn export_preview<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<Value, BackendError>>;
+
+    /// Starts an export of the air-gapped Cluster with this name. `by` is the requesting user and their address. An
+    /// error after the start is reported within the stream.
+    fn export<'a>(
+        &'a self,
+        by: (&'a str, &'a str),
+        cluster: &'a str,
+        request: Value,
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Bytes>, BackendError>>;
+
     /// Returns the fingerprint of the root certificate, which joining agents and hubs use to verify this hub.
     fn root_pin(&self) -> RootPin;
 

@@ -278,6 +278,7 @@ impl ApiServer {
             Route::RotateHubKey => self.rotate_hub_key(&request, body).await,
             Route::HubAction { node, action } => self.hub_action(&request, node, *action).await,
             Route::JoinToken { cluster } => self.join_token(&request, cluster, body).await,
+            Route::Export { cluster } => self.export(&request, cluster, body).await,
             Route::Fleet(route) => self.fleet(&request, route, body).await,
             Route::Manifests { namespace, name } => self.manifests(&request, namespace, name, body).await,
             Route::Live { namespace, name, part } => self.handle_live(&request, namespace, name, *part, body).await,

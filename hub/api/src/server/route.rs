@@ -42,6 +42,10 @@ pub(crate) enum Route {
     JoinToken {
         cluster: String,
     },
+    /// The export of an air-gapped Cluster's desired state.
+    Export {
+        cluster: String,
+    },
     Fleet(FleetRoute),
     Manifests {
         namespace: String,
@@ -247,6 +251,9 @@ impl Route {
             ["apis", "authentication.k8s.io", "v1", "selfsubjectreviews"] => Some(Self::Review(Review::Identity)),
             ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "token"] => {
                 Some(Self::JoinToken { cluster: (*cluster).to_owned() })
+            }
+            ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "export"] => {
+                Some(Self::Export { cluster: (*cluster).to_owned() })
             }
             path if let Some(route) = Self::subresource(path) => Some(route),
             path if let Some(route) = FleetRoute::of(path) => Some(Self::Fleet(route)),

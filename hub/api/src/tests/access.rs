@@ -62,6 +62,7 @@ routes! {
         "/apis/windlass.io/v1alpha1/hubs/1/lead",
     ],
     Route::JoinToken { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/token"],
+    Route::Export { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/export"],
     Route::Fleet(_) => Admin [
         "/apis/windlass.io/v1alpha1/fleettokens",
         "/apis/windlass.io/v1alpha1/fleettokens/t",

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{Router, body::Body};
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{future::BoxFuture, stream::BoxStream};
 use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::service::Service as _;
@@ -255,6 +255,21 @@ impl Backend for Stub {
         let token = format!("{cluster} for {subject} in {} s", expires_in.as_secs());
         let (root_pin, hubs) = ("sha256:00".to_owned(), vec!["hub:7443".to_owned()]);
         Box::pin(async { Ok(JoinToken { token, expires_at: wall_clock(), root_pin, hubs }) })
+    }
+
+    fn export_preview<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<Value, BackendError>> {
+        Box::pin(async move { Ok(Value::from(cluster)) })
+    }
+
+    fn export<'a>(
+        &'a self,
+        by: (&'a str, &'a str),
+        cluster: &'a str,
+        request: Value,
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Bytes>, BackendError>> {
+        let answer = Bytes::from(format!("{cluster} for {} with {request}", by.0));
+        let frames: BoxStream<'static, Bytes> = Box::pin(futures::stream::iter([answer]));
+        Box::pin(async move { Ok(frames) })
     }
 
     fn root_pin(&self) -> RootPin {

@@ -43,7 +43,7 @@ pub(crate) enum Cluster {
     /// credentials, and waits until they connect. You can repeat it: an agent that has enrolled is not changed. It
     /// exits with 1 if any cluster fails.
     Add(Box<add::Add>),
-    /// Change the labels, annotations, API server URLs or project of a cluster
+    /// Change the labels, annotations, API server URLs, project or air-gapped mode of a cluster
     Set(set::Set),
     /// Create a new join token for a cluster and print the command that starts its agent
     Token(add::Token),

@@ -155,7 +155,7 @@ pub fn secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<S
 /// Returns a warning if a write changes a Cluster that a Secret describes.
 #[must_use]
 pub fn cluster_warning(state: &State, key: &ObjectKey, old: &Value, new: &Value) -> Option<String> {
-    let paths = [&["metadata", "labels"][..], &["metadata", "annotations"], &["spec"]];
+    let paths = [&["metadata", "labels"][..], &["metadata", "annotations"], &["spec", "servers"], &["spec", "project"]];
     let cluster = state.object(key).filter(|_| paths.iter().any(|path| json::at(old, path) != json::at(new, path)))?;
     let secret = &secret_of(state, cluster)?.name;
     Some(format!(
@@ -233,6 +233,10 @@ fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
     let mut spec = json!({ "servers": [secret.server] });
     if !secret.project.is_empty() {
         json::set(&mut spec, &["project"], json!(secret.project));
+    }
+    // An Argo CD cluster Secret has no field for this setting.
+    if let Some(is_air_gapped) = json::at(&value, &["spec", "airGapped"]) {
+        json::set(&mut spec, &["airGapped"], is_air_gapped.clone());
     }
     json::set(&mut value, &["spec"], spec);
     value

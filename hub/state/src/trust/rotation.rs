@@ -24,6 +24,8 @@ use crate::sealing::Sealer;
 
 /// Maximum number of cluster names in the error about agents that are not ready for the new root.
 const NAMED_MAX: usize = 5;
+/// The maximum number of rotations across which an air-gapped site can verify an export.
+const ROTATIONS_KEPT_MAX: usize = 16;
 
 /// An error from starting or finishing a root certificate rotation.
 #[derive(Debug, thiserror::Error)]
@@ -75,6 +77,17 @@ pub fn begin(
         sealed_root_key: sealed.map_err(|cause| TrustError::Seal { path: ROOT_KEY_FILE.into(), cause })?,
         cross,
     })
+}
+
+/// Returns the result of [`begin`] with the root of `previous` and its cross-signed certificates appended to `cross`, so
+/// that an air-gapped site can verify an export after it has missed several rotations.
+///
+/// Hubs before state version 7 would present all of these certificates in TLS handshakes, and be refused.
+#[must_use]
+pub fn with_earlier_roots(begun: TrustRecord, previous: &TrustRecord) -> TrustRecord {
+    let all = format!("{}{}{}", begun.cross, previous.roots, previous.cross);
+    let cross: String = split_certificates(&all).into_iter().take(2 * ROTATIONS_KEPT_MAX).collect();
+    TrustRecord { cross, ..begun }
 }
 
 /// Finishes a root rotation: returns a trust record without the old root.
@@ -193,12 +206,10 @@ impl Keys {
     pub(super) fn presented_chain(&self, chain: &str) -> String {
         let parts = split_certificates(chain);
         let [leaf, issuer, root] = parts.as_slice() else { return chain.to_owned() };
-        if self.cross.is_empty() {
-            return chain.to_owned();
-        }
+        let Some(cross) = split_certificates(&self.cross).into_iter().next() else { return chain.to_owned() };
         let roots = split_certificates(self.bundle.pem());
         let last = roots.get(1).unwrap_or(root);
-        format!("{leaf}{issuer}{}{last}", self.cross)
+        format!("{leaf}{issuer}{cross}{last}")
     }
 }
 

@@ -18,6 +18,8 @@ const FAILURE: u8 = b'F';
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ExportPreview {
+    /// The pin of the current root certificate, with which a new site verifies its first export.
+    pub root_pin: String,
     /// The generation of the site's desired state.
     pub generation: Generation,
     /// The images of the manifests that the site may apply.

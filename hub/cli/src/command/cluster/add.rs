@@ -1,6 +1,6 @@
 //! `cluster add` and `cluster token`: create the Cluster object and a join token, and print how to start the agent.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 use windlass_protocol::{json, resource::Kind, time::Millis};
@@ -8,6 +8,7 @@ use windlass_protocol::{json, resource::Kind, time::Millis};
 use super::{install, join::Join};
 use crate::{
     client::{Client, path},
+    command::airgap,
     failure::Failure,
     output::{Document, Output},
 };
@@ -40,6 +41,9 @@ pub(super) struct ClusterFields {
     /// Project to reserve the cluster for
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
+    /// Register a cluster that has no link to the hub, and print how to enrol it with files instead of a join token
+    #[arg(long, conflicts_with_all = ["installation", "expires", "manifest", "image", "hubs", "output"])]
+    air_gapped: bool,
     /// If the cluster already exists, update the specified labels, annotations, URLs and project
     #[arg(long)]
     pub(super) upsert: bool,
@@ -59,6 +63,9 @@ impl ClusterFields {
         }
         if let Some(project) = &self.project {
             json::set(&mut patch, &["spec", "project"], json!(project));
+        }
+        if self.air_gapped {
+            json::set(&mut patch, &["spec", "airGapped"], json!(true));
         }
         patch
     }
@@ -128,6 +135,9 @@ pub(super) async fn run(client: &Client, options: Add, output: &mut Output) -> R
     match name {
         Some(name) if install.kube_context.is_none() => {
             let verb = store(client, &name, &fields).await?;
+            if fields.air_gapped {
+                return show_enrolment_by_file(client, &name, verb, output).await;
+            }
             show(client, &name, verb, token, output).await
         }
         name => Box::pin(install::run(client, name, (&fields, &token, &install), output)).await,
@@ -156,6 +166,20 @@ async fn show(client: &Client, name: &str, verb: &str, options: TokenOptions, ou
     }
     output.print_message("run this command on a host that can reach the cluster's API server and the hub (over UDP):");
     output.line(join.command())
+}
+
+/// Prints the command that writes an air-gapped site's first report.
+async fn show_enrolment_by_file(client: &Client, name: &str, verb: &str, output: &mut Output) -> Result<()> {
+    let preview = airgap::export::preview(client, name).await;
+    let preview = preview.with_context(|| format!("cluster '{name}' {verb}, but the hub cannot export it"))?;
+    output.print_message(format!(
+        "cluster '{name}' {verb}; run this command at the site, carry its report back, and enrol the site with \
+         `windlass airgap import {name}.report`:"
+    ));
+    output.line(format!(
+        "windlass-agent report --data ./windlass-agent-{name} --cluster {name} --root-pin {} -o {name}.report",
+        preview.root_pin
+    ))
 }
 
 /// Creates the Cluster or, with `--upsert`, updates the specified fields. Returns the verb to print.

@@ -1,4 +1,4 @@
-//! `cluster set`: changes the labels, annotations, API server URLs and project of a registered cluster.
+//! `cluster set`: changes the labels, annotations, API server URLs, project and air-gapped mode of a registered cluster.
 
 use anyhow::Result;
 use clap::Args;
@@ -34,6 +34,9 @@ pub(crate) struct Set {
     /// Project to reserve the cluster for; "" removes the reservation
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
+    /// Carry exports and reports instead of expecting a connection; --air-gapped=false switches back
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    air_gapped: Option<bool>,
     /// Not supported: a cluster cannot be renamed, because its name is part of the agent's certificate
     #[arg(long, hide = true, value_name = "NAME")]
     name: Option<String>,
@@ -60,6 +63,9 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
     }
     if let Some(project) = &options.project {
         json::set(&mut patch, &["spec", "project"], if project.is_empty() { Value::Null } else { json!(project) });
+    }
+    if let Some(is_air_gapped) = options.air_gapped {
+        json::set(&mut patch, &["spec", "airGapped"], if is_air_gapped { json!(true) } else { Value::Null });
     }
     if patch == json!({}) {
         return Err(Failure::usage("nothing to change: pass at least one flag, such as --label KEY=VALUE").into());

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use windlass_transport::identity::TrustDomainName;
+use windlass_transport::identity::{SubjectKey, TrustDomainName};
 
 use super::*;
 use crate::{
@@ -131,4 +131,23 @@ fn an_error_chain_names_its_cause_once() {
         let chain = format!("{:#}", anyhow::Error::from(error));
         assert_eq!(chain.matches(cause).count(), 1, "{chain}");
     }
+}
+
+#[test]
+fn files_can_be_verified_with_the_roots_of_the_last_rotations() {
+    let folder = tempfile::tempdir().unwrap();
+    let (config, sealer) = (config(folder.path()), sealer(1));
+    let trust = Trust::create(&config, &sealer, "fleet.example", 1, NOW, serials()).unwrap();
+    let (mut record, mut roots) = (Trust::founding_record(&config).unwrap(), vec![trust.pin()]);
+    for _ in 0..=ROTATIONS_KEPT_MAX {
+        record = finish(&with_earlier_roots(begin(&record, &sealer, NOW, serials()).unwrap(), &record)).unwrap();
+        roots.extend(pins(&record.roots));
+    }
+    trust.follow(&record, &sealer, 1, NOW, 9).unwrap();
+    let signer = trust.file_signer();
+    for (age, root) in roots.into_iter().rev().enumerate() {
+        let expected = (age <= ROTATIONS_KEPT_MAX).then(|| signer.key.public());
+        assert_eq!(SubjectKey::of_issuer(&signer.chain, &[root]).unwrap(), expected, "{age} rotations ago");
+    }
+    assert_eq!(split_certificates(trust.hub_identity(1, &[], NOW, 10).unwrap().chain_pem()).len(), 4);
 }

@@ -12,7 +12,11 @@ use windlass_protocol::{
 };
 
 use super::plan::Action;
-use crate::{command::cluster::phase, failure::Failure, kubeconfig, view};
+use crate::{
+    command::{airgap::is_air_gapped, cluster::phase},
+    failure::Failure,
+    kubeconfig, view,
+};
 
 /// A Cluster name with the context through which its agent would be installed.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,7 +79,8 @@ pub(super) fn of_waiting(config: &Value, pattern: Option<&Glob>, clusters: &BTre
     let usable = matching(config, pattern).filter(|context| !kubeconfig::is_hub(config, context));
     let contexts: Vec<_> = usable.map(|context| (context, server(config, context), cluster_name(context))).collect();
     let mut candidates = Vec::new();
-    for (name, cluster) in clusters.iter().filter(|(_, cluster)| phase(cluster) == ClusterPhase::Pending.as_str()) {
+    let is_waiting = |cluster: &Value| phase(cluster) == ClusterPhase::Pending.as_str() && !is_air_gapped(cluster);
+    for (name, cluster) in clusters.iter().filter(|(_, cluster)| is_waiting(cluster)) {
         let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION);
         let rank = |(context, url, derived): &(&str, &str, String)| {
             let matches = [has_server(cluster, url), context == name || alias == Some(*context), derived == name];

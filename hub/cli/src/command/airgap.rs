@@ -1,0 +1,31 @@
+//! `windlass airgap`: exchanges files with clusters that have no link to the hub.
+
+pub(crate) mod export;
+
+use anyhow::Result;
+use clap::Subcommand;
+use serde_json::Value;
+use windlass_protocol::json;
+
+use crate::{client::Client, output::Output};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AirgapCommand {
+    /// Write the desired state of air-gapped clusters to a directory
+    ///
+    /// The export is signed, and contains the whole desired state that rollouts have admitted for each cluster. It omits
+    /// only data that the site's last report confirmed, so a newer export always replaces a lost one. Secrets are
+    /// encrypted to each site's agent.
+    Export(Box<export::Export>),
+}
+
+pub(crate) async fn run(client: &Client, command: AirgapCommand, output: &mut Output) -> Result<()> {
+    match command {
+        AirgapCommand::Export(options) => export::run(client, *options, output).await,
+    }
+}
+
+/// Returns whether a Cluster object has `spec.airGapped` set.
+pub(crate) fn is_air_gapped(cluster: &Value) -> bool {
+    json::at(cluster, &["spec", "airGapped"]) == Some(&Value::Bool(true))
+}

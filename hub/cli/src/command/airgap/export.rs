@@ -1,0 +1,128 @@
+//! `airgap export`: writes the desired state of air-gapped clusters to a directory.
+
+use std::{collections::BTreeSet, path::PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use clap::{ArgGroup, Args};
+use http_body_util::BodyExt as _;
+use windlass_airgap::export::{
+    ExportPreview, ExportRequest, ExportWriter, Frame, FrameDecoder, PART_BYTES_MAX, SiteIndex,
+};
+use windlass_protocol::{
+    json, manifest,
+    resource::{ClusterPhase, Kind},
+};
+
+use crate::{
+    client::{Client, Query, path},
+    failure::Failure,
+    output::{Output, Table, clean},
+};
+
+/// The size of a mebibyte in bytes.
+const MIB: u64 = 1 << 20;
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("sites").required(true).args(["clusters", "selector"])))]
+pub(crate) struct Export {
+    /// Name of an air-gapped cluster to export; can be repeated
+    #[arg(long = "cluster", value_name = "NAME")]
+    clusters: Vec<String>,
+    /// Export all enrolled air-gapped clusters that match this label selector
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    selector: Option<String>,
+    /// Directory to write to; it must not contain a finished export
+    #[arg(short, long, value_name = "DIR")]
+    output: PathBuf,
+    /// Include everything, even if the site's last report confirmed it
+    #[arg(long)]
+    full: bool,
+    /// Maximum size of one file with manifests, in MiB [default: just below 4096]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=4096))]
+    part_size: Option<u64>,
+}
+
+pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -> Result<()> {
+    let clusters = match &options.selector {
+        Some(selector) => select(client, selector, output).await?,
+        None => options.clusters.iter().cloned().collect(),
+    };
+    let part_bytes = options.part_size.map_or(PART_BYTES_MAX, |size| size * MIB);
+    let mut writer = ExportWriter::create(&options.output, part_bytes)?;
+    let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
+    for cluster in &clusters {
+        let request = ExportRequest { full: options.full, ..ExportRequest::default() };
+        let index = download(client, cluster, &request, &mut writer).await;
+        let index = index.with_context(|| format!("cannot export cluster '{cluster}'"))?;
+        let counts = [index.desired.assignments.len(), index.blobs.len(), index.omitted.len()];
+        table.row([index.cluster, index.order.to_string()].into_iter().chain(counts.map(|count| count.to_string())));
+    }
+    let bytes: u64 = writer.finish()?.iter().sum();
+    output.table(&table)?;
+    output.print_message(format!(
+        "wrote the export to {}, with {bytes} bytes of manifests; carry the directory to each site, and run \
+         `windlass-agent import DIR --data DATA` there",
+        options.output.display()
+    ));
+    Ok(())
+}
+
+/// Returns the hub's description of the next export of a cluster.
+pub(crate) async fn preview(client: &Client, cluster: &str) -> Result<ExportPreview> {
+    let preview = client.get(&export_path(cluster)).await?;
+    serde_json::from_value(preview).context("cannot read the hub's description of the export")
+}
+
+/// Returns the names of the clusters that match `selector` and can be exported, and reports the skipped ones.
+async fn select(client: &Client, selector: &str, output: &mut Output) -> Result<BTreeSet<String>> {
+    let matching = client.strict().list(Kind::Cluster, None, &Query { selector: Some(selector.to_owned()) }).await?;
+    let (mut selected, mut connected) = (BTreeSet::new(), 0_usize);
+    for cluster in &matching {
+        let name = manifest::name(cluster);
+        if !super::is_air_gapped(cluster) {
+            connected += 1;
+        } else if json::text(cluster, &["status", "phase"]) == ClusterPhase::Pending.as_str() {
+            output.print_message(format!("skipped cluster '{name}', because its first report has not been imported"));
+        } else {
+            selected.insert(name.to_owned());
+        }
+    }
+    if connected > 0 {
+        output.print_message(format!("skipped the matching clusters that are not air-gapped ({connected})"));
+    }
+    if selected.is_empty() {
+        let message =
+            format!("no enrolled air-gapped cluster matches {selector:?}: see `windlass cluster list -o wide`");
+        return Err(Failure::new(message).into());
+    }
+    Ok(selected)
+}
+
+/// Adds the blobs and the index of one cluster to the export. The request times out only if no data arrives.
+async fn download(
+    client: &Client,
+    cluster: &str,
+    request: &ExportRequest,
+    writer: &mut ExportWriter,
+) -> Result<SiteIndex> {
+    let request = serde_json::to_value(request)?;
+    let mut body = client.create_stream(&export_path(cluster), &request).await?;
+    let mut decoder = FrameDecoder::default();
+    while let Some(piece) = client.with_timeout(body.frame()).await? {
+        // Flatten the cause, because a broken pipe in an error's chain would exit with 0.
+        let piece = piece.map_err(|error| Failure::new(format!("the download was interrupted: {error}")))?;
+        let Some(bytes) = piece.data_ref() else { continue };
+        for frame in decoder.push(bytes)? {
+            match frame {
+                Frame::Blob(stored) => writer.add_blob(&stored)?,
+                Frame::Index(text) => return Ok(writer.add_index(&text)?),
+                Frame::Failure(message) => bail!("{}", clean(&message)),
+            }
+        }
+    }
+    bail!("the hub ended the download before the export was complete: run the command again")
+}
+
+fn export_path(cluster: &str) -> String {
+    format!("{}/export", path(Kind::Cluster, None, Some(cluster)))
+}
