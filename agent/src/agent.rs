@@ -10,17 +10,19 @@ use windlass_metrics::MetricsListener;
 use windlass_transport::endpoint::{Dialer, Tuning};
 
 use crate::{
-    checkpoint::{self, Checkpoint},
+    checkpoint::Checkpoint,
     clock::SharedTime,
     cluster::{self, ClusterPort, EmbeddedCluster, SecretStore},
     config::{ClusterConfig, Config, IdentityStore},
+    control,
     hold::HoldKeeper,
     identity::IdentityStorage,
     limits::Limits,
     liveness,
     metrics::AgentExporter,
+    site::{RunningAgent, Site, open_checkpoint, remember_storage},
     term::TermRunner,
-    uplink::Uplink,
+    uplink::{Uplink, UplinkPause},
     writer::{GatedCluster, LeaseKeeper, SharedWriter, holder_name, readiness},
 };
 
@@ -82,23 +84,16 @@ async fn assemble(
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let listener = config.listen_metrics.map(MetricsListener::bind).transpose()?;
-    let (folder, cache) = (config.data.clone(), config.limits.checkpoint_cache_bytes);
-    let secret = match &place {
-        IdentityStorage::Secret(secret) => Some(secret),
-        IdentityStorage::Folder(_) => None,
+    let Some(checkpoint) = shutdown.run_until_cancelled(open_checkpoint(&config, &place)).await.transpose()? else {
+        return Ok(());
     };
-    let loading = checkpoint::external_key(config.checkpoint_key_file.as_deref(), secret);
-    let Some(key) = shutdown.run_until_cancelled(loading).await.transpose()? else { return Ok(()) };
-    let (checkpoint, position) = tokio::task::spawn_blocking(move || {
-        let checkpoint = Checkpoint::open_with_key(&folder, cache, key)?;
-        let restored = checkpoint.restore()?;
-        let newest = restored.newest_position();
-        let position = (newest.epoch, newest.generation);
-        anyhow::Ok((checkpoint, (!restored.is_empty()).then_some(position)))
-    })
-    .await
-    .context("the agent cannot load its checkpoint (the desired state on its disk), because the loading task failed")?
-    .context("cannot load the agent's checkpoint (the desired state on its disk)")?;
+    let restored = checkpoint.run(Checkpoint::restore).await;
+    let restored = restored.context("cannot load the agent's checkpoint (the desired state on its disk)")?;
+    let newest = restored.newest_position();
+    let position = (!restored.is_empty()).then_some((newest.epoch, newest.generation));
+    drop(restored);
+    remember_storage(&config);
+    let place = Arc::new(place);
     let name = lease_port.is_some().then(|| holder_name(&config.data)).transpose()?;
     let writer = SharedWriter::new(match config.pod_template_hash.clone() {
         Some(template) => Writer::new(name, position).with_pod_template(template),
@@ -110,8 +105,18 @@ async fn assemble(
     let port: Arc<dyn ClusterPort> = Arc::new(GatedCluster::new(port, writer.clone()));
     let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?;
     let hold = HoldKeeper::new(&place);
-    let uplink = Uplink::new(config.clone(), place, Arc::clone(&port), checkpoint.clone(), writer.clone());
+    let uplink = Uplink::new(config.clone(), Arc::clone(&place), Arc::clone(&port), checkpoint.clone(), writer.clone());
     let (time, current) = (SharedTime::start(), watch::Sender::default());
+    let pause = UplinkPause::default();
+    let running =
+        RunningAgent { port: Arc::clone(&port), writer: writer.clone(), terms: current.clone(), uplink: pause.clone() };
+    let site = Site {
+        config: config.clone(),
+        checkpoint: checkpoint.clone(),
+        identity: place,
+        hold: hold.clone(),
+        running: Some(running),
+    };
     let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, hold, current };
     let limits = terms.config.limits.clone();
     let metrics = AgentExporter { limits, port: ungated, uplink: uplink.metrics(), term: terms.current.subscribe() };
@@ -127,7 +132,8 @@ async fn assemble(
         () = shutdown.cancelled() => Ok(()),
         never = keep_lease => match never {},
         Err(error) = terms.run() => Err(error),
-        Err(error) = uplink.run(&dialer, terms.current.subscribe()) => Err(error),
+        Err(error) = uplink.run_unless_paused(&dialer, terms.current.subscribe(), &pause) => Err(error),
+        never = control::serve(&site) => match never {},
         never = readiness::publish(&terms.config.data, &writer) => match never {},
         never = metrics.serve(listener) => match never {},
     };

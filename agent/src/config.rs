@@ -11,6 +11,7 @@ use windlass_protocol::message::FLEET_TOKEN_PREFIX;
 
 use crate::{
     checks::EndpointConfig,
+    commands::Subcommand,
     limits::{LimitError, Limits},
 };
 
@@ -25,6 +26,8 @@ const NAMESPACE_DEFAULT: &str = "windlass-system";
 pub struct Config {
     /// The addresses (`host:port`) of the hubs to connect to. The agent also uses the addresses that a hub sends it.
     pub hubs: Vec<String>,
+    /// Whether the agent never connects to a hub, and gets its desired state only from imports.
+    pub air_gapped: bool,
     /// The join token, which is required until the agent has enrolled.
     pub token: Option<Token>,
     /// The path of the configured token file, if it does not exist. That is an error only if the agent still has to
@@ -173,6 +176,9 @@ Examples:
   # Allow rollout checks to query Prometheus
   windlass-agent --config agent.toml --endpoint prometheus=http://prometheus.monitoring:9090
 
+  # Run at a site that has no link to a hub
+  windlass-agent --air-gapped --root-pin sha256:HEX --data ./agent
+
   # Check whether the agent is ready
   windlass-agent --check-ready --data ./agent";
 
@@ -185,12 +191,21 @@ Examples:
 )]
 #[command(after_help = EXAMPLES)]
 pub struct Flags {
+    /// The subcommand to run instead of the agent.
+    #[command(subcommand)]
+    pub command: Option<Subcommand>,
     /// Read settings from this TOML file; flags and environment variables override it.
-    #[arg(long, env = "WINDLASS_AGENT_CONFIG", value_name = "FILE")]
+    #[arg(long, global = true, env = "WINDLASS_AGENT_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Address of a hub to connect to over UDP (repeatable).
     #[arg(long = "hub", env = "WINDLASS_AGENT_HUBS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub hubs: Vec<String>,
+    /// Never connect to a hub; the desired state comes from `windlass-agent import`.
+    #[arg(long, env = "WINDLASS_AGENT_AIR_GAPPED")]
+    pub air_gapped: bool,
+    /// Reach the agent of a subcommand through this command line, such as "kubectl exec -i POD --".
+    #[arg(long, global = true, env = "WINDLASS_AGENT_VIA", value_name = "COMMAND")]
+    pub via: Option<String>,
     /// Join token from `windlass cluster add` or `windlass cluster token`, or a fleet token; needed only to enrol.
     #[arg(long, env = "WINDLASS_AGENT_TOKEN", hide_env_values = true, conflicts_with = "token_file")]
     pub token: Option<Token>,
@@ -208,13 +223,13 @@ pub struct Flags {
     #[arg(long = "label", env = "WINDLASS_AGENT_LABELS", value_name = "KEY=VALUE", value_delimiter = ',')]
     pub labels: Vec<String>,
     /// Hash that identifies the hub's root certificate; it is printed with the join token.
-    #[arg(long, env = "WINDLASS_AGENT_ROOT_PIN", value_name = "sha256:HEX")]
+    #[arg(long, global = true, env = "WINDLASS_AGENT_ROOT_PIN", value_name = "sha256:HEX")]
     pub root_pin: Option<String>,
     /// Directory for the agent's identity and its local copy of the desired state (default: /var/lib/windlass-agent).
-    #[arg(long, env = "WINDLASS_AGENT_DATA", value_name = "DIR")]
+    #[arg(long, global = true, env = "WINDLASS_AGENT_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// File with at least 32 random bytes, used to derive the key that encrypts the manifests in the data directory.
-    #[arg(long, env = "WINDLASS_AGENT_CHECKPOINT_KEY_FILE", value_name = "FILE")]
+    #[arg(long, global = true, env = "WINDLASS_AGENT_CHECKPOINT_KEY_FILE", value_name = "FILE")]
     pub checkpoint_key_file: Option<PathBuf>,
     /// Type of cluster to manage (default: kubernetes).
     #[arg(long, env = "WINDLASS_AGENT_CLUSTER")]
@@ -269,6 +284,7 @@ pub enum ClusterChoice {
 #[serde(deny_unknown_fields, default)]
 struct File {
     hubs: Vec<String>,
+    air_gapped: bool,
     token: Option<Token>,
     token_file: Option<PathBuf>,
     cluster_name: Option<String>,
@@ -293,6 +309,7 @@ impl Config {
     pub fn embedded(data: PathBuf, hubs: Vec<String>, token: Option<Token>, root_pin: Option<String>) -> Self {
         Self {
             hubs,
+            air_gapped: false,
             token,
             missing_token: None,
             cluster_name: None,
@@ -350,6 +367,7 @@ impl Config {
         let namespace = flags.namespace.or(file.namespace).unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
         let config = Self {
             hubs: if flags.hubs.is_empty() { file.hubs } else { flags.hubs },
+            air_gapped: flags.air_gapped || file.air_gapped,
             token: token.filter(|token| !token.reveal().is_empty()),
             missing_token,
             cluster_name: flags.cluster_name.or(file.cluster_name).filter(|name| !name.is_empty()),
@@ -393,6 +411,11 @@ impl Config {
                      hub.example.com:7443"
                 )));
             }
+        }
+        if self.air_gapped && self.pod_template_hash.is_some() {
+            return Err(ConfigError::Invalid(
+                "--air-gapped cannot be combined with --pod-template-hash, because a rolling update needs a hub".into(),
+            ));
         }
         for (name, endpoint) in &self.endpoints {
             endpoint.validate().map_err(|why| ConfigError::Invalid(format!("endpoint {name}: {why}")))?;
@@ -544,15 +567,19 @@ mod tests {
     fn every_example_in_the_help_is_valid() {
         use clap::CommandFactory as _;
         let mut command = Flags::command();
-        assert_eq!(command.get_subcommands().count(), 0, "a subcommand needs its own examples");
+        let mut all = EXAMPLES.to_owned();
+        for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+            let help = subcommand.get_after_help().expect("a subcommand needs its own examples");
+            all.push_str(&format!("\n{help}"));
+        }
         assert!(command.render_long_help().to_string().contains("Examples:"));
-        let lines = EXAMPLES.lines().skip(1).map(str::trim);
+        let lines = all.lines().map(str::trim).filter(|line| *line != "Examples:");
         let examples: Vec<&str> = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         assert!(!examples.is_empty());
         for example in examples {
             assert!(example.starts_with("windlass-agent "), "{example}");
             let filled_in = example.replace("HEX", &"0".repeat(64));
-            let flags = Flags::try_parse_from(filled_in.split_whitespace()).expect(example);
+            let flags = Flags::try_parse_from(shlex::split(&filled_in).unwrap()).expect(example);
             // The files that the examples name do not exist here.
             load("", Flags { token_file: None, ..flags }).expect(example);
         }

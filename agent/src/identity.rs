@@ -3,6 +3,8 @@
 //!
 //! The record contains a private key, so it is never logged, and only the agent's user can read the file.
 
+mod age_key;
+
 use std::{
     fmt,
     fs::{self, File},
@@ -26,6 +28,9 @@ use crate::{
 
 /// The maximum number of attempts to write the identity Secret when other replicas modify it concurrently.
 const WRITE_ATTEMPTS_MAX: usize = 5;
+
+/// The name of the identity record's file in the data directory.
+const FILE: &str = "identity.json";
 
 /// The storage for the agent's identity record.
 #[derive(Debug)]
@@ -57,6 +62,12 @@ pub(crate) struct IdentityRecord {
     /// accepts the key again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) revocation: Option<Revocation>,
+    /// The name of the Cluster that the first report of an air-gapped site asks to join.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) requested_cluster: Option<String>,
+    /// The pin of the root certificate that must sign the first export.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) root_pin: Option<String>,
 }
 
 /// The reason why the hubs no longer accept an identity.
@@ -128,12 +139,20 @@ impl IdentityStorage {
         Ok(record)
     }
 
+    /// Returns the stored identity record, or stores one with a new key.
+    pub(crate) async fn load_or_create(&self) -> Result<IdentityRecord, RecordError> {
+        match self.read().await? {
+            Some(bytes) => serde_json::from_slice(&bytes).map_err(|error| RecordError::Unreadable(error.to_string())),
+            None => self.begin(false).await,
+        }
+    }
+
     /// Durably stores the identity record.
     pub(crate) async fn write(&self, record: &IdentityRecord) -> Result<(), RecordError> {
         let bytes = serde_json::to_vec(record).map_err(|error| RecordError::Unreadable(error.to_string()))?;
         match self {
             Self::Folder(folder) => {
-                write_file(folder, &bytes).map_err(|source| RecordError::File { path: path(folder), source })
+                write_file(folder, FILE, &bytes).map_err(|source| RecordError::File { path: path(folder), source })
             }
             Self::Secret(secret) => write_secret(secret, record, &bytes).await,
         }
@@ -172,6 +191,11 @@ impl IdentityRecord {
         // The system time orders copies of one identity. The increment keeps the number rising if the clock was set
         // back.
         self.incarnation = self.incarnation.saturating_add(1).max(clock::wall().0).max(minimum.0);
+    }
+
+    /// Returns the private key, with which the agent authenticates and signs its reports.
+    pub(crate) fn key(&self) -> Result<KeyMaterial, RecordError> {
+        Ok(KeyMaterial::from_pem(&self.key)?)
     }
 
     pub(crate) fn has_key_of(&self, other: &Self) -> bool {
@@ -243,9 +267,10 @@ impl IdentityRecord {
         }
     }
 
-    /// Returns the TLS identity and trusted roots for connecting to a hub, or `None` if the agent has not enrolled.
+    /// Returns the TLS identity and trusted roots for connecting to a hub, or `None` if the agent has no certificate:
+    /// it has not enrolled, or has enrolled through an export.
     pub(crate) fn identity(&self) -> Result<Option<(Identity, TrustBundle)>, RecordError> {
-        let Some(enrolled) = &self.enrolled else { return Ok(None) };
+        let Some(enrolled) = self.enrolled.as_ref().filter(|it| !it.chain.is_empty()) else { return Ok(None) };
         let identity = Identity::new(&enrolled.chain, KeyMaterial::from_pem(&self.key)?)?;
         Ok(Some((identity, TrustBundle::from_pem(&enrolled.roots)?)))
     }
@@ -302,17 +327,17 @@ fn digest(token: &Token) -> Digest {
 }
 
 fn path(folder: &Path) -> PathBuf {
-    folder.join("identity.json")
+    folder.join(FILE)
 }
 
-/// Writes the identity file atomically, by syncing and renaming a temporary file.
-fn write_file(folder: &Path, bytes: &[u8]) -> std::io::Result<()> {
+/// Writes a private file atomically, by syncing and renaming a temporary file.
+fn write_file(folder: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     fs::create_dir_all(folder)?;
-    let temporary = folder.join("identity.new");
+    let temporary = folder.join(name).with_extension("new");
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&temporary, path(folder))?;
+    fs::rename(&temporary, folder.join(name))?;
     File::open(folder)?.sync_all()
 }
 

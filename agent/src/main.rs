@@ -1,4 +1,4 @@
-//! The `windlass-agent` binary, which loads its configuration and runs until it receives SIGINT or SIGTERM.
+//! The `windlass-agent` binary, which runs a subcommand, or the agent until it receives SIGINT or SIGTERM.
 
 use std::{io::Write as _, process::ExitCode};
 
@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use windlass_agent::{Config, Flags, is_hung, is_ready, run, telemetry};
+use windlass_agent::{Config, Flags, commands, is_hung, is_ready, run, telemetry};
 
 /// The number of tokio worker threads. One can work while the other waits for I/O; more would only use more memory.
 const THREADS: usize = 2;
@@ -26,7 +26,9 @@ fn main() -> ExitCode {
 }
 
 async fn agent() -> anyhow::Result<()> {
-    let flags = Flags::parse();
+    let mut flags = Flags::parse();
+    let (command, via) = (flags.command.take(), flags.via.take());
+    anyhow::ensure!(via.is_none() || command.is_some(), "--via needs a subcommand, such as `import` or `report`");
     let (checks_ready, checks_alive) = (flags.check_ready, flags.check_alive);
     let config = Config::load(flags).context("invalid configuration")?;
     if checks_alive {
@@ -48,6 +50,13 @@ async fn agent() -> anyhow::Result<()> {
     }
     telemetry::install(config.log_format);
     windlass_transport::install_crypto_provider();
+    if let Some(command) = command {
+        let text = Box::pin(commands::run(command, config, via.as_deref())).await?;
+        if !text.is_empty() {
+            writeln!(std::io::stdout(), "{}", text.trim_end())?;
+        }
+        return Ok(());
+    }
     let shutdown = CancellationToken::new();
     let mut terminate = signal(SignalKind::terminate())?;
     let stop = shutdown.clone();

@@ -5,6 +5,7 @@
 //! keeps running while no hub is reachable. If a hub rejects the agent, the writer is notified first, so that writes
 //! stop immediately.
 
+mod air_gap;
 mod enrol;
 mod metrics;
 mod renew;
@@ -30,7 +31,7 @@ use windlass_transport::{
     endpoint::{ClientTls, Closed, Connection, DialError, Dialer},
 };
 
-pub(crate) use self::metrics::UplinkMetrics;
+pub(crate) use self::{air_gap::UplinkPause, metrics::UplinkMetrics};
 use self::{
     renew::{RenewalResult, is_expired, is_untrusted},
     round::{ReconnectLimiter, round},
@@ -52,7 +53,7 @@ pub(crate) const SOFTWARE: &str = concat!("windlass-agent/", env!("CARGO_PKG_VER
 #[derive(Debug)]
 pub(crate) struct Uplink {
     config: Config,
-    identity_storage: IdentityStorage,
+    identity_storage: Arc<IdentityStorage>,
     port: Arc<dyn ClusterPort>,
     checkpoint: Checkpoint,
     shared: Arc<ExecutorShared>,
@@ -107,7 +108,7 @@ enum NextAttempt {
 impl Uplink {
     pub(crate) fn new(
         config: Config,
-        place: IdentityStorage,
+        place: Arc<IdentityStorage>,
         port: Arc<dyn ClusterPort>,
         checkpoint: Checkpoint,
         writer: SharedWriter,
@@ -143,11 +144,7 @@ impl Uplink {
     ///
     /// # Errors
     /// Fails if the agent has never enrolled and cannot enrol, because it then has nothing to manage.
-    pub(crate) async fn run(
-        mut self,
-        dialer: &Dialer,
-        mut terms: watch::Receiver<Option<Term>>,
-    ) -> anyhow::Result<Infallible> {
+    async fn run(&mut self, dialer: &Dialer, mut terms: watch::Receiver<Option<Term>>) -> anyhow::Result<Infallible> {
         let mut record = match self.enrolled_identity(dialer).await {
             Ok(record) => record,
             Err(error) if !self.is_enrolled => return Err(error),
@@ -429,7 +426,7 @@ fn is_timeout(error: &anyhow::Error) -> bool {
 /// Connects to a hub with the agent's certificate, and fails if that takes longer than `within`.
 async fn connect(dialer: &Dialer, hub: &str, record: &IdentityRecord, within: Duration) -> anyhow::Result<Connection> {
     let Some((identity, bundle)) = record.identity()? else {
-        anyhow::bail!("this agent has not enrolled yet");
+        anyhow::bail!("this agent has no certificate yet");
     };
     let tls = ClientTls::enrolled(bundle, identity);
     let dialled = timeout(within, dialer.dial(hub, &tls)).await;

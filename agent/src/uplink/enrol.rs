@@ -57,7 +57,8 @@ impl Uplink {
         let Some(token) = self.config.token.clone() else {
             bail!(
                 "this agent has not enrolled and has no join token: pass --token with a token from `windlass \
-                 cluster add NAME`, or from `windlass cluster token NAME` if the cluster already exists"
+                 cluster add NAME`, or from `windlass cluster token NAME` if the cluster already exists; at a site \
+                 without a link, pass --air-gapped"
             );
         };
         let pin: RootPin = self

@@ -9,7 +9,10 @@ use windlass_protocol::{
     message::{EnrolReply, EnrolRequest, Retry},
     time::Millis,
 };
-use windlass_transport::endpoint::{ClientTls, Closed, Dialer};
+use windlass_transport::{
+    endpoint::{ClientTls, Closed, Dialer, Trust},
+    identity::TrustBundle,
+};
 
 use super::{SOFTWARE, Uplink, enrol::exchange};
 use crate::identity::IdentityRecord;
@@ -31,14 +34,20 @@ impl Uplink {
         hub: &str,
         record: &mut IdentityRecord,
     ) -> anyhow::Result<RenewalResult> {
-        let (identity, bundle) = record.identity()?.context("this agent has not enrolled yet")?;
         let enrolled = record.enrolled.as_ref().context("this agent has not enrolled yet")?;
         let request = EnrolRequest::Renew {
             cluster_uid: enrolled.cluster_uid.clone(),
-            signing_request: identity.key().signing_request()?,
+            signing_request: record.key()?.signing_request()?,
             software: SOFTWARE.to_owned(),
         };
-        let tls = ClientTls { identity: None, ..ClientTls::enrolled(bundle, identity) };
+        let tls = match record.identity()? {
+            Some((identity, bundle)) => ClientTls { identity: None, ..ClientTls::enrolled(bundle, identity) },
+            None => {
+                let bundle = TrustBundle::from_pem(&enrolled.roots)?;
+                let pin = *bundle.pins()?.first().context("this agent trusts no root certificate")?;
+                ClientTls { trust: Trust::Bundle(bundle), ..ClientTls::pinned(pin) }
+            }
+        };
         match exchange(dialer, hub, &tls, &request).await? {
             EnrolReply::Accepted(enrolled) => {
                 record.renewed(enrolled)?;
@@ -55,12 +64,13 @@ impl Uplink {
     }
 }
 
-/// Returns whether the agent's certificate has expired at `now`.
+/// Returns whether the agent's certificate has expired at `now`. An agent that has enrolled through an export has none yet.
 pub(super) fn is_expired(record: &IdentityRecord, now: Millis) -> bool {
     let expires = |identity: &windlass_transport::identity::Identity| identity.describe().not_after_unix;
     match record.identity() {
         Ok(Some((identity, _))) => now.as_secs() > expires(&identity),
-        _ => false,
+        Ok(None) => record.enrolled.is_some(),
+        Err(_) => false,
     }
 }
 

@@ -22,8 +22,10 @@ const TYPE: &str = "windlass.io/agent-identity";
 const ENTRY: &str = "identity";
 /// The Secret's data key for the checkpoint encryption key.
 const CHECKPOINT_KEY_ENTRY: &str = "checkpoint-key";
-/// The field manager of the checkpoint key. It differs from the identity's manager, so applying the identity does not
-/// remove the key.
+/// The Secret's data key for the age key.
+const AGE_KEY_ENTRY: &str = "age-key";
+/// The field manager of the checkpoint key and the age key. It differs from the identity's manager, so applying the
+/// identity does not remove them.
 const CHECKPOINT_KEY_MANAGER: &str = "windlass-checkpoint";
 /// The Secret's data key for a local hold.
 const HOLD_ENTRY: &str = "hold";
@@ -82,15 +84,27 @@ impl SecretStore {
     /// Fails if the API server is unreachable or rejects the request. After a conflict, call it again: another replica
     /// wrote first.
     pub async fn checkpoint_key(&self, candidate: &[u8]) -> Result<Vec<u8>, ClusterError> {
+        self.key(CHECKPOINT_KEY_ENTRY, candidate, candidate.len()).await
+    }
+
+    /// Returns the age key. Stores `candidate` first if the Secret has no key yet.
+    ///
+    /// # Errors
+    /// Fails like [`Self::checkpoint_key`].
+    pub async fn age_key(&self, candidate: &[u8]) -> Result<Vec<u8>, ClusterError> {
+        self.key(AGE_KEY_ENTRY, candidate, 1).await
+    }
+
+    async fn key(&self, entry: &str, candidate: &[u8], length_min: usize) -> Result<Vec<u8>, ClusterError> {
         let secrets = self.secrets();
         let existing = self.cluster.bounded(secrets.get_opt(NAME)).await?;
         let is_new = existing.is_none();
         let mut secret = existing.unwrap_or_default();
         let data = secret.data.get_or_insert_default();
-        if let Some(stored) = data.get(CHECKPOINT_KEY_ENTRY).filter(|stored| stored.0.len() >= candidate.len()) {
+        if let Some(stored) = data.get(entry).filter(|stored| stored.0.len() >= length_min) {
             return Ok(stored.0.clone());
         }
-        data.insert(CHECKPOINT_KEY_ENTRY.to_owned(), ByteString(candidate.to_vec()));
+        data.insert(entry.to_owned(), ByteString(candidate.to_vec()));
         let params = PostParams { dry_run: false, field_manager: Some(CHECKPOINT_KEY_MANAGER.to_owned()) };
         if is_new {
             secret.metadata.name = Some(NAME.to_owned());

@@ -1,0 +1,34 @@
+//! The subcommands of `windlass-agent`, which a user runs at the site. They reach the agent through [`crate::control`].
+
+use crate::{
+    config::Config,
+    control::{self, Client, Request},
+};
+
+const RECIPIENT_EXAMPLES: &str = "\
+Examples:
+  # Print the key, to compare it with the Cluster's status.recipient
+  windlass-agent recipient --data ./agent";
+
+/// A subcommand of `windlass-agent`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum Subcommand {
+    /// Print the public age key to which Secrets for this agent are encrypted.
+    #[command(after_help = RECIPIENT_EXAMPLES)]
+    Recipient,
+    /// Serve the subcommand of another host on standard input and output; --via runs this.
+    #[command(hide = true)]
+    Relay,
+}
+
+/// Runs a subcommand, and returns the text for standard output. `via` is the value of `--via`.
+///
+/// # Errors
+/// Fails if the agent's data cannot be reached, or the agent refuses the request.
+pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyhow::Result<String> {
+    let control = async || Client::open(config.clone(), via).await;
+    match command {
+        Subcommand::Recipient => control().await?.call(Request::Recipient).await,
+        Subcommand::Relay => control::relay(config.clone()).await.map(|()| String::new()),
+    }
+}

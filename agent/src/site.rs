@@ -1,0 +1,131 @@
+//! The data of one agent, as the handlers of the [control channel](crate::control) use it.
+
+mod storage;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, bail};
+use tokio::{sync::watch, time::timeout};
+use windlass_encryption::AgeKey;
+use windlass_transport::identity::KeyMaterial;
+
+pub(crate) use self::storage::{open_checkpoint, remember_storage};
+use crate::{
+    checkpoint::Checkpoint,
+    cluster::{self, ClusterPort, SecretStore},
+    config::{Config, IdentityStore},
+    hold::HoldKeeper,
+    identity::{IdentityRecord, IdentityStorage},
+    term::Term,
+    uplink::UplinkPause,
+    writer::SharedWriter,
+};
+
+/// The time for which a request waits until the process is the active agent. It exceeds the duration of the Lease.
+const ACTIVE_DEADLINE: Duration = Duration::from_secs(30);
+
+/// The data of one agent, opened by the running agent or by a subcommand.
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) config: Config,
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) identity: Arc<IdentityStorage>,
+    pub(crate) hold: HoldKeeper,
+    /// `None` if a subcommand has opened the data, because no agent is running.
+    pub(crate) running: Option<RunningAgent>,
+}
+
+/// The handles to the components of a running agent.
+#[derive(Debug)]
+pub(crate) struct RunningAgent {
+    pub(crate) port: Arc<dyn ClusterPort>,
+    pub(crate) writer: SharedWriter,
+    pub(crate) terms: watch::Sender<Option<Term>>,
+    pub(crate) uplink: UplinkPause,
+}
+
+/// The keys and names with which a site identifies itself in a report.
+#[derive(Debug)]
+pub(crate) struct SigningIdentity {
+    pub(crate) key: KeyMaterial,
+    /// The public age key.
+    pub(crate) recipient: String,
+    pub(crate) cluster: String,
+    /// `None` until the first import.
+    pub(crate) cluster_uid: Option<String>,
+}
+
+impl Site {
+    /// Opens the data of an agent that is not running.
+    pub(crate) async fn open(config: Config) -> anyhow::Result<Self> {
+        storage::check_access(&config)?;
+        let identity = match &config.identity {
+            IdentityStore::Folder => IdentityStorage::Folder(config.data.clone()),
+            IdentityStore::Secret { namespace } => {
+                let kubernetes = cluster::connect(&config.cluster, &config.limits).await;
+                let kubernetes = kubernetes.context("cannot set up access to the Kubernetes cluster")?;
+                IdentityStorage::Secret(SecretStore::new(kubernetes, namespace.clone()))
+            }
+        };
+        let checkpoint = open_checkpoint(&config, &identity).await?;
+        Ok(Self { config, checkpoint, hold: HoldKeeper::new(&identity), identity: Arc::new(identity), running: None })
+    }
+
+    /// Returns the current term, or `None` if this process is not the active agent.
+    pub(crate) fn term(&self) -> Option<Term> {
+        self.running.as_ref().and_then(|running| running.terms.borrow().clone())
+    }
+
+    /// Returns the current term, and waits for it if the agent has just started.
+    pub(crate) async fn active_term(&self) -> anyhow::Result<Term> {
+        let Some(running) = &self.running else {
+            bail!("no agent is running with the data directory {}; start it first", self.config.data.display());
+        };
+        let _ = timeout(ACTIVE_DEADLINE, running.terms.subscribe().wait_for(Option::is_some)).await;
+        self.term().context(
+            "this process is not the active agent: it is a standby, has not enrolled, was revoked, or cannot reach \
+             its Lease; see its log",
+        )
+    }
+
+    /// Returns the stored identity. The agent's key is created on first use.
+    pub(crate) async fn record(&self) -> anyhow::Result<IdentityRecord> {
+        Ok(self.identity.load_or_create().await?)
+    }
+
+    /// Returns the identity with which reports are signed. Until the agent has enrolled, stores the name of its Cluster
+    /// and the root pin, if they are given or configured.
+    pub(crate) async fn signing_identity(
+        &self,
+        cluster: Option<String>,
+        root_pin: Option<String>,
+    ) -> anyhow::Result<SigningIdentity> {
+        let mut record = self.record().await?;
+        let (key, recipient) = (record.key()?, self.age_key().await?.recipient().to_string());
+        if let Some(enrolled) = record.enrolled {
+            if let Some(cluster) = cluster.filter(|cluster| *cluster != enrolled.cluster) {
+                bail!("this agent has enrolled as cluster {}, not as {cluster}", enrolled.cluster);
+            }
+            return Ok(SigningIdentity {
+                key,
+                recipient,
+                cluster: enrolled.cluster,
+                cluster_uid: Some(enrolled.cluster_uid),
+            });
+        }
+        let cluster = cluster.or_else(|| self.config.cluster_name.clone()).or_else(|| record.requested_cluster.take());
+        let root_pin = root_pin.or_else(|| self.config.root_pin.clone()).or_else(|| record.root_pin.take());
+        let (cluster, root_pin) = cluster.zip(root_pin).context(
+            "this agent has not enrolled: pass --cluster and --root-pin with the values from `windlass cluster add \
+             NAME --air-gapped`",
+        )?;
+        (record.requested_cluster, record.root_pin) = (Some(cluster.clone()), Some(root_pin));
+        self.identity.write(&record).await?;
+        Ok(SigningIdentity { key, recipient, cluster, cluster_uid: None })
+    }
+
+    /// Returns the agent's age key, which is created on first use.
+    pub(crate) async fn age_key(&self) -> anyhow::Result<AgeKey> {
+        Ok(self.identity.age_key().await?)
+    }
+}

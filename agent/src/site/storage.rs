@@ -1,0 +1,113 @@
+//! Opens the checkpoint, and keeps a subcommand from opening it in a way that would lock the agent out.
+//!
+//! With another key, every stored manifest would appear damaged and be removed. As another user, the subcommand would
+//! create files that the agent cannot read.
+
+use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf};
+
+use anyhow::{Context as _, bail};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    checkpoint::{self, Checkpoint},
+    config::{Config, IdentityStore},
+    identity::IdentityStorage,
+};
+
+/// The file in the data directory with the [`KeyLocations`] of the last agent process.
+const FILE: &str = "key-locations.json";
+
+/// The settings that determine where an agent's keys are.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct KeyLocations {
+    checkpoint_key_file: Option<PathBuf>,
+    /// The namespace of the identity Secret.
+    namespace: Option<String>,
+}
+
+impl KeyLocations {
+    fn of(config: &Config) -> Self {
+        let file = config.checkpoint_key_file.as_ref();
+        Self {
+            checkpoint_key_file: file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone())),
+            namespace: match &config.identity {
+                IdentityStore::Folder => None,
+                IdentityStore::Secret { namespace } => Some(namespace.clone()),
+            },
+        }
+    }
+
+    fn describe(&self) -> String {
+        let file = self.checkpoint_key_file.as_ref().map(|file| format!("--checkpoint-key-file {}", file.display()));
+        let secret = self.namespace.as_ref().map(|namespace| format!("--in-cluster --namespace {namespace}"));
+        let flags: Vec<String> = file.into_iter().chain(secret).collect();
+        if flags.is_empty() { "neither --checkpoint-key-file nor --in-cluster".to_owned() } else { flags.join(" ") }
+    }
+}
+
+/// Opens the checkpoint with the configured key.
+pub(crate) async fn open_checkpoint(config: &Config, identity: &IdentityStorage) -> anyhow::Result<Checkpoint> {
+    let secret = match identity {
+        IdentityStorage::Secret(secret) => Some(secret),
+        IdentityStorage::Folder(_) => None,
+    };
+    let key = checkpoint::external_key(config.checkpoint_key_file.as_deref(), secret).await?;
+    let (folder, cache) = (config.data.clone(), config.limits.checkpoint_cache_bytes);
+    tokio::task::spawn_blocking(move || Checkpoint::open_with_key(&folder, cache, key))
+        .await
+        .context(
+            "the agent cannot load its checkpoint (the desired state on its disk), because the loading task failed",
+        )?
+        .context("cannot load the agent's checkpoint (the desired state on its disk)")
+}
+
+/// Records where the running agent keeps its keys. A full disk must not stop the agent, so a failure is only logged.
+pub(crate) fn remember_storage(config: &Config) {
+    let (path, json) = (config.data.join(FILE), serde_json::to_vec(&KeyLocations::of(config)).unwrap_or_default());
+    if fs::read(&path).ok().as_ref() != Some(&json)
+        && let Err(error) = fs::write(&path, json)
+    {
+        tracing::warn!(path = %path.display(), %error, "failed to record where the agent's keys are stored");
+    }
+}
+
+/// Checks that this process has the user and the keys of the agent that last used the data directory.
+pub(super) fn check_access(config: &Config) -> anyhow::Result<()> {
+    let data = config.data.display();
+    let owner = |path: PathBuf| fs::metadata(path).ok().map(|found| found.uid());
+    if let (Some(agent), Some(user)) = (owner(config.data.join("state")), owner("/proc/self".into()))
+        && agent != user
+    {
+        bail!(
+            "no agent is running, and the files in {data} belong to user {agent}; start the agent, or run the \
+             command as that user"
+        );
+    }
+    let stored = fs::read(config.data.join(FILE)).ok().and_then(|json| serde_json::from_slice(&json).ok());
+    match stored.filter(|stored: &KeyLocations| *stored != KeyLocations::of(config)) {
+        Some(stored) => bail!(
+            "no agent is running, and the agent of {data} last ran with {}; start the agent, or run the command with \
+             the same settings",
+            stored.describe()
+        ),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subcommand_without_the_agents_key_file_is_refused() {
+        let data = tempfile::tempdir().unwrap();
+        let command = Config::embedded(data.path().to_owned(), Vec::new(), None, None);
+        check_access(&command).unwrap();
+        let agent = Config { checkpoint_key_file: Some("/etc/key".into()), ..command.clone() };
+        remember_storage(&agent);
+        check_access(&agent).unwrap();
+        let error = check_access(&command).unwrap_err().to_string();
+        assert!(error.contains("--checkpoint-key-file /etc/key"), "{error}");
+    }
+}
