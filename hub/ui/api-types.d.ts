@@ -286,19 +286,34 @@ declare namespace Api {
   // Clusters
 
   interface Cluster extends StoredObject<"Cluster"> {
-    spec?: { project?: string; servers?: string[] };
+    spec?: { project?: string; servers?: string[]; airGapped?: boolean };
     status?: ClusterStatus;
   }
 
   interface ClusterStatus {
-    phase?: "Pending" | "Connected" | "Disconnected" | "Revoked";
+    phase?: "Pending" | "Connected" | "Disconnected" | "Revoked" | "Scheduled" | "AirGapped";
     message?: string;
     lastTransitionTime?: string;
     /** The time since which the agent has been unreachable. Set once the heartbeat timeout has expired. */
     silentSince?: string;
     /** The node ID of the hub that the agent is connected to. */
     hub?: number;
+    /** The times at which a scheduled site connects, such as `every 1h`. */
+    schedule?: string;
+    scheduleError?: string;
+    airGap?: AirGapStatus;
     facts?: AgentFacts;
+  }
+
+  /** The exchange of files with an air-gapped site. */
+  interface AirGapStatus {
+    needsExport: boolean;
+    awaitsReport: boolean;
+    lastExportAt?: string;
+    /** The time at which the hub imported the latest report. The site's own clock may be wrong. */
+    lastReportAt?: string;
+    reportDeadline: string;
+    problem?: string;
   }
 
   /** The versions and problems that an agent reports. */
@@ -312,6 +327,9 @@ declare namespace Api {
     leaseWarning?: string;
     /** Positive if the agent's clock is ahead of the hub's. */
     clockSkewSeconds?: number;
+    transport?: string;
+    localHold?: { reason?: string; since?: string };
+    download?: { applications: number; receivedBytes: number; totalBytes: number };
   }
 
   interface JoinToken {
@@ -559,7 +577,7 @@ declare namespace Api {
 
   interface ClusterSummary {
     metadata: SummaryMeta;
-    status?: Omit<ClusterStatus, "lastTransitionTime" | "facts"> & { facts?: Omit<AgentFacts, "agentVersion" | "platform"> };
+    status?: Omit<ClusterStatus, "facts"> & { facts?: Omit<AgentFacts, "agentVersion" | "platform" | "transport"> };
   }
 
   interface RolloutSummary extends Pick<Rollout, "spec" | "status"> {

@@ -60,6 +60,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/rollouts.js",
     "views/sets.js",
     "views/settings.js",
+    "views/sites.js",
     "views/tree.js",
     "views/warnings.js",
 ];

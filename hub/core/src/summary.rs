@@ -30,6 +30,7 @@ const CLUSTER_FACTS: FieldSelection = only(&[
     "leaseWarning",
     "clockSkewSeconds",
     "localHold",
+    "download",
 ]);
 const CLUSTER_STATUS: FieldSelection = FieldSelection(
     &[
@@ -42,6 +43,7 @@ const CLUSTER_STATUS: FieldSelection = FieldSelection(
         "assignments",
         "generation",
         "hub",
+        "airGap",
     ],
     &[("facts", CLUSTER_FACTS)],
 );

@@ -1,6 +1,6 @@
 // Interprets API objects for display. Each status maps to one of six tones (severities), and a group of statuses shows the worst tone.
 
-import { number } from "./words.js";
+import { count, number } from "./words.js";
 
 /** The statuses of each tone, worst tone first. @type {Record<Tone, string[]>} */
 const STATUSES = {
@@ -8,7 +8,7 @@ const STATUSES = {
   unknown: ["Unknown", "Disconnected", "Unreachable", "Revoked", "ComparisonError"],
   warn: ["OutOfSync", "Missing", "Paused", "Rolling back", "RolledBack", "Returned", "Aborted", "Warning", "Held", "PruneSkipped"],
   busy: ["Progressing", "Running", "Syncing", "Terminating", "Deleting", "Current"],
-  good: ["Healthy", "Synced", "Succeeded", "Connected", "Proven", "Done", "Within", "Pruned", "allowed"],
+  good: ["Healthy", "Synced", "Succeeded", "Connected", "Scheduled", "AirGapped", "Proven", "Done", "Within", "Pruned", "allowed"],
   idle: [],
 };
 export const TONES = /** @type {Tone[]} */ (Object.keys(STATUSES));
@@ -130,24 +130,30 @@ export function phaseOf({ object: { status } }) {
 }
 
 /**
- * Returns the problems that a cluster's agent reports, worst first. `windlass cluster list` shows the same problems.
+ * Returns the problems and the download that a cluster's agent reports, worst first. `windlass cluster list` shows the same problems.
  * @param {ClusterRow} cluster @returns {{tone: Tone, message: string}[]}
  */
 export function agentProblems({ object: { status } }) {
-  const { diskError, apiServerError, writesBlocked, leaseWarning, clockSkewSeconds: skew } = status?.facts ?? {};
+  const { diskError, apiServerError, writesBlocked, leaseWarning, clockSkewSeconds: skew, localHold, download } = status?.facts ?? {};
   const isConnected = status?.phase === "Connected";
   /** @type {{tone: Tone, message: string}[]} */
   const found = [];
-  if (diskError && (isConnected || status?.phase === "Disconnected"))
+  if (diskError && ["Connected", "Disconnected", "Scheduled"].includes(status?.phase ?? ""))
     found.push({ tone: "bad", message: `the agent cannot save the desired state to disk: ${diskError}` });
   if (status?.message) found.push({ tone: "unknown", message: status.message });
+  if (isConnected && apiServerError) found.push({ tone: "unknown", message: `the agent cannot use its cluster: ${apiServerError}` });
+  if (localHold) found.push({ tone: "warn", message: `updates are paused at the site${localHold.reason ? `: ${localHold.reason}` : ""}` });
+  for (const message of [status?.scheduleError, status?.airGap?.problem]) if (message) found.push({ tone: "warn", message });
   if (!isConnected) return found;
-  if (apiServerError) found.push({ tone: "unknown", message: `the agent cannot use its cluster: ${apiServerError}` });
   if (writesBlocked) found.push({ tone: "warn", message: writesBlocked });
   if (leaseWarning) found.push({ tone: "warn", message: leaseWarning });
   if (skew) {
     const amount = `${number(Math.abs(skew))} s ${skew > 0 ? "ahead of" : "behind"}`;
     found.push({ tone: "warn", message: `clock skew: the agent's clock is ${amount} the hub's; check NTP on its host` });
+  }
+  if (download) {
+    const [received, total] = [download.receivedBytes, download.totalBytes].map((bytes) => number(Math.ceil(bytes / 1024)));
+    found.push({ tone: "busy", message: `downloading ${count(download.applications, "application")}: ${received} of ${total} KiB` });
   }
   return found;
 }

@@ -35,6 +35,7 @@ import { logs } from "./logs.js";
 import { operationButtons } from "./operations.js";
 import { events } from "./resource.js";
 import { rolloutsOf } from "./rollouts.js";
+import { statusAgeNotice } from "./sites.js";
 import { tree } from "./tree.js";
 
 /** The title and the suggested next step for each condition type. @type {Record<string, [title: string, advice: string] | undefined>} */
@@ -47,6 +48,7 @@ const CONDITIONS = {
     "Deployed resources are not affected. Fix the source, its credentials or the agent, as the message describes.",
   ],
   InvalidSpecError: ["The spec is invalid or not permitted by the project", "Edit the Application, or edit its project under Settings."],
+  StatusOutdated: ["The status is from the last contact with the site", ""],
   SyncError: ["A sync failed", "The Operation tab shows which resource failed. Push a fix, or sync again."],
   DeletionError: ["The deletion is blocked", ""],
   Quarantined: [
@@ -81,6 +83,7 @@ class Application extends View {
           "div.stack",
           {},
           disconnectedNotice(app),
+          statusAgeNotice(live.clusters.find({ name: app.cluster })),
           syncNotice(app, fullApp),
           deletionConfirmation(this, app, fullApp),
           conditions(fullApp),

@@ -9,12 +9,13 @@ import { agentProblems, asArray, phaseOf } from "../lib/status.js";
 import { define, View } from "../lib/view.js";
 import { appTable } from "./application-table.js";
 import { rejoin } from "./join.js";
+import { airGapFacts, airGapNotice } from "./sites.js";
 
 /** The explanation shown for each phase in which no agent is connected. @type {Record<string, string | undefined>} */
 const ADVICE = {
   Pending: "No agent has joined yet. Create a join command and run it on a host that can reach the cluster's API server.",
   Disconnected: "If the agent is still running, it continues to self-heal, and it will receive new revisions when it reconnects.",
-  Unreachable: "Check that the agent is running and that it can reach the hubs over UDP.",
+  Unreachable: "Check that the agent is running and that it can reach the hubs over UDP or TCP.",
   Revoked: "The agent's access has been revoked.",
 };
 
@@ -24,6 +25,7 @@ class Cluster extends View {
     const found = live.clusters.find(this.props);
     if (!found) return notFound(live.clusters, this.props.name);
     const phase = phaseOf(found);
+    const airGap = found.object.status?.airGap;
     const isStale = live.isStale();
     const lastSeenNow = isStale ? "unknown (the data is stale)" : "now";
     const apps = live.applications.all.filter((app) => app.cluster === found.name);
@@ -33,12 +35,15 @@ class Cluster extends View {
       heading(
         found.name,
         isStale ? status(`${phase} (stale)`, "unknown") : status(phase),
-        may("update", "clusters", found) && button("Join command", () => rejoin(found)),
+        !airGap && may("update", "clusters", found) && button("Join command", () => rejoin(found)),
         editButton("clusters", found),
         deleteButton("clusters", found, effect),
       ),
-      ADVICE[phase] && notice("unknown", "No agent is connected", ADVICE[phase]),
-      agentProblems(found).map(({ tone, message }) => notice(tone, "This cluster needs attention", message)),
+      airGapNotice(found),
+      (!airGap || phase === "Revoked") && ADVICE[phase] && notice("unknown", "No agent is connected", ADVICE[phase]),
+      agentProblems(found).map(({ tone, message }) =>
+        notice(tone, tone === "busy" ? "A download is in progress" : "This cluster needs attention", message),
+      ),
       renderResult(
         this.request("cluster", () => api.get("clusters", found), found.version),
         ({ spec = {}, status: clusterStatus = {} }) =>
@@ -47,11 +52,12 @@ class Cluster extends View {
               "Last seen",
               phase === "Connected"
                 ? lastSeenNow
-                : phase === "Pending"
-                  ? "never"
-                  : time(clusterStatus.silentSince ?? clusterStatus.lastTransitionTime),
+                : !airGap && (phase === "Pending" ? "never" : time(clusterStatus.silentSince ?? clusterStatus.lastTransitionTime)),
             ],
             ["Connected", phase === "Connected" && [time(clusterStatus.lastTransitionTime), ` to hub ${clusterStatus.hub}`]],
+            ["Transport", phase === "Connected" && clusterStatus.facts?.transport],
+            ["Connects", clusterStatus.schedule],
+            ...airGapFacts(airGap),
             ["Agent", clusterStatus.facts?.agentVersion],
             ["Kubernetes", clusterStatus.facts?.kubernetesVersion],
             ["Platform", clusterStatus.facts?.platform],

@@ -11,6 +11,7 @@ import { count, filterBySearch, labelPairs, number } from "../lib/words.js";
 import { appTable } from "./application-table.js";
 import { addClusterButton } from "./join.js";
 import { recentRollbacks, rolloutTable } from "./rollouts.js";
+import { airGappedSites } from "./sites.js";
 
 /** The maximum number of label values that get their own group. The remaining values share one group. */
 const GROUPS_MAX = 48;
@@ -52,8 +53,9 @@ class ClusterCell {
   get note() {
     const { phase, tone, apps } = this;
     if (this.isStale) return `${phase} (stale)`;
-    if (phase !== "Connected") return phase;
+    if (toneOf(phase) !== "good") return phase;
     if (this.problem && this.problem.tone === tone) return this.problem.message;
+    if (tone === "good" && phase !== "Connected") return phase;
     if (tone === "good") return count(apps.length, "application");
     return `${countByTone(apps)[tone]} of ${apps.length} ${tone === "unknown" ? "unknown" : TITLES[tone].toLowerCase()}`;
   }
@@ -135,6 +137,7 @@ function overview() {
     activeRollouts.length > 0 &&
       section("Rollouts", rolloutTable(activeRollouts.slice(0, TABLE_ROWS_MAX)), more(activeRollouts, "/rollouts")),
     rollbacks.length > 0 && section("Rollbacks", rolloutTable(rollbacks.slice(0, TABLE_ROWS_MAX)), more(rollbacks, "/rollouts")),
+    airGappedSites(live.clusters.all),
     needAttention.length > 0 &&
       section(
         "Applications that need attention",

@@ -29,7 +29,7 @@ async function showJoinCommand(name) {
       h(
         "p",
         {},
-        `Run this command on a host that can reach the cluster's API server and the hub (over UDP). The token is valid for one agent until ${until}.`,
+        `Run this command on a host that can reach the cluster's API server and the hub. The token is valid for one agent until ${until}.`,
       ),
       copyable(`windlass-agent ${args.map(quoted).join(" ")} --kubeconfig "\${KUBECONFIG:-$HOME/.kube/config}"`),
       h("p.dim", {}, "To run the agent inside the cluster, use: ", h("code", {}, `windlass cluster token ${name} --manifest`)),

@@ -20,6 +20,7 @@ const WAITS = {
   Rollout: "another rollout",
   Health: "healthy Applications",
   ManualSync: "a manual sync",
+  Reports: "reports of air-gapped sites",
   Soak: "its soak",
   Checks: "its checks",
   Verification: "verification",

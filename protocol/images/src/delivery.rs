@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use crate::{
@@ -22,7 +22,6 @@ use crate::{
 pub struct Delivery {
     layout: Layout,
     registry: Registry,
-    data: PathBuf,
     inventory: Inventory,
     images: Vec<PlannedImage>,
     /// A repository that contains each blob once the images that were planned so far are pushed.
@@ -55,15 +54,14 @@ enum BlobSource {
 }
 
 impl Delivery {
-    /// Verifies the images of the export in `directory`, and determines which blobs the registry lacks. `data` is the
-    /// agent's data directory.
+    /// Verifies the images of the export in `directory`, and determines which blobs the registry lacks.
     ///
     /// # Errors
     /// Fails if a needed file is damaged or missing, or if the registry cannot be read.
     pub async fn plan(
         pins: &Pins,
         directory: &Path,
-        data: &Path,
+        inventory: Inventory,
         site: &SiteRegistry,
         mut options: RegistryOptions,
     ) -> Result<Self, ImageError> {
@@ -71,8 +69,7 @@ impl Delivery {
         let mut delivery = Self {
             layout: Layout::new(directory.join(LAYOUT_DIRECTORY)),
             registry: Registry::new(options.client()?, &site.host, &options)?,
-            data: data.to_owned(),
-            inventory: Inventory::load(data)?,
+            inventory,
             images: Vec::new(),
             repositories: BTreeMap::new(),
         };
@@ -135,18 +132,16 @@ impl Delivery {
         DeliverySummary { images: self.images.len(), layers: sizes.len(), bytes: sizes.iter().sum() }
     }
 
-    /// Pushes the images and records their layers in the inventory. It can be repeated after a failure.
+    /// Pushes the images, and returns the inventory with their layers. It can be repeated after a failure.
     ///
     /// # Errors
-    /// Fails if the registry refuses a request, or if the inventory cannot be written.
-    pub async fn push(self) -> Result<(), ImageError> {
-        let Self { layout, mut registry, data, mut inventory, images, repositories } = self;
+    /// Fails if the registry refuses a request.
+    pub async fn push(self) -> Result<Inventory, ImageError> {
+        let Self { layout, mut registry, mut inventory, images, repositories } = self;
         for image in &images {
             let pushed = Box::pin(push_content(&mut registry, &layout, image)).await;
             pushed.map_err(|error| error.in_image(&image.name.to_string()))?;
         }
-        inventory.record(repositories);
-        inventory.save(&data)?;
         for image in &images {
             // A runtime ignores the tag of a name that has a digest, and another name may pin that tag differently.
             if let (Some(tag), None) = (&image.name.tag, &image.name.digest) {
@@ -154,7 +149,8 @@ impl Delivery {
                 tagged.map_err(|error| error.in_image(&image.name.to_string()))?;
             }
         }
-        Ok(())
+        inventory.record(repositories);
+        Ok(inventory)
     }
 }
 

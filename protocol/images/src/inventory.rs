@@ -17,7 +17,7 @@ const REPORTED_MAX: usize = 4_096;
 const REMEMBERED_MAX: usize = 4 * REPORTED_MAX;
 
 /// The layers in a site's registry.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Inventory {
     /// Each layer with a repository that contains it, the most recently needed first.
     layers: Vec<(Digest, String)>,
@@ -47,7 +47,11 @@ impl Inventory {
         self.layers.iter().take(REPORTED_MAX).map(|(digest, _)| digest.to_string()).collect()
     }
 
-    pub(crate) fn save(&self, data: &Path) -> Result<(), ImageError> {
+    /// Writes the inventory to an agent's data directory.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn save(&self, data: &Path) -> Result<(), ImageError> {
         let path = data.join(FILE);
         let bytes = serde_json::to_vec(self).map_err(io::Error::from).map_err(ImageError::file(&path))?;
         replace_file(&path, &bytes)
