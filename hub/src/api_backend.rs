@@ -156,6 +156,24 @@ impl Backend for NodeBackend {
         self.bundles.detail_text(digest)
     }
 
+    fn store_details(&self, details: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>> {
+        /// The number of concurrent writes, which share an fsync.
+        const AT_ONCE: usize = 32;
+        Box::pin(async move {
+            let (mut details, mut leases) = (details.into_iter(), Vec::new());
+            while !details.as_slice().is_empty() {
+                let mut writes = Vec::new();
+                for (digest, content) in details.by_ref().take(AT_ONCE) {
+                    writes.push(self.bundles.put_detail(digest, content));
+                }
+                let stored = futures::future::try_join_all(writes).await;
+                leases.extend(stored.map_err(|error| BackendError::Unavailable(error.to_string()))?);
+            }
+            let leases: Box<dyn Send> = Box::new(leases);
+            Ok(leases)
+        })
+    }
+
     fn hub_objects<'a>(
         &'a self,
         application: &'a NamespacedName,

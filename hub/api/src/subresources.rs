@@ -12,6 +12,7 @@ pub(crate) mod manifests;
 pub(crate) mod notifications;
 pub(crate) mod repository_check;
 pub(crate) mod rollout_diff;
+pub(crate) mod site_report;
 pub(crate) mod tree;
 pub(crate) mod undelete;
 

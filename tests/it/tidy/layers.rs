@@ -89,6 +89,7 @@ const ALLOWED: [(&str, &[&str]); 33] = [
             "windlass-interpreter",
             "windlass-hub-state",
             "windlass-notify",
+            "windlass-airgap",
         ],
     ),
     (

@@ -64,6 +64,8 @@ impl Route {
             // An export reveals as much as the cluster's agent can download.
             Self::Export { cluster } => objects.on_join_token(cluster),
             Self::Fleet(route) => fleet_tokens::permission(route, input.method, objects),
+            // A report can enrol an agent, as a join token does.
+            Self::SiteReport { cluster } => objects.on_join_token(cluster),
             Self::Confirmation { namespace, name } => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } => {
@@ -112,6 +114,7 @@ impl Route {
             Self::Explanation { namespace, name } | Self::RolloutDiff { namespace, name } => {
                 ObjectKey::new(Kind::Rollout, namespace, name)
             }
+            Self::SiteReport { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
             Self::Undelete { namespace, name } => ObjectKey::new(Kind::ApplicationSet, namespace, name),
             _ => return None,
         })

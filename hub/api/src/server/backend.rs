@@ -28,6 +28,10 @@ pub trait Backend: Send + Sync {
     /// `None` if this hub does not have it yet. It may read a file, so call it on a blocking thread.
     fn detail(&self, digest: &Digest) -> Option<String>;
 
+    /// Stores detailed status reports on a majority of the hubs. They are protected from garbage collection until the
+    /// result is dropped.
+    fn store_details(&self, details: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>>;
+
     /// Returns the desired and live state of the objects that an Application manages in the hub's own API
     /// (app-of-apps).
     fn hub_objects<'a>(

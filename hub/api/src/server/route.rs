@@ -47,6 +47,10 @@ pub(crate) enum Route {
         cluster: String,
     },
     Fleet(FleetRoute),
+    /// The import of an air-gapped Cluster's report.
+    SiteReport {
+        cluster: String,
+    },
     Manifests {
         namespace: String,
         name: String,
@@ -249,6 +253,9 @@ impl Route {
             }
             ["apis", "authorization.k8s.io", "v1", "selfsubjectrulesreviews"] => Some(Self::Review(Review::Rules)),
             ["apis", "authentication.k8s.io", "v1", "selfsubjectreviews"] => Some(Self::Review(Review::Identity)),
+            ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "report"] => {
+                Some(Self::SiteReport { cluster: (*cluster).to_owned() })
+            }
             ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "token"] => {
                 Some(Self::JoinToken { cluster: (*cluster).to_owned() })
             }

@@ -61,6 +61,7 @@ routes! {
         "/apis/windlass.io/v1alpha1/hubs/1/remove",
         "/apis/windlass.io/v1alpha1/hubs/1/lead",
     ],
+    Route::SiteReport { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/report"],
     Route::JoinToken { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/token"],
     Route::Export { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/export"],
     Route::Fleet(_) => Admin [

@@ -193,6 +193,11 @@ impl Backend for Stub {
         None
     }
 
+    fn store_details(&self, _: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>> {
+        let nothing: Box<dyn Send> = Box::new(());
+        Box::pin(async move { Ok(nothing) })
+    }
+
     fn manifests<'a>(&'a self, _: &'a NamespacedName) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "data": {"a": "eA=="}});
         Box::pin(async { Ok(vec![secret]) })

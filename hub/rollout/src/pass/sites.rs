@@ -43,11 +43,13 @@ impl Pass<'_> {
         if !member.is_late && self.is_unchanged(name, member) {
             return self.set_state(id, name, MemberState::Unchanged);
         }
+        // Until the site starts the sync, its measurements describe the previous version.
+        let has_started = (report.is_applied || report.has_synced) && !facts.is_waiting;
         let failures = [
             (report.has_sync_failed, FailureReason::SyncFailed),
-            (site.degraded_for >= DEGRADED_MAX, FailureReason::Degraded),
-            (site.unhealthy_for >= rules.deadline, FailureReason::Deadline),
-            (checks == CheckState::Failed, FailureReason::Check),
+            (has_started && site.degraded_for >= DEGRADED_MAX, FailureReason::Degraded),
+            (has_started && site.unhealthy_for >= rules.deadline, FailureReason::Deadline),
+            (report.is_healthy() && checks == CheckState::Failed, FailureReason::Check),
         ];
         if let Some((_, reason)) = failures.into_iter().find(|(has_failed, _)| *has_failed) {
             self.fail(it, reason);

@@ -1,0 +1,176 @@
+//! The endpoint that imports the report of an air-gapped site. See [`windlass_hub_core::air_gap`].
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+use windlass_airgap::report::{REPORT_BYTES_MAX, SiteReport};
+use windlass_hub_core::{
+    Command, ObjectKey,
+    air_gap::{AirGapCommand, ReportHeader, ReportRefusal, split_statuses},
+};
+use windlass_protocol::{
+    clock::SKEW_TOLERATED,
+    ids::Digest,
+    json::Json,
+    message::{AssignmentReceipt, Receipt},
+    resource::Kind,
+    time::Millis,
+};
+
+use crate::server::{
+    body,
+    entry::{ApiRequest, ApiServer, require_method},
+    error::ApiError,
+    response,
+};
+
+/// The maximum size of a request. Escaping the report as a JSON string makes it larger.
+const BODY_BYTES_MAX: usize = REPORT_BYTES_MAX + REPORT_BYTES_MAX / 4;
+/// The age from which a report's time is blamed on the site's clock instead of on its journey.
+const JOURNEY_MAX: Millis = Millis::from_secs(180 * 86_400);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct ImportRequest {
+    /// The content of the report file.
+    report: String,
+    /// Whether the report's key replaces that of an agent that has enrolled before.
+    #[serde(default)]
+    replace_agent: bool,
+}
+
+impl ApiServer {
+    /// Imports a report. Handles `POST .../clusters/NAME/report`.
+    pub(crate) async fn import_report(
+        &self,
+        request: &ApiRequest,
+        cluster: &str,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::POST)?;
+        let bytes = body::read(body, BODY_BYTES_MAX, self.context.limits.body_timeout).await?;
+        let parsed = tokio::task::spawn_blocking(move || parse(&bytes)).await;
+        let (report, key, replaces_agent) = parsed.map_err(|error| ApiError::internal(error.to_string()))??;
+        if report.cluster != cluster {
+            return Err(invalid(format!("the report is from cluster {:?}, not from {cluster:?}", report.cluster)));
+        }
+        let (header, has_enrolled) = self.identify_site(request, &report, key, replaces_agent).await?;
+        let number = report.number;
+        let (outcome, newest) = match self.context.replica.state().report_refusal(&header) {
+            Some(ReportRefusal::Known { newest }) => ("Known", newest),
+            Some(refusal) => return Err(conflict(refusal.to_string())),
+            None => (if has_enrolled { "Enrolled" } else { "Imported" }, number),
+        };
+        if outcome != "Known" {
+            self.store_report(request, header, report).await?;
+        }
+        let answer = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "ReportImport", "metadata": {"name": cluster},
+            "status": {"outcome": outcome, "number": number, "newestNumber": newest, "key": key},
+        });
+        Ok(response::json(StatusCode::OK, &answer))
+    }
+
+    /// Checks that a report is from the Cluster's agent, or enrols its agent. Returns whether it has enrolled one.
+    async fn identify_site(
+        &self,
+        request: &ApiRequest,
+        report: &SiteReport,
+        key: Digest,
+        replaces_agent: bool,
+    ) -> Result<(ReportHeader, bool), ApiError> {
+        let (state, _) = self.read_state(None).await?;
+        let object = ObjectKey::new(Kind::Cluster, "", report.cluster.as_str());
+        let uid = state.object(&object).map(|record| record.uid.clone()).ok_or_else(|| ApiError::not_found(&object))?;
+        if !state.is_air_gapped(&uid) {
+            return Err(conflict(ReportRefusal::NotAirGapped.to_string()));
+        }
+        if report.cluster_uid.as_ref().is_some_and(|reported| *reported != uid) {
+            return Err(conflict(format!(
+                "the agent has enrolled for another Cluster named {}, which was deleted or belongs to another hub; \
+                 enrol it again with an empty data directory and identity",
+                report.cluster
+            )));
+        }
+        let replaces = state.cluster(&uid).and_then(|record| record.key);
+        let is_new = replaces != Some(key);
+        if let Some(enrolled) = replaces.filter(|_| is_new && !replaces_agent) {
+            return Err(conflict(format!(
+                "the report is signed by the key {}, but the key {} is enrolled for the cluster; if the site has a new \
+                 agent, pass --replace-agent",
+                key.short(),
+                enrolled.short()
+            )));
+        }
+        if is_new {
+            self.propose_for_site(request, AirGapCommand::Enrol { cluster: uid.clone(), key, replaces }).await?;
+        }
+        let (number, epoch, generation) = (report.number, report.epoch, report.generation);
+        Ok((ReportHeader { cluster: uid, key, number, epoch, generation }, is_new))
+    }
+
+    async fn store_report(
+        &self,
+        request: &ApiRequest,
+        header: ReportHeader,
+        mut report: SiteReport,
+    ) -> Result<(), ApiError> {
+        let details = prepare_statuses(&mut report, self.context.replica.time_of_day());
+        let _leases = self.context.backend.store_details(details).await?;
+        let SiteReport { applications, created_at, recipient, facts, inventory, .. } = report;
+        let mut parts = 0_u32;
+        for statuses in split_statuses(applications) {
+            let command = AirGapCommand::Statuses { report: header.clone(), part: parts, statuses };
+            self.propose_for_site(request, command).await?;
+            parts += 1;
+        }
+        let facts = Json(facts);
+        let command = AirGapCommand::Reported { report: header, parts, created_at, recipient, facts, inventory };
+        self.propose_for_site(request, command).await
+    }
+
+    async fn propose_for_site(&self, request: &ApiRequest, command: AirGapCommand) -> Result<(), ApiError> {
+        self.context.replica.propose(&request.subject, &request.source, Vec::new(), Command::from(command)).await?;
+        Ok(())
+    }
+}
+
+/// Returns the report in a request, the key that has signed it, and whether that key may replace another.
+fn parse(bytes: &[u8]) -> Result<(SiteReport, Digest, bool), ApiError> {
+    let input: ImportRequest = serde_json::from_slice(bytes)
+        .map_err(|error| ApiError::bad_request(format!("the body must be JSON with the field report: {error}")))?;
+    let (report, key) = SiteReport::verify(&input.report).map_err(|error| invalid(error.to_string()))?;
+    Ok((report, key, input.replace_agent))
+}
+
+/// Links each status to its details, and returns the details to store.
+fn prepare_statuses(report: &mut SiteReport, now: Millis) -> Vec<(Digest, Vec<u8>)> {
+    // The hub moves the times of syncs by the difference between this time and its own. Zero leaves them as they are.
+    let is_plausible = report.created_at <= now.plus(SKEW_TOLERATED) && now.since(report.created_at) <= JOURNEY_MAX;
+    let sent_at = if is_plausible { Millis(0) } else { report.created_at.max(Millis(1)) };
+    let mut details = Vec::new();
+    for status in &mut report.applications {
+        for past in status.history.iter_mut().filter_map(|sync| assignment_of(&mut sync.status)) {
+            (past.observed_at, past.detail) = (sent_at, None);
+        }
+        let Some(current) = assignment_of(&mut status.current) else { continue };
+        let detail = report.details.remove(&current.application.to_string());
+        let detail = detail.and_then(|it| serde_json::to_vec(&it).ok()).map(|content| (Digest::of(&content), content));
+        (current.observed_at, current.detail) = (sent_at, detail.as_ref().map(|(digest, _)| *digest));
+        details.extend(detail);
+    }
+    details
+}
+
+fn assignment_of(receipt: &mut Receipt) -> Option<&mut AssignmentReceipt> {
+    if let Receipt::V1(receipt) | Receipt::V2(receipt, _) = receipt { Some(receipt) } else { None }
+}
+
+fn invalid(message: String) -> ApiError {
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message)
+}
+
+fn conflict(message: String) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "Conflict", message)
+}
