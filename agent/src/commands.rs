@@ -1,5 +1,7 @@
 //! The subcommands of `windlass-agent`, which a user runs at the site. They reach the agent through [`crate::control`].
 
+pub(crate) mod rollback;
+
 use crate::{
     config::Config,
     control::{self, Client, Request},
@@ -16,6 +18,8 @@ pub enum Subcommand {
     /// Print the public age key to which Secrets for this agent are encrypted.
     #[command(after_help = RECIPIENT_EXAMPLES)]
     Recipient,
+    /// Roll back Applications at an air-gapped site to the last version that was healthy there.
+    Rollback(rollback::RollbackArgs),
     /// Serve the subcommand of another host on standard input and output; --via runs this.
     #[command(hide = true)]
     Relay,
@@ -29,6 +33,7 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
     let control = async || Client::open(config.clone(), via).await;
     match command {
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,
+        Subcommand::Rollback(args) => rollback::run(args, &mut control().await?).await,
         Subcommand::Relay => control::relay(config.clone()).await.map(|()| String::new()),
     }
 }

@@ -13,8 +13,11 @@ mod client;
 mod frame;
 mod server;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use windlass_protocol::ids::NamespacedName;
 
 pub(crate) use self::{
     client::Client,
@@ -27,6 +30,8 @@ use crate::site::Site;
 pub(crate) enum Request {
     /// Returns the agent's age recipient.
     Recipient,
+    /// Starts or cancels rollbacks at the site, and returns the state of all Applications.
+    Rollback { applications: BTreeSet<NamespacedName>, cancels: bool },
 }
 
 /// The result of a request, or its error message.
@@ -34,6 +39,9 @@ type Response = Result<Value, String>;
 
 async fn dispatch(site: &Site, request: Request) -> Response {
     match request {
+        Request::Rollback { applications, cancels } => {
+            reply(crate::commands::rollback::handle(site, applications, cancels).await)
+        }
         Request::Recipient => reply(site.age_key().await.map(|key| key.recipient().to_string())),
     }
 }

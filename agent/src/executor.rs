@@ -41,7 +41,7 @@ use windlass_engine::{
 };
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
-    ids::{Epoch, NamespacedName},
+    ids::{Epoch, Generation, NamespacedName},
     message::{Assignment, Cascade, Tombstone},
     rules::ClusterRules,
     session::{DesiredChange, DownloadingApplication},
@@ -160,6 +160,7 @@ pub(crate) struct Executor {
     timetables_cover: Range<Millis>,
     /// The hub's epoch of the newest desired state, or zero if it is unknown.
     epoch: Epoch,
+    generation: Generation,
     discovery: Option<Arc<Discovery>>,
     /// The error of the last API discovery, if it failed.
     cluster_error: Option<ClusterError>,
@@ -232,6 +233,7 @@ impl Executor {
             rules: ClusterRules::default(),
             timetables_cover: Range::default(),
             epoch: Epoch::ZERO,
+            generation: Generation::ZERO,
             discovery: None,
             cluster_error: None,
             outage_error: None,
@@ -251,7 +253,8 @@ impl Executor {
 
     /// Loads the rules, assignments and tombstones from a restored checkpoint.
     pub(crate) fn restore(&mut self, mut restored: RestoredState) {
-        self.epoch = restored.newest_position().epoch;
+        let newest = restored.newest_position();
+        (self.epoch, self.generation) = (newest.epoch, newest.generation);
         self.downloading = restored.downloading;
         self.handle_rules(restored.rules);
         for record in restored.assignments {
@@ -367,7 +370,7 @@ impl Executor {
             Command::SiteRollback(command) => self.handle_site_rollback(command),
             Command::Desired(change, orphaned) => {
                 let mut change = *change;
-                self.epoch = change.epoch;
+                (self.epoch, self.generation) = (change.epoch, change.to);
                 self.loader.retry_refused();
                 // The hub sends the full state to an agent that has none, so earlier records may have been lost.
                 let is_full = change.known.is_some() || change.continues_full_state;
@@ -464,6 +467,7 @@ impl Executor {
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.reconciler.handle_assignment(assignment);
             slot.reconciler.handle_epoch(self.epoch);
+            slot.reconciler.handle_desired_version(self.epoch, self.generation);
             slot.outdated_until = None;
             slot.assigned_at = self.clock.now();
             slot.retry_bundles();
@@ -515,6 +519,7 @@ impl Executor {
         slot.reconciler.handle_time_of_day(self.time);
         slot.reconciler.handle_local_hold(self.is_on_hold);
         slot.reconciler.handle_epoch(self.epoch);
+        slot.reconciler.handle_desired_version(self.epoch, self.generation);
         slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
         if let Some(discovery) = &self.discovery {
             slot.reconciler.handle_kinds(Arc::clone(discovery.kinds()));

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
-    ids::{Digest, OperationId, Ordinal},
+    ids::{Digest, Epoch, Generation, OperationId, Ordinal},
     message::{Assignment, BundleRef},
     time::Millis,
 };
@@ -14,6 +14,8 @@ pub struct SiteReleases {
     /// The hub's ordinal of `current`.
     pub ordinal: Ordinal,
     pub current: SiteVersion,
+    /// The version of the desired state that released `current`, which identifies the import.
+    pub import: (Epoch, Generation),
     pub trial: ReleaseTrial,
     /// The newest other version that was healthy at this site. The hub's last good bundle may never have arrived here.
     pub previous: Option<SiteVersion>,

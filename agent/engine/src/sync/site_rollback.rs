@@ -4,8 +4,9 @@
 //! releases again, a sync is requested, or a user cancels it. Restarts and repeated imports do not end it. The rest of
 //! the reconciler sees an ordinary assignment that releases the earlier version, and the hub sees a failed sync.
 
+use serde::{Deserialize, Serialize};
 use windlass_protocol::{
-    ids::Digest,
+    ids::{Digest, Epoch, Generation},
     message::{Assignment, OperationReport},
     older_peers::OperationWait,
     rules::SiteRules,
@@ -30,6 +31,7 @@ pub(super) struct SiteState {
     /// The rollback target in the hub's rules.
     pub(super) hub_way_back: Option<Digest>,
     timers: TrialTimers,
+    import: (Epoch, Generation),
 }
 
 #[derive(Debug, Default)]
@@ -40,8 +42,10 @@ struct TrialTimers {
 }
 
 /// The revisions between which an Application can be, or has been, rolled back at the site.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteRollbackView {
+    /// The version of the desired state that contained the release.
+    pub import: (Epoch, Generation),
     /// The revision that the hub has released.
     pub released: String,
     /// The revision that a rollback restores, or `None` if no other version was healthy at the site.
@@ -51,7 +55,7 @@ pub struct SiteRollbackView {
 }
 
 /// The progress of a rollback at the site.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SiteRollbackProgress {
     /// The earlier version is not applied yet. The string is the reason, if one is known.
     Pending(String),
@@ -61,11 +65,17 @@ pub enum SiteRollbackProgress {
 }
 
 impl Reconciler {
+    /// Records the version of the desired state that the current assignment arrived with.
+    pub const fn handle_desired_version(&mut self, epoch: Epoch, generation: Generation) {
+        self.site.import = (epoch, generation);
+    }
+
     /// Returns the state of rollbacks at the site, or `None` if the Application has no release on an air-gapped cluster.
     #[must_use]
     pub fn site_rollback(&self) -> Option<SiteRollbackView> {
         let site = self.record.site.as_ref().filter(|_| self.ending.is_none())?;
         Some(SiteRollbackView {
+            import: site.import,
             released: site.current.bundle.revision.clone(),
             previous: site.previous.as_ref().map(|version| version.bundle.revision.clone()),
             progress: site.rollback.as_ref().map(|rollback| self.rollback_progress(rollback)),
@@ -156,7 +166,8 @@ impl Reconciler {
             let is_hubs_rollback = self.site.hub_way_back == Some(current.bundle.digest) && !self.rules.keeps_data;
             let previous = candidates.into_iter().flatten().find(|it| !is_hubs_rollback && !it.is_same(&current));
             let (ordinal, trial) = (self.assignment.ordinal, ReleaseTrial::Unhealthy);
-            self.record.site = Some(SiteReleases { ordinal, current, trial, previous, rollback: None });
+            self.record.site =
+                Some(SiteReleases { ordinal, current, import: self.site.import, trial, previous, rollback: None });
             (self.site.timers, self.record_changed) = (TrialTimers::default(), true);
         }
         self.rules.way_back = self.site_way_back();

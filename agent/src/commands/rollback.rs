@@ -1,0 +1,162 @@
+//! `windlass-agent rollback`: restores earlier versions at an air-gapped site, and waits until they are applied.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail, ensure};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
+use windlass_engine::sync::{SiteRollbackProgress, SiteRollbackView};
+use windlass_protocol::{ids::NamespacedName, resource::CONTROL_NAMESPACE, time::Millis};
+
+use crate::{
+    control::{Client, Request},
+    executor::{Command, site_rollback::RollbackCommand},
+    site::Site,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+const EXAMPLES: &str = "\
+Examples:
+  # Roll back every Application that the last import changed
+  windlass-agent rollback --data ./agent
+
+  # Show the revision that a rollback of \"shop\" would restore
+  windlass-agent rollback shop --data ./agent --dry-run
+
+  # Deploy the imported revision again
+  windlass-agent rollback shop --data ./agent --cancel";
+
+/// The arguments of `windlass-agent rollback`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct RollbackArgs {
+    /// Applications to roll back, as NAME or NAMESPACE/NAME [default: those that the last import changed]
+    #[arg(value_name = "APPLICATION")]
+    applications: Vec<String>,
+    /// End earlier rollbacks, and deploy the imported revisions again
+    #[arg(long)]
+    cancel: bool,
+    /// Print the revisions without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Time to wait until the earlier revisions are applied
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_timeout)]
+    timeout: Duration,
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
+    Millis::parse_duration(text)
+        .map(|time| Duration::from_millis(time.0))
+        .ok_or("expected a duration such as 90s or 5m")
+}
+
+type Views = BTreeMap<NamespacedName, SiteRollbackView>;
+
+/// Passes a request to the executor, in the running agent.
+pub(crate) async fn handle(
+    site: &Site,
+    applications: BTreeSet<NamespacedName>,
+    cancels: bool,
+) -> anyhow::Result<Vec<(NamespacedName, SiteRollbackView)>> {
+    const STOPPED: &str = "the agent stopped being the active agent; run the command again";
+    let (term, (reply, views)) = (site.active_term().await?, oneshot::channel());
+    let command = Command::SiteRollback(RollbackCommand { applications, cancels, reply });
+    term.commands.send(command).await.ok().context(STOPPED)?;
+    Ok(views.await.context(STOPPED)?.into_iter().collect())
+}
+
+async fn request(control: &mut Client, applications: BTreeSet<NamespacedName>, cancels: bool) -> anyhow::Result<Views> {
+    let views: Vec<(NamespacedName, SiteRollbackView)> =
+        control.call(Request::Rollback { applications, cancels }).await?;
+    Ok(views.into_iter().collect())
+}
+
+pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Result<String> {
+    let before = request(control, BTreeSet::new(), false).await?;
+    let (selected, mut lines) = select(&args, &before)?;
+    if !args.dry_run {
+        request(control, selected.clone(), args.cancel).await?;
+    }
+    if !args.dry_run && !args.cancel {
+        wait(control, &selected, args.timeout).await?;
+    }
+    for (name, view) in before.iter().filter(|(name, _)| selected.contains(name)) {
+        let (released, previous) = (&view.released, view.previous.as_deref().unwrap_or_default());
+        let line = match (args.cancel, &view.progress) {
+            (true, _) => format!("{name}: rollback cancelled; the agent deploys {released} again"),
+            (false, Some(SiteRollbackProgress::Applied)) => format!("{name}: already rolled back to {previous}"),
+            (false, _) => format!("{name}: rolled back from {released} to {previous}"),
+        };
+        lines.push(if args.dry_run { format!("{line} (dry run)") } else { line });
+    }
+    Ok(lines.join("\n"))
+}
+
+/// Returns the Applications to act on, and a line for each one that the last import added.
+fn select(args: &RollbackArgs, views: &Views) -> anyhow::Result<(BTreeSet<NamespacedName>, Vec<String>)> {
+    ensure!(
+        !views.is_empty(),
+        "this agent has no imported Applications; for a connected cluster, run `windlass app rollback` instead"
+    );
+    let mut selected = BTreeSet::new();
+    for text in &args.applications {
+        let (namespace, name) = text.split_once('/').unwrap_or((CONTROL_NAMESPACE, text.as_str()));
+        let name = NamespacedName::new(namespace, name);
+        let Some(view) = views.get(&name) else {
+            let known: Vec<String> = views.keys().map(ToString::to_string).collect();
+            bail!("this agent has no Application {name}; it has {}", known.join(", "));
+        };
+        ensure!(!args.cancel || view.progress.is_some(), "{name} is not rolled back");
+        ensure!(view.previous.is_some(), "cannot roll back {name}: {NO_EARLIER_VERSION}");
+        selected.insert(name);
+    }
+    let mut skipped = Vec::new();
+    if args.applications.is_empty() && args.cancel {
+        selected.extend(views.iter().filter(|(_, view)| view.progress.is_some()).map(|(name, _)| name.clone()));
+        ensure!(!selected.is_empty(), "no Application is rolled back");
+    } else if args.applications.is_empty() {
+        let last = views.values().map(|view| view.import).max();
+        for (name, view) in views.iter().filter(|(_, view)| Some(view.import) == last) {
+            if view.previous.is_some() {
+                selected.insert(name.clone());
+            } else {
+                skipped.push(format!("{name}: not rolled back, because {NO_EARLIER_VERSION}"));
+            }
+        }
+        ensure!(!selected.is_empty(), "cannot roll back the last import: {NO_EARLIER_VERSION}");
+    }
+    Ok((selected, skipped))
+}
+
+const NO_EARLIER_VERSION: &str = "this site has no earlier healthy version to restore";
+
+async fn wait(control: &mut Client, selected: &BTreeSet<NamespacedName>, limit: Duration) -> anyhow::Result<()> {
+    let started = Instant::now();
+    loop {
+        let views = request(control, BTreeSet::new(), false).await?;
+        let (mut problems, mut is_pending) = (Vec::new(), false);
+        for name in selected {
+            match views.get(name).and_then(|view| view.progress.as_ref()) {
+                Some(SiteRollbackProgress::Applied) => {}
+                Some(SiteRollbackProgress::Failed(message)) => problems.push(format!("{name}: failed: {message}")),
+                Some(SiteRollbackProgress::Pending(reason)) => {
+                    is_pending = true;
+                    let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
+                    problems.push(format!("{name}: not applied yet{reason}; the agent keeps trying"));
+                }
+                None => problems.push(format!("{name}: a new import or another user has ended the rollback")),
+            }
+        }
+        if !is_pending || started.elapsed() >= limit {
+            ensure!(problems.is_empty(), "the rollback is incomplete:\n{}", problems.join("\n"));
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
