@@ -305,6 +305,23 @@ fn compressed(lines: &mut Lines) {
     lines.add("receipts.compressed-detail", &ReceiptUpload::CompressedDetail { base, frame: vec![7, 8] });
 }
 
+fn downloads(lines: &mut Lines) {
+    use windlass_protocol::message::{
+        BlobEncoding, BlobPart, ContentChecksum, DeltaBase, FetchRequest, ResumeOffset, WantedBlob,
+    };
+
+    let (epoch, generation) = (Epoch(2), Generation(3));
+    lines.add("agent.received", &AgentControl::Received { epoch, generation });
+    lines.add("agent.stored", &AgentControl::Stored { epoch, generation });
+    let (digest, checksum) = (Digest([1; 32]), ContentChecksum([3; 16]));
+    let base = Some(DeltaBase { digest: Digest([2; 32]), proof: ContentChecksum([4; 16]) });
+    let blobs = vec![WantedBlob { digest, base, resume: Some(ResumeOffset { checksum, offset: 5 }) }];
+    lines.add("blobs.fetch", &BlobRequest::Fetch(FetchRequest { blobs, bytes_max: 6 }));
+    let encoding = BlobEncoding { checksum, size: 7, base: Some(Digest([2; 32])) };
+    lines.add("blobs.part", &BlobReply::Part(BlobPart { digest, encoding, offset: 5, content: vec![9, 9] }));
+    lines.add("blobs.end", &BlobReply::End);
+}
+
 #[test]
 fn no_message_has_changed_its_bytes() {
     let mut lines = Lines(Vec::new());
@@ -314,6 +331,7 @@ fn no_message_has_changed_its_bytes() {
     added(&mut lines);
     dismissals(&mut lines);
     compressed(&mut lines);
+    downloads(&mut lines);
     let golden: Vec<&str> = include_str!("golden/messages.txt").lines().collect();
     for (number, line) in lines.0.iter().enumerate() {
         assert_eq!(Some(&line.as_str()), golden.get(number), "line {}:\n{line}", number + 1);

@@ -19,6 +19,7 @@ mod cluster;
 mod deletion_safeguard;
 mod delivery;
 mod disasters;
+mod downloads;
 mod embedded;
 mod enrolment;
 mod fleet;

@@ -227,3 +227,31 @@ fn manifests_are_readable_only_with_their_key() {
     assert!(matches!(open(2).bundle(bundle, &Limits::default()), Err(BundleError::Missing(_))));
     assert!(open(1).bundle(bundle, &Limits::default()).is_ok(), "a start with the wrong key destroys nothing");
 }
+
+#[test]
+fn an_unfinished_download_keeps_the_position_and_its_blobs_across_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
+    let (small, large) = (put_bundle(&checkpoint, "small"), put_bundle(&checkpoint, "large"));
+    checkpoint.accept(&change(1, Vec::new())).unwrap();
+    checkpoint.pin_bundle(small);
+    checkpoint.pin_bundle(large);
+    assert_eq!(checkpoint.collect_garbage().unwrap(), 0);
+    let waiting = DownloadingApplication { namespace: "shop".into(), bundles: BTreeMap::from([(large, None)]) };
+    let downloading = BTreeMap::from([(NamespacedName::new("argocd", "large"), waiting)]);
+    let partial = DesiredChange { downloading: downloading.clone(), ..change(2, vec![assignment("small", small)]) };
+    checkpoint.accept(&partial).unwrap();
+    drop(checkpoint);
+
+    let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
+    let restored = checkpoint.restore().unwrap();
+    assert_eq!((restored.position.generation, restored.newest_position().generation), (Generation(1), Generation(2)));
+    assert_eq!((restored.assignments.len(), restored.downloading), (1, downloading));
+    assert_eq!(checkpoint.download_start().unwrap().newest, (Epoch(1), Generation(2)));
+    assert_eq!(checkpoint.collect_garbage().unwrap(), 0);
+
+    checkpoint.accept(&change(3, Vec::new())).unwrap();
+    let restored = checkpoint.restore().unwrap();
+    assert_eq!((restored.position.generation, restored.downloading.len()), (Generation(3), 0));
+    assert_eq!(checkpoint.collect_garbage().unwrap(), 2, "the superseded index and its manifest");
+}

@@ -1,5 +1,7 @@
 //! Tests that connect the two session state machines in memory, passing frames through the codec.
 
+mod downloads;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, de::DeserializeOwned};

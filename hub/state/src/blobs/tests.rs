@@ -92,3 +92,17 @@ async fn a_full_write_queue_blocks_the_render_worker() {
     let _lease = saving.await.unwrap();
     assert_eq!((workers.available_permits(), room.available_permits()), (1, write::QUEUED_BYTES_MAX));
 }
+
+#[test]
+fn a_delta_base_requires_its_content_and_not_only_its_digest() {
+    use windlass_protocol::message::DeltaBase;
+
+    let folder = tempfile::tempdir().unwrap();
+    let bundles = bundles(folder.path());
+    let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}});
+    let content = windlass_protocol::manifest::canonical(&manifest);
+    let _stored = bundles.put(&[manifest]).unwrap();
+    let digest = Digest::of(&content);
+    assert_eq!(bundles.delta_base(&DeltaBase::new(digest, b"a guess")), None);
+    assert_eq!(bundles.delta_base(&DeltaBase::new(digest, &content)), Some(content));
+}
