@@ -49,8 +49,16 @@ pub struct AirGapRecord {
     /// The age recipient to which the site's Secrets are encrypted.
     pub recipient: String,
     pub inventory: SiteInventory,
-    /// The measurements of each Application, with its UID.
-    pub(crate) evidence: BTreeMap<NamespacedName, (String, SiteEvidence)>,
+    pub(crate) applications: BTreeMap<NamespacedName, SiteApplication>,
+}
+
+/// What a site has reported about one Application, in addition to its status.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SiteApplication {
+    pub(crate) uid: String,
+    /// The report that this record is from. It is ahead of the site's while an import is unfinished.
+    pub(crate) report: u64,
+    pub(crate) evidence: SiteEvidence,
 }
 
 /// The newest export for a site.
@@ -236,7 +244,8 @@ impl State {
     /// Returns what an air-gapped site has measured for an Application's current release.
     pub(crate) fn site_evidence(&self, application: &NamespacedName) -> Option<&SiteEvidence> {
         let record = self.assignment(application)?;
-        let (uid, evidence) = self.offline_site(&record.cluster)?.evidence.get(application)?;
+        let SiteApplication { uid, evidence, .. } =
+            self.offline_site(&record.cluster)?.applications.get(application)?;
         (*uid == record.uid && evidence.ordinal == record.ordinal).then_some(evidence)
     }
 

@@ -2,6 +2,7 @@
 //! [`windlass_rollout`].
 
 mod agents;
+mod air_gap;
 mod availability;
 mod placement;
 mod scopes;

@@ -9,7 +9,9 @@ use windlass_protocol::{
 };
 
 use crate::{
-    air_gap::{AirGapCommand, AirGapRecord, ExportRecord, ReportHeader, ReportRefusal, parse_deadline},
+    air_gap::{
+        AirGapCommand, AirGapRecord, ExportRecord, ReportHeader, ReportRefusal, SiteApplication, parse_deadline,
+    },
     apply::{Transaction, within_limit},
     command::{Rejection, SessionChange},
     effect::Effect,
@@ -38,11 +40,11 @@ impl Transaction {
 
     /// Drops what a site's last report confirmed. A connected agent changes its content without reporting it.
     pub(in crate::apply) fn forget_site_content(&mut self, uid: &str) {
-        let has_content = |site: &Arc<AirGapRecord>| !site.inventory.blobs.is_empty() || !site.evidence.is_empty();
+        let has_content = |site: &Arc<AirGapRecord>| !site.inventory.blobs.is_empty() || !site.applications.is_empty();
         if self.state.air_gaps.get(uid).is_some_and(has_content) {
             self.edit_air_gap(uid, |site| {
                 site.inventory.blobs.clear();
-                site.evidence.clear();
+                site.applications.clear();
             });
         }
     }
@@ -75,7 +77,7 @@ impl Transaction {
                     (site.reported_at, site.imported_at, site.created_at) = (now, wall, *created_at);
                     site.recipient.clone_from(recipient);
                     site.inventory.clone_from(inventory);
-                    site.evidence.retain(|name, _| state.assignment(name).is_some_and(|it| it.cluster == uid));
+                    site.applications.retain(|name, _| state.assignment(name).is_some_and(|it| it.cluster == uid));
                 });
             }
         }
@@ -140,9 +142,11 @@ impl Transaction {
             return if part < stored { Ok(()) } else { Err(incomplete()) };
         }
         let uid = report.cluster.as_str();
-        let passed = self.state.air_gap(uid).map_or(0, |site| site.report);
+        let known = self.state.air_gaps.get(uid).cloned().unwrap_or_default();
         let mut measured = Vec::new();
         for status in statuses {
+            let own = status.current.assignment().and_then(|it| known.applications.get(&it.application));
+            let passed = own.map_or(known.report, |own| own.report);
             for sync in status.history.iter().take(PAST_SYNCS_MAX).filter(|sync| sync.report > passed) {
                 self.apply_receipt(uid, &sync.status);
                 let updates = sync.status.assignment().and_then(|it| self.reported.get_mut(&it.application));
@@ -156,12 +160,13 @@ impl Transaction {
             let Some(current) = status.current.assignment() else { continue };
             if self.state.assignment(&current.application).is_some_and(|record| record.cluster == uid) {
                 let evidence = status.evidence.clone().unwrap_or_default();
-                measured.push((current.application.clone(), (current.uid.clone(), evidence)));
+                let record = SiteApplication { uid: current.uid.clone(), report: report.number, evidence };
+                measured.push((current.application.clone(), record));
             }
         }
         self.edit_air_gap(uid, |site| {
             site.unfinished = (report.number, part.saturating_add(1));
-            site.evidence.extend(measured);
+            site.applications.extend(measured);
         });
         Ok(())
     }
