@@ -9,6 +9,7 @@
 
 mod access;
 mod agent;
+mod airgap_export;
 mod app_of_apps;
 mod backup;
 mod cases;
