@@ -1,5 +1,6 @@
 //! The subcommands of `windlass-agent`, which a user runs at the site. They reach the agent through [`crate::control`].
 
+mod images;
 pub(crate) mod rollback;
 
 use crate::{

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use windlass_images::Inventory;
 use windlass_protocol::ids::NamespacedName;
 
 pub(crate) use self::{
@@ -32,6 +33,10 @@ pub(crate) enum Request {
     Recipient,
     /// Starts or cancels rollbacks at the site, and returns the state of all Applications.
     Rollback { applications: BTreeSet<NamespacedName>, cancels: bool },
+    /// Returns the record of the image layers in the site's registry.
+    ImageInventory,
+    /// Replaces the record of the image layers in the site's registry.
+    SaveImageInventory(Inventory),
 }
 
 /// The result of a request, or its error message.
@@ -42,6 +47,8 @@ async fn dispatch(site: &Site, request: Request) -> Response {
         Request::Rollback { applications, cancels } => {
             reply(crate::commands::rollback::handle(site, applications, cancels).await)
         }
+        Request::ImageInventory => reply(Inventory::load(&site.config.data).map_err(Into::into)),
+        Request::SaveImageInventory(inventory) => reply(inventory.save(&site.config.data).map_err(Into::into)),
         Request::Recipient => reply(site.age_key().await.map(|key| key.recipient().to_string())),
     }
 }

@@ -1,6 +1,8 @@
 //! `windlass airgap`: exchanges files with clusters that have no link to the hub.
 
 pub(crate) mod export;
+mod images;
+mod status;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -17,11 +19,14 @@ pub(crate) enum AirgapCommand {
     /// only data that the site's last report confirmed, so a newer export always replaces a lost one. Secrets are
     /// encrypted to each site's agent.
     Export(Box<export::Export>),
+    /// Show which air-gapped clusters need an export, and the age of their reports
+    Status(status::Status),
 }
 
 pub(crate) async fn run(client: &Client, command: AirgapCommand, output: &mut Output) -> Result<()> {
     match command {
         AirgapCommand::Export(options) => export::run(client, *options, output).await,
+        AirgapCommand::Status(options) => status::run(client, options, output).await,
     }
 }
 

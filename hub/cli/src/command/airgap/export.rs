@@ -13,6 +13,7 @@ use windlass_protocol::{
     resource::{ClusterPhase, Kind},
 };
 
+use super::images::{ImageExport, ImageOptions};
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
@@ -40,6 +41,8 @@ pub(crate) struct Export {
     /// Maximum size of one file with manifests, in MiB [default: just below 4096]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=4096))]
     part_size: Option<u64>,
+    #[command(flatten)]
+    images: ImageOptions,
 }
 
 pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -> Result<()> {
@@ -48,14 +51,22 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
         None => options.clusters.iter().cloned().collect(),
     };
     let part_bytes = options.part_size.map_or(PART_BYTES_MAX, |size| size * MIB);
+    let mut images = ImageExport::new(options.images, &options.output)?;
     let mut writer = ExportWriter::create(&options.output, part_bytes)?;
     let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
     for cluster in &clusters {
-        let request = ExportRequest { full: options.full, ..ExportRequest::default() };
+        let mut request = ExportRequest { full: options.full, ..ExportRequest::default() };
+        if let Some(images) = &mut images {
+            let packed = async { images.pack(preview(client, cluster).await?, &mut request, output).await };
+            Box::pin(packed).await.with_context(|| format!("cannot export the images of cluster '{cluster}'"))?;
+        }
         let index = download(client, cluster, &request, &mut writer).await;
         let index = index.with_context(|| format!("cannot export cluster '{cluster}'"))?;
         let counts = [index.desired.assignments.len(), index.blobs.len(), index.omitted.len()];
         table.row([index.cluster, index.order.to_string()].into_iter().chain(counts.map(|count| count.to_string())));
+    }
+    if let Some(images) = images {
+        images.finish(output)?;
     }
     let bytes: u64 = writer.finish()?.iter().sum();
     output.table(&table)?;

@@ -1,0 +1,84 @@
+//! The container images of `airgap export`. The CLI pulls them, so the hub needs no access to image registries.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use windlass_airgap::export::{ExportPreview, ExportRequest};
+use windlass_images::{Packer, Platform, RegistryOptions};
+use windlass_protocol::glob::{Dialect, Glob, GlobError};
+
+use crate::output::{Output, clean};
+
+#[derive(Args, Debug)]
+pub(super) struct ImageOptions {
+    /// Add the container images of the manifests, with the credentials of `docker login`
+    #[arg(long)]
+    images: bool,
+    /// Add only this platform of images that are named by tag, such as linux/amd64; can be repeated [default: all]
+    #[arg(long = "platform", value_name = "OS/ARCH", requires = "images")]
+    platforms: Vec<Platform>,
+    /// Omit the images whose name in the manifests matches this glob; can be repeated
+    #[arg(long = "skip-image", value_name = "GLOB", requires = "images", value_parser = parse_glob)]
+    skipped: Vec<Glob>,
+    /// Connect to this registry without TLS; can be repeated
+    #[arg(long, value_name = "HOST[:PORT]", requires = "images")]
+    plain_http: Vec<String>,
+    /// PEM file with additional CA certificates for registries
+    #[arg(long, value_name = "FILE", requires = "images")]
+    registry_ca: Option<PathBuf>,
+}
+
+fn parse_glob(pattern: &str) -> Result<Glob, GlobError> {
+    Glob::new(pattern, Dialect::Text)
+}
+
+/// The images of one export.
+pub(super) struct ImageExport {
+    packer: Packer,
+    skipped: Vec<Glob>,
+}
+
+impl ImageExport {
+    /// Returns `None` without `--images`.
+    pub(super) fn new(options: ImageOptions, directory: &Path) -> Result<Option<Self>> {
+        let ImageOptions { images, platforms, skipped, plain_http, registry_ca: ca_file } = options;
+        if !images {
+            return Ok(None);
+        }
+        let registries =
+            RegistryOptions { docker_config: RegistryOptions::default_docker_config(), ca_file, plain_http };
+        Ok(Some(Self { packer: Packer::new(directory, registries, platforms)?, skipped }))
+    }
+
+    /// Packs the images of one site, and adds their digests to the request, for the hub to sign.
+    pub(super) async fn pack(
+        &mut self,
+        mut site: ExportPreview,
+        request: &mut ExportRequest,
+        output: &mut Output,
+    ) -> Result<()> {
+        request.generation = Some(site.generation);
+        if request.full {
+            site.image_layers.clear();
+        }
+        for name in &site.images {
+            if self.skipped.iter().any(|glob| glob.matches(name)) {
+                output.print_message(format!("skipped image {}", clean(name)));
+                continue;
+            }
+            output.print_message(format!("packing image {}", clean(name)));
+            self.packer.pack(name, &site.image_layers, &mut request.images).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self, output: &mut Output) -> Result<()> {
+        let summary = self.packer.finish()?;
+        output.print_message(format!(
+            "images: {}; layers included: {} ({} bytes); layers omitted, because the sites have them: {}",
+            summary.images, summary.layers, summary.bytes, summary.omitted_layers
+        ));
+        Ok(())
+    }
+}
