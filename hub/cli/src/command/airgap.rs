@@ -2,6 +2,7 @@
 
 pub(crate) mod export;
 mod images;
+mod import;
 mod status;
 
 use anyhow::Result;
@@ -19,12 +20,18 @@ pub(crate) enum AirgapCommand {
     /// only data that the site's last report confirmed, so a newer export always replaces a lost one. Secrets are
     /// encrypted to each site's agent.
     Export(Box<export::Export>),
+    /// Import the reports of air-gapped sites
+    ///
+    /// A report updates the statuses of the site's Applications, and lets rollouts continue. The first report of a site
+    /// enrols its agent. Importing a report twice, or after a newer one, changes nothing.
+    Import(import::Import),
     /// Show which air-gapped clusters need an export, and the age of their reports
     Status(status::Status),
 }
 
 pub(crate) async fn run(client: &Client, command: AirgapCommand, output: &mut Output) -> Result<()> {
     match command {
+        AirgapCommand::Import(options) => import::run(client, &options, output).await,
         AirgapCommand::Export(options) => export::run(client, *options, output).await,
         AirgapCommand::Status(options) => status::run(client, options, output).await,
     }

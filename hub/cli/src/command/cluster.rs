@@ -1,7 +1,7 @@
 //! `windlass cluster`: manages clusters and the tokens with which their agents enrol.
 
 mod add;
-mod approve;
+pub(crate) mod approve;
 mod fleet_token;
 mod install;
 mod join;

@@ -71,10 +71,21 @@ fn disconnected_hint(app: &Value, clusters: &[Value]) -> Option<String> {
         return None;
     }
     let (app, name) = (view::qualified(app), json::text(cluster, &["metadata", "name"]));
+    if phase == ClusterPhase::Pending.as_str() && crate::command::airgap::is_air_gapped(cluster) {
+        return Some(format!(
+            "{app}: cluster {name} is {phase}: import its first report with `windlass airgap import`"
+        ));
+    }
     if phase == ClusterPhase::Pending.as_str() {
         return Some(format!(
             "{app}: cluster {name} is {phase}: no agent has joined it yet. Check that windlass-agent is running and can \
              reach the hub over UDP"
+        ));
+    }
+    if phase == ClusterPhase::AirGapped.as_str() {
+        return Some(format!(
+            "{app}: cluster {name} is air-gapped: changes reach it with `windlass airgap export`, and its status \
+             changes with `windlass airgap import`"
         ));
     }
     let since = json::text(cluster, &["status", "lastTransitionTime"]);

@@ -93,7 +93,7 @@ fn short(key: &str) -> &str {
     key.get(..KEY_DIGITS).unwrap_or(key)
 }
 
-fn fingerprint(text: &str) -> Result<String, String> {
+pub(crate) fn fingerprint(text: &str) -> Result<String, String> {
     let is_valid = text.len() >= KEY_DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_valid
         .then(|| text.to_ascii_lowercase())

@@ -27,6 +27,7 @@ pub(super) fn awaited(waiting_for: &str) -> &str {
         "ManualSync" => "a manual sync",
         "Soak" => "its soak time",
         "Checks" => "its checks",
+        "Reports" => "reports from air-gapped sites",
         "Verification" => "a healthy Application that tests the change",
         "Decision" => "a user's decision",
         other => other,
