@@ -20,7 +20,7 @@ use crate::{
     limits::Limits,
     liveness,
     metrics::AgentExporter,
-    site::{RunningAgent, Site, open_checkpoint, remember_storage},
+    site::{RunningAgent, Site, import::StagedIndex, open_checkpoint, remember_storage},
     term::TermRunner,
     uplink::{Uplink, UplinkPause},
     writer::{GatedCluster, LeaseKeeper, SharedWriter, holder_name, readiness},
@@ -115,6 +115,7 @@ async fn assemble(
         checkpoint: checkpoint.clone(),
         identity: place,
         hold: hold.clone(),
+        staged: StagedIndex::default(),
         running: Some(running),
     };
     let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, hold, current };

@@ -8,6 +8,7 @@
 mod blobs;
 mod discard;
 mod download;
+mod import;
 mod key;
 mod partial;
 mod store;
@@ -28,10 +29,13 @@ use windlass_protocol::{
     session::{BLOB_BYTES_MAX, DesiredChange, DownloadingApplication},
 };
 
-pub(crate) use self::key::{CheckpointKey, external_key};
 use self::{
     blobs::BlobFiles,
     store::{ScannedRecord, Store},
+};
+pub(crate) use self::{
+    import::ImportRecord,
+    key::{CheckpointKey, external_key},
 };
 
 /// The maximum size of a record. It allows an assignment with its policy, or the resume point for 10,000 objects.
@@ -238,6 +242,15 @@ impl Checkpoint {
     /// # Errors
     /// Fails if a write fails or a manifest of the change is missing. No part of the change is then stored.
     pub(crate) fn accept(&self, change: &DesiredChange) -> Result<BTreeSet<NamespacedName>, CheckpointError> {
+        self.accept_with(change, Vec::new())
+    }
+
+    /// Like [`Self::accept`], but writes `batch` together with the change.
+    fn accept_with(
+        &self,
+        change: &DesiredChange,
+        mut batch: Vec<(String, Option<Vec<u8>>)>,
+    ) -> Result<BTreeSet<NamespacedName>, CheckpointError> {
         self.inner.blobs.sync()?;
         if let Some(missing) = change.content.iter().find(|digest| !self.inner.blobs.contains(**digest)) {
             let reason = format!("the content with digest {missing} is missing from the agent's manifest cache");
@@ -246,7 +259,7 @@ impl Checkpoint {
                 reason,
             });
         }
-        let mut batch = download::position_records(change)?;
+        batch.extend(download::position_records(change)?);
         for (application, assignment) in &change.assignments {
             let record = StoredAssignment::V1 { assignment: assignment.clone(), orphaned: false };
             batch.push((assignment_key(application), Some(encode(&record)?)));
@@ -423,12 +436,19 @@ impl Checkpoint {
         whole
     }
 
-    /// Removes the blobs that no assignment references, and returns their number.
+    /// Removes the blobs that no assignment references and no report has confirmed, and returns their number.
     ///
     /// # Errors
     /// Fails if a disk operation fails or an assignment record is damaged.
     pub(crate) fn collect_garbage(&self) -> Result<usize, CheckpointError> {
-        let mut referenced = self.downloading_bundles()?;
+        // Pins are read first, because a change that is stored meanwhile replaces them with its records.
+        let mut kept = self.referenced_blobs(self.downloading_bundles()?)?;
+        kept.extend(self.confirmations()?.into_iter().map(|(_, digest)| digest));
+        self.inner.blobs.retain(&kept)
+    }
+
+    /// Returns the digests of the given bundles, of those that the records name, and of all their manifests.
+    fn referenced_blobs(&self, mut referenced: BTreeSet<Digest>) -> Result<BTreeSet<Digest>, CheckpointError> {
         for ScannedRecord { record, .. } in self.scan::<StoredAssignment>("assignment/")? {
             // A damaged record hides which blobs are in use, so stop. The next start fetches the full state from the
             // hub.
@@ -452,7 +472,7 @@ impl Checkpoint {
                 referenced.extend(resources.iter().map(|resource| resource.digest));
             }
         }
-        self.inner.blobs.retain(&referenced)
+        Ok(referenced)
     }
 
     fn commit(&self, batch: &[(String, Option<Vec<u8>>)]) -> Result<(), CheckpointError> {

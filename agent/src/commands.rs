@@ -1,6 +1,7 @@
 //! The subcommands of `windlass-agent`, which a user runs at the site. They reach the agent through [`crate::control`].
 
 mod images;
+mod import;
 pub(crate) mod rollback;
 
 use crate::{
@@ -16,6 +17,8 @@ Examples:
 /// A subcommand of `windlass-agent`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Subcommand {
+    /// Import an export from `windlass airgap export`, either completely or not at all.
+    Import(import::ImportArgs),
     /// Print the public age key to which Secrets for this agent are encrypted.
     #[command(after_help = RECIPIENT_EXAMPLES)]
     Recipient,
@@ -33,6 +36,7 @@ pub enum Subcommand {
 pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyhow::Result<String> {
     let control = async || Client::open(config.clone(), via).await;
     match command {
+        Subcommand::Import(args) => import::run(args, &config, &mut control().await?).await,
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,
         Subcommand::Rollback(args) => rollback::run(args, &mut control().await?).await,
         Subcommand::Relay => control::relay(config.clone()).await.map(|()| String::new()),

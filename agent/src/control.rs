@@ -17,20 +17,34 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use windlass_airgap::export::ExportOrder;
 use windlass_images::Inventory;
-use windlass_protocol::ids::NamespacedName;
+use windlass_protocol::ids::{Digest, NamespacedName};
 
 pub(crate) use self::{
     client::Client,
     server::{relay, serve},
 };
-use crate::site::Site;
+use crate::site::{
+    Site,
+    import::{self, OfferedIndex},
+};
 
 /// A request of a subcommand. It is sent as JSON, so an agent of another version refuses an unknown request by name.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Returns the agent's age recipient.
     Recipient,
+    /// Returns the digest of the agent's public key.
+    AgentKey,
+    /// Verifies the index of an export, and returns the blobs that the site lacks.
+    BeginImport { index: OfferedIndex, dry_run: bool },
+    /// Stores blobs of the export that was verified last.
+    ImportBlobs { order: ExportOrder, blobs: Vec<(Digest, String)> },
+    /// Returns the changes in the export that was verified last.
+    DiffImport { order: ExportOrder },
+    /// Replaces the desired state with that of an export whose blobs are stored.
+    CommitImport { index: OfferedIndex },
     /// Starts or cancels rollbacks at the site, and returns the state of all Applications.
     Rollback { applications: BTreeSet<NamespacedName>, cancels: bool },
     /// Returns the record of the image layers in the site's registry.
@@ -49,6 +63,11 @@ async fn dispatch(site: &Site, request: Request) -> Response {
         }
         Request::ImageInventory => reply(Inventory::load(&site.config.data).map_err(Into::into)),
         Request::SaveImageInventory(inventory) => reply(inventory.save(&site.config.data).map_err(Into::into)),
+        Request::AgentKey => reply(import::agent_key(site).await),
+        Request::BeginImport { index, dry_run } => reply(import::begin(site, &index, dry_run).await),
+        Request::ImportBlobs { order, blobs } => reply(import::store_blobs(site, order, blobs).await),
+        Request::DiffImport { order } => reply(import::diff(site, order).await),
+        Request::CommitImport { index } => reply(Box::pin(import::commit(site, &index)).await),
         Request::Recipient => reply(site.age_key().await.map(|key| key.recipient().to_string())),
     }
 }

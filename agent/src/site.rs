@@ -1,5 +1,6 @@
 //! The data of one agent, as the handlers of the [control channel](crate::control) use it.
 
+pub(crate) mod import;
 mod storage;
 
 use std::{sync::Arc, time::Duration};
@@ -31,6 +32,7 @@ pub(crate) struct Site {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) identity: Arc<IdentityStorage>,
     pub(crate) hold: HoldKeeper,
+    pub(crate) staged: import::StagedIndex,
     /// `None` if a subcommand has opened the data, because no agent is running.
     pub(crate) running: Option<RunningAgent>,
 }
@@ -68,7 +70,14 @@ impl Site {
             }
         };
         let checkpoint = open_checkpoint(&config, &identity).await?;
-        Ok(Self { config, checkpoint, hold: HoldKeeper::new(&identity), identity: Arc::new(identity), running: None })
+        Ok(Self {
+            config,
+            checkpoint,
+            hold: HoldKeeper::new(&identity),
+            identity: Arc::new(identity),
+            staged: import::StagedIndex::default(),
+            running: None,
+        })
     }
 
     /// Returns the current term, or `None` if this process is not the active agent.

@@ -74,6 +74,8 @@ pub(crate) struct Uplink {
     facts: Option<serde_json::Value>,
     /// The last error in storing data from the hub. It is reported to the hub in the next session.
     disk_error: Option<String>,
+    /// The public age key, once it has been read.
+    recipient: Option<String>,
     metrics: Arc<UplinkMetrics>,
 }
 
@@ -131,6 +133,7 @@ impl Uplink {
             revocation: None,
             facts: None,
             disk_error: None,
+            recipient: None,
             metrics: Arc::default(),
         }
     }

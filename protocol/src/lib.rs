@@ -53,5 +53,6 @@ pub mod status;
 pub mod strategic;
 pub mod suggest;
 pub mod time;
+pub mod unified;
 pub mod windows;
 pub mod yaml;

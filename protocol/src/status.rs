@@ -14,6 +14,8 @@ pub const API_SERVER_ERROR: &str = "apiServerError";
 /// The key in a Cluster's `status.facts` for the error that prevents its agent from storing the desired state on disk.
 /// Absent if there is none.
 pub const DISK_ERROR: &str = "diskError";
+/// The key of the fact with an agent's public age key. The hub moves it to the Cluster's `status.recipient`.
+pub const RECIPIENT: &str = "recipient";
 
 /// The key in a Cluster's `status.facts` that explains why its connected agent may not write to the cluster. Absent
 /// while it may write.

@@ -15,7 +15,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails if a disk operation fails.
     pub(crate) async fn discard(&self) -> Result<(), CheckpointError> {
-        drop(self.inner.work.write().await);
+        self.finish_work().await;
         self.run(|checkpoint| {
             let mut batch = Vec::new();
             for prefix in DESIRED_STATE {

@@ -1,17 +1,22 @@
-//! The uplink's part in air-gapped operation: it stays offline, and yields to an import.
+//! The uplink's part in air-gapped operation: it stays offline, yields to an import, and publishes the age key.
 //!
 //! Invariant: the uplink does not run during an import, and reads the identity again afterwards. Neither can therefore
 //! overwrite the other's identity record or desired state.
 
 use std::{convert::Infallible, future::pending, sync::Arc};
 
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
+use serde_json::Value;
+use tokio::{
+    sync::{OwnedRwLockWriteGuard, RwLock, watch},
+    time::timeout,
+};
+use windlass_protocol::{json, message::FACTS_BYTES_MAX, status::RECIPIENT};
 use windlass_transport::{
     backoff::{Backoff, BackoffLimits},
     endpoint::Dialer,
 };
 
-use super::Uplink;
+use super::{STORE_DEADLINE, Uplink};
 use crate::term::Term;
 
 /// The switch that stops the uplink for the duration of an import.
@@ -56,6 +61,22 @@ impl Uplink {
                 ended = work => return ended,
                 _ = requests.changed() => {}
             }
+        }
+    }
+
+    /// Adds the public age key to the facts for a hub, unless they would then exceed the hub's limit.
+    pub(super) async fn add_recipient(&mut self, facts: &mut Value) {
+        if self.recipient.is_none() {
+            match timeout(STORE_DEADLINE, self.identity_storage.age_key()).await {
+                Ok(Ok(key)) => self.recipient = Some(key.recipient().to_string()),
+                Ok(Err(error)) => tracing::warn!(%error, "cannot load the agent's age key"),
+                Err(_) => tracing::debug!("loading the agent's age key timed out"),
+            }
+        }
+        let Some(recipient) = &self.recipient else { return };
+        json::set(facts, &[RECIPIENT], recipient.as_str().into());
+        if facts.to_string().len() > FACTS_BYTES_MAX {
+            json::remove(facts, &[RECIPIENT]);
         }
     }
 

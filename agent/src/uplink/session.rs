@@ -431,6 +431,10 @@ impl Session<'_> {
                 json::set(&mut facts, &["trust", "issuedBelow"], root.to_string().into());
             }
         }
+        // The key is long, so only hubs that receive compressed messages get it. Repeating it then costs a few bytes.
+        if self.sent.is_some() {
+            self.uplink.add_recipient(&mut facts).await;
+        }
         let mut message = AgentControl::Facts { facts: Json(facts) };
         if let Some(history) = &mut self.sent {
             message = history.pack(message);

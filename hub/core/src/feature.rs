@@ -91,7 +91,7 @@ pub enum Feature {
     ScheduledSites,
     /// A Cluster can request a label with its Kubernetes version.
     VersionLabels,
-    /// A Cluster can be air-gapped.
+    /// A Cluster can be air-gapped, and its status has the age key of its agent.
     AirGaps,
 }
 

@@ -26,7 +26,6 @@ mod spec;
 mod start;
 mod sync;
 mod tree;
-pub(super) mod unified;
 mod wait;
 
 use anyhow::Result;

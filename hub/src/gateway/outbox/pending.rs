@@ -12,6 +12,7 @@ use windlass_protocol::{
     ids::{Epoch, Generation, Incarnation},
     json::{self, Json},
     message::Receipt,
+    status::RECIPIENT,
 };
 
 use super::{
@@ -215,5 +216,7 @@ fn is_known(state: &State, cluster: &str, facts: &Json) -> bool {
     let Some(record) = state.cluster(cluster) else { return true };
     let key = windlass_hub_core::ObjectKey::new(windlass_protocol::resource::Kind::Cluster, "", record.name.as_str());
     let Some(object) = state.object(&key) else { return true };
-    json::at(&object.value(), &["status", "facts"]) == Some(&facts.0)
+    let (object, (facts, recipient)) = (object.value(), state.split_recipient(facts));
+    json::at(&object, &["status", "facts"]) == Some(&facts)
+        && recipient.is_none_or(|recipient| json::at(&object, &["status", RECIPIENT]) == Some(&recipient))
 }

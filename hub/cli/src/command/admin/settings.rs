@@ -19,11 +19,11 @@ use windlass_interpreter::{Change, Interpreter, Scripts};
 use windlass_protocol::{
     json,
     manifest::{self, ResourceKey},
-    strategic, yaml,
+    strategic, unified, yaml,
 };
 
 use crate::{
-    command::{app::unified, now},
+    command::now,
     failure::Failure,
     output::{Output, Table},
 };

@@ -15,10 +15,10 @@ use windlass_protocol::{
     json,
     manifest::{OWNER_LABEL, TRACKING_ANNOTATION},
     status::{SyncStatus, conditions},
-    yaml,
+    unified, yaml,
 };
 
-use super::{app_path, get, overlay::overlay, source_override::SourceOverride, unified};
+use super::{app_path, get, overlay::overlay, source_override::SourceOverride};
 use crate::{client::Client, failure::Failure, output::Output, view};
 
 #[derive(Args, Debug, Default)]

@@ -3,15 +3,12 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::Value;
-use windlass_protocol::{json, yaml};
+use windlass_protocol::{json, unified, yaml};
 
 use super::{RolloutName, address, candidates_or_fail, choice::label, no_rollout};
 use crate::{
     client::Client,
-    command::app::{
-        diff::{self, Change, ExitCodes},
-        unified,
-    },
+    command::app::diff::{self, Change, ExitCodes},
     output::{Document, Output, Table, clean},
     view,
 };

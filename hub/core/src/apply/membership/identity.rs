@@ -8,6 +8,7 @@ use windlass_protocol::{
     json,
     message::{FACTS_BYTES_MAX, Retry},
     resource::{ClusterPhase, Kind},
+    status::RECIPIENT,
     time::Millis,
 };
 
@@ -18,6 +19,16 @@ use crate::{
     feature::Feature,
     state::{ClusterRecord, ObjectKey, State, TokenRecord},
 };
+
+impl State {
+    /// Returns an agent's facts as they are stored in `status.facts`, and the new value of `status.recipient`, if any.
+    #[must_use]
+    pub fn split_recipient(&self, facts: &json::Json) -> (serde_json::Value, Option<serde_json::Value>) {
+        let mut facts = facts.0.clone();
+        let recipient = self.has(Feature::AirGaps).then(|| json::remove(&mut facts, &[RECIPIENT])).flatten();
+        (facts, recipient.filter(serde_json::Value::is_string))
+    }
+}
 
 /// The maximum number of unexpired join tokens for one cluster.
 const TOKENS_PER_CLUSTER_MAX: usize = 16;
@@ -225,7 +236,13 @@ impl Transaction {
                 let Some(record) = self.state.cluster(cluster).cloned() else { return };
                 if facts.to_string().len() <= FACTS_BYTES_MAX {
                     let key = ObjectKey::new(Kind::Cluster, "", record.name.as_str());
-                    self.edit_status(&key, |status| json::set(status, &["facts"], facts.0.clone()));
+                    let (facts, recipient) = self.state.split_recipient(facts);
+                    self.edit_status(&key, |status| {
+                        json::set(status, &["facts"], facts);
+                        if let Some(recipient) = recipient {
+                            json::set(status, &[RECIPIENT], recipient);
+                        }
+                    });
                 }
             }
         }

@@ -2,7 +2,8 @@
 
 /// Returns the lines of a unified diff, without the file header. The result is empty if both strings have the same
 /// lines.
-pub(crate) fn diff(old: &str, new: &str) -> Vec<String> {
+#[must_use]
+pub fn diff(old: &str, new: &str) -> Vec<String> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     let edits = edits(&old, &new);
     let mut lines = Vec::new();

@@ -1,0 +1,70 @@
+//! `windlass-agent import`: reads an export, and sends its index and blobs to the agent, which verifies them.
+
+use std::path::PathBuf;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use windlass_airgap::export::Export;
+use windlass_protocol::ids::Digest;
+
+use crate::{
+    config::Config,
+    control::{Client, Request},
+    site::import::{ImportOutcome, ImportPlan, OfferedIndex},
+};
+
+/// The size at which a batch of blobs is sent to the agent.
+const BATCH_BYTES: usize = 1024 * 1024;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Show the changes in an export
+  windlass-agent import /media/usb/out --data ./agent --dry-run
+
+  # Import it
+  windlass-agent import /media/usb/out --data ./agent
+
+  # Import it into an agent that runs in a Pod
+  windlass-agent import out --via 'kubectl exec -i -n windlass-system deploy/windlass-agent --'";
+
+/// The arguments of `windlass-agent import`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ImportArgs {
+    /// Directory that `windlass airgap export` wrote.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Verify the export and show its changes, without importing it.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client) -> anyhow::Result<String> {
+    let export = Export::open(&args.directory)?;
+    let key: Digest = control.call(Request::AgentKey).await?;
+    let index = OfferedIndex { text: export.index_for(&key)?, root_pin: config.root_pin.clone() };
+    let plan: ImportPlan = control.call(Request::BeginImport { index: index.clone(), dry_run: args.dry_run }).await?;
+    send_blobs(&export, &plan, control).await?;
+    let ImportPlan { cluster, order, .. } = &plan;
+    if args.dry_run {
+        let diff: String = control.call(Request::DiffImport { order: *order }).await?;
+        return Ok(format!("{diff}\nExport {order} for cluster {cluster} is valid. Nothing was imported (dry run)."));
+    }
+    let ImportOutcome { changes, is_agent_running } = control.call(Request::CommitImport { index }).await?;
+    let next = if is_agent_running { "The agent is applying it" } else { "Start the agent to apply it" };
+    Ok(format!("{changes}\nImported export {order} for cluster {cluster}. {next}; then run `windlass-agent report`."))
+}
+
+async fn send_blobs(export: &Export, plan: &ImportPlan, control: &mut Client) -> anyhow::Result<()> {
+    let (mut blobs, mut bytes) = (Vec::new(), 0);
+    let mut wanted = plan.wanted.iter().peekable();
+    while let Some((digest, entry)) = wanted.next() {
+        let stored = export.stored(entry)?;
+        bytes += stored.len();
+        blobs.push((*digest, STANDARD.encode(stored)));
+        if bytes >= BATCH_BYTES || wanted.peek().is_none() {
+            control.call::<()>(Request::ImportBlobs { order: plan.order, blobs: std::mem::take(&mut blobs) }).await?;
+            bytes = 0;
+        }
+    }
+    Ok(())
+}

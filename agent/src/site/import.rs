@@ -1,0 +1,238 @@
+//! Imports an export: verifies its index, stores its blobs, and then replaces the desired state.
+//!
+//! Invariant: the desired state changes only in [`commit`], in one atomic batch, after the index has been verified
+//! against the site's state at that moment and every blob is on disk. The earlier steps only add blobs that nothing
+//! references, so an import that stops at any point can simply be repeated.
+
+mod changes;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use anyhow::{Context as _, bail};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde::{Deserialize, Serialize};
+use windlass_airgap::export::{self, Anchor, BlobEntry, ExportOrder, SiteIndex};
+use windlass_protocol::{ids::Digest, message::AgentEnrolment, rules::RulesDocument, session::DesiredChange};
+use windlass_transport::identity::TrustBundle;
+
+use super::{RunningAgent, Site};
+use crate::{
+    checkpoint::{Checkpoint, ImportRecord, Position},
+    executor::Command,
+    identity::IdentityRecord,
+};
+
+/// A signed index, as a command has read it from an export.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OfferedIndex {
+    pub(crate) text: String,
+    /// The command's `--root-pin`, which is used only until the agent has enrolled.
+    pub(crate) root_pin: Option<String>,
+}
+
+/// The facts from a verified index that the command needs in order to continue.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ImportPlan {
+    pub(crate) cluster: String,
+    pub(crate) order: ExportOrder,
+    /// The blobs that the export contains and the site lacks.
+    pub(crate) wanted: BTreeMap<Digest, BlobEntry>,
+    pub(crate) images: BTreeMap<String, String>,
+}
+
+/// The result of an import.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ImportOutcome {
+    /// One line for each Application that changes.
+    pub(crate) changes: String,
+    pub(crate) is_agent_running: bool,
+}
+
+/// The verified index of the import in progress.
+#[derive(Debug, Default)]
+pub(crate) struct StagedIndex(Mutex<Option<Arc<SiteIndex>>>);
+
+impl StagedIndex {
+    fn set(&self, index: Option<Arc<SiteIndex>>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = index;
+    }
+
+    fn of_export(&self, order: ExportOrder) -> anyhow::Result<Arc<SiteIndex>> {
+        let staged = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        staged.filter(|index| index.order == order).context("another import has started; run one import at a time")
+    }
+}
+
+/// Returns the digest of the agent's public key, by which the command finds the site's index.
+pub(crate) async fn agent_key(site: &Site) -> anyhow::Result<Digest> {
+    Ok(Digest(site.record().await?.key()?.public().digest()))
+}
+
+/// Verifies an index, and returns the blobs that the command must send.
+pub(crate) async fn begin(site: &Site, offered: &OfferedIndex, is_dry_run: bool) -> anyhow::Result<ImportPlan> {
+    let record = site.record().await?;
+    let index = Arc::new(verify(site, &record, offered).await?);
+    if !is_dry_run {
+        // `commit` checks this again. Failing now keeps the command from pushing images first.
+        check_ready(site, &record).await?;
+    }
+    let needed = Arc::clone(&index);
+    let lacking = site.checkpoint.run(move |disk| {
+        for assignment in &needed.desired.assignments {
+            let requested = assignment.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
+            let bundles = [&assignment.target, &assignment.released, &assignment.last_good].into_iter().flatten();
+            bundles.chain(requested).for_each(|bundle| disk.pin_bundle(bundle.digest));
+        }
+        disk.unreadable(needed.blobs.keys().chain(&needed.omitted).copied())
+    });
+    let lacking = lacking.await?;
+    index.check_omitted(|digest| !lacking.contains(&digest))?;
+    site.staged.set(Some(Arc::clone(&index)));
+    let wanted = index.blobs.iter().filter(|(digest, _)| lacking.contains(*digest));
+    Ok(ImportPlan {
+        cluster: index.cluster.clone(),
+        order: index.order,
+        wanted: wanted.map(|(digest, entry)| (*digest, *entry)).collect(),
+        images: index.images.clone(),
+    })
+}
+
+/// Checks blobs against the verified index, and stores them. Each is the Base64 of the bytes in the export.
+pub(crate) async fn store_blobs(site: &Site, order: ExportOrder, blobs: Vec<(Digest, String)>) -> anyhow::Result<()> {
+    let (index, key) = (site.staged.of_export(order)?, site.age_key().await?);
+    let store = move |disk: &Checkpoint| -> anyhow::Result<()> {
+        for (digest, encoded) in blobs {
+            let entry = index.blobs.get(&digest).with_context(|| format!("export {order} has no blob {digest}"))?;
+            disk.put_blob(digest, &entry.open(&STANDARD.decode(encoded)?, &key)?)?;
+        }
+        Ok(())
+    };
+    site.checkpoint.run(move |disk| Ok(store(disk))).await?
+}
+
+/// Returns the changes that the import would make, with a diff of the manifests.
+pub(crate) async fn diff(site: &Site, order: ExportOrder) -> anyhow::Result<String> {
+    let index = site.staged.of_export(order)?;
+    site.staged.set(None);
+    let limits = site.config.limits.clone();
+    site.checkpoint.run(move |disk| Ok(changes::diff(disk, &index, &limits))).await?
+}
+
+/// Makes the export's desired state the site's, and passes it to the executor if the agent is running.
+pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Result<ImportOutcome> {
+    site.staged.set(None);
+    check_ready(site, &site.record().await?).await?;
+    let _paused = match &site.running {
+        Some(running) => Some(running.uplink.pause().await),
+        None => None,
+    };
+    site.checkpoint.finish_work().await;
+    let stored = site.checkpoint.run(Checkpoint::restore).await?;
+    let mut record = site.record().await?;
+    let index = verify(site, &record, offered).await?;
+    let changes = changes::summary(&stored, &index.desired);
+    let was_enrolled = record.enrolled.is_some();
+    // The identity is stored first. If the batch then fails, the new roots still verify this export.
+    adopt_trust(&mut record, &index)?;
+    site.identity.write(&record).await?;
+
+    let import = ImportRecord { cluster_uid: index.cluster_uid.clone(), order: index.order, report: index.report };
+    let (order, document) = (index.order, RulesDocument::new(index.rules.clone().into_bytes()));
+    let change = desired_change(index);
+    let position = Position { epoch: change.epoch, generation: change.to };
+    let imported = site.checkpoint.run(move |disk| Ok((disk.import(import, &document, &change)?, change)));
+    let ((rules, orphaned), change) = imported.await?;
+    tracing::info!(export = %order, generation = position.generation.0, "stored new desired state from an export");
+
+    // An agent that has just enrolled starts its first term from the checkpoint.
+    if let Some(running) = site.running.as_ref().filter(|_| was_enrolled) {
+        let stopped = || format!("export {order} was stored, but the agent is not applying it");
+        let term = site.active_term().await.with_context(stopped)?;
+        running.resume_sessions_at(position);
+        running.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
+        for command in [Command::Rules(Box::new(rules)), Command::Desired(Box::new(change), orphaned)] {
+            term.commands.send(command).await.ok().with_context(stopped)?;
+        }
+    }
+    Ok(ImportOutcome { changes, is_agent_running: site.running.is_some() })
+}
+
+impl RunningAgent {
+    /// Sets the position that the paused uplink reports to a hub when it starts again.
+    fn resume_sessions_at(&self, position: Position) {
+        self.terms.send_if_modified(|term| {
+            if let Some(term) = term {
+                term.position = position;
+            }
+            // It is still the same term, so subscribers are not notified.
+            false
+        });
+    }
+}
+
+async fn verify(site: &Site, record: &IdentityRecord, offered: &OfferedIndex) -> anyhow::Result<SiteIndex> {
+    if let Some(revocation) = record.revocation {
+        bail!("cannot import: {revocation}");
+    }
+    let roots = record.enrolled.as_ref().map(|enrolled| TrustBundle::from_pem(&enrolled.roots)).transpose()?;
+    let pin = [&offered.root_pin, &site.config.root_pin, &record.root_pin].into_iter().flatten().next();
+    let anchor = match (&roots, pin) {
+        (Some(roots), _) => Anchor::Roots(roots),
+        (None, Some(pin)) => Anchor::Pin(pin.parse()?),
+        (None, None) => bail!(
+            "cannot verify the first export without the pin of the hub's root certificate: pass --root-pin with the \
+             value from `windlass cluster add NAME --air-gapped`"
+        ),
+    };
+    let stored = site.checkpoint.run(|disk| Ok((disk.restore()?.newest_position(), disk.last_import()?)));
+    let (position, last) = stored.await?;
+    let cluster_uid = record.enrolled.as_ref().map(|enrolled| enrolled.cluster_uid.as_str());
+    let mut imported = last.filter(|last| Some(last.cluster_uid.as_str()) == cluster_uid).map(|last| last.order);
+    if let Some(order) = imported.as_mut().filter(|_| position == Position::default()) {
+        // The stored desired state was damaged or discarded, so the last export may restore it.
+        order.sequence = order.sequence.saturating_sub(1);
+    }
+    let (agent_key, desired) = (Digest(record.key()?.public().digest()), (position.epoch, position.generation));
+    Ok(SiteIndex::verify(&offered.text, &export::Site { anchor, agent_key, cluster_uid, imported, desired })?)
+}
+
+/// Checks that updates are not on hold, and that a running agent would apply the export.
+async fn check_ready(site: &Site, record: &IdentityRecord) -> anyhow::Result<()> {
+    if let Some(hold) = site.hold.load().await? {
+        bail!("cannot import: {}; run `windlass-agent resume` first", hold.message());
+    }
+    if site.running.is_some() && record.enrolled.is_some() {
+        site.active_term().await.context("cannot import")?;
+    }
+    Ok(())
+}
+
+/// Enrols the agent with an index, or updates its roots and hub addresses.
+fn adopt_trust(record: &mut IdentityRecord, index: &SiteIndex) -> anyhow::Result<()> {
+    record.enrolled.get_or_insert_with(|| AgentEnrolment {
+        cluster: index.cluster.clone(),
+        cluster_uid: index.cluster_uid.clone(),
+        // The agent requests a certificate when it first connects to a hub.
+        chain: String::new(),
+        roots: String::new(),
+        hubs: Vec::new(),
+    });
+    (record.requested_cluster, record.root_pin) = (None, None);
+    Ok(record.trust(index.roots.clone(), index.hubs.clone())?)
+}
+
+fn desired_change(index: SiteIndex) -> DesiredChange {
+    let desired = index.desired;
+    DesiredChange {
+        epoch: desired.epoch,
+        to: desired.to,
+        assignments: desired.assignments.into_iter().map(|it| (it.application.clone(), it)).collect(),
+        tombstones: desired.tombstones,
+        known: Some(desired.known.into_iter().flatten().collect()),
+        content: index.blobs.into_keys().chain(index.omitted).collect(),
+        ..DesiredChange::default()
+    }
+}
