@@ -7,7 +7,7 @@ use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use windlass_engine::writer::Writer;
 use windlass_metrics::MetricsListener;
-use windlass_transport::endpoint::{Dialer, Tuning};
+use windlass_transport::endpoint::{Dialer, TcpFallback, Tuning};
 
 use crate::{
     checkpoint::Checkpoint,
@@ -103,7 +103,8 @@ async fn assemble(
     let ungated = Arc::clone(&port);
     // From here on, every write except to the Lease and the identity Secret requires a write permit.
     let port: Arc<dyn ClusterPort> = Arc::new(GatedCluster::new(port, writer.clone()));
-    let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?;
+    let dialer = Dialer::bind(Tuning::pinging_after(Limits::seconds(config.limits.keep_alive_seconds)))?
+        .with_tcp_fallback(TcpFallback::default());
     let hold = HoldKeeper::new(&place);
     let uplink = Uplink::new(config.clone(), Arc::clone(&place), Arc::clone(&port), checkpoint.clone(), writer.clone());
     let (time, current) = (SharedTime::start(), watch::Sender::default());

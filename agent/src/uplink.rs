@@ -251,7 +251,7 @@ impl Uplink {
                 break;
             }
             if matches!(next, NextAttempt::Wait | NextAttempt::Reset) {
-                let delay = backoff.next_delay(self.number());
+                let delay = backoff.next_round_delay(self.number(), hubs.len());
                 tracing::debug!(seconds = delay.as_secs_f32(), "waiting before reconnecting to a hub");
                 sleep(delay).await;
             }
@@ -292,6 +292,10 @@ impl Uplink {
                 NextAttempt::Leave
             }
             SessionEnd::Repair => NextAttempt::Again,
+            SessionEnd::Failed { error, .. } if close_reason(&error) == Some(&Closed::QuicAvailable) => {
+                tracing::info!(hub, "the hub is reachable over QUIC again; reconnecting");
+                NextAttempt::Again
+            }
             SessionEnd::Failed { error, connected } => {
                 tracing::warn!(hub, error = format!("{error:#}"), "the connection to the hub failed; retrying");
                 if let Some(CheckpointError::Store { .. }) = error.downcast_ref() {
@@ -423,7 +427,11 @@ impl Uplink {
 
 /// Returns whether a session failed because the connection to the hub timed out.
 fn is_timeout(error: &anyhow::Error) -> bool {
-    error.chain().any(|cause| matches!(cause.downcast_ref::<Closed>(), Some(Closed::TimedOut)))
+    close_reason(error) == Some(&Closed::TimedOut)
+}
+
+fn close_reason(error: &anyhow::Error) -> Option<&Closed> {
+    error.chain().find_map(|cause| cause.downcast_ref::<Closed>())
 }
 
 /// Connects to a hub with the agent's certificate, and fails if that takes longer than `within`.
@@ -441,13 +449,13 @@ async fn connect(dialer: &Dialer, hub: &str, record: &IdentityRecord, within: Du
 const INCARNATION_SPREAD: u64 = 1_000;
 /// The timeout for storing a new incarnation number.
 const STORE_DEADLINE: Duration = Duration::from_secs(2);
-/// The time allowed for a hub to send its hello message after the handshake.
+/// The time allowed for a hub to send its hello message after the handshake, on a fast link.
 const HELLO_DEADLINE: Duration = Duration::from_secs(15);
-/// The connection timeout for probes, and for the first round of attempts if there are several hubs.
+/// The connection timeout for the first round of attempts if there are several hubs.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(3);
-/// The connection timeout for later attempts. It exceeds the dialer's own timeouts, so that all addresses of a host
-/// name are tried.
-const LATER_ATTEMPT: Duration = Duration::from_secs(40);
+/// The connection timeout for all other attempts. It leaves time for every address of a host name, for the TCP
+/// fallback, and for a handshake on a slow link.
+const LATER_ATTEMPT: Duration = Duration::from_secs(90);
 
 #[cfg(test)]
 mod tests {

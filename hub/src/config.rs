@@ -26,7 +26,7 @@ pub(crate) use self::network::reachable;
 pub use self::{
     backup::{BackupSettings, S3Credentials, S3Settings},
     limits::Limits,
-    network::{ApiSettings, CertificatePaths},
+    network::{AgentsTcp, ApiSettings, CertificatePaths},
     schedule::{Schedule, ScheduleError},
 };
 
@@ -44,7 +44,7 @@ pub struct Flags {
     /// Directory in which this hub stores its data.
     #[arg(long, env = "WINDLASS_HUB_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Address to listen on for agents, UDP [default: 0.0.0.0:7443].
+    /// Address to listen on for agents, UDP and TCP [default: 0.0.0.0:7443].
     #[arg(long, env = "WINDLASS_HUB_LISTEN_AGENTS", value_name = "ADDR")]
     pub listen_agents: Option<SocketAddr>,
     /// Address to listen on for API requests, TCP [default: 0.0.0.0:7443].
@@ -114,6 +114,7 @@ pub enum LogFormat {
 struct File {
     data: Option<PathBuf>,
     listen_agents: Option<SocketAddr>,
+    listen_agents_tcp: Option<String>,
     listen_api: Option<SocketAddr>,
     listen_metrics: Option<SocketAddr>,
     listen_http: Option<SocketAddr>,
@@ -171,6 +172,8 @@ pub struct Config {
     pub data: PathBuf,
     /// The UDP address to listen on for agents.
     pub listen_agents: SocketAddr,
+    /// The place at which agents that cannot use UDP connect.
+    pub listen_agents_tcp: AgentsTcp,
     /// The TCP address to listen on for API requests.
     pub listen_api: SocketAddr,
     /// The TCP address to serve metrics on, or `None` if they are off.
@@ -304,6 +307,7 @@ impl Config {
         let (backup, backup_s3) = backup::resolve(file.backup)?;
         Ok(Self {
             listen_agents: network.listen_agents,
+            listen_agents_tcp: network.listen_agents_tcp,
             listen_api: network.listen_api,
             listen_metrics: flags.listen_metrics.or(file.listen_metrics),
             metrics: file.metrics.resolve()?,

@@ -21,7 +21,7 @@ use crate::{
     identity::IdentityRecord,
 };
 
-/// The timeout for the response to an enrolment request. The hub closes unauthenticated connections after 5 s.
+/// The timeout for the response to an enrolment request on a fast link. The hub has the same limit.
 const REPLY_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The timeout for API discovery before enrolment. If it expires, the agent enrols anyway and waits for the cluster
@@ -165,7 +165,7 @@ pub(super) async fn exchange(
     send.send(&StreamOpen::Enrol).await?;
     send.send(request).await?;
     let reply = receive
-        .recv_within::<EnrolReply>(REPLY_DEADLINE)
+        .recv_within::<EnrolReply>(connection.scaled_timeout(REPLY_DEADLINE))
         .await?
         .context("the hub closed the connection without responding to the enrolment request")?;
     connection.close(CloseCode::DONE, "done");

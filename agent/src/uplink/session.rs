@@ -171,7 +171,8 @@ impl Session<'_> {
         self.resume_download().await?;
         let clock = Clock::start();
         let shared = Arc::clone(&self.uplink.shared);
-        let hello_by = Instant::now() + HELLO_DEADLINE;
+        let hello_timeout = self.connection.scaled_timeout(HELLO_DEADLINE);
+        let hello_by = Instant::now() + hello_timeout;
         let port = Arc::clone(&self.uplink.port);
         let ask = || {
             let port = Arc::clone(&port);
@@ -214,7 +215,7 @@ impl Session<'_> {
                     self.machine.handle_timeout(clock.now());
                 }
                 () = sleep_until(hello_by), if !self.connected => {
-                    return Err(anyhow!("the hub completed the TLS handshake but did not start the session within {} s", HELLO_DEADLINE.as_secs()));
+                    return Err(anyhow!("the hub completed the TLS handshake but did not start the session within {} s", hello_timeout.as_secs()));
                 }
                 answer = &mut facts, if self.connected && !facts_known => {
                     facts_known = true;
@@ -404,6 +405,7 @@ impl Session<'_> {
     /// to determine when an old root can be removed.
     async fn send_facts(&mut self) -> anyhow::Result<()> {
         let Some(mut facts) = self.uplink.facts.clone() else { return Ok(()) };
+        json::set(&mut facts, &["transport"], self.connection.transport().to_string().into());
         json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
         // Send the list even if it is empty, because its presence shows that this agent supports checks.
         let endpoints: Vec<&str> = self.uplink.config.endpoints.keys().map(String::as_str).collect();

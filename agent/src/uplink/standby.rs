@@ -17,7 +17,7 @@ use windlass_transport::{
 };
 
 use super::{
-    FIRST_ATTEMPT, HELLO_DEADLINE, SOFTWARE, Uplink, connect,
+    HELLO_DEADLINE, LATER_ATTEMPT, SOFTWARE, Uplink, connect,
     renew::{RenewalResult, is_expired, is_untrusted},
     round::round,
     session::open,
@@ -177,12 +177,12 @@ impl Uplink {
 
 /// Sends a hello message with incarnation zero, which marks it as a probe, and returns the hub's first response.
 async fn probe(dialer: &Dialer, hub: &str, record: &IdentityRecord) -> anyhow::Result<HubControl> {
-    let connection = connect(dialer, hub, record, FIRST_ATTEMPT).await?;
+    let connection = connect(dialer, hub, record, LATER_ATTEMPT).await?;
     let (mut send, mut receive) = open(&connection, StreamOpen::Control).await?;
     // A hub reads the hello only after all streams of a session are open.
     let _streams = (open(&connection, StreamOpen::Blobs).await?, open(&connection, StreamOpen::Receipts).await?);
     send.send(&AgentControl::Hello { hello: handshake::hello(SOFTWARE), incarnation: Incarnation::ZERO }).await?;
-    let response = receive.recv_within::<HubControl>(HELLO_DEADLINE).await?;
+    let response = receive.recv_within::<HubControl>(connection.scaled_timeout(HELLO_DEADLINE)).await?;
     connection.close(CloseCode::DONE, "done");
     response.context("the hub closed the control stream of the agent's connection")
 }

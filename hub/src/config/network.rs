@@ -29,9 +29,19 @@ pub struct CertificatePaths {
     pub key: PathBuf,
 }
 
+/// The TCP address for agents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentsTcp {
+    /// The address and port number of the UDP listener.
+    LikeUdp,
+    At(SocketAddr),
+    Off,
+}
+
 /// The validated addresses of a hub. See [`super::Config`] for the meaning of the fields.
 pub(super) struct Network {
     pub(super) listen_agents: SocketAddr,
+    pub(super) listen_agents_tcp: AgentsTcp,
     pub(super) listen_api: SocketAddr,
     pub(super) listen_peers: SocketAddr,
     pub(super) advertise: Vec<String>,
@@ -57,12 +67,26 @@ pub(super) fn resolve(flags: &Flags, file: &File) -> Result<Network, ConfigError
     };
     Ok(Network {
         listen_agents: listen(flags.listen_agents.or(file.listen_agents), DEFAULT_PORT),
+        listen_agents_tcp: agents_tcp(file.listen_agents_tcp.as_deref())?,
         listen_api: listen(flags.listen_api.or(file.listen_api), DEFAULT_PORT),
         listen_peers,
         advertise_peers: for_peers.or_else(|| default_peer_address(listen_peers, &advertise)),
         advertise,
         api,
     })
+}
+
+fn agents_tcp(value: Option<&str>) -> Result<AgentsTcp, ConfigError> {
+    match value {
+        None => Ok(AgentsTcp::LikeUdp),
+        Some("off") => Ok(AgentsTcp::Off),
+        Some(address) => address.parse().map(AgentsTcp::At).map_err(|_| ConfigError::Value {
+            name: "listen_agents_tcp",
+            message: format!(
+                "expected an IP address with a port, such as 0.0.0.0:7445, or \"off\", but got {address:?}"
+            ),
+        }),
+    }
 }
 
 /// Returns `preferred`, or `fallback` if `preferred` is empty.

@@ -19,12 +19,14 @@ use windlass_transport::{endpoint::Connection, identity::SubjectKey};
 
 use super::{CLOSE_TIMEOUT, Gateway};
 
-/// The time limit for an unauthenticated connection. Enrolment needs only one round trip, and idle connections must not
-/// occupy slots.
+/// The time limit for an unauthenticated connection on a fast link. Enrolment needs only one round trip, and idle
+/// connections must not occupy slots.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 pub(super) async fn serve(gateway: &Gateway, connection: &Connection) -> anyhow::Result<()> {
-    tokio::time::timeout(DEADLINE, exchange(gateway, connection)).await.context("enrolment timed out")?
+    tokio::time::timeout(connection.scaled_timeout(DEADLINE), exchange(gateway, connection))
+        .await
+        .context("enrolment timed out")?
 }
 
 async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<()> {
@@ -76,7 +78,7 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
     sender.send(&reply).await?;
     sender.finish().await?;
     // Wait for the reply to be delivered before the connection is closed.
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, sender.delivered()).await;
+    let _ = tokio::time::timeout(connection.scaled_timeout(CLOSE_TIMEOUT), sender.delivered()).await;
     Ok(())
 }
 

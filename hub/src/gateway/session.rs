@@ -133,7 +133,7 @@ pub(super) async fn serve(
     force: CancellationToken,
 ) -> anyhow::Result<()> {
     let registration = gateway.registry.register(cluster);
-    let (mut streams, blobs) = tokio::time::timeout(OPEN_DEADLINE, open(connection))
+    let (mut streams, blobs) = tokio::time::timeout(connection.scaled_timeout(OPEN_DEADLINE), open(connection))
         .await
         .context("timed out waiting for the agent to open its streams")??;
     let left = Duration::from_secs(identity.not_after_unix.saturating_sub(gateway.replica.time_of_day().as_secs()))
@@ -176,7 +176,7 @@ pub(super) async fn serve(
         gateway.outbox.disconnected(cluster, incarnation);
     }
     let _ = streams.control.finish().await;
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, streams.control.delivered()).await;
+    let _ = tokio::time::timeout(connection.scaled_timeout(CLOSE_TIMEOUT), streams.control.delivered()).await;
     result
 }
 

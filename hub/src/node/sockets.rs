@@ -13,7 +13,11 @@ use windlass_transport::{
     https::{ClientAuthority, HttpsLimits, HttpsListener, OWN_SERVER_NAME, PlainListener},
 };
 
-use crate::{admin_access::request_own_certificate, config::Config, custom_certificate::CertificateKeeper};
+use crate::{
+    admin_access::request_own_certificate,
+    config::{AgentsTcp, Config},
+    custom_certificate::CertificateKeeper,
+};
 
 /// The bound listeners of a hub, before they are served.
 pub(super) struct Sockets {
@@ -33,7 +37,7 @@ impl Sockets {
         let mut limits = ListenerLimits { connections: config.limits.sessions, ..ListenerLimits::default() };
         limits.unauthenticated.connections = config.limits.strangers;
         limits.restart_key = Some(restart_key(&store));
-        let agents = Listener::bind(config.listen_agents, &tls, limits)
+        let mut agents = Listener::bind(config.listen_agents, &tls, limits)
             .with_context(|| format!("cannot listen for agents on {}/udp", config.listen_agents))?;
         let clients = config.client_ca_file.as_ref().map(|file| {
             let told = || format!("cannot use client_ca_file {}", file.display());
@@ -42,10 +46,37 @@ impl Sockets {
         let clients = clients.transpose()?.unwrap_or_default();
         let https = HttpsListener::bind_for(config.listen_api, &tls, HttpsLimits::default(), clients)
             .with_context(|| format!("cannot listen for the API on {}/tcp", config.listen_api))?;
+        listen_for_agents_over_tcp(config, &mut agents, &https)?;
         let certificate = config.api.certificate.as_ref().map(|paths| CertificateKeeper::load(paths, https.control()));
         let certificate = certificate.transpose()?.map(Arc::new);
         request_own_certificate(config)?;
         Ok(Self { agents, https, http: bind_plain(config)?, certificate, names })
+    }
+}
+
+/// Accepts agents over TCP, on the API's socket if both have the same port.
+fn listen_for_agents_over_tcp(config: &Config, agents: &mut Listener, https: &HttpsListener) -> anyhow::Result<()> {
+    let address = match config.listen_agents_tcp {
+        AgentsTcp::Off => return Ok(()),
+        AgentsTcp::At(address) => address,
+        AgentsTcp::LikeUdp => agents.local_address()?,
+    };
+    let api = https.local_address();
+    if api.port() == address.port() && (api.ip() == address.ip() || api.ip().is_unspecified()) {
+        https.control().share_with(agents.control(), address.ip());
+        return Ok(());
+    }
+    match agents.listen_tcp(address) {
+        Ok(_) => Ok(()),
+        // A hub that has only configured UDP must start although another socket has that port number on TCP.
+        Err(error) if config.listen_agents_tcp == AgentsTcp::LikeUdp => {
+            tracing::warn!(
+                error = format!("{:#}", anyhow::Error::from(error)),
+                "agents cannot fall back to TCP; set listen_agents_tcp to a free address, or to \"off\""
+            );
+            Ok(())
+        }
+        Err(error) => Err(error).with_context(|| format!("cannot listen on {address}/tcp (listen_agents_tcp)")),
     }
 }
 

@@ -1,24 +1,32 @@
-//! QUIC endpoints: their limits, their tuning, and the reasons why a connection closes.
+//! Endpoints for QUIC and its TCP fallback: their limits, their tuning, and the reasons why a connection closes.
 //!
 //! [`Listener`] accepts [`Connection`]s and [`Dialer`] opens them. Every limit is a documented field in this module.
 //! 0-RTT is never offered, because commands must not be replayable.
 
 mod connection;
 mod dialer;
+mod fallback;
+mod link;
 mod listener;
+mod outage;
 mod restart;
 mod socket;
+mod tcp;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use quinn::{IdleTimeout, TransportConfig, VarInt};
+use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use socket2::Socket;
 
 pub(crate) use connection::UnauthenticatedAllowance;
 pub use connection::{Connection, Peer};
 pub use dialer::{DialError, Dialer};
+pub use fallback::TcpFallback;
+pub use link::Transport;
+pub(crate) use link::{Link, ReceiveHalf, SendHalf};
 pub use listener::{Listener, ListenerControl, ListenerStats};
 pub use restart::RestartKey;
+pub use tcp::connect::TunnelError;
 
 use crate::identity::IdentityError;
 pub use crate::tls::{ClientTls, ExpectedHub, PeerAdmission, Protocol, ServerTls, Trust};
@@ -88,6 +96,9 @@ pub struct Tuning {
     pub socket_buffer: usize,
     /// Whether to use UDP generic segmentation offload (GSO).
     pub segmentation_offload: SegmentationOffload,
+    /// Whether to search for a packet size above 1,200 bytes. The search costs several large packets per connection,
+    /// which pays off only for bulk transfers.
+    pub mtu_discovery: bool,
     /// The frame size limit and timeouts for all streams.
     pub frames: FrameLimits,
 }
@@ -105,6 +116,7 @@ impl Default for Tuning {
             send_window: 4 * 1024 * 1024,
             socket_buffer: 4 * 1024 * 1024,
             segmentation_offload: SegmentationOffload::On,
+            mtu_discovery: false,
             frames: FrameLimits::default(),
         }
     }
@@ -131,6 +143,7 @@ impl Tuning {
             .receive_window(VarInt::from_u32(self.connection_window))
             .send_window(u64::from(self.send_window))
             .datagram_receive_buffer_size(None)
+            .mtu_discovery_config(self.mtu_discovery.then(MtuDiscoveryConfig::default))
             .enable_segmentation_offload(self.segmentation_offload == SegmentationOffload::On);
         Ok(transport)
     }
@@ -170,10 +183,9 @@ const LISTENER_IDLE: Duration = Duration::from_secs(30);
 pub struct FrameLimits {
     /// The maximum payload size in bytes, for sent and received frames.
     pub frame: usize,
-    /// The time allowed to receive a frame, starting at its first byte. Idle time between frames is unlimited. For
-    /// comparison, 256 KiB take 52 s at 40 kbit/s.
+    /// The time without progress after which receiving a frame fails. Idle time between frames is unlimited.
     pub receive_deadline: Duration,
-    /// The time allowed to write one frame to the connection's send buffer.
+    /// The time without progress after which writing a frame to the connection's send buffer fails.
     pub send_deadline: Duration,
     /// How long to wait for the peer to allow another stream.
     pub open_deadline: Duration,
@@ -197,7 +209,8 @@ pub struct UnauthenticatedLimits {
     pub bytes: u32,
     /// The maximum payload size in bytes of a frame that is sent to the peer.
     pub response_bytes: usize,
-    /// The time after the handshake at which the connection is closed.
+    /// The time after the handshake at which the connection is closed. A slow link gets up to a minute, while less than
+    /// half of the allowed connections are in use.
     pub lifetime: Duration,
     /// The maximum number of concurrent unauthenticated connections. Further ones are closed immediately.
     pub connections: usize,
@@ -228,7 +241,7 @@ pub struct ListenerLimits {
     /// The maximum number of connection attempts that wait for a handshake slot. Further attempts are refused, and
     /// retry after their backoff.
     pub waiting: usize,
-    /// The time allowed for a handshake.
+    /// The time allowed for a handshake. It gets up to a minute while less than half of the slots are in use.
     pub handshake_timeout: Duration,
     /// The key for QUIC stateless resets. If it is set, peers notice a restart of this process immediately instead of
     /// after the idle timeout.
@@ -311,10 +324,19 @@ pub enum Closed {
     /// port.
     #[error("the server uses a different protocol on this port; check the port (agents: 7443/udp, hubs: 7444/udp)")]
     OtherProtocol,
-    /// Any other QUIC error.
+    /// The TLS server on the TCP port does not speak the agents' protocol.
+    #[error(
+        "the server does not accept agents on this TCP port; upgrade the hub, or pass TLS through to its TCP port for \
+         agents"
+    )]
+    NoTcpFallback,
+    /// This process closed a TCP connection, because the hub is now reachable over QUIC. Dial again immediately.
+    #[error("the TCP connection was closed because QUIC works again")]
+    QuicAvailable,
+    /// Any other error of QUIC, TLS or TCP.
     #[error("connection failed: {reason}")]
     Transport {
-        /// The error message from quinn.
+        /// The underlying error message.
         reason: String,
     },
 }

@@ -2,7 +2,7 @@
 //! a CA is configured.
 //!
 //! This module provides byte streams; the hub's API server implements HTTP on top of them. Handshakes are limited in
-//! number and duration, so idle connections cannot accumulate.
+//! number and duration, so idle connections cannot accumulate. Agents can share the port: ALPN identifies them.
 
 mod clients;
 mod custom;
@@ -10,23 +10,22 @@ mod plain;
 
 use std::{
     fmt, io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::Pin,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, OnceLock, PoisonError, RwLock},
     task::{Context, Poll},
     time::Duration,
 };
 
-use rustls::ServerConfig;
-use socket2::{SockRef, TcpKeepalive};
+use rustls::{ServerConfig, server::Acceptor};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     task::{JoinHandle, JoinSet},
-    time::{sleep, timeout},
+    time::{Instant, timeout_at},
 };
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 use self::custom::{CertificateResolver, CustomSlot};
 pub use self::{
@@ -35,15 +34,9 @@ pub use self::{
     plain::PlainListener,
 };
 use crate::{
-    endpoint::{EndpointError, ServerTls},
-    sockets::{canonical, tcp_listener},
+    endpoint::{EndpointError, ListenerControl, ServerTls},
+    sockets::{accept_tcp, tcp_listener},
 };
-
-/// The delay after a failed `accept`. The usual cause is a temporary shortage of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// The idle time before the kernel sends TCP keep-alive probes. These detect dead clients on long-running watches.
-const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The connection and handshake limits of an HTTPS listener.
 #[derive(Debug, Clone)]
@@ -78,6 +71,7 @@ pub struct HttpsControl {
     config: Arc<RwLock<Arc<ServerConfig>>>,
     clients: ClientAuthority,
     custom: CustomSlot,
+    agents: Arc<OnceLock<(ListenerControl, IpAddr)>>,
 }
 
 /// One connection of an API client. Counts against [`HttpsLimits::connections`] until it is dropped.
@@ -125,7 +119,7 @@ impl HttpsListener {
     ) -> Result<Self, EndpointError> {
         let custom = CustomSlot::default();
         let config = Arc::new(RwLock::new(server_config(tls, &clients, &custom)?));
-        let control = HttpsControl { config, clients, custom };
+        let control = HttpsControl { config, clients, custom, agents: Arc::default() };
         let failed = |source| EndpointError::Bind { address, source };
         let listener = tcp_listener(address).map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
@@ -171,6 +165,18 @@ impl HttpsControl {
     /// Serves `certificate` in new handshakes that request one of its names.
     pub fn set_custom_certificate(&self, certificate: CustomCertificate) {
         *self.custom.write().unwrap_or_else(PoisonError::into_inner) = Some(certificate);
+    }
+
+    /// Passes clients that connect to `address` and request the agents' protocol to `agents`, whose certificates and
+    /// limits then apply. `address` may be a wildcard. Only the first call has an effect.
+    pub fn share_with(&self, agents: ListenerControl, address: IpAddr) {
+        self.agents.get_or_init(|| (agents, address));
+    }
+
+    /// Returns the listener for agents, if it shares the port at the local address `local`.
+    fn agents_at(&self, local: SocketAddr) -> Option<&ListenerControl> {
+        let (agents, address) = self.agents.get()?;
+        (address.is_unspecified() || address.to_canonical() == local.ip().to_canonical()).then_some(agents)
     }
 
     fn current(&self) -> Arc<ServerConfig> {
@@ -233,19 +239,6 @@ fn server_config(
     Ok(Arc::new(config))
 }
 
-/// Waits for the next TCP connection. Cancel-safe.
-async fn accept_tcp(listener: &TcpListener) -> (TcpStream, SocketAddr) {
-    loop {
-        match listener.accept().await {
-            Ok((tcp, remote)) => return (tune(tcp), canonical(remote)),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a TCP connection on the API port; retrying");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-}
-
 /// Accepts connections until the listener is dropped. While a limit is reached, new clients wait in the kernel's
 /// backlog or are refused by the kernel.
 async fn admit(
@@ -266,11 +259,19 @@ async fn admit(
             return;
         };
         let (tcp, remote) = accept_tcp(&listener).await;
-        let acceptor = TlsAcceptor::from(control.current());
-        let within = limits.handshake_timeout;
-        let accepted = accepted.clone();
+        let (control, accepted) = (control.clone(), accepted.clone());
+        let deadline = Instant::now() + limits.handshake_timeout;
         handshakes.spawn(async move {
-            match timeout(within, acceptor.accept(tcp)).await {
+            let agents = tcp.local_addr().ok().and_then(|local| control.agents_at(local));
+            let Ok(Ok(start)) = timeout_at(deadline, LazyConfigAcceptor::new(Acceptor::default(), tcp)).await else {
+                tracing::debug!(%remote, "an API client did not start a TLS handshake");
+                return;
+            };
+            if let Some(agents) = agents.filter(|agents| agents.is_requested_by(&start)) {
+                drop((place, slot));
+                return Box::pin(agents.adopt(start, remote)).await;
+            }
+            match timeout_at(deadline, start.into_stream(control.current())).await {
                 Ok(Ok(stream)) => {
                     let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                     let certificate = leaf.and_then(|leaf| ClientCertificate::read(leaf)).map(Arc::new);
@@ -284,15 +285,4 @@ async fn admit(
             drop(slot);
         });
     }
-}
-
-/// Enables TCP_NODELAY, so small responses are sent immediately, and keep-alive, so dead clients are detected. A
-/// failure is only logged.
-fn tune(tcp: TcpStream) -> TcpStream {
-    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE);
-    let tuned = tcp.set_nodelay(true).and_then(|()| SockRef::from(&tcp).set_tcp_keepalive(&keepalive));
-    if let Err(error) = tuned {
-        tracing::debug!(%error, "cannot enable TCP_NODELAY and keep-alive on a connection");
-    }
-    tcp
 }

@@ -1,8 +1,8 @@
 //! QUIC and TLS for Windlass. This crate wraps quinn, rustls, tokio-rustls, rcgen and x509-parser for the other crates.
 //!
 //! - [`identity`]: the trust domain, its certificates, and the identity in a peer's certificate.
-//! - [`endpoint`]: the QUIC listener and dialer, with mutual TLS and resource limits.
-//! - [`stream`]: sends [`windlass_protocol::codec`] frames over QUIC streams, with timeouts and size limits.
+//! - [`endpoint`]: the listener and dialer, with mutual TLS, resource limits, and a fallback from QUIC to TCP.
+//! - [`stream`]: sends [`windlass_protocol::codec`] frames over streams, with timeouts and size limits.
 //! - [`https`]: TLS over TCP for the API.
 //! - [`root`]: fetches a hub's root certificate, given its pin.
 //! - [`servers`]: TLS client configuration for third-party servers.

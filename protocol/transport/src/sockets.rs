@@ -6,14 +6,24 @@
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, UdpSocket},
+    time::Duration,
 };
 
 use rustix::io::Errno;
-use socket2::{Domain, Socket, Type};
-use tokio::net::TcpListener;
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    time::sleep,
+};
 
 /// The number of connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
+
+/// The delay after a failed `accept`. The usual cause is a temporary shortage of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The idle time before the kernel sends TCP keep-alive probes. These detect dead clients on long-running watches.
+const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Returns a listening TCP socket. Must be called inside a tokio runtime.
 pub fn tcp_listener(address: SocketAddr) -> io::Result<TcpListener> {
@@ -23,6 +33,30 @@ pub fn tcp_listener(address: SocketAddr) -> io::Result<TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
+}
+
+/// Waits for the next TCP connection. Cancel-safe.
+pub(crate) async fn accept_tcp(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((tcp, remote)) => return (tune(tcp), canonical(remote)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a TCP connection; retrying");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Enables TCP_NODELAY, so small responses are sent immediately, and keep-alive, so dead clients are detected. A
+/// failure is only logged.
+fn tune(tcp: TcpStream) -> TcpStream {
+    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE);
+    let tuned = tcp.set_nodelay(true).and_then(|()| SockRef::from(&tcp).set_tcp_keepalive(&keepalive));
+    if let Err(error) = tuned {
+        tracing::debug!(%error, "cannot enable TCP_NODELAY and keep-alive on a connection");
+    }
+    tcp
 }
 
 /// Returns a bound, non-blocking UDP socket.

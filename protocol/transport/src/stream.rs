@@ -1,7 +1,9 @@
-//! Sends and receives frames over QUIC streams, with size limits and timeouts.
+//! Sends and receives frames over the streams of a connection, with size limits and timeouts.
 //!
 //! Each stream is ordered and independent, so a stalled stream never blocks another. Both halves tolerate cancellation:
 //! a sender completes a partly sent frame before the next one, and a receiver keeps a partly received frame.
+//!
+//! A frame times out only if it makes no progress, so a large frame also arrives on a slow link.
 
 use std::{
     io,
@@ -20,7 +22,7 @@ use tokio::{
 use windlass_protocol::codec::{self, CodecError, FrameDecoder};
 
 use crate::{
-    endpoint::{CloseCode, Closed, FrameLimits, UnauthenticatedAllowance},
+    endpoint::{CloseCode, Closed, FrameLimits, Link, ReceiveHalf, SendHalf, UnauthenticatedAllowance},
     throttle::Throttle,
 };
 
@@ -48,9 +50,17 @@ pub enum StreamError {
     /// The operation timed out.
     #[error("{what} took longer than {after:?}")]
     Deadline {
-        /// The operation that timed out, such as "sending a frame".
+        /// The operation that timed out, such as "opening a stream".
         what: &'static str,
         /// The timeout that was exceeded.
+        after: Duration,
+    },
+    /// A frame made no progress.
+    #[error("{what} made no progress for {after:?}")]
+    Stalled {
+        /// The operation that stalled, such as "sending a frame".
+        what: &'static str,
+        /// The time without progress that is allowed.
         after: Duration,
     },
     /// This process has already finished, reset or stopped this half of the stream.
@@ -74,7 +84,8 @@ impl StreamError {
 /// receiver reports that frame as truncated.
 #[derive(Debug)]
 pub struct FrameSender {
-    stream: quinn::SendStream,
+    stream: SendHalf,
+    link: Link,
     limits: FrameLimits,
     /// The unsent remainder of a frame whose send was cancelled.
     pending: Bytes,
@@ -82,15 +93,15 @@ pub struct FrameSender {
 }
 
 impl FrameSender {
-    pub(crate) fn new(stream: quinn::SendStream, limits: FrameLimits, throttle: Throttle) -> Self {
-        Self { stream, limits, pending: Bytes::new(), throttle }
+    pub(crate) fn new(stream: SendHalf, link: Link, limits: FrameLimits, throttle: Throttle) -> Self {
+        Self { stream, link, limits, pending: Bytes::new(), throttle }
     }
 
     /// Sends one value as a frame. Returns when the frame is in the connection's send buffer, which may be before it is
     /// delivered.
     ///
     /// A value above the size limit is rejected before anything is sent, and the stream stays usable. If the frame
-    /// cannot be written within [`FrameLimits::send_deadline`], the stream is reset. If the call is cancelled, the
+    /// makes no progress for [`FrameLimits::send_deadline`], the stream is reset. If the call is cancelled, the
     /// frame may be partly sent. The next call sends the remainder first, so do not send the value again.
     pub async fn send<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), StreamError> {
         let frame = codec::encode(value, self.limits.frame)?;
@@ -119,16 +130,23 @@ impl FrameSender {
         while !self.pending.is_empty() {
             let allowed = self.throttle.admit(self.pending.len()).await;
             let slice = self.pending.slice(..allowed);
-            match timeout_at(deadline_in(after), self.stream.write(&slice)).await {
-                // There is no await between writing and advancing, so cancellation cannot cause bytes to be sent twice.
-                Ok(Ok(written)) => self.pending.advance(written),
-                Ok(Err(error)) => {
-                    self.pending = Bytes::new();
-                    return Err(write_error(error));
+            let mut stall = StallTimer::start(after, self.link.traffic().0);
+            let written = loop {
+                match timeout_at(stall.deadline, self.stream.write(&slice)).await {
+                    Ok(written) => break written,
+                    Err(_) if stall.extend(after, self.link.traffic().0) => {}
+                    Err(_) => {
+                        self.reset(CloseCode::DEADLINE);
+                        return Err(StreamError::Stalled { what: "sending a frame", after });
+                    }
                 }
-                Err(_) => {
-                    self.reset(CloseCode::DEADLINE);
-                    return Err(StreamError::deadline("sending a frame", after));
+            };
+            match written {
+                // There is no await between writing and advancing, so cancellation cannot cause bytes to be sent twice.
+                Ok(count) => self.pending.advance(count),
+                Err(error) => {
+                    self.pending = Bytes::new();
+                    return Err(error);
                 }
             }
         }
@@ -160,52 +178,47 @@ impl FrameSender {
     /// Signals that no more frames follow. The peer's `recv` then returns `None`.
     pub async fn finish(&mut self) -> Result<(), StreamError> {
         self.flush().await?;
-        self.stream.finish().map_err(|_| StreamError::Ended)
+        self.stream.finish()
     }
 
     /// Waits until the peer has acknowledged all data up to [`finish`](Self::finish), or has stopped the stream. Await
     /// it before closing a connection whose last frame must arrive. Cancel-safe.
     pub async fn delivered(&mut self) -> Result<(), StreamError> {
-        match self.stream.stopped().await {
-            Ok(None) => Ok(()),
-            Ok(Some(code)) => Err(StreamError::Stopped { code: CloseCode::of(code) }),
-            Err(quinn::StoppedError::ConnectionLost(error)) => Err(Closed::from(error).into()),
-            Err(quinn::StoppedError::ZeroRttRejected) => Err(StreamError::Ended),
-        }
+        self.stream.delivered().await
     }
 
     /// Aborts the stream and discards undelivered data. The peer receives [`StreamError::Reset`].
     pub fn reset(&mut self, code: CloseCode) {
         self.pending = Bytes::new();
-        // This fails only if the stream is already closed.
-        let _ = self.stream.reset(code.varint());
+        self.stream.reset(code);
     }
 
     /// Sets the send priority among the streams of the connection. Higher values are sent first; the default is 0.
     pub fn set_priority(&self, priority: i32) {
-        // This fails only if the stream is already closed.
-        let _ = self.stream.set_priority(priority);
+        self.stream.set_priority(priority);
     }
 }
 
 /// The receiving half of a stream. Dropping it signals the peer to stop sending.
 #[derive(Debug)]
 pub struct FrameReceiver {
-    stream: quinn::RecvStream,
+    stream: ReceiveHalf,
+    link: Link,
     limits: FrameLimits,
     decoder: FrameDecoder,
-    /// The deadline for receiving the rest of the current frame.
-    deadline: Option<Instant>,
+    /// The timer for the next bytes of a partly received frame.
+    stall: Option<StallTimer>,
     allowance: Option<Arc<UnauthenticatedAllowance>>,
 }
 
 impl FrameReceiver {
     pub(crate) fn new(
-        stream: quinn::RecvStream,
+        stream: ReceiveHalf,
+        link: Link,
         limits: FrameLimits,
         stranger: Option<Arc<UnauthenticatedAllowance>>,
     ) -> Self {
-        Self { stream, limits, decoder: FrameDecoder::new(limits.frame), deadline: None, allowance: stranger }
+        Self { stream, link, limits, decoder: FrameDecoder::new(limits.frame), stall: None, allowance: stranger }
     }
 
     /// Returns the next value, or `None` if the peer finished the stream between frames.
@@ -239,7 +252,7 @@ impl FrameReceiver {
             Ok(frame) => Ok(frame),
             Err(error) => {
                 let code = match error {
-                    StreamError::Deadline { .. } => CloseCode::DEADLINE,
+                    StreamError::Stalled { .. } => CloseCode::DEADLINE,
                     _ => CloseCode::LIMIT,
                 };
                 self.stop(code);
@@ -256,35 +269,35 @@ impl FrameReceiver {
 
     /// Signals the peer to stop sending. The peer receives [`StreamError::Stopped`].
     pub fn stop(&mut self, code: CloseCode) {
-        // This fails only if the stream is already closed.
-        let _ = self.stream.stop(code.varint());
+        self.stream.stop(code);
     }
 
     async fn read_frame(&mut self) -> Result<Option<Vec<u8>>, StreamError> {
         loop {
             if let Some(payload) = self.decoder.pop() {
-                self.deadline = None;
+                self.stall = None;
                 return Ok(Some(payload));
             }
             // Read only up to the end of the current frame, so that no part of the next one needs buffering.
-            let read = self.stream.read_chunk(self.decoder.wanted(), true);
-            let chunk = match self.deadline {
+            let read = self.stream.read_chunk(self.decoder.wanted());
+            let after = self.limits.receive_deadline;
+            let chunk = match &mut self.stall {
                 None => read.await,
-                Some(deadline) => timeout_at(deadline, read)
-                    .await
-                    .map_err(|_| StreamError::deadline("receiving a frame", self.limits.receive_deadline))?,
+                Some(stall) => match timeout_at(stall.deadline, read).await {
+                    Ok(chunk) => chunk,
+                    Err(_) if stall.extend(after, self.link.traffic().1) => continue,
+                    Err(_) => return Err(StreamError::Stalled { what: "receiving a frame", after }),
+                },
             };
-            let Some(chunk) = chunk.map_err(read_error)? else {
+            let Some(chunk) = chunk? else {
                 self.decoder.finish()?;
                 return Ok(None);
             };
             if let Some(stranger) = &self.allowance {
-                stranger.spend(chunk.bytes.len())?;
+                stranger.spend(chunk.len())?;
             }
-            self.decoder.push(&chunk.bytes)?;
-            if self.deadline.is_none() {
-                self.deadline = Some(deadline_in(self.limits.receive_deadline));
-            }
+            self.decoder.push(&chunk)?;
+            self.stall = Some(StallTimer::start(after, self.link.traffic().1));
         }
     }
 }
@@ -292,7 +305,7 @@ impl FrameReceiver {
 /// A reader for the raw bytes that follow the frames of a stream.
 #[derive(Debug)]
 pub struct Content<'a> {
-    stream: &'a mut quinn::RecvStream,
+    stream: &'a mut ReceiveHalf,
 }
 
 impl AsyncRead for Content<'_> {
@@ -301,33 +314,47 @@ impl AsyncRead for Content<'_> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        AsyncRead::poll_read(Pin::new(&mut *self.stream), context, buffer)
+        self.stream.poll_read(context, buffer)
     }
 }
 
 /// The number of bytes of raw content that are written to the connection at a time.
 const CONTENT_CHUNK: usize = 256 * 1024;
 
+/// The number of bytes in one timeout period that show that a connection carries more than keep-alive packets.
+const BUSY_BYTES: u64 = 8 * 1024;
+/// The maximum number of further timeout periods that a stream waits while its connection is busy.
+const EXTENSIONS_MAX: u32 = 10;
+
+/// The timeout for the next progress of a frame.
+///
+/// On a slow link, a stream can wait for long behind streams of a higher priority, or for flow control credit, which
+/// arrives in large steps. The timeout is therefore extended while the connection moves data in the same direction.
+#[derive(Debug)]
+struct StallTimer {
+    deadline: Instant,
+    /// The connection's byte counter at the start of the current period.
+    traffic: u64,
+    extensions: u32,
+}
+
+impl StallTimer {
+    fn start(period: Duration, traffic: u64) -> Self {
+        Self { deadline: deadline_in(period), traffic, extensions: 0 }
+    }
+
+    /// Starts another period if the connection was busy in the last one. Returns whether it did.
+    fn extend(&mut self, period: Duration, traffic: u64) -> bool {
+        let is_extended = traffic.saturating_sub(self.traffic) >= BUSY_BYTES && self.extensions < EXTENSIONS_MAX;
+        if is_extended {
+            *self = Self { extensions: self.extensions + 1, ..Self::start(period, traffic) };
+        }
+        is_extended
+    }
+}
+
 fn deadline_in(after: Duration) -> Instant {
     let now = Instant::now();
     // On overflow use one day, which is effectively no timeout.
     now.checked_add(after).unwrap_or_else(|| now + Duration::from_secs(24 * 60 * 60))
-}
-
-fn read_error(error: quinn::ReadError) -> StreamError {
-    match error {
-        quinn::ReadError::Reset(code) => StreamError::Reset { code: CloseCode::of(code) },
-        quinn::ReadError::ConnectionLost(error) => Closed::from(error).into(),
-        quinn::ReadError::ClosedStream | quinn::ReadError::IllegalOrderedRead | quinn::ReadError::ZeroRttRejected => {
-            StreamError::Ended
-        }
-    }
-}
-
-fn write_error(error: quinn::WriteError) -> StreamError {
-    match error {
-        quinn::WriteError::Stopped(code) => StreamError::Stopped { code: CloseCode::of(code) },
-        quinn::WriteError::ConnectionLost(error) => Closed::from(error).into(),
-        quinn::WriteError::ClosedStream | quinn::WriteError::ZeroRttRejected => StreamError::Ended,
-    }
 }

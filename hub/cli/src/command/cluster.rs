@@ -87,7 +87,7 @@ pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) 
             clusters.sort_by_cached_key(list::plain_name);
             let columns = Columns {
                 narrow: &["SERVER", "NAME", "VERSION", "STATUS", "MESSAGE", "PROJECT"],
-                wide: &["APPS", "GENERATION", "HUB", "SINCE", "LABELS"],
+                wide: &["APPS", "GENERATION", "HUB", "TRANSPORT", "SINCE", "LABELS"],
             };
             list::print(output, options.output, &columns, clusters, list::plain_name, row)
         }
@@ -114,9 +114,20 @@ fn row(cluster: &Value) -> Vec<String> {
         number(cluster, "assignments"),
         generation(cluster),
         number(cluster, "hub"),
+        transport(cluster).to_owned(),
         json::text(cluster, &["status", "lastTransitionTime"]).to_owned(),
         view::labels(json::at(cluster, &["metadata", "labels"])),
     ]
+}
+
+/// Returns the transport of the agent's connection, or an empty string without one. Agents that report no transport
+/// support only QUIC.
+fn transport(cluster: &Value) -> &str {
+    match json::text(cluster, &["status", "facts", "transport"]) {
+        _ if json::text(cluster, &["status", "phase"]) != "Connected" => "",
+        "" => "QUIC",
+        reported => reported,
+    }
 }
 
 async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Result<()> {

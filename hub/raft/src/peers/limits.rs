@@ -75,6 +75,7 @@ pub(super) fn tuning() -> Tuning {
         // connection fills them; a healthy one buffers very little.
         connection_window: STREAMS * STREAM_WINDOW,
         send_window: STREAMS * STREAM_WINDOW,
+        mtu_discovery: true,
         frames: FrameLimits {
             frame: PEER_FRAME_BYTES_MAX,
             receive_deadline: REQUEST_TIMEOUT,

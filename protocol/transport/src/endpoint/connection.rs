@@ -1,4 +1,4 @@
-//! A QUIC connection to an authenticated or unauthenticated peer.
+//! A connection to an authenticated or unauthenticated peer.
 //!
 //! Its streams are exposed as frame senders and receivers. A connection closes on [`Connection::close`], or when its
 //! last handle and its last stream are dropped.
@@ -17,7 +17,10 @@ use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
 use windlass_protocol::bandwidth::Bandwidth;
 
-use super::{CloseCode, Closed, FrameLimits, Tuning, UnauthenticatedLimits};
+use super::{
+    CloseCode, Closed, FrameLimits, Link, ReceiveHalf, SendHalf, Transport, Tuning, UnauthenticatedLimits,
+    link::scaled_timeout,
+};
 use crate::{
     identity::{IdentityError, PeerIdentity},
     stream::{FrameReceiver, FrameSender, StreamError},
@@ -34,10 +37,10 @@ pub enum Peer {
     Authenticated(PeerIdentity),
 }
 
-/// A QUIC connection. Clones share it.
+/// A connection over QUIC or TCP. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Connection {
-    inner: quinn::Connection,
+    inner: Link,
     peer: Arc<Peer>,
     /// The limits for received frames. The next field has the limits for sent frames.
     frames: FrameLimits,
@@ -49,7 +52,7 @@ pub struct Connection {
 /// The remaining stream and byte allowance of a peer without a certificate.
 #[derive(Debug)]
 pub(crate) struct UnauthenticatedAllowance {
-    connection: quinn::Connection,
+    connection: Link,
     stream_used: AtomicBool,
     bytes_left: AtomicU64,
 }
@@ -60,11 +63,22 @@ impl Connection {
         &self.peer
     }
 
+    #[must_use]
+    pub fn transport(&self) -> Transport {
+        self.inner.transport()
+    }
+
+    /// Returns the timeout for an exchange that gets `base` on a fast link. It adds 30 round trips, up to a minute in
+    /// total.
+    #[must_use]
+    pub fn scaled_timeout(&self, base: Duration) -> Duration {
+        scaled_timeout(base, self.rtt())
+    }
+
     /// Returns the peer's current address, which can change through QUIC connection migration.
     #[must_use]
     pub fn remote_address(&self) -> SocketAddr {
-        let address = self.inner.remote_address();
-        SocketAddr::new(address.ip().to_canonical(), address.port())
+        self.inner.remote_address()
     }
 
     /// Returns the current estimate of the round-trip time.
@@ -73,11 +87,10 @@ impl Connection {
         self.inner.rtt()
     }
 
-    /// Returns the numbers of UDP bytes sent and received so far.
+    /// Returns the numbers of bytes sent and received so far: UDP payloads, or the plaintext of TLS over TCP.
     #[must_use]
     pub fn traffic(&self) -> (u64, u64) {
-        let stats = self.inner.stats();
-        (stats.udp_tx.bytes, stats.udp_rx.bytes)
+        self.inner.traffic()
     }
 
     /// Sets or removes the limit for the rate at which all streams of the connection send together.
@@ -91,8 +104,7 @@ impl Connection {
         let after = self.frames.open_deadline;
         let (send, receive) = timeout(after, self.inner.open_bi())
             .await
-            .map_err(|_| StreamError::deadline("opening a stream", after))?
-            .map_err(Closed::from)?;
+            .map_err(|_| StreamError::deadline("opening a stream", after))??;
         Ok((self.sender(send), self.receiver(receive)))
     }
 
@@ -101,18 +113,19 @@ impl Connection {
         let after = self.frames.open_deadline;
         let send = timeout(after, self.inner.open_uni())
             .await
-            .map_err(|_| StreamError::deadline("opening a stream", after))?
-            .map_err(Closed::from)?;
+            .map_err(|_| StreamError::deadline("opening a stream", after))??;
         Ok(self.sender(send))
     }
 
     /// Waits for the peer to open a bidirectional stream. Cancel-safe. An unauthenticated peer may open only one, so a
     /// second call waits until the connection closes.
     pub async fn accept_bi(&self) -> Result<(FrameSender, FrameReceiver), StreamError> {
-        let (send, receive) = self.inner.accept_bi().await.map_err(Closed::from)?;
+        let (send, receive) = self.inner.accept_bi().await?;
         if let Some(stranger) = &self.allowance {
             // QUIC would allow a new stream whenever one ends, but an unauthenticated peer gets only one in total.
-            self.inner.set_max_concurrent_bi_streams(VarInt::from_u32(0));
+            if let Link::Quic(quic) = &self.inner {
+                quic.set_max_concurrent_bi_streams(VarInt::from_u32(0));
+            }
             if stranger.stream_used.swap(true, Ordering::AcqRel) {
                 stranger.close("a client without a certificate may open only one stream");
                 return Err(StreamError::Connection(Closed::Local));
@@ -123,34 +136,35 @@ impl Connection {
 
     /// Waits for the peer to open a unidirectional stream. Cancel-safe. An unauthenticated peer cannot open one.
     pub async fn accept_uni(&self) -> Result<FrameReceiver, StreamError> {
-        let receive = self.inner.accept_uni().await.map_err(Closed::from)?;
+        let receive = self.inner.accept_uni().await?;
         Ok(self.receiver(receive))
     }
 
     /// Closes the connection immediately. Undelivered data is lost; see [`FrameSender::delivered`].
     pub fn close(&self, code: CloseCode, reason: &str) {
-        self.inner.close(code.varint(), reason.as_bytes());
+        self.inner.close(code, reason);
     }
 
     /// Waits until the connection closes, and returns the reason. Cancel-safe.
     pub async fn closed(&self) -> Closed {
-        self.inner.closed().await.into()
+        self.inner.closed().await
     }
 
     /// Returns the reason why the connection closed, or `None` if it is still open.
     #[must_use]
     pub fn close_reason(&self) -> Option<Closed> {
-        self.inner.close_reason().map(Closed::from)
+        self.inner.close_reason()
     }
 
     /// Wraps an incoming connection after its handshake. If the peer is authenticated, raises its limits to those in
     /// `tuning`.
     pub(super) fn accepted(
-        inner: quinn::Connection,
+        inner: Link,
+        identity: Option<PeerIdentity>,
         tuning: &Tuning,
         strangers: &UnauthenticatedLimits,
-    ) -> Result<Self, IdentityError> {
-        let Some(identity) = identity_of(&inner)? else {
+    ) -> Self {
+        let Some(identity) = identity else {
             let stranger = UnauthenticatedAllowance {
                 connection: inner.clone(),
                 stream_used: AtomicBool::new(false),
@@ -159,28 +173,33 @@ impl Connection {
             let (mut frames, mut answers) = (tuning.frames, tuning.frames);
             frames.frame = frames.frame.min(usize::try_from(strangers.bytes).unwrap_or(usize::MAX));
             answers.frame = answers.frame.min(strangers.response_bytes);
-            return Ok(Self {
+            return Self {
                 inner,
                 peer: Arc::new(Peer::Unauthenticated),
                 frames,
                 send_limits: answers,
                 allowance: Some(Arc::new(stranger)),
                 throttle: Throttle::default(),
-            });
+            };
         };
-        inner.set_max_concurrent_bi_streams(VarInt::from_u32(tuning.bidirectional_streams));
-        inner.set_max_concurrent_uni_streams(VarInt::from_u32(tuning.unidirectional_streams));
-        inner.set_receive_window(VarInt::from_u32(tuning.connection_window));
-        Ok(Self::with_full_limits(inner, Peer::Authenticated(identity), tuning))
+        if let Link::Quic(quic) = &inner {
+            quic.set_max_concurrent_bi_streams(VarInt::from_u32(tuning.bidirectional_streams));
+            quic.set_max_concurrent_uni_streams(VarInt::from_u32(tuning.unidirectional_streams));
+            quic.set_receive_window(VarInt::from_u32(tuning.connection_window));
+        }
+        Self::with_full_limits(inner, Peer::Authenticated(identity), tuning)
     }
 
     /// Wraps an outgoing connection after its handshake, which has verified that the peer is a hub.
-    pub(super) fn dialed(inner: quinn::Connection, tuning: &Tuning) -> Result<Self, IdentityError> {
-        let peer = identity_of(&inner)?.map_or(Peer::Unauthenticated, Peer::Authenticated);
-        Ok(Self::with_full_limits(inner, peer, tuning))
+    pub(super) fn dialed(inner: Link, identity: Option<PeerIdentity>, tuning: &Tuning) -> Self {
+        Self::with_full_limits(inner, identity.map_or(Peer::Unauthenticated, Peer::Authenticated), tuning)
     }
 
-    fn with_full_limits(inner: quinn::Connection, peer: Peer, tuning: &Tuning) -> Self {
+    pub(super) fn link(&self) -> &Link {
+        &self.inner
+    }
+
+    fn with_full_limits(inner: Link, peer: Peer, tuning: &Tuning) -> Self {
         Self {
             inner,
             peer: Arc::new(peer),
@@ -191,12 +210,12 @@ impl Connection {
         }
     }
 
-    fn sender(&self, stream: quinn::SendStream) -> FrameSender {
-        FrameSender::new(stream, self.send_limits, self.throttle.clone())
+    fn sender(&self, stream: SendHalf) -> FrameSender {
+        FrameSender::new(stream, self.inner.clone(), self.send_limits, self.throttle.clone())
     }
 
-    fn receiver(&self, stream: quinn::RecvStream) -> FrameReceiver {
-        FrameReceiver::new(stream, self.frames, self.allowance.clone())
+    fn receiver(&self, stream: ReceiveHalf) -> FrameReceiver {
+        FrameReceiver::new(stream, self.inner.clone(), self.frames, self.allowance.clone())
     }
 }
 
@@ -212,13 +231,13 @@ impl UnauthenticatedAllowance {
     }
 
     fn close(&self, reason: &str) {
-        self.connection.close(CloseCode::LIMIT.varint(), reason.as_bytes());
+        self.connection.close(CloseCode::LIMIT, reason);
     }
 }
 
 /// Returns the identity in the peer's certificate, which rustls has verified, or `None` if the peer presented no
 /// certificate.
-fn identity_of(connection: &quinn::Connection) -> Result<Option<PeerIdentity>, IdentityError> {
+pub(super) fn identity_of(connection: &quinn::Connection) -> Result<Option<PeerIdentity>, IdentityError> {
     let Some(any) = connection.peer_identity() else {
         return Ok(None);
     };

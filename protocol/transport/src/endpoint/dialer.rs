@@ -1,4 +1,4 @@
-//! Outgoing QUIC connections: resolves a hub's address, connects, and verifies its certificate.
+//! Outgoing connections: resolves a hub's address, connects, and verifies its certificate.
 //!
 //! A completed handshake does not mean that the hub accepted this client; see the crate documentation. The caller is
 //! responsible for retries, using [`crate::backoff`].
@@ -6,7 +6,10 @@
 use std::{
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -14,14 +17,18 @@ use quinn::{ClientConfig, Endpoint, EndpointConfig, TokioRuntime, crypto::rustls
 use rustls::pki_types::ServerName;
 use tokio::{net::lookup_host, time::timeout};
 
-use super::{ClientTls, CloseCode, Closed, Connection, EndpointError, Tuning, udp_socket};
+use super::{
+    ClientTls, CloseCode, Closed, Connection, EndpointError, Link, TcpFallback, Tuning, TunnelError,
+    connection::identity_of, fallback::Fallback, link::SLOW_LINK_TIMEOUT, udp_socket,
+};
 use crate::identity::IdentityError;
 
 /// The maximum number of IP addresses that are tried for one host name.
 const MAX_ADDRESSES: usize = 4;
 
-/// The timeout for a DNS lookup and for each handshake. It allows two retransmissions over a satellite link.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for a DNS lookup and for the first response from an address. It allows two retransmissions over a
+/// satellite link.
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error in connecting to a hub.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +58,7 @@ pub enum DialError {
     /// so a test with curl or nc succeeds.
     #[error(
         "cannot connect to {address}: timed out without a response over UDP (QUIC); check that the hub is running and \
-         that no firewall blocks UDP to this port, even if the port is reachable over TCP"
+         that no firewall blocks UDP to this port"
     )]
     NoResponse {
         /// The dialled address, followed by the last IP address that was tried if that is known.
@@ -66,6 +73,28 @@ pub enum DialError {
         #[source]
         source: Closed,
     },
+    /// No address of the host accepted a TCP connection.
+    #[error("cannot connect to {address}")]
+    Tcp {
+        address: String,
+        #[source]
+        source: io::Error,
+    },
+    /// The HTTP proxy did not open a tunnel.
+    #[error("cannot connect to {address}")]
+    Tunnel {
+        address: String,
+        #[source]
+        source: TunnelError,
+    },
+    /// QUIC got no response, and TCP failed too.
+    #[error("{quic}; the TCP fallback failed too")]
+    Unreachable {
+        /// The message of the QUIC attempt's error.
+        quic: String,
+        #[source]
+        tcp: Box<dyn std::error::Error + Send + Sync>,
+    },
 }
 
 /// A bound QUIC socket that can carry many outgoing connections.
@@ -73,6 +102,45 @@ pub enum DialError {
 pub struct Dialer {
     endpoint: Endpoint,
     tuning: Tuning,
+    fallback: Option<Arc<Fallback>>,
+}
+
+/// The parsed address of a hub.
+#[derive(Debug)]
+pub(crate) struct Target<'a> {
+    pub(super) address: &'a str,
+    host: &'a str,
+    port: u16,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn parse(address: &'a str, default_port: u16) -> Result<Self, DialError> {
+        split_address(address, default_port).map(|(host, port)| Self { address, host, port })
+    }
+
+    /// Returns the host and port in the form that URLs use.
+    pub(super) fn authority(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    /// Returns the name to send as SNI, for the benefit of proxies. The hub is verified by its SPIFFE id instead.
+    pub(super) fn server_name(&self) -> &str {
+        if ServerName::try_from(self.host).is_ok() { self.host } else { "windlass.invalid" }
+    }
+
+    /// Returns the IP addresses to try, in order.
+    pub(super) async fn resolve(&self) -> Result<Vec<SocketAddr>, DialError> {
+        let found = timeout(ATTEMPT_TIMEOUT, lookup_host((self.host, self.port)))
+            .await
+            .map_err(|_| self.unresolved(io::ErrorKind::TimedOut.into()))?
+            .map_err(|source| self.unresolved(source))?;
+        Ok(alternate_families(found).into_iter().take(MAX_ADDRESSES).collect())
+    }
+
+    fn unresolved(&self, source: io::Error) -> DialError {
+        DialError::Resolve { address: self.address.to_owned(), source }
+    }
 }
 
 impl Dialer {
@@ -90,27 +158,48 @@ impl Dialer {
         let socket = udp_socket(address, tuning.socket_buffer).map_err(failed)?;
         let endpoint =
             Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(TokioRuntime)).map_err(failed)?;
-        Ok(Self { endpoint, tuning })
+        Ok(Self::from_endpoint(endpoint, tuning))
+    }
+
+    /// Makes the dialer use TLS over TCP where QUIC gets no response. Such a connection closes with
+    /// [`Closed::QuicAvailable`] once QUIC works.
+    #[must_use]
+    pub fn with_tcp_fallback(mut self, settings: TcpFallback) -> Self {
+        self.fallback = Some(Arc::new(Fallback::new(settings)));
+        self
+    }
+
+    pub(super) fn tuning(&self) -> &Tuning {
+        &self.tuning
     }
 
     /// Creates a dialer that shares the socket of a listener.
     pub(super) fn from_endpoint(endpoint: Endpoint, tuning: Tuning) -> Self {
-        Self { endpoint, tuning }
+        Self { endpoint, tuning, fallback: None }
     }
 
     /// Connects to the hub at `address` (`host:port`), trying up to four IP addresses of the host. The port defaults to
     /// that of the protocol in `tls`.
     pub async fn dial(&self, address: &str, tls: &ClientTls) -> Result<Connection, DialError> {
-        let (host, port) = split_address(address, tls.protocol.port())?;
-        let config = self.client_config(address, tls)?;
-        let unresolved = |source| DialError::Resolve { address: address.to_owned(), source };
-        let found = timeout(ATTEMPT_TIMEOUT, lookup_host((host, port)))
-            .await
-            .map_err(|_| unresolved(io::ErrorKind::TimedOut.into()))?
-            .map_err(unresolved)?;
-        let mut last = unresolved(io::ErrorKind::NotFound.into());
-        for remote in alternate_families(found).into_iter().take(MAX_ADDRESSES) {
-            match self.connect(address, host, remote, config.clone()).await {
+        let target = Target::parse(address, tls.protocol.port())?;
+        match &self.fallback {
+            Some(fallback) => Box::pin(fallback.dial(self, &target, tls)).await,
+            None => self.dial_quic(&target, tls, &target.resolve().await?, &AtomicBool::new(false)).await,
+        }
+    }
+
+    /// Connects over QUIC to the first of `remotes` that accepts. Sets `has_response` as soon as one of them responds.
+    pub(super) async fn dial_quic(
+        &self,
+        target: &Target<'_>,
+        tls: &ClientTls,
+        remotes: &[SocketAddr],
+        has_response: &AtomicBool,
+    ) -> Result<Connection, DialError> {
+        let config = self.client_config(target.address, tls)?;
+        let mut last = target.unresolved(io::ErrorKind::NotFound.into());
+        for &remote in remotes {
+            match self.connect(target, remote, config.clone(), has_response).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last = error,
             }
@@ -133,11 +222,17 @@ impl Dialer {
     /// Closes every connection of this dialer.
     pub fn close(&self, code: CloseCode, reason: &str) {
         self.endpoint.close(code.varint(), reason.as_bytes());
+        if let Some(fallback) = &self.fallback {
+            fallback.connections.close(code, reason);
+        }
     }
 
     /// Waits until peers have been notified of closed connections, which takes at most a few round trips.
     pub async fn wait_idle(&self) {
         self.endpoint.wait_idle().await;
+        if let Some(fallback) = &self.fallback {
+            fallback.connections.wait_idle().await;
+        }
     }
 
     fn client_config(&self, address: &str, tls: &ClientTls) -> Result<ClientConfig, DialError> {
@@ -155,16 +250,12 @@ impl Dialer {
 
     async fn connect(
         &self,
-        address: &str,
-        host: &str,
+        target: &Target<'_>,
         remote: SocketAddr,
         config: ClientConfig,
+        has_response: &AtomicBool,
     ) -> Result<Connection, DialError> {
-        // The name is sent as SNI for the benefit of proxies. The hub is verified by its SPIFFE id instead.
-        let name = match ServerName::try_from(host) {
-            Ok(_) => host,
-            Err(_) => "windlass.invalid",
-        };
+        let (address, name) = (target.address, target.server_name());
         let failed = |source: Closed| {
             if source == Closed::TimedOut {
                 DialError::NoResponse { address: describe_address(address, remote) }
@@ -172,15 +263,20 @@ impl Dialer {
                 DialError::Handshake { address: address.to_owned(), remote, source }
             }
         };
-        let connecting = self
+        let mut connecting = self
             .endpoint
             .connect_with(config, remote, name)
             .map_err(|error| DialError::Setup { address: address.to_owned(), reason: error.to_string() })?;
-        let inner = timeout(ATTEMPT_TIMEOUT, connecting)
+        // If the handshake has failed, awaiting it below returns the error.
+        let _ = timeout(ATTEMPT_TIMEOUT, connecting.handshake_data()).await.map_err(|_| failed(Closed::TimedOut))?;
+        has_response.store(true, Ordering::Relaxed);
+        // From here on, QUIC's idle timeout ends a handshake that makes no progress.
+        let inner = timeout(SLOW_LINK_TIMEOUT, connecting)
             .await
             .map_err(|_| failed(Closed::TimedOut))?
             .map_err(|error| failed(error.into()))?;
-        Connection::dialed(inner, &self.tuning).map_err(DialError::Tls)
+        let identity = identity_of(&inner).map_err(DialError::Tls)?;
+        Ok(Connection::dialed(Link::Quic(inner), identity, &self.tuning))
     }
 }
 

@@ -2,10 +2,11 @@
 //!
 //! One task takes connection attempts from quinn's bounded queue. Under load it first makes clients validate their
 //! address (a stateless retry), and then rate-limits them. quinn refuses attempts when its queue is full, so a flood
-//! does not increase memory use.
+//! does not increase memory use. Connections over TCP join the same queue after their handshake.
 
 use std::{
     net::SocketAddr,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -21,10 +22,19 @@ use tokio::{
 };
 
 use super::{
-    CloseCode, Closed, Connection, Dialer, EndpointError, ListenerLimits, Peer, ServerTls, restart,
-    socket::with_small_batches, udp_socket,
+    CloseCode, Closed, Connection, Dialer, EndpointError, Link, ListenerLimits, Peer, ServerTls, UnauthenticatedLimits,
+    connection::identity_of,
+    link::SLOW_LINK_TIMEOUT,
+    restart,
+    socket::with_small_batches,
+    tcp::accept::{self, TcpAdmission},
+    udp_socket,
 };
-use crate::{admission::HandshakeRateLimiter, identity::IdentityError};
+use crate::{
+    admission::HandshakeRateLimiter,
+    identity::{IdentityError, PeerIdentity},
+    sockets::tcp_listener,
+};
 
 /// The buffer size for one waiting connection attempt. It has room for a ClientHello, which needs two packets.
 const WAITING_BYTES_EACH: u64 = 16 * 1024;
@@ -38,12 +48,14 @@ pub struct Listener {
     accepted: mpsc::Receiver<Connection>,
     control: ListenerControl,
     admission: JoinHandle<()>,
+    /// The tasks that accept TCP connections. Dropping the set aborts them.
+    tcp_admission: JoinSet<()>,
 }
 
 /// A handle for controlling a [`Listener`] from another task.
 #[derive(Debug, Clone)]
 pub struct ListenerControl {
-    shared: Arc<ListenerState>,
+    pub(super) shared: Arc<ListenerState>,
 }
 
 /// The connection counters of a listener, since it was bound.
@@ -64,9 +76,12 @@ pub struct ListenerStats {
 }
 
 #[derive(Debug)]
-struct ListenerState {
+pub(super) struct ListenerState {
     endpoint: Endpoint,
-    limits: ListenerLimits,
+    pub(super) tcp: TcpAdmission,
+    pub(super) limits: ListenerLimits,
+    /// The queue of [`Listener::accept`]. It ends with the task that admits QUIC connections.
+    queue: mpsc::WeakSender<Connection>,
     unauthenticated_slots: Arc<Semaphore>,
     accepted: AtomicU64,
     retried: AtomicU64,
@@ -88,6 +103,8 @@ impl Listener {
         let (sender, accepted) = mpsc::channel(limits.handshakes.max(1));
         let shared = Arc::new(ListenerState {
             endpoint,
+            tcp: TcpAdmission::new(tls, &limits)?,
+            queue: sender.downgrade(),
             unauthenticated_slots: Arc::new(Semaphore::new(limits.unauthenticated.connections)),
             limits,
             accepted: AtomicU64::new(0),
@@ -96,7 +113,17 @@ impl Listener {
             failed: AtomicU64::new(0),
         });
         let admission = tokio::spawn(admit(Arc::clone(&shared), sender));
-        Ok(Self { accepted, control: ListenerControl { shared }, admission })
+        Ok(Self { accepted, control: ListenerControl { shared }, admission, tcp_admission: JoinSet::new() })
+    }
+
+    /// Also accepts connections over TCP at `address`, and returns the bound address. To share a port with the API, use
+    /// [`HttpsControl::share_with`](crate::https::HttpsControl::share_with) instead.
+    pub fn listen_tcp(&mut self, address: SocketAddr) -> Result<SocketAddr, EndpointError> {
+        let failed = |source| EndpointError::Bind { address, source };
+        let socket = tcp_listener(address).map_err(failed)?;
+        let local = socket.local_addr().map_err(failed)?;
+        self.tcp_admission.spawn(accept::serve(socket, self.control.clone()));
+        Ok(local)
     }
 
     /// Returns the next connection that has completed its handshake, or `None` once the listener is closed.
@@ -146,7 +173,7 @@ impl ListenerControl {
     pub fn update_tls(&self, tls: &ServerTls) -> Result<(), EndpointError> {
         let config = server_config(tls, &self.shared.limits)?;
         self.shared.endpoint.set_server_config(Some(config));
-        Ok(())
+        self.shared.tcp.update_tls(tls)
     }
 
     #[must_use]
@@ -157,7 +184,7 @@ impl ListenerControl {
             retried: shared.retried.load(Ordering::Relaxed),
             refused: shared.refused.load(Ordering::Relaxed),
             failed: shared.failed.load(Ordering::Relaxed),
-            open: shared.endpoint.open_connections(),
+            open: shared.open_connections(),
             unauthenticated: shared
                 .limits
                 .unauthenticated
@@ -169,11 +196,68 @@ impl ListenerControl {
     /// Closes the listener and all of its connections.
     pub fn close(&self, code: CloseCode, reason: &str) {
         self.shared.endpoint.close(code.varint(), reason.as_bytes());
+        self.shared.tcp.connections.close(code, reason);
     }
 
     /// Waits until peers have been notified of the shutdown, which takes at most a few round trips.
     pub async fn wait_idle(&self) {
         self.shared.endpoint.wait_idle().await;
+        self.shared.tcp.connections.wait_idle().await;
+    }
+}
+
+impl ListenerState {
+    pub(super) fn open_connections(&self) -> usize {
+        self.endpoint.open_connections().saturating_add(self.tcp.connections.count())
+    }
+
+    pub(super) fn count_refusal(&self) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_failure(&self) {
+        self.failed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Applies the limits for the peer of a completed handshake, and waits for room in the queue of
+    /// [`Listener::accept`].
+    pub(super) async fn enqueue(&self, link: Link, identity: Option<PeerIdentity>) {
+        let limits = &self.limits.unauthenticated;
+        let connection = Connection::accepted(link, identity, &self.limits.tuning, limits);
+        if connection.peer() == &Peer::Unauthenticated {
+            let Ok(place) = Arc::clone(&self.unauthenticated_slots).try_acquire_owned() else {
+                self.count_refusal();
+                connection.close(
+                    CloseCode::BUSY,
+                    "the hub has too many connections without a client certificate; retry later",
+                );
+                return;
+            };
+            tokio::spawn(limit_lifetime(connection.clone(), *limits, place));
+        }
+        // Without a queue the listener was dropped, in which case the connection is dropped too.
+        if let Some(queue) = self.queue.upgrade() {
+            self.accepted.fetch_add(1, Ordering::Relaxed);
+            let _ = queue.send(connection).await;
+        }
+    }
+}
+
+/// Awaits a handshake for `period`, and for further periods up to a minute in total while `has_room` returns true. A
+/// slow link thus gets the time that it needs, unless other clients need its slot.
+pub(super) async fn with_grace<F: Future>(
+    period: Duration,
+    has_room: impl Fn() -> bool,
+    handshake: F,
+) -> Result<F::Output, Closed> {
+    let mut handshake = pin!(handshake);
+    let start = Instant::now();
+    loop {
+        match timeout(period, &mut handshake).await {
+            Ok(output) => return Ok(output),
+            Err(_) if has_room() && start.elapsed() < SLOW_LINK_TIMEOUT => {}
+            Err(_) => return Err(Closed::TimedOut),
+        }
     }
 }
 
@@ -192,8 +276,8 @@ fn server_config(tls: &ServerTls, limits: &ListenerLimits) -> Result<ServerConfi
 }
 
 /// Starts a handshake for each connection attempt, within the listener's limits, until the endpoint closes or the
-/// [`Listener`] is dropped.
-async fn admit(shared: Arc<ListenerState>, accepted: mpsc::Sender<Connection>) {
+/// [`Listener`] is dropped. `_queue` keeps the queue of [`Listener::accept`] open until then.
+async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
     let limits = &shared.limits;
     let slots = Arc::new(Semaphore::new(limits.handshakes.max(1)));
     let crowded = limits.handshakes / 2;
@@ -203,8 +287,8 @@ async fn admit(shared: Arc<ListenerState>, accepted: mpsc::Sender<Connection>) {
     let mut handshakes = JoinSet::new();
     while let Some(incoming) = shared.endpoint.accept().await {
         while handshakes.try_join_next().is_some() {}
-        if shared.endpoint.open_connections() >= limits.connections {
-            shared.refused.fetch_add(1, Ordering::Relaxed);
+        if shared.open_connections() >= limits.connections {
+            shared.count_refusal();
             incoming.refuse();
             continue;
         }
@@ -227,61 +311,47 @@ async fn admit(shared: Arc<ListenerState>, accepted: mpsc::Sender<Connection>) {
             return;
         };
         rate.admitted(start.elapsed());
-        handshakes.spawn(handshake(Arc::clone(&shared), incoming, accepted.clone(), slot));
+        handshakes.spawn(handshake(Arc::clone(&shared), incoming, slot));
     }
 }
 
 /// Completes one handshake. Keeps the handshake slot until the connection is in the queue of [`Listener::accept`].
-async fn handshake(
-    shared: Arc<ListenerState>,
-    incoming: Incoming,
-    accepted: mpsc::Sender<Connection>,
-    slot: OwnedSemaphorePermit,
-) {
+async fn handshake(shared: Arc<ListenerState>, incoming: Incoming, slot: OwnedSemaphorePermit) {
     let remote = incoming.remote_address();
     let limits = &shared.limits;
     let finished = async {
         let connecting = incoming.accept().map_err(Closed::from)?;
-        timeout(limits.handshake_timeout, connecting).await.map_err(|_| Closed::TimedOut)?.map_err(Closed::from)
+        let has_room = || slot.semaphore().available_permits() > limits.handshakes / 2;
+        with_grace(limits.handshake_timeout, has_room, connecting).await?.map_err(Closed::from)
     };
     let inner = match finished.await {
         Ok(inner) => inner,
         Err(error) => {
-            shared.failed.fetch_add(1, Ordering::Relaxed);
+            shared.count_failure();
             tracing::debug!(%remote, %error, "incoming QUIC handshake failed");
             return;
         }
     };
-    let raw = inner.clone();
-    let connection = match Connection::accepted(inner, &limits.tuning, &limits.unauthenticated) {
-        Ok(connection) => connection,
+    match identity_of(&inner) {
+        Ok(identity) => shared.enqueue(Link::Quic(inner), identity).await,
         Err(error) => {
-            shared.failed.fetch_add(1, Ordering::Relaxed);
+            shared.count_failure();
             tracing::debug!(%remote, %error, "closing an incoming connection: the client certificate is unusable");
-            raw.close(CloseCode::IDENTITY.varint(), error.to_string().as_bytes());
-            return;
+            inner.close(CloseCode::IDENTITY.varint(), error.to_string().as_bytes());
         }
-    };
-    if connection.peer() == &Peer::Unauthenticated {
-        let Ok(place) = Arc::clone(&shared.unauthenticated_slots).try_acquire_owned() else {
-            shared.refused.fetch_add(1, Ordering::Relaxed);
-            connection
-                .close(CloseCode::BUSY, "the hub has too many connections without a client certificate; retry later");
-            return;
-        };
-        tokio::spawn(limit_lifetime(raw, limits.unauthenticated.lifetime, place));
     }
-    shared.accepted.fetch_add(1, Ordering::Relaxed);
-    // Sending fails only if the listener was dropped, in which case the connection is dropped too.
-    let _ = accepted.send(connection).await;
     drop(slot);
 }
 
-/// Closes an unauthenticated connection after `lifetime`. Until it closes, `place` counts it against the connection
+/// Closes an unauthenticated connection after its lifetime. Until it closes, `place` counts it against the connection
 /// limit.
-async fn limit_lifetime(connection: quinn::Connection, lifetime: Duration, place: OwnedSemaphorePermit) {
-    if timeout(lifetime, connection.closed()).await.is_err() {
-        connection.close(CloseCode::DEADLINE.varint(), b"time limit for a connection without a certificate reached");
+async fn limit_lifetime(connection: Connection, limits: UnauthenticatedLimits, place: OwnedSemaphorePermit) {
+    let start = Instant::now();
+    while timeout(limits.lifetime, connection.closed()).await.is_err() {
+        let has_room = place.semaphore().available_permits() > limits.connections / 2;
+        // Rounding down to whole lifetimes keeps the limit exact on a fast link.
+        if !has_room || start.elapsed().saturating_add(limits.lifetime) > connection.scaled_timeout(limits.lifetime) {
+            connection.close(CloseCode::DEADLINE, "time limit for a connection without a certificate reached");
+        }
     }
-    drop(place);
 }

@@ -4,8 +4,8 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use tokio::{net::TcpListener, sync::Semaphore};
 
-use super::{ApiStream, HttpsLimits, accept_tcp};
-use crate::sockets::tcp_listener;
+use super::{ApiStream, HttpsLimits};
+use crate::sockets::{accept_tcp, tcp_listener};
 
 /// A bound TCP socket that accepts unencrypted connections.
 #[derive(Debug)]

@@ -273,7 +273,7 @@ async fn frames_have_limits_and_deadlines() {
     let mut slow = soon(client.open_uni()).await.unwrap();
     soon(slow.send_frame(whole[..30].to_vec().into())).await.unwrap();
     let mut receive = soon(server.accept_uni()).await.unwrap();
-    assert!(matches!(soon(receive.recv::<Message>()).await, Err(StreamError::Deadline { .. })));
+    assert!(matches!(soon(receive.recv::<Message>()).await, Err(StreamError::Stalled { .. })));
 
     // A frame that is truncated by the end of the stream is an error.
     let mut cut = soon(client.open_uni()).await.unwrap();
