@@ -6,6 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use windlass_airgap::export::Export;
 use windlass_protocol::ids::Digest;
 
+use super::images::{self, RegistryArgs};
 use crate::{
     config::Config,
     control::{Client, Request},
@@ -20,8 +21,8 @@ Examples:
   # Show the changes in an export
   windlass-agent import /media/usb/out --data ./agent --dry-run
 
-  # Import it
-  windlass-agent import /media/usb/out --data ./agent
+  # Import it, and push its container images to the site's registry
+  windlass-agent import /media/usb/out --data ./agent --registry registry.plant-7.example:5000
 
   # Import it into an agent that runs in a Pod
   windlass-agent import out --via 'kubectl exec -i -n windlass-system deploy/windlass-agent --'";
@@ -36,6 +37,8 @@ pub struct ImportArgs {
     /// Verify the export and show its changes, without importing it.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client) -> anyhow::Result<String> {
@@ -44,14 +47,20 @@ pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client)
     let index = OfferedIndex { text: export.index_for(&key)?, root_pin: config.root_pin.clone() };
     let plan: ImportPlan = control.call(Request::BeginImport { index: index.clone(), dry_run: args.dry_run }).await?;
     send_blobs(&export, &plan, control).await?;
+    // Pushing moves tags in the registry, so it follows every check that can refuse the export.
+    let images = Box::pin(images::push(&args.registry, &plan.images, &args.directory, args.dry_run, control)).await?;
     let ImportPlan { cluster, order, .. } = &plan;
     if args.dry_run {
         let diff: String = control.call(Request::DiffImport { order: *order }).await?;
-        return Ok(format!("{diff}\nExport {order} for cluster {cluster} is valid. Nothing was imported (dry run)."));
+        return Ok(format!(
+            "{images}{diff}\nExport {order} for cluster {cluster} is valid. Nothing was imported (dry run)."
+        ));
     }
     let ImportOutcome { changes, is_agent_running } = control.call(Request::CommitImport { index }).await?;
     let next = if is_agent_running { "The agent is applying it" } else { "Start the agent to apply it" };
-    Ok(format!("{changes}\nImported export {order} for cluster {cluster}. {next}; then run `windlass-agent report`."))
+    Ok(format!(
+        "{images}{changes}\nImported export {order} for cluster {cluster}. {next}; then run `windlass-agent report`."
+    ))
 }
 
 async fn send_blobs(export: &Export, plan: &ImportPlan, control: &mut Client) -> anyhow::Result<()> {

@@ -82,6 +82,9 @@ impl Uplink {
 
     async fn adopt_stored_identity(&mut self) {
         let record = self.identity(&mut Backoff::new(BackoffLimits::default())).await;
+        if !self.config.hubs.is_empty() || self.config.token.is_some() {
+            tracing::warn!("the hub addresses and the join token are not used, because this agent is air-gapped");
+        }
         if record.enrolled.is_none() {
             tracing::info!(
                 "this air-gapped agent has not enrolled; run `windlass-agent report`, and import the export that \

@@ -146,7 +146,9 @@ impl Uplink {
             Ok(_) => anyhow::bail!(
                 "the hub sent an unexpected response when the standby agent asked whether it may become active"
             ),
-            Err(error) if is_expired(record) || is_untrusted(&error) => self.prove_key(dialer, hub, record).await?,
+            Err(error) if is_expired(record, self.shared.time.now()) || is_untrusted(&error) => {
+                self.prove_key(dialer, hub, record).await?
+            }
             Err(error) => return Err(error),
         }
         Ok(())

@@ -1,7 +1,9 @@
 # The names of the chart's objects are fixed, so install one release per namespace.
 
-# Addresses (HOST:PORT, UDP) of the hubs, as printed by `windlass cluster add NAME`. Required. Each is rendered as a template.
+# Addresses (HOST:PORT, UDP) of the hubs, as printed by `windlass cluster add NAME`. Required unless airGapped is set. Each is rendered as a template.
 hubs: []
+# Never connects to a hub: the desired state comes from `windlass-agent import`. Needs persistence.existingClaim and no token.
+airGapped: false
 # Fingerprint of the hubs' root certificate (sha256:...), printed with the token. Required to enrol, unless token.rootPinKey is set.
 rootPin: ""
 

@@ -91,7 +91,11 @@ subjects:
 {{- range .Values.extraEnv -}}
 {{- $hasName = or $hasName (eq .name "WINDLASS_AGENT_CLUSTER_NAME") -}}
 {{- end -}}
-{{- if not .Values.hubs -}}
+{{- if and .Values.airGapped (not .Values.persistence.existingClaim) -}}
+{{- fail "windlass-agent: airGapped needs persistence.existingClaim, because no hub can resend the desired state to a new Pod" -}}
+{{- else if and .Values.airGapped (or .Values.hubs $token.value $token.existingSecret) -}}
+{{- fail "windlass-agent: an airGapped agent connects to no hub. Remove hubs, token.value and token.existingSecret" -}}
+{{- else if not (or .Values.hubs .Values.airGapped) -}}
 {{- fail "windlass-agent: hubs is empty. Set it to the addresses that `windlass cluster add NAME` prints" -}}
 {{- else if and $token.value $token.existingSecret -}}
 {{- fail "windlass-agent: token.value and token.existingSecret are both set. Remove one of them" -}}

@@ -52,8 +52,13 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [--in-cluster, --data, /var/lib/windlass-agent]
           env:
+            {{- if .Values.airGapped }}
+            - name: WINDLASS_AGENT_AIR_GAPPED
+              value: "true"
+            {{- else }}
             - name: WINDLASS_AGENT_HUBS
               value: {{ include "windlass-agent.hubs" . | quote }}
+            {{- end }}
             {{- if .Values.token.rootPinKey }}
             - name: WINDLASS_AGENT_ROOT_PIN
               valueFrom:
@@ -72,10 +77,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            {{- if not .Values.airGapped }}
             - name: WINDLASS_AGENT_POD_TEMPLATE_HASH
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['pod-template-hash']
+            {{- end }}
             - name: WINDLASS_TOKEN
               valueFrom:
                 secretKeyRef:

@@ -27,7 +27,7 @@ spec:
         - {protocol: TCP, port: {{ int . }}}
         {{- end }}
         {{- $ports := list }}
-        {{- range include "windlass-agent.hubs" . | splitList "," }}
+        {{- range include "windlass-agent.hubs" . | splitList "," | compact }}
         {{- $ports = append $ports (splitList ":" . | last) }}
         {{- end }}
         {{- range uniq $ports }}
