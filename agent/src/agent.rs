@@ -121,7 +121,8 @@ async fn assemble(
     };
     let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, hold, current };
     let limits = terms.config.limits.clone();
-    let metrics = AgentExporter { limits, port: ungated, uplink: uplink.metrics(), term: terms.current.subscribe() };
+    let connection = (!terms.config.air_gapped).then(|| uplink.metrics());
+    let metrics = AgentExporter { limits, port: ungated, uplink: connection, term: terms.current.subscribe() };
     let keep_lease = async {
         match &mut lease {
             Some(lease) => lease.run().await,

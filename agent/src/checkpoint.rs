@@ -9,6 +9,7 @@ mod blobs;
 mod discard;
 mod download;
 mod import;
+mod journal;
 mod key;
 mod partial;
 mod store;
@@ -35,6 +36,7 @@ use self::{
 };
 pub(crate) use self::{
     import::ImportRecord,
+    journal::LastReport,
     key::{CheckpointKey, external_key},
 };
 

@@ -2,6 +2,7 @@
 
 mod images;
 mod import;
+mod report;
 pub(crate) mod rollback;
 
 use crate::{
@@ -22,6 +23,8 @@ pub enum Subcommand {
     /// Print the public age key to which Secrets for this agent are encrypted.
     #[command(after_help = RECIPIENT_EXAMPLES)]
     Recipient,
+    /// Write the status of an air-gapped site to a signed file, which `windlass airgap import` reads.
+    Report(report::ReportArgs),
     /// Roll back Applications at an air-gapped site to the last version that was healthy there.
     Rollback(rollback::RollbackArgs),
     /// Serve the subcommand of another host on standard input and output; --via runs this.
@@ -38,6 +41,7 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
     match command {
         Subcommand::Import(args) => import::run(args, &config, &mut control().await?).await,
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,
+        Subcommand::Report(args) => report::run(args, config.root_pin.clone(), &mut control().await?).await,
         Subcommand::Rollback(args) => rollback::run(args, &mut control().await?).await,
         Subcommand::Relay => control::relay(config.clone()).await.map(|()| String::new()),
     }

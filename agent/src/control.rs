@@ -45,6 +45,8 @@ pub(crate) enum Request {
     DiffImport { order: ExportOrder },
     /// Replaces the desired state with that of an export whose blobs are stored.
     CommitImport { index: OfferedIndex },
+    /// Returns the site's next report. Only an agent that has not enrolled uses the fields.
+    Report { cluster: Option<String>, root_pin: Option<String> },
     /// Starts or cancels rollbacks at the site, and returns the state of all Applications.
     Rollback { applications: BTreeSet<NamespacedName>, cancels: bool },
     /// Returns the record of the image layers in the site's registry.
@@ -68,6 +70,9 @@ async fn dispatch(site: &Site, request: Request) -> Response {
         Request::ImportBlobs { order, blobs } => reply(import::store_blobs(site, order, blobs).await),
         Request::DiffImport { order } => reply(import::diff(site, order).await),
         Request::CommitImport { index } => reply(Box::pin(import::commit(site, &index)).await),
+        Request::Report { cluster, root_pin } => {
+            reply(Box::pin(crate::site::report::write(site, cluster, root_pin)).await)
+        }
         Request::Recipient => reply(site.age_key().await.map(|key| key.recipient().to_string())),
     }
 }

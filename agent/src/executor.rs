@@ -106,6 +106,8 @@ pub(crate) struct ExecutorShared {
     pub(crate) cluster_outage: watch::Sender<Option<String>>,
     /// The rollout checks that the hub currently requests.
     pub(crate) wanted: watch::Sender<RequestedChecks>,
+    /// The journal of an air-gapped agent, once it is loaded.
+    pub(crate) journal: tokio::sync::Mutex<Option<crate::journal::Journal>>,
     pub(crate) usage: watch::Sender<ExecutorUsage>,
     pub(crate) time: SharedTime,
     /// The hold that a user at the site has placed on updates.
@@ -121,6 +123,7 @@ impl ExecutorShared {
             repair: Notify::new(),
             cluster_outage: watch::Sender::default(),
             wanted: watch::Sender::default(),
+            journal: tokio::sync::Mutex::default(),
             usage: watch::Sender::default(),
             time: SharedTime::start(),
             hold: watch::Sender::default(),

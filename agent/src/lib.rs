@@ -25,6 +25,7 @@ mod control;
 mod executor;
 mod hold;
 mod identity;
+mod journal;
 pub mod limits;
 mod liveness;
 mod metrics;

@@ -12,7 +12,8 @@ pub(crate) struct AgentExporter {
     pub(crate) limits: Limits,
     /// The client for the executor's requests.
     pub(crate) port: Arc<dyn ClusterPort>,
-    pub(crate) uplink: Arc<UplinkMetrics>,
+    /// `None` for an air-gapped agent, for which a missing connection is no problem.
+    pub(crate) uplink: Option<Arc<UplinkMetrics>>,
     pub(crate) term: watch::Receiver<Option<Term>>,
 }
 
@@ -59,7 +60,7 @@ impl Exporter for AgentExporter {
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         out.gauges("windlass_agent_info", "Information about this agent.")?.add(&version, true)?;
         out.gauge("windlass_agent_active", "Whether this process is the active agent.", executor.is_some())?;
-        self.uplink.write(out)?;
+        self.uplink.iter().try_for_each(|uplink| uplink.write(out))?;
         executor.map_or(Ok(()), |executor| self.write_executor(out, &executor))
     }
 }

@@ -330,6 +330,14 @@ impl Reporter {
         Some(uploads)
     }
 
+    /// Removes and returns all queued reports with their detailed statuses, for an agent without a hub.
+    pub(crate) fn take_all(&mut self) -> Vec<(Receipt, Option<Vec<u8>>)> {
+        let copy = |queued: &QueuedReport| (queued.receipt.clone(), queued.detail.clone().map(|(_, content)| content));
+        let reports = self.waiting.values().map(copy).collect();
+        self.committed(ReceiptSeq(self.next.saturating_sub(1)));
+        reports
+    }
+
     pub(crate) fn summary(&self) -> ReportSummary {
         let mut statuses = BTreeMap::new();
         self.statuses.values().for_each(|status| *statuses.entry(*status).or_default() += 1);

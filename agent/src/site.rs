@@ -1,6 +1,7 @@
 //! The data of one agent, as the handlers of the [control channel](crate::control) use it.
 
 pub(crate) mod import;
+pub(crate) mod report;
 mod storage;
 
 use std::{sync::Arc, time::Duration};

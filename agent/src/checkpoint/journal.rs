@@ -1,0 +1,62 @@
+//! The records from which an air-gapped agent writes its reports.
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use windlass_protocol::{ids::NamespacedName, json::Json, message::Assignment};
+
+use super::{Checkpoint, CheckpointError, StoredAssignment, assignment_key, encode};
+
+const JOURNAL: &str = "report/journal-1";
+const LAST_REPORT: &str = "report/last-1";
+
+/// The parts of the newest report that the next one builds on.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct LastReport {
+    pub(crate) number: u64,
+    /// The facts about the Kubernetes cluster, for a report that is written while the cluster cannot be asked.
+    pub(crate) cluster_facts: Json,
+}
+
+impl Checkpoint {
+    /// Returns the stored journal, or an empty one if it is missing or damaged.
+    pub(crate) fn journal<T: DeserializeOwned + Default>(&self) -> Result<T, CheckpointError> {
+        self.read_or_default(JOURNAL)
+    }
+
+    pub(crate) fn encode_journal(journal: &impl Serialize) -> Result<Vec<u8>, CheckpointError> {
+        encode(journal)
+    }
+
+    pub(crate) fn save_journal(&self, encoded: Vec<u8>) -> Result<(), CheckpointError> {
+        self.commit(&[(JOURNAL.to_owned(), Some(encoded))])
+    }
+
+    pub(crate) fn clear_journal(&self) -> Result<(), CheckpointError> {
+        match self.inner.store.read(JOURNAL) {
+            Ok(None) => Ok(()),
+            _ => self.commit(&[(JOURNAL.to_owned(), None)]),
+        }
+    }
+
+    pub(crate) fn last_report(&self) -> Result<LastReport, CheckpointError> {
+        self.read_or_default(LAST_REPORT)
+    }
+
+    pub(crate) fn save_last_report(&self, report: &LastReport) -> Result<(), CheckpointError> {
+        self.commit(&[(LAST_REPORT.to_owned(), Some(encode(report)?))])
+    }
+
+    pub(crate) fn stored_assignment(&self, name: &NamespacedName) -> Result<Option<Assignment>, CheckpointError> {
+        let stored = self.read_record::<StoredAssignment>(&assignment_key(name))?;
+        Ok(stored.map(|StoredAssignment::V1 { assignment, .. }| assignment))
+    }
+
+    fn read_or_default<T: DeserializeOwned + Default>(&self, key: &str) -> Result<T, CheckpointError> {
+        match self.read_record::<T>(key) {
+            Err(error @ CheckpointError::Damaged { .. }) => {
+                tracing::warn!(record = key, %error, "a record for the agent's reports is damaged, and starts again");
+                Ok(T::default())
+            }
+            result => result.map(Option::unwrap_or_default),
+        }
+    }
+}

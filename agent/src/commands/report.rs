@@ -1,0 +1,48 @@
+//! `windlass-agent report`: writes the file that carries the site's status to the hub.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+
+use crate::{
+    control::{Client, Request},
+    site::report::SignedReport,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  # Request enrolment, with the values that `windlass cluster add plant-7 --air-gapped` printed
+  windlass-agent report --data ./agent --cluster plant-7 --root-pin sha256:HEX -o plant-7.report
+
+  # Write a later report
+  windlass-agent report --data ./agent -o plant-7.report";
+
+/// The arguments of `windlass-agent report`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ReportArgs {
+    /// The file to write, or - for standard output.
+    #[arg(short, long, value_name = "FILE")]
+    output: PathBuf,
+    /// The name of the site's Cluster on the hub. Only the first report needs it.
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+}
+
+pub(super) async fn run(args: ReportArgs, root_pin: Option<String>, control: &mut Client) -> anyhow::Result<String> {
+    let ReportArgs { output, cluster } = args;
+    let SignedReport { text, summary } = control.call(Request::Report { cluster, root_pin }).await?;
+    if output.as_os_str() == "-" {
+        return Ok(text);
+    }
+    let path = output.clone();
+    let write = move || {
+        let mut file = std::fs::File::create(path)?;
+        std::io::Write::write_all(&mut file, text.as_bytes())?;
+        // The file is often on a removable drive that is unplugged next. A device or a pipe cannot be synced.
+        if file.metadata()?.is_file() { file.sync_all() } else { Ok(()) }
+    };
+    let file = output.display();
+    tokio::task::spawn_blocking(write).await?.with_context(|| format!("cannot write the report to {file}"))?;
+    Ok(format!("{summary}\nCarry {file} to the hub, and run `windlass airgap import` with it."))
+}

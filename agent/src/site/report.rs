@@ -1,0 +1,127 @@
+//! Builds and signs the report of an air-gapped site.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use windlass_airgap::report::SiteReport;
+use windlass_protocol::{
+    ids::Digest,
+    json::{self, Json},
+    message::Receipt,
+    site::LOCAL_HOLD,
+    site_status::SiteInventory,
+    status::API_SERVER_ERROR,
+};
+
+use super::{SigningIdentity, Site};
+use crate::{
+    checkpoint::{Checkpoint, LastReport},
+    clock,
+    journal::{ApplicationKey, Journal, bare_status, recorder},
+    term::Term,
+};
+
+/// The timeout for reading the cluster facts from the API server.
+const FACTS_DEADLINE: Duration = Duration::from_secs(10);
+
+/// The content of a report file, with a summary for the user.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SignedReport {
+    pub(crate) text: String,
+    pub(crate) summary: String,
+}
+
+/// Returns the site's next report. Its number is stored first, so that no two reports share one.
+pub(crate) async fn write(
+    site: &Site,
+    cluster: Option<String>,
+    root_pin: Option<String>,
+) -> anyhow::Result<SignedReport> {
+    ensure!(
+        site.running.is_none() || site.config.air_gapped,
+        "the running agent reports to a hub, and keeps no record for report files; restart it with --air-gapped"
+    );
+    let SigningIdentity { key, recipient, cluster, cluster_uid } = site.signing_identity(cluster, root_pin).await?;
+    let term = if site.running.is_some() && cluster_uid.is_some() { Some(site.active_term().await?) } else { None };
+    let last = site.checkpoint.run(Checkpoint::last_report).await?;
+    // The export names the hub's newest report, which is ahead of this counter if the data directory was lost.
+    let acknowledged = site.checkpoint.run(Checkpoint::last_import).await?.map_or(0, |import| import.report);
+    let number = last.number.max(acknowledged).saturating_add(1);
+    let cluster_facts = read_cluster_facts(site).await.unwrap_or(last.cluster_facts.0);
+    let last = LastReport { number, cluster_facts: Json(cluster_facts.clone()) };
+    site.checkpoint.run(move |disk| disk.save_last_report(&last)).await?;
+
+    let blobs = site.checkpoint.run(move |disk| disk.confirm_blobs(number)).await?;
+    let data = site.config.data.clone();
+    let images = tokio::task::spawn_blocking(move || windlass_images::Inventory::load(&data)).await?;
+    let layers = images.context("cannot read the list of imported image layers")?.layers();
+    let mut report = SiteReport {
+        cluster,
+        cluster_uid,
+        number,
+        created_at: clock::wall(),
+        is_agent_running: site.running.is_some(),
+        facts: with_agent_facts(site, term.as_ref(), cluster_facts).await?,
+        inventory: SiteInventory::new(blobs, layers),
+        recipient,
+        ..SiteReport::default()
+    };
+    if let Some(Term { shared, .. }) = &term {
+        let mut slot = shared.journal.lock().await;
+        let journal = recorder::update(&mut slot, shared, &site.checkpoint).await?;
+        add_applications(&mut report, journal, &site.checkpoint, acknowledged).await?;
+    } else {
+        let mut journal = site.checkpoint.run(Checkpoint::journal::<Journal>).await?;
+        add_applications(&mut report, &mut journal, &site.checkpoint, acknowledged).await?;
+    }
+    Ok(SignedReport { text: report.sign(&key)?, summary: report.summary(&Digest(key.public().digest())) })
+}
+
+async fn read_cluster_facts(site: &Site) -> Option<Value> {
+    timeout(FACTS_DEADLINE, site.running.as_ref()?.port.facts()).await.ok()?.ok()
+}
+
+/// Adds the facts that a connected agent sends about itself.
+async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) -> anyhow::Result<Value> {
+    json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
+    if site.running.is_some() {
+        json::set(&mut facts, &["endpoints"], json!(site.config.endpoints.keys().collect::<Vec<_>>()));
+    }
+    if let Some(error) = term.and_then(|term| term.shared.cluster_outage.borrow().clone()) {
+        json::set(&mut facts, &[API_SERVER_ERROR], error.into());
+    }
+    if let Some(hold) = site.hold.load().await? {
+        json::set(&mut facts, &[LOCAL_HOLD], json!(hold));
+    }
+    Ok(facts)
+}
+
+/// Adds the statuses to a report. `acknowledged` is the number of the newest report that the hub is known to have.
+async fn add_applications(
+    report: &mut SiteReport,
+    journal: &mut Journal,
+    checkpoint: &Checkpoint,
+    acknowledged: u64,
+) -> anyhow::Result<()> {
+    let ended = journal.acknowledged_deletions(acknowledged);
+    let stored = checkpoint.run(move |disk| {
+        ended.iter().try_for_each(|(application, uid)| disk.forget_tombstone(application, uid))?;
+        disk.restore()
+    });
+    let stored = stored.await?;
+    let assignments = stored.assignments.iter().map(|record| &record.assignment);
+    let assigned: BTreeSet<ApplicationKey> = assignments.map(|it| (it.application.clone(), it.uid.clone())).collect();
+    let deleted: BTreeSet<ApplicationKey> =
+        stored.tombstones.iter().map(|it| (it.application.clone(), it.uid.clone())).collect();
+    journal.retain(|key| assigned.contains(key), |key| deleted.contains(key));
+    (report.epoch, report.generation) = (stored.position.epoch, stored.position.generation);
+    (report.applications, report.details) = (journal.list(report.number), journal.details());
+    for orphan in stored.assignments.into_iter().filter(|record| record.orphaned) {
+        let (application, uid) = (orphan.assignment.application, orphan.assignment.uid);
+        report.applications.push(bare_status(Receipt::Orphaned { application, uid }));
+    }
+    Ok(recorder::store(journal, checkpoint).await?)
+}
