@@ -1,5 +1,6 @@
 //! The subcommands of `windlass-agent`, which a user runs at the site. They reach the agent through [`crate::control`].
 
+mod hold;
 mod images;
 mod import;
 mod report;
@@ -20,6 +21,13 @@ Examples:
 pub enum Subcommand {
     /// Import an export from `windlass airgap export`, either completely or not at all.
     Import(import::ImportArgs),
+    /// Pause updates at this site until `resume` is run.
+    ///
+    /// Syncs, deletions and imports wait, and the hub treats the cluster as unreachable in rollouts. Self-heal continues.
+    Hold(hold::HoldArgs),
+    /// End a hold, so that updates at this site continue.
+    #[command(after_help = hold::RESUME_EXAMPLES)]
+    Resume,
     /// Print the public age key to which Secrets for this agent are encrypted.
     #[command(after_help = RECIPIENT_EXAMPLES)]
     Recipient,
@@ -40,6 +48,8 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
     let control = async || Client::open(config.clone(), via).await;
     match command {
         Subcommand::Import(args) => import::run(args, &config, &mut control().await?).await,
+        Subcommand::Hold(args) => hold::hold(args, &mut control().await?).await,
+        Subcommand::Resume => hold::resume(&mut control().await?).await,
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,
         Subcommand::Report(args) => report::run(args, config.root_pin.clone(), &mut control().await?).await,
         Subcommand::Rollback(args) => rollback::run(args, &mut control().await?).await,

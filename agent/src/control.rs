@@ -33,6 +33,10 @@ use crate::site::{
 /// A request of a subcommand. It is sent as JSON, so an agent of another version refuses an unknown request by name.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
+    /// Puts updates on hold, and returns the hold.
+    Hold { reason: Option<String> },
+    /// Ends the hold, and returns it if there was one.
+    Resume,
     /// Returns the agent's age recipient.
     Recipient,
     /// Returns the digest of the agent's public key.
@@ -73,6 +77,8 @@ async fn dispatch(site: &Site, request: Request) -> Response {
         Request::Report { cluster, root_pin } => {
             reply(Box::pin(crate::site::report::write(site, cluster, root_pin)).await)
         }
+        Request::Hold { reason } => reply(site.start_hold(reason).await),
+        Request::Resume => reply(site.end_hold().await),
         Request::Recipient => reply(site.age_key().await.map(|key| key.recipient().to_string())),
     }
 }

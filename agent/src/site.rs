@@ -1,5 +1,6 @@
 //! The data of one agent, as the handlers of the [control channel](crate::control) use it.
 
+mod hold;
 pub(crate) mod import;
 pub(crate) mod report;
 mod storage;

@@ -21,6 +21,7 @@ mod deletion_safeguard;
 mod delivery;
 mod disasters;
 mod downloads;
+mod edge_sites;
 mod embedded;
 mod enrolment;
 mod fleet;

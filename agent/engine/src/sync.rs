@@ -23,6 +23,7 @@
 //! | `run`, `outcome`, `hooks` | running tasks, handling their results, and cleaning up hooks |
 //! | `rollback` | rollbacks |
 //! | `site_rollback` | rollbacks that the agent of an air-gapped cluster decides |
+//! | `local_hold` | the hold that a user at the site places on updates |
 //! | `placement` | releases that change the destination namespace or its metadata |
 //! | `restarts` | containers that restart within a rollout's `minReady` |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |

@@ -165,8 +165,8 @@ async fn impersonation(fleet: &Fleet) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the checkpoint key and the agent identity, which share one Secret, do not overwrite each other in either
-/// order.
+/// Checks that the checkpoint key, the local hold and the agent identity, which share one Secret, do not overwrite each
+/// other.
 async fn checkpoint_key(fleet: &Fleet) -> Result<()> {
     for (namespace, has_identity) in [("shop", false), ("bank", true)] {
         let cluster = KubernetesCluster::new(fleet.first()?.plane.client(), &Limits::default());
@@ -178,6 +178,11 @@ async fn checkpoint_key(fleet: &Fleet) -> Result<()> {
         let (identity, version) = store.read().await?;
         ensure!(identity.is_some() == has_identity, "{namespace}: {identity:?}");
         store.write(b"second", version).await?;
+        store.write_hold(Some(b"hold")).await?;
+        store.write(b"third", store.read().await?.1).await?;
+        ensure!(store.read_hold().await?.is_some_and(|hold| hold == b"hold"), "{namespace}: the hold was lost");
+        store.write_hold(None).await?;
+        ensure!(store.read_hold().await?.is_none(), "{namespace}: the hold was not removed");
         ensure!(store.checkpoint_key(&[2; 32]).await? == [1; 32], "{namespace}: the key was replaced");
     }
     Ok(())

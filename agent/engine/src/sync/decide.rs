@@ -56,8 +56,12 @@ impl Reconciler {
         }
     }
 
-    /// Returns whether an automatic operation would deploy something new, as opposed to correcting drift.
+    /// Returns whether an automatic operation would deploy something new from the hub, as opposed to correcting drift or
+    /// rolling back at the site.
     fn has_unattempted_release(&self) -> bool {
+        if self.record.site.as_ref().is_some_and(|site| site.rollback.is_some()) {
+            return false;
+        }
         let attempt = self.record.attempt.as_ref().zip(self.assignment.released.as_ref());
         self.record.placement_change.is_some()
             || attempt.is_none_or(|(attempt, released)| !self.is_same(attempt, released))
