@@ -84,6 +84,8 @@ pub(crate) enum Command {
     /// Apply this change of desired state, which is already stored in the checkpoint. The set lists the Applications
     /// that it orphaned.
     Desired(Box<DesiredChange>, BTreeSet<NamespacedName>),
+    /// Delete no resource that these Applications may want. Their new assignments are still downloading.
+    Downloading(BTreeMap<NamespacedName, DownloadingApplication>),
     /// Return the project rules that apply to an assignment, and the user that it acts as.
     Access { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<AssignmentAccess>> },
     /// Compare an Application with the live state again. A hard refresh also repeats API discovery.
@@ -371,6 +373,7 @@ impl Executor {
         match command {
             Command::Rules(rules) => self.handle_rules(*rules),
             Command::SiteRollback(command) => self.handle_site_rollback(command),
+            Command::Downloading(waiting) => self.downloading = waiting,
             Command::Desired(change, orphaned) => {
                 let mut change = *change;
                 (self.epoch, self.generation) = (change.epoch, change.to);

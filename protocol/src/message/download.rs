@@ -96,6 +96,7 @@ pub struct BlobPart {
     pub digest: Digest,
     pub encoding: BlobEncoding,
     pub offset: u64,
+    #[serde(with = "crate::codec::as_bytes")]
     pub content: Vec<u8>,
 }
 

@@ -153,6 +153,8 @@ pub struct AgentSession {
     /// The time of the last checkpoint, or of the start of the download.
     saved_at: Millis,
     has_unsaved_blobs: bool,
+    /// Whether the waiting Applications or their known resources have changed since the caller was last told.
+    is_protection_outdated: bool,
     /// The blobs that were requested from an older hub and have not arrived.
     requested: BTreeSet<Digest>,
     assembly: Assembly,
@@ -188,6 +190,7 @@ impl AgentSession {
             checkpointing: None,
             saved_at: Millis::default(),
             has_unsaved_blobs: false,
+            is_protection_outdated: false,
             requested: BTreeSet::new(),
             assembly: Assembly::default(),
             rules: Assembly::default(),

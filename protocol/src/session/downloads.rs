@@ -268,16 +268,21 @@ impl Downloads {
                 self.move_into(&mut change, name, pending);
                 continue;
             }
-            let resources = |digest: &Digest| self.bundles.get(digest).and_then(|bundle| bundle.resources.clone());
-            let downloading = DownloadingApplication {
-                namespace: pending.assignment.as_ref().map(|it| it.namespace.clone()).unwrap_or_default(),
-                bundles: pending.bundles.iter().map(|digest| (*digest, resources(digest))).collect(),
-            };
-            change.downloading.insert(name.clone(), downloading);
             self.applications.insert(name, pending);
         }
         self.remove_unneeded();
+        change.downloading = self.waiting_applications();
         change
+    }
+
+    /// Returns the waiting Applications with their new bundles.
+    pub(super) fn waiting_applications(&self) -> BTreeMap<NamespacedName, DownloadingApplication> {
+        let resources = |digest: &Digest| self.bundles.get(digest).and_then(|bundle| bundle.resources.clone());
+        let describe = |pending: &PendingApplication| DownloadingApplication {
+            namespace: pending.assignment.as_ref().map(|it| it.namespace.clone()).unwrap_or_default(),
+            bundles: pending.bundles.iter().map(|digest| (*digest, resources(digest))).collect(),
+        };
+        self.applications.iter().map(|(name, pending)| (name.clone(), describe(pending))).collect()
     }
 
     fn move_into(&mut self, change: &mut DesiredChange, name: NamespacedName, pending: PendingApplication) {

@@ -8,7 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{AgentAction, BLOB_BYTES_MAX, SessionError, downloads::MissingBlob};
+use super::{
+    AgentAction, BLOB_BYTES_MAX, SessionError,
+    downloads::{DownloadingApplication, MissingBlob},
+};
 use crate::{
     ids::{Digest, NamespacedName},
     message::{BlobEncoding, BlobPart, FETCH_BYTES_MAX, ResourceRef, ResumeOffset, WANT_MAX},
@@ -33,6 +36,9 @@ const ENCODED_BYTES_MAX: u64 = (BLOB_BYTES_MAX + BLOB_BYTES_MAX / 128) as u64;
 /// A step of a resumable transfer that the caller of [`AgentSession::poll`](super::AgentSession::poll) must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferAction {
+    /// Postpone the deletion of resources that these Applications may want, until a checkpoint replaces the list. A
+    /// change that was checkpointed just before may have removed a resource that moves to one of them.
+    Protect(BTreeMap<NamespacedName, DownloadingApplication>),
     /// Offer a base for each blob if possible, and send a [`FetchRequest`](crate::message::FetchRequest).
     Fetch { blobs: Vec<PlannedBlob>, bytes_max: u64 },
     /// Add this part to the partial blob on disk. A part at offset zero replaces all earlier parts.

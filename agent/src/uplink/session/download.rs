@@ -12,7 +12,7 @@ use windlass_protocol::{
 };
 
 use super::Session;
-use crate::checkpoint::Checkpoint;
+use crate::{checkpoint::Checkpoint, executor::Command};
 
 /// The time after which a download is first reported. Most downloads finish sooner, and then cost no report.
 const FIRST_REPORT_AFTER: Duration = Duration::from_secs(5);
@@ -53,6 +53,7 @@ impl Session<'_> {
                 let blobs = checkpoint.run(move |disk| disk.offer_bases(blobs)).await?;
                 self.blobs.send(&BlobRequest::Fetch(FetchRequest { blobs, bytes_max })).await?;
             }
+            TransferAction::Protect(waiting) => self.command(Command::Downloading(waiting)).await?,
             TransferAction::SavePart(part) => checkpoint.run(move |disk| disk.save_part(&part)).await?,
             TransferAction::RemoveParts(digest) => checkpoint.run(move |disk| disk.remove_parts(digest)).await?,
             TransferAction::Decode { digest, encoding, frame } => {

@@ -54,7 +54,7 @@ impl AgentSession {
         }
         self.received = (delta.epoch, delta.to);
         self.newest = self.received;
-        self.has_requested_delta = false;
+        (self.has_requested_delta, self.is_protection_outdated) = (false, true);
         self.unavailable.clear();
         for digest in self.downloads.add(delta) {
             self.disk_requests += 1;
@@ -172,7 +172,7 @@ impl AgentSession {
         if let Some(manifests) = self.downloads.read_index(digest, content)? {
             self.disk_requests += 1;
             self.actions.push_back(AgentAction::Lookup(manifests));
-            self.has_unsaved_blobs = true;
+            (self.has_unsaved_blobs, self.is_protection_outdated) = (true, true);
         }
         Ok(())
     }
@@ -196,6 +196,10 @@ impl AgentSession {
         }
         if !self.has_requested_delta {
             self.request_delta();
+        }
+        if std::mem::take(&mut self.is_protection_outdated) {
+            let waiting = self.downloads.waiting_applications();
+            self.actions.push_back(AgentAction::Transfer(TransferAction::Protect(waiting)));
         }
         let is_save_due = self.has_unsaved_blobs && self.now.since(self.saved_at) >= SAVE_EVERY;
         if !self.is_all_or_nothing && (is_save_due || self.downloads.is_any_ready()) {

@@ -35,6 +35,8 @@ struct Link {
     is_all_or_nothing: bool,
     /// The Applications in the order in which their assignments were stored.
     order: Vec<String>,
+    /// The Applications whose resources must not be deleted.
+    protected: BTreeMap<NamespacedName, DownloadingApplication>,
     received_bytes: usize,
     now: Millis,
 }
@@ -63,6 +65,7 @@ impl Link {
             newest: Generation::ZERO,
             is_all_or_nothing: false,
             order: Vec::new(),
+            protected: BTreeMap::new(),
             received_bytes: 0,
             now: Millis(0),
         }
@@ -203,6 +206,7 @@ impl Link {
                 assert_eq!((prefix.encoding, prefix.content.len() as u64), (part.encoding, part.offset));
                 prefix.content.extend(part.content);
             }
+            TransferAction::Protect(waiting) => self.protected = waiting,
             TransferAction::RemoveParts(digest) => drop(self.prefixes.remove(&digest)),
             TransferAction::Decode { digest, encoding, frame } => {
                 assert_eq!(BlobEncoding::new(&frame, None), encoding);
@@ -231,6 +235,7 @@ impl Link {
         if change.downloading.is_empty() {
             self.position = change.to;
         }
+        self.protected = change.downloading;
         self.agent.handle_checkpointed();
     }
 
@@ -271,6 +276,19 @@ fn a_small_change_overtakes_a_large_one() {
     assert!(link.received_bytes - before < 20_000, "only the window was in the way");
     assert_eq!(link.position, Generation::ZERO, "the large Application is not acknowledged");
     link.finish();
+}
+
+#[test]
+fn resources_are_protected_as_soon_as_a_delta_arrives() {
+    let mut link = Link::new();
+    link.commit("large", &[500_000]);
+    let is_protected = |link: &Link, name: &str| link.protected.values().any(|it| it.may_want(&|key| key.name == name));
+    link.run(2);
+    assert!(is_protected(&link, "other"), "the index has not arrived");
+    link.run(2);
+    assert!(is_protected(&link, "500000") && !is_protected(&link, "other"));
+    link.finish();
+    assert!(!is_protected(&link, "500000"));
 }
 
 #[test]
