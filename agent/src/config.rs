@@ -197,7 +197,7 @@ pub struct Flags {
     /// Read settings from this TOML file; flags and environment variables override it.
     #[arg(long, global = true, env = "WINDLASS_AGENT_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Address of a hub to connect to over UDP (repeatable).
+    /// Address of a hub to connect to, over UDP or else TCP (repeatable).
     #[arg(long = "hub", env = "WINDLASS_AGENT_HUBS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub hubs: Vec<String>,
     /// Never connect to a hub; the desired state comes from `windlass-agent import`.

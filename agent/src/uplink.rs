@@ -251,7 +251,7 @@ impl Uplink {
                 break;
             }
             if matches!(next, NextAttempt::Wait | NextAttempt::Reset) {
-                let delay = backoff.next_round_delay(self.number(), hubs.len());
+                let delay = backoff.next_delay(self.number());
                 tracing::debug!(seconds = delay.as_secs_f32(), "waiting before reconnecting to a hub");
                 sleep(delay).await;
             }

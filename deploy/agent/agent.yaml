@@ -7,7 +7,7 @@
 #   ${HUBS}      comma-separated hub addresses (host:port)
 #   ${IMAGE}     container image of the agent
 #
-# The agent needs no inbound connections. It connects to the hubs over QUIC (UDP). The Helm chart windlass-agent
+# The agent needs no inbound connections. It connects to the hubs over QUIC (UDP) or TCP. The Helm chart windlass-agent
 # installs the same objects, and adds metrics, a NetworkPolicy and a PodDisruptionBudget.
 apiVersion: v1
 kind: Namespace

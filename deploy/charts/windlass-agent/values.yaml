@@ -1,6 +1,6 @@
 # The names of the chart's objects are fixed, so install one release per namespace.
 
-# Addresses (HOST:PORT, UDP) of the hubs, as printed by `windlass cluster add NAME`. Required unless airGapped is set. Each is rendered as a template.
+# Addresses (HOST:PORT) of the hubs, as printed by `windlass cluster add NAME`. Required unless airGapped is set. Each is rendered as a template.
 hubs: []
 # Never connects to a hub: the desired state comes from `windlass-agent import`. Needs persistence.existingClaim and no token.
 airGapped: false
@@ -76,7 +76,7 @@ networkPolicy:
   enabled: true
   # NetworkPolicy peers that may scrape the metrics. An empty list permits every source.
   metricsFrom: []
-  # Also denies outbound connections, except to DNS, the UDP ports in `hubs`, apiServerPorts and extraEgress.
+  # Also denies outbound connections, except to DNS, the ports in `hubs`, apiServerPorts and extraEgress.
   restrictEgress: false
   apiServerPorts: [443, 6443]
   # More egress rules, for example for the endpoints of rollout checks.

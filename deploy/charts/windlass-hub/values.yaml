@@ -42,12 +42,14 @@ api:
     # Further fields of the Service's spec, such as loadBalancerSourceRanges.
     spec: {}
 
-# The connections of agents, which use QUIC (UDP) and cannot pass through an Ingress.
+# The connections of agents, which use QUIC (UDP) or TLS over TCP, and cannot pass through an Ingress that terminates TLS.
 agents:
   # HOST:PORT at which the agents of other clusters reach this Service.
   addresses: []
   # Disconnects the Service from the hubs, for example during a restore.
   blocked: false
+  # Also serves the port on TCP, for agents that cannot use UDP. Turn it off if your load balancer supports only one protocol.
+  tcp: true
   service:
     type: ClusterIP
     port: 7443

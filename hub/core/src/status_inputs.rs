@@ -231,7 +231,7 @@ impl<'a> StatusInputs<'a> {
             let next = if self.is_air_gapped() {
                 "Run `windlass-agent report` at the site, and import its file with `windlass airgap import`"
             } else {
-                "Check that windlass-agent is running and can reach the hub over UDP"
+                "Check that windlass-agent is running and can reach the hub over UDP or TCP"
             };
             let message =
                 format!("No agent has joined cluster {name} yet, so this Application cannot be synced. {next}");

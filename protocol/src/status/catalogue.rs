@@ -20,7 +20,7 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: conditions::AGENT_PENDING,
         meaning: "No agent has joined the destination cluster yet, so the Application cannot be synced.",
-        next_step: "[Start the agent](../how-to/add-clusters.md), and check that it can reach the hub over UDP.",
+        next_step: "[Start the agent](../how-to/add-clusters.md), and check that it can reach the hub over UDP or TCP.",
     },
     CatalogueEntry {
         name: conditions::AGENT_UPGRADE_REQUIRED,

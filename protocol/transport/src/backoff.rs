@@ -6,11 +6,6 @@
 
 use std::time::Duration;
 
-/// The number of failed rounds that make an outage long. They take about three minutes.
-const LONG_OUTAGE_ROUNDS: u32 = 8;
-/// The maximum number of addresses that lengthen the delay in a long outage.
-const LONG_OUTAGE_ADDRESSES_MAX: u32 = 5;
-
 /// The upper bounds for the delays of a [`Backoff`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackoffLimits {
@@ -49,14 +44,6 @@ impl Backoff {
         floor.saturating_add(scaled(ceiling.saturating_sub(floor), random))
     }
 
-    /// Like [`next_delay`](Self::next_delay), for a round of attempts on `addresses` hubs. In a long outage, the upper
-    /// bound rises to a minute per address, so that the traffic does not grow with the number of hubs.
-    pub fn next_round_delay(&mut self, random: u64, addresses: usize) -> Duration {
-        let is_long_outage = self.failures >= LONG_OUTAGE_ROUNDS;
-        let addresses = u32::try_from(addresses).unwrap_or(u32::MAX).clamp(1, LONG_OUTAGE_ADDRESSES_MAX);
-        self.next_delay(random).saturating_mul(if is_long_outage { 2 * addresses } else { 1 })
-    }
-
     /// Returns the number of failures since the last [`reset`](Self::reset).
     #[must_use]
     pub fn failures(&self) -> u32 {
@@ -90,15 +77,6 @@ mod tests {
         assert_eq!(delays(0, 6), [0, 3_000, 6_000, 12_000, 15_000, 15_000]);
         assert_eq!(delays(u64::MAX, 6), [2_999, 5_999, 11_999, 23_999, 29_999, 29_999]);
         assert_eq!(delays(1 << 63, 3), [1_500, 4_500, 9_000]);
-    }
-
-    #[test]
-    fn a_long_outage_slows_the_rounds_by_the_number_of_hubs() {
-        for (addresses, slowest) in [(1, 30), (3, 90), (50, 150)] {
-            let mut backoff = Backoff::new(BackoffLimits::default());
-            let seconds: Vec<u64> = (0..10).map(|_| backoff.next_round_delay(0, addresses).as_secs()).collect();
-            assert_eq!(seconds, [0, 3, 6, 12, 15, 15, 15, 15, slowest, slowest]);
-        }
     }
 
     #[test]

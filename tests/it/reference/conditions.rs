@@ -148,7 +148,7 @@ const CLUSTER_PHASES: &[CatalogueEntry] = &[
     entry(
         ClusterPhase::Disconnected.as_str(),
         "An agent has joined, but is not connected to any hub.",
-        "Check that the agent is running and can reach a hub over UDP.",
+        "Check that the agent is running and can reach a hub over UDP or TCP.",
     ),
 ];
 

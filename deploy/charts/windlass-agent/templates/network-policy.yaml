@@ -32,6 +32,7 @@ spec:
         {{- end }}
         {{- range uniq $ports }}
         - {protocol: UDP, port: {{ atoi . }}}
+        - {protocol: TCP, port: {{ atoi . }}}
         {{- end }}
     {{- with $policy.extraEgress }}
     {{- toYaml . | nindent 4 }}

@@ -25,6 +25,8 @@ the hub refuses.
 {{- $_ := set $config "advertise_api" (append $values.api.addresses $api) }}
 {{- $_ := set $config "listen_api" "[::]:7443" }}
 {{- $_ := set $config "listen_agents" "[::]:7443" }}
+{{- /* Not the port of the API, or the Service for agents would expose the API too. */}}
+{{- $_ := set $config "listen_agents_tcp" "[::]:7445" }}
 {{- $_ := set $config "listen_peers" "[::]:7444" }}
 {{- if $values.metrics.enabled }}
 {{- $_ := set $config "listen_metrics" "[::]:8082" }}

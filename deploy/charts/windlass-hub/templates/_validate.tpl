@@ -8,7 +8,7 @@
 {{- $replacements := dict
   "data" "persistence" "name" "the release name" "node" "replicas" "log_format" "logFormat"
   "advertise" "agents.addresses" "advertise_api" "api.addresses" "advertise_peers" "the release name"
-  "listen_api" "api.service.port" "listen_agents" "agents.service.port" "listen_peers" "ipFamilies"
+  "listen_api" "api.service.port" "listen_agents" "agents.service.port" "listen_agents_tcp" "agents.tcp" "listen_peers" "ipFamilies"
   "listen_metrics" "metrics.enabled" "listen_http" "http.enabled" "trusted_proxies" "http.trustedProxies"
   "operator_key_file" "operatorKey.existingSecret" "initial_admin_password_file" "adminPassword.existingSecret"
   "webhook_secret_file" "webhook.existingSecret" "tls_certificate_file" "api.tls.existingSecret" "tls_key_file" "api.tls.existingSecret" }}

@@ -26,6 +26,7 @@ spec:
   ingress:
     {{- include "windlass-hub.ingressRule" (dict "protocol" "UDP" "port" 7444 "from" $hubs) | nindent 4 }}
     {{- include "windlass-hub.ingressRule" (dict "protocol" "UDP" "port" 7443 "from" $agents) | nindent 4 }}
+    {{- include "windlass-hub.ingressRule" (dict "protocol" "TCP" "port" 7445 "from" $agents) | nindent 4 }}
     {{- include "windlass-hub.ingressRule" (dict "protocol" "TCP" "port" 7443 "from" $policy.apiFrom) | nindent 4 }}
     {{- if include "windlass-hub.servesHttp" . }}
     {{- include "windlass-hub.ingressRule" (dict "protocol" "TCP" "port" 8080 "from" $policy.httpFrom) | nindent 4 }}

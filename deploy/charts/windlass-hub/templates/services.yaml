@@ -34,6 +34,15 @@ spec:
       {{- with .nodePort }}
       nodePort: {{ int . }}
       {{- end }}
+    {{- if $.Values.agents.tcp }}
+    - name: agents-tcp
+      protocol: TCP
+      port: {{ int .port }}
+      targetPort: agents-tcp
+      {{- with .nodePort }}
+      nodePort: {{ int . }}
+      {{- end }}
+    {{- end }}
   {{- with .spec }}
   {{- toYaml . | nindent 2 }}
   {{- end }}

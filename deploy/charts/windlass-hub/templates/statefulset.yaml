@@ -61,6 +61,7 @@ spec:
           ports:
             - {name: https, containerPort: 7443, protocol: TCP}
             - {name: agents, containerPort: 7443, protocol: UDP}
+            - {name: agents-tcp, containerPort: 7445, protocol: TCP}
             - {name: peers, containerPort: 7444, protocol: UDP}
             {{- if include "windlass-hub.servesHttp" . }}
             - {name: http, containerPort: 8080, protocol: TCP}

@@ -105,7 +105,7 @@ impl Fallback {
         match result.as_ref().map(Connection::transport) {
             Ok(Transport::Quic) => (history.is_quic_blocked, history.return_attempts) = (false, 0),
             Ok(Transport::Tcp) => history.is_quic_blocked = true,
-            Err(DialError::Unreachable { .. }) => {
+            Err(DialError::Unreachable { .. } | DialError::NoResponse { .. }) => {
                 if history.outages.len() >= OUTAGES_MAX {
                     history.outages.clear();
                 }
@@ -118,6 +118,19 @@ impl Fallback {
         history.outages.remove(address);
     }
 
+    fn plan(&self, address: &str) -> AttemptPlan {
+        let mut history = self.history();
+        let is_quic_blocked = history.is_quic_blocked;
+        let head_start = self.settings.head_start.min(if is_quic_blocked { SHORT_HEAD_START } else { Duration::MAX });
+        let Some(outage) = history.outages.get_mut(address) else {
+            return AttemptPlan { is_handshake_due: true, tcp_after: Some(head_start) };
+        };
+        AttemptPlan {
+            is_handshake_due: outage.take_handshake(Instant::now()),
+            tcp_after: (is_quic_blocked || outage.is_tcp_due()).then_some(head_start),
+        }
+    }
+
     async fn race(
         &self,
         dialer: &Dialer,
@@ -126,12 +139,7 @@ impl Fallback {
         remotes: &[SocketAddr],
         proxy: Result<Option<Proxy>, TunnelError>,
     ) -> Result<Connection, DialError> {
-        let (head_start, is_handshake_due) = {
-            let mut history = self.history();
-            let most = if history.is_quic_blocked { SHORT_HEAD_START } else { Duration::MAX };
-            let outage = history.outages.get_mut(target.address);
-            (self.settings.head_start.min(most), outage.is_none_or(|outage| outage.take_handshake(Instant::now())))
-        };
+        let AttemptPlan { is_handshake_due, tcp_after } = self.plan(target.address);
         let has_response = AtomicBool::new(false);
         let mut quic = pin!(async {
             if is_handshake_due || responds(remotes).await {
@@ -140,6 +148,7 @@ impl Fallback {
                 Err(DialError::NoResponse { address: target.address.to_owned() })
             }
         });
+        let Some(head_start) = tcp_after else { return quic.await };
         let mut tcp = Box::pin(self.dial_tcp(dialer, target, tls, remotes, proxy));
         let over_quic = match timeout(head_start, &mut quic).await {
             Ok(result) => result,
@@ -209,6 +218,14 @@ impl Fallback {
             }
         }
     }
+}
+
+/// The steps of one attempt to connect.
+struct AttemptPlan {
+    /// Whether to start a QUIC handshake without probing first.
+    is_handshake_due: bool,
+    /// QUIC's head start, or `None` if this attempt does not use TCP.
+    tcp_after: Option<Duration>,
 }
 
 /// The proxy that was selected for a server.

@@ -2,7 +2,8 @@
 //!
 //! An unanswered handshake costs several packets of 1,200 bytes. A probe is a small packet of an unknown connection, to
 //! which a hub responds with a stateless reset. The response only triggers a handshake, so it needs no authentication.
-//! A network may drop probes, so handshakes continue at growing intervals.
+//! A network may drop probes, so handshakes continue at growing intervals. The transport that worked last is tried in
+//! every attempt, so an agent is back as soon as it would be after a short outage.
 
 use std::{
     io,
@@ -19,9 +20,10 @@ use tokio::{
 const FAILURES_BEFORE_PROBING: u32 = 4;
 /// The longest interval between handshakes with a hub that responds to no probe.
 const HANDSHAKE_INTERVAL_MAX: Duration = Duration::from_secs(3600);
-/// The number of packets that one probe sends, and the time that it waits after each.
-const PROBE_PACKETS: usize = 2;
-const PROBE_WAIT: Duration = Duration::from_millis(1500);
+/// The number of attempts per TCP attempt, unless the most recent connection used TCP.
+const ATTEMPTS_PER_TCP: u32 = 4;
+/// The time to wait for the response to a probe.
+const PROBE_WAIT: Duration = Duration::from_secs(2);
 /// A QUIC packet with a short header. It is longer than the shortest stateless reset, or it would get no response.
 const PROBE: [u8; 48] = [0x40; 48];
 
@@ -40,6 +42,11 @@ impl Outage {
 
     pub(super) fn record_failure(&mut self) {
         self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Returns whether to try TCP in this attempt, although the most recent connection did not use it.
+    pub(super) fn is_tcp_due(&self) -> bool {
+        self.failures < FAILURES_BEFORE_PROBING || self.failures.is_multiple_of(ATTEMPTS_PER_TCP)
     }
 
     /// Returns whether to attempt a handshake without a response to a probe, and records it if so.
@@ -69,13 +76,8 @@ async fn probe(remote: SocketAddr) -> io::Result<usize> {
     let socket = UdpSocket::bind(local).await?;
     socket.connect(remote).await?;
     let mut response = PROBE;
-    for _ in 0..PROBE_PACKETS {
-        socket.send(&PROBE).await?;
-        if let Ok(received) = timeout(PROBE_WAIT, socket.recv(&mut response)).await {
-            return received;
-        }
-    }
-    Err(io::ErrorKind::TimedOut.into())
+    socket.send(&PROBE).await?;
+    timeout(PROBE_WAIT, socket.recv(&mut response)).await?
 }
 
 #[cfg(test)]
@@ -86,14 +88,16 @@ mod tests {
     fn handshakes_become_rare_but_never_stop() {
         let start = Instant::now();
         let mut outage = Outage::new(start);
-        let mut handshakes = Vec::new();
+        let (mut handshakes, mut over_tcp) = (Vec::new(), 0);
         for seconds in (0..86_400).step_by(30) {
             if outage.take_handshake(start + Duration::from_secs(seconds)) {
                 handshakes.push(seconds);
             }
+            over_tcp += u32::from(outage.is_tcp_due());
             outage.record_failure();
         }
         assert_eq!(handshakes[..7], [0, 30, 60, 90, 180, 360, 720]);
+        assert_eq!(over_tcp, 2880 / 4 + 3);
         assert!(handshakes.len() <= 35, "{handshakes:?}");
         assert!(handshakes.windows(2).all(|pair| pair[1] - pair[0] <= 3600) && handshakes.last() > Some(&82_000));
     }

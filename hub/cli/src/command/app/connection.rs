@@ -79,7 +79,7 @@ fn disconnected_hint(app: &Value, clusters: &[Value]) -> Option<String> {
     if phase == ClusterPhase::Pending.as_str() {
         return Some(format!(
             "{app}: cluster {name} is {phase}: no agent has joined it yet. Check that windlass-agent is running and can \
-             reach the hub over UDP"
+             reach the hub over UDP or TCP"
         ));
     }
     if phase == ClusterPhase::AirGapped.as_str() {

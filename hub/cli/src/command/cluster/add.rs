@@ -164,7 +164,9 @@ async fn show(client: &Client, name: &str, verb: &str, options: TokenOptions, ou
         );
         return output.raw(&join.manifest(&options.image)?);
     }
-    output.print_message("run this command on a host that can reach the cluster's API server and the hub (over UDP):");
+    output.print_message(
+        "run this command on a host that can reach the cluster's API server and the hub (over UDP or TCP):",
+    );
     output.line(join.command())
 }
 

@@ -323,7 +323,7 @@ async fn wait_for_agents(hub: &Client, reports: &mut [Report], timeout: Duration
         report.outcome = Outcome::Failed;
         report.message = problem.clone().unwrap_or_else(|| {
             format!(
-                "the agent is installed but has not connected: check --image, UDP access to the hubs, and `kubectl \
+                "the agent is installed but has not connected: check --image, UDP or TCP access to the hubs, and `kubectl \
                  --context {} -n windlass-system logs deployment/windlass-agent`",
                 report.context
             )
