@@ -10,11 +10,6 @@ use windlass_chaos::host::{Process, START_DEADLINE, free_port, wait_until};
 
 use crate::tools;
 
-const USERNAME: &str = "windlass";
-const PASSWORD: &str = "secret-of-the-tests";
-/// The bcrypt hash of `PASSWORD`, at the lowest cost.
-const PASSWORD_HASH: &str = "$2b$04$abcdefghijklmnopqrstuu5Oj6iYtjOGoAJOnt1XZtn1dSgXVwCpG";
-
 /// A running OCI registry. Dropping it stops the process.
 #[derive(Debug)]
 pub struct OciRegistry {
@@ -34,6 +29,11 @@ pub struct TlsIdentity {
 }
 
 impl OciRegistry {
+    pub const USERNAME: &'static str = "windlass";
+    pub const PASSWORD: &'static str = "secret-of-the-tests";
+    /// The bcrypt hash of `PASSWORD`, at the lowest cost.
+    pub const PASSWORD_HASH: &'static str = "$2b$04$abcdefghijklmnopqrstuu5Oj6iYtjOGoAJOnt1XZtn1dSgXVwCpG";
+
     /// Starts a plain HTTP registry that stores its content in `folder`.
     ///
     /// # Errors
@@ -55,7 +55,7 @@ impl OciRegistry {
         fs::create_dir_all(folder).context("make the registry's directory")?;
         let address = format!("127.0.0.1:{}", free_port()?);
         let (users, settings) = (folder.join("users"), folder.join("config.yml"));
-        fs::write(&users, format!("{USERNAME}:{PASSWORD_HASH}\n"))?;
+        fs::write(&users, format!("{}:{}\n", Self::USERNAME, Self::PASSWORD_HASH))?;
         let mut client = Client::builder();
         let http = match certified {
             None => json!({"addr": address}),
@@ -103,7 +103,7 @@ impl OciRegistry {
     /// Returns the username and password that the registry accepts.
     #[must_use]
     pub const fn credentials(&self) -> (&'static str, &'static str) {
-        (USERNAME, PASSWORD)
+        (Self::USERNAME, Self::PASSWORD)
     }
 
     /// Pushes a chart archive under a tag, as `helm push` does.
@@ -137,7 +137,7 @@ impl OciRegistry {
         let manifest = json!({"schemaVersion": 2, "mediaType": kind, "config": config, "layers": layers});
         let request = self.client.put(format!("{}://{}/v2/{name}/manifests/{tag}", self.scheme, self.address));
         let request = request.header(header::CONTENT_TYPE, kind).body(manifest.to_string());
-        let answer = request.basic_auth(USERNAME, Some(PASSWORD)).send().await?;
+        let answer = request.basic_auth(Self::USERNAME, Some(Self::PASSWORD)).send().await?;
         let digest = answer.headers().get("docker-content-digest").cloned();
         expect_created(answer).await?;
         Ok(digest.context("the registry returned no digest")?.to_str()?.to_owned())
@@ -148,12 +148,12 @@ impl OciRegistry {
         let digest: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         let digest = format!("sha256:{digest}");
         let request = self.client.post(format!("{}://{}/v2/{name}/blobs/uploads/", self.scheme, self.address));
-        let begun = request.basic_auth(USERNAME, Some(PASSWORD)).send().await?;
+        let begun = request.basic_auth(Self::USERNAME, Some(Self::PASSWORD)).send().await?;
         let place =
             begun.headers().get(header::LOCATION).context("the registry returned no upload location")?.to_str()?;
         let mark = if place.contains('?') { '&' } else { '?' };
         let request = self.client.put(format!("{place}{mark}digest={digest}")).body(content.to_vec());
-        expect_created(request.basic_auth(USERNAME, Some(PASSWORD)).send().await?).await?;
+        expect_created(request.basic_auth(Self::USERNAME, Some(Self::PASSWORD)).send().await?).await?;
         Ok(digest)
     }
 

@@ -10,6 +10,7 @@
 mod access;
 mod agent;
 mod airgap_export;
+mod airgap_images;
 mod app_of_apps;
 mod backup;
 mod cases;

@@ -21,6 +21,8 @@ mod mirror;
 mod name;
 mod packer;
 mod registry;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,144 @@
+//! Carries images to a site with the real commands, and checks their memory use.
+
+use std::{fs, process::Command, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+use windlass_tests::{Binaries, GitRepo, GitServer, Process, WAIT_DEADLINE, Workdir, scenario, skip, wait_until};
+
+use super::{FIRST, Layer, Registries, SECOND};
+use crate::fleet::{Hub, automated};
+
+const MEMORY_KIB_MAX: u64 = 100 << 10;
+
+fn command_deadline() -> Duration {
+    skip::short_or_long(WAIT_DEADLINE, Duration::from_secs(300))
+}
+
+struct RoundTrip {
+    hub: Hub,
+    both: Registries,
+}
+
+impl RoundTrip {
+    /// Runs a command, and returns whether it succeeded, with its output.
+    async fn try_run(&self, line: &str) -> Result<(bool, String)> {
+        let (program, arguments) = line.split_once(' ').context("no arguments")?;
+        let files = &self.both.files;
+        let mut command = Command::new(Binaries::locate()?.path(program)?);
+        command.args(arguments.split(' ')).current_dir(files.path());
+        command.env("WINDLASS_KUBECONFIG", &self.hub.kubeconfig).env("DOCKER_CONFIG", files.join("docker"));
+        let logs = tempfile::tempdir_in(files.path())?;
+        let (mut process, mut peak) = (Process::start(program, logs.path(), command)?, 0);
+        wait_until(command_deadline(), line, async || {
+            peak = process.memory_kib().map_or(peak, |(_, peak)| peak);
+            Ok((!process.is_running()?).then_some(()))
+        })
+        .await?;
+        println!("{line}: at most {peak} KiB of memory");
+        ensure!(peak <= MEMORY_KIB_MAX, "{line} used {peak} KiB of memory");
+        Ok((process.wait_for_exit(WAIT_DEADLINE).await?.success(), process.log()?))
+    }
+
+    async fn run(&self, line: &str) -> Result<String> {
+        let (succeeded, printed) = self.try_run(line).await?;
+        ensure!(succeeded, "{line}: {printed}");
+        Ok(printed)
+    }
+
+    async fn refuses(&self, line: &str, reason: &str) -> Result<()> {
+        let (succeeded, printed) = self.try_run(line).await?;
+        ensure!(!succeeded && printed.contains(reason), "{line}: {printed}");
+        Ok(())
+    }
+
+    async fn enrol(&self, repository: &GitRepo) -> Result<()> {
+        let printed = self.run("windlass cluster add plant --air-gapped").await?;
+        self.run(printed.lines().find(|line| line.starts_with("windlass-agent ")).context("no command")?).await?;
+        self.run("windlass airgap import plant.report").await?;
+        let application = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
+            "metadata": {"name": "web", "namespace": "argocd"},
+            "spec": {
+                "project": "default", "source": {"repoURL": repository.url(), "path": "web", "targetRevision": "main"},
+                "destination": {"name": "plant", "namespace": "web"}, "syncPolicy": automated(true, true),
+            },
+        });
+        self.hub.apply(&application).await
+    }
+
+    fn commit(&self, repository: &GitRepo, tag: &str) -> Result<String> {
+        let image = format!("{}/web:{tag}", self.both.central.address);
+        let containers = json!([{"name": "web", "image": image}, {"name": "proxy", "image": "registry.invalid/proxy"}]);
+        let pod =
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": {"containers": containers}});
+        repository.write("web/pod.yaml", &pod.to_string())?;
+        repository.commit_and_push(tag)
+    }
+
+    /// Exports the site until the export contains the image with this tag.
+    async fn export(&self, directory: &str, tag: &str, flags: &str) -> Result<()> {
+        let line = format!(
+            "windlass airgap export --cluster plant -o {directory} --images --skip-image registry.invalid/* \
+             --plain-http {}{flags}",
+            self.both.central.address
+        );
+        wait_until(command_deadline(), "an export with the image", async || {
+            if self.both.files.join(directory).exists() {
+                fs::remove_dir_all(self.both.files.join(directory))?;
+            }
+            Ok(self.run(&line).await?.contains(&format!("/web:{tag}")).then_some(()))
+        })
+        .await
+    }
+}
+
+#[test]
+fn images_reach_the_site_in_bounded_memory_and_are_not_sent_twice() -> Result<()> {
+    scenario(Box::pin(async {
+        let Some(both) = Registries::start().await? else { return Ok(()) };
+        let trip = RoundTrip { hub: Hub::start().await?, both };
+        let both = &trip.both;
+        let base = Layer { fill: 1, bytes: skip::short_or_long(3 << 20, 2 << 30) };
+        let first = both.central.push_image("web", "1", &[base, FIRST]).await?;
+        let second = both.central.push_image("web", "2", &[base, SECOND]).await?;
+        let repositories = Workdir::new("repositories")?;
+        let git = GitServer::start(repositories.path()).await?;
+        let repository = git.create("plants")?;
+        trip.commit(&repository, "1")?;
+        trip.enrol(&repository).await?;
+        let web = both.mirrored("web");
+        let import = |export: &str| format!("windlass-agent import {export} --data windlass-agent-plant");
+        let push = |export: &str| format!("{} --registry {}", import(export), both.site_url());
+
+        trip.export("one", "1", "").await?;
+        trip.refuses(&import("one"), "--registry").await?;
+        trip.run(&format!("{} --dry-run", push("one"))).await?;
+        ensure!(both.site.pull(&web, "1").await.is_err(), "a dry run has pushed the image");
+        ensure!(trip.run(&push("one")).await?.contains("hosts.toml"));
+        ensure!(both.site.pull(&web, "1").await? == first);
+        trip.run("windlass-agent report --data windlass-agent-plant -o plant.report").await?;
+        trip.run("windlass airgap import plant.report").await?;
+
+        trip.commit(&repository, "2")?;
+        wait_until(WAIT_DEADLINE, "the site to need an export", async || {
+            Ok(trip.run("windlass airgap status --needs-export").await?.contains("NeedsExport").then_some(()))
+        })
+        .await?;
+        trip.export("two", "2", "").await?;
+        ensure!(trip.run("windlass airgap status").await?.contains("AwaitsReport"));
+        ensure!(!both.layer_file("two", base).exists());
+        let layer = both.layer_file("two", SECOND);
+        let content = fs::read(&layer)?;
+        fs::write(&layer, "damaged")?;
+        trip.refuses(&push("two"), "is damaged").await?;
+        // The refusal has not used up the export's place in the order.
+        fs::write(&layer, content)?;
+        trip.run(&push("two")).await?;
+        ensure!(both.site.pull(&web, "2").await? == second);
+
+        trip.export("full", "2", " --full").await?;
+        ensure!(both.layer_file("full", base).exists());
+        Ok(())
+    }))
+}
