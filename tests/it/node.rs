@@ -65,3 +65,8 @@ fn an_agent_upgrades_itself_and_rolls_back_bad_images() -> Result<()> {
 fn the_chart_and_an_applicationset_take_over_an_installed_agent() -> Result<()> {
     run_on_node("agent-adoption")
 }
+
+#[test]
+fn an_air_gapped_site_runs_imported_images_and_rolls_back() -> Result<()> {
+    run_on_node("air-gap")
+}

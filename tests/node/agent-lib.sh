@@ -14,19 +14,22 @@ windlass() { timeout 60 "$binaries/windlass" "$@"; }
 on_hub() { kubectl --kubeconfig "$WINDLASS_KUBECONFIG" --namespace argocd "$@"; }
 in_namespace() { kubectl --namespace "$namespace" "$@"; }
 
-start_hub() {
-  if [ ! -e "$scratch/hub.toml" ]; then
-    cat >"$scratch/hub.toml" <<END
+# configure_hub IP: initializes a hub that listens on this address, and the Git repository.
+configure_hub() {
+  cat >"$scratch/hub.toml" <<END
 data = "$scratch/hub"
-listen_agents = "$NODE_IP:7443"
-advertise = ["$NODE_IP:7443"]
-listen_api = "$NODE_IP:7443"
+listen_agents = "$1:7443"
+advertise = ["$1:7443"]
+listen_api = "$1:7443"
 listen_peers = "127.0.0.1:0"
 git = {poll_seconds = 1, jitter_seconds = 0}
 END
-    "$binaries/windlass-hub" init --config "$scratch/hub.toml" >/dev/null 2>&1
-    git init --quiet --initial-branch main "$scratch/git"
-  fi
+  "$binaries/windlass-hub" init --config "$scratch/hub.toml" >/dev/null 2>&1
+  git init --quiet --initial-branch main "$scratch/git"
+}
+
+start_hub() {
+  [ -e "$scratch/hub.toml" ] || configure_hub "$NODE_IP"
   "$binaries/windlass-hub" serve --config "$scratch/hub.toml" >>/var/log/hub.log 2>&1 &
   hub=$!
   eventually 60 'the hub responds' windlass cluster list

@@ -133,6 +133,11 @@ export class Fleet {
     return execFileSync(binary, args, { cwd: this.folder, env, encoding: "utf8", stdio: "pipe" }).trim();
   }
 
+  /** Runs a shell command in which the CLI acts as the admin, and returns its standard output. */
+  shell(command) {
+    return this.#run("timeout", String(TIMEOUT_MS / 1000), "env", "WINDLASS_KUBECONFIG=hub/admin.kubeconfig", "sh", "-c", command);
+  }
+
   #spawn(command) {
     const log = openSync(join(this.folder, "log"), "a");
     return spawn("sh", ["-c", `exec ${command}`], { cwd: this.folder, env, stdio: ["ignore", log, log] });
