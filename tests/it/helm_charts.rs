@@ -197,6 +197,19 @@ fn scaling_and_blocking_agents_restart_no_hub() -> Result<()> {
 }
 
 #[test]
+fn the_service_for_agents_has_tcp_but_does_not_expose_the_api() -> Result<()> {
+    let objects = ChartCase::hub("default.yaml").objects("windlass")?;
+    let service = of_kind(&objects, "Service").find(|service| service["metadata"]["name"] == "windlass-hub-agents");
+    let tcp = &service.context("no Service for agents")?["spec"]["ports"][1];
+    assert_eq!(*tcp, json!({"name": "agents-tcp", "protocol": "TCP", "port": 7443, "targetPort": "agents-tcp"}));
+    let set = of_kind(&objects, "StatefulSet").next().context("the chart has no StatefulSet")?;
+    let ports = set["spec"]["template"]["spec"]["containers"][0]["ports"].as_array().context("no ports")?;
+    assert!(ports.contains(&json!({"name": "agents-tcp", "containerPort": 7445, "protocol": "TCP"})));
+    assert!(of_kind(&objects, "ConfigMap").any(|map| map["data"].to_string().contains("[::]:7445")));
+    Ok(())
+}
+
+#[test]
 fn service_monitors_find_the_hubs_under_the_job_that_the_alerts_expect() -> Result<()> {
     let supplied = parse_objects(&fs::read_to_string(workspace_root().join("deploy/monitoring/hubs.yaml"))?)?;
     for (release, job) in [

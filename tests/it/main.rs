@@ -56,6 +56,7 @@ mod sets;
 mod sign_in;
 mod size;
 mod sources;
+mod tcp_fallback;
 mod tidy;
 mod traffic;
 mod trigger_conditions;

@@ -3,6 +3,7 @@
 //! The tests wait for frames and closed connections instead of sleeping, and use small limits.
 
 mod clocks;
+mod fallback;
 mod identities;
 mod keep_alive;
 mod links;

@@ -9,6 +9,8 @@ mod driver;
 mod frame;
 mod halves;
 mod mux;
+#[cfg(test)]
+mod tests;
 
 use std::{
     future::poll_fn,

@@ -29,7 +29,7 @@ impl Line {
     }
 }
 
-async fn carry(front: UdpSocket, back: UdpSocket, datagrams: Arc<AtomicU32>) {
+pub(super) async fn carry(front: UdpSocket, back: UdpSocket, datagrams: Arc<AtomicU32>) {
     let (mut up, mut down) = (vec![0; 65_536], vec![0; 65_536]);
     let mut agent = None;
     loop {
