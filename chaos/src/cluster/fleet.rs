@@ -201,8 +201,8 @@ impl Delivery {
     }
 }
 
-pub(crate) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
-pub(crate) const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
+pub const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
+pub const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 
 fn settings(color: &str) -> Value {
     json!({
