@@ -37,6 +37,9 @@ enum StoredDownload {
 /// The index of an Application's stored bundle, and the digest of each manifest in it that can be a base.
 type BaseBundle = (Digest, BTreeMap<ResourceKey, Digest>);
 
+/// The key of a record and its new content, or `None` to remove it.
+type RecordWrite = (String, Option<Vec<u8>>);
+
 impl RestoredState {
     /// Returns the newest position of which any assignment is stored.
     pub(crate) fn newest_position(&self) -> Position {
@@ -45,7 +48,7 @@ impl RestoredState {
 }
 
 /// Returns the records that store a change's position and its waiting Applications.
-pub(super) fn position_records(change: &DesiredChange) -> Result<Vec<(String, Option<Vec<u8>>)>, CheckpointError> {
+pub(super) fn position_records(change: &DesiredChange) -> Result<Vec<RecordWrite>, CheckpointError> {
     let position = Some(encode(&StoredPosition::V1(Position { epoch: change.epoch, generation: change.to }))?);
     if change.downloading.is_empty() {
         return Ok(vec![

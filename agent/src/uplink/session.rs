@@ -191,11 +191,7 @@ impl Session<'_> {
             tokio::select! {
                 Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = holds.changed(), if facts_known => self.send_facts().await?,
-                () = shared.repair.notified() => {
-                    self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
-                    self.uplink.position = Position::default();
-                    return Ok(SessionEnd::Repair);
-                }
+                () = shared.repair.notified() => return self.end_for_repair().await,
                 frame = control.recv::<HubControl>() => {
                     let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
                     self.machine.handle_timeout(clock.now());
@@ -232,11 +228,7 @@ impl Session<'_> {
                     self.send_facts().await?;
                 }
                 () = sleep_until(self.renewal), if self.connected => {
-                    self.renewal = Instant::now() + RENEWAL_CHECK;
-                    // The disk has recovered: a failed write would have ended this session by now.
-                    let has_recovered = asked.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
-                    self.update_facts(has_recovered).await?;
-                    self.renew_when_due().await?;
+                    self.check_periodically(asked).await?;
                     if facts_known && asked.elapsed() >= FACTS_PERIOD {
                         // New CRDs may have been installed.
                         (asked, facts_known) = (Instant::now(), false);
@@ -245,6 +237,22 @@ impl Session<'_> {
                 }
             }
         }
+    }
+
+    /// Forgets the position, so that the next session fetches the full desired state.
+    async fn end_for_repair(&mut self) -> anyhow::Result<SessionEnd> {
+        self.uplink.checkpoint.run(Checkpoint::reset_position).await?;
+        self.uplink.position = Position::default();
+        Ok(SessionEnd::Repair)
+    }
+
+    /// Updates the cluster facts and renews the certificate if necessary. The facts were last read at `facts_read_at`.
+    async fn check_periodically(&mut self, facts_read_at: Instant) -> anyhow::Result<()> {
+        self.renewal = Instant::now() + RENEWAL_CHECK;
+        // The disk has recovered: a failed write would have ended this session by now.
+        let has_recovered = facts_read_at.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
+        self.update_facts(has_recovered).await?;
+        self.renew_when_due().await
     }
 
     fn receive_control(&mut self, message: HubControl) -> anyhow::Result<()> {
