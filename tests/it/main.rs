@@ -9,6 +9,7 @@
 
 mod access;
 mod agent;
+mod airgap;
 mod airgap_export;
 mod airgap_images;
 mod app_of_apps;

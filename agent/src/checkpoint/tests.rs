@@ -255,3 +255,51 @@ fn an_unfinished_download_keeps_the_position_and_its_blobs_across_a_restart() {
     assert_eq!((restored.position.generation, restored.downloading.len()), (Generation(3), 0));
     assert_eq!(checkpoint.collect_garbage().unwrap(), 2, "the superseded index and its manifest");
 }
+
+fn import_record(sequence: u64, report: u64) -> ImportRecord {
+    let order = windlass_airgap::export::ExportOrder { epoch: Epoch(1), sequence };
+    ImportRecord { cluster_uid: "uid".into(), order, report }
+}
+
+#[test]
+fn an_import_that_lacks_a_blob_stores_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
+    let absent = Digest::of(b"absent");
+    let incomplete = DesiredChange { content: [absent].into(), ..change(1, vec![assignment("web", absent)]) };
+    let rules = RulesDocument::new(br#"{"settings": {"a": "b"}}"#.to_vec());
+    assert!(checkpoint.import(import_record(1, 0), &rules, &incomplete).is_err());
+    let restored = checkpoint.restore().unwrap();
+    assert!(restored.is_empty() && restored.rules.settings.is_empty());
+    assert_eq!(checkpoint.last_import().unwrap(), None);
+}
+
+#[test]
+fn reported_blobs_stay_exactly_until_an_export_is_based_on_a_later_report() {
+    let folder = tempfile::tempdir().unwrap();
+    let checkpoint = Checkpoint::open(folder.path(), 1 << 20).unwrap();
+    let rules = RulesDocument::new(b"{}".to_vec());
+    let (mut reports, mut basis) = (BTreeMap::<u64, BTreeSet<Digest>>::new(), 0);
+    let (mut all, mut current) = (BTreeSet::new(), None);
+    for step in 1..=40_u64 {
+        let [action, version, lag, ..] = Digest::of(&step.to_be_bytes()).0;
+        let newest = reports.keys().next_back().copied().unwrap_or(0);
+        if action % 2 == 0 {
+            reports.insert(newest + 1, checkpoint.confirm_blobs(newest + 1).unwrap());
+        } else {
+            // Reports can be lost, so an export is not always based on the newest one.
+            basis = newest.saturating_sub(u64::from(lag % 3)).max(basis);
+            let bundle = put_bundle(&checkpoint, &format!("v{}", version % 8));
+            checkpoint
+                .import(import_record(step, basis), &rules, &change(step, vec![assignment("web", bundle)]))
+                .unwrap();
+            all.insert(bundle);
+            current = Some(bundle);
+        }
+        checkpoint.collect_garbage().unwrap();
+        for bundle in &all {
+            let is_needed = current == Some(*bundle) || reports.range(basis..).any(|(_, blobs)| blobs.contains(bundle));
+            assert_eq!(checkpoint.bundle(*bundle, &Limits::default()).is_ok(), is_needed, "step {step}");
+        }
+    }
+}
