@@ -28,8 +28,8 @@ enum Route {
     Socket(UnixStream),
     /// The pipes of the command in `--via`, which is killed when the client is dropped.
     Relay {
-        pipes: Join<ChildStdout, ChildStdin>,
-        _child: Child,
+        pipes: Box<Join<ChildStdout, ChildStdin>>,
+        _child: Box<Child>,
     },
     /// No agent is running, and this process has opened the data directory.
     Local(Box<Site>),
@@ -73,7 +73,7 @@ fn start_relay(config: &Config, via: &str) -> anyhow::Result<Route> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().with_context(|| format!("cannot run {program}, the command in --via"))?;
     let (output, input) = child.stdout.take().zip(child.stdin.take()).context("the command in --via has no pipes")?;
-    Ok(Route::Relay { pipes: tokio::io::join(output, input), _child: child })
+    Ok(Route::Relay { pipes: Box::new(tokio::io::join(output, input)), _child: Box::new(child) })
 }
 
 async fn exchange(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), request: &Request) -> anyhow::Result<Response> {

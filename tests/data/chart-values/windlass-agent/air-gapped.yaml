@@ -1,0 +1,3 @@
+airGapped: true
+persistence: {existingClaim: windlass-agent}
+networkPolicy: {restrictEgress: true}

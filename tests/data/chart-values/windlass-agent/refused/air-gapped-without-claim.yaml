@@ -1,0 +1,2 @@
+# error: airGapped needs persistence.existingClaim
+airGapped: true
