@@ -20,7 +20,7 @@ use windlass_tests::{GitServer, WAIT_DEADLINE, Workdir, scenario, wait_until};
 use crate::embedded::Fleet;
 
 /// Starts a fake Prometheus that responds to every query with the current `value`. Returns its URL.
-async fn prometheus(value: Arc<Mutex<&'static str>>) -> Result<String> {
+pub(crate) async fn prometheus(value: Arc<Mutex<&'static str>>) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
     tokio::spawn(async move {

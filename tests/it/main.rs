@@ -12,6 +12,7 @@ mod agent;
 mod airgap;
 mod airgap_export;
 mod airgap_images;
+mod airgap_report;
 mod app_of_apps;
 mod backup;
 mod cases;
