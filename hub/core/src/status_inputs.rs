@@ -212,11 +212,20 @@ impl<'a> StatusInputs<'a> {
         conditions
     }
 
-    /// Returns the age of the status while the Application's cluster is between two scheduled connections.
+    /// Returns the age of the status while the Application's cluster is between two scheduled connections, or
+    /// is air-gapped.
     fn age_condition(&self, now: Millis) -> Option<Condition> {
         let cluster = self.cluster.filter(|cluster| cluster.session.is_none())?;
         let (state, application) = self.stored?;
-        let absence = state.between_connections(&state.on_agent(application)?.cluster)?;
+        let uid = &state.on_agent(application)?.cluster;
+        if let Some(site) = state.air_gap(uid).filter(|site| site.report > 0) {
+            let (name, age) = (&cluster.name, age(now.since(site.imported_at)));
+            let message =
+                format!("the status is from the last report of the air-gapped cluster {name}, imported {age} ago");
+            let last_transition_time = Some(site.imported_at.rfc3339());
+            return Some(Condition { last_transition_time, ..Condition::new(conditions::STATUS_OUTDATED, message) });
+        }
+        let absence = state.between_connections(uid)?;
         let age = age(now.since(absence.last_contact));
         let message = format!("the status is {age} old: {}", absence.message(&cluster.name));
         let last_transition_time = Some(absence.last_contact.rfc3339());

@@ -99,6 +99,9 @@ pub(super) fn application_set(name: &NamespacedName, set: &Value) -> Signal {
 pub(super) fn cluster(state: &State, name: &str, uid: &str) -> Signal {
     let cluster = || name.to_owned();
     let is_down = state.silent(uid).is_some();
+    if state.offline_site(uid).is_some() {
+        return Signal::Ended(None);
+    }
     // A cluster whose agent was revoked is no longer marked, but it has not reconnected either.
     if !is_down && state.cluster(uid).is_none_or(|record| record.session.is_none()) {
         return Signal::Unchanged;

@@ -99,6 +99,7 @@ fn only_a_soak_that_the_site_measured_passes_the_step() {
     site.restart_from_snapshot();
     site.work(900);
     assert_waits(&site, "healthy for 59s of the required 60s");
+    assert!(site.condition("a", "StatusOutdated").contains("imported 15 min ago"));
     report(&mut site, Healthy, 60);
     assert_eq!(site.runs(), "v2 v2 v2 v2", "the hub does not soak again");
 }
