@@ -1,6 +1,7 @@
 //! A hub and air-gapped sites that exchange only files, all with the real binaries.
 
 mod refusals;
+mod rollback;
 mod round_trip;
 
 use std::{
