@@ -40,6 +40,8 @@ pub(crate) use self::{
     key::{CheckpointKey, external_key},
 };
 
+/// The directory of the database, inside the data directory.
+pub(crate) const DATABASE: &str = "state";
 /// The maximum size of a record. It allows an assignment with its policy, or the resume point for 10,000 objects.
 const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -156,7 +158,7 @@ impl Checkpoint {
         cache_bytes: u64,
         key: Option<CheckpointKey>,
     ) -> Result<Self, CheckpointError> {
-        let store = Store::open(&folder.join("state"), cache_bytes)?;
+        let store = Store::open(&folder.join(DATABASE), cache_bytes)?;
         // The store's lock keeps a second process from creating another key.
         let key = key.map_or_else(|| CheckpointKey::in_folder(folder), Ok)?;
         let blobs = BlobFiles::open(&folder.join("blobs"), key)?;

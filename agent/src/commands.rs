@@ -9,6 +9,7 @@ pub(crate) mod rollback;
 use crate::{
     config::Config,
     control::{self, Client, Request},
+    site,
 };
 
 const RECIPIENT_EXAMPLES: &str = "\
@@ -45,6 +46,10 @@ pub enum Subcommand {
 /// # Errors
 /// Fails if the agent's data cannot be reached, or the agent refuses the request.
 pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyhow::Result<String> {
+    // Only the report that requests enrolment creates a data directory. Other commands would act on a mistyped path.
+    if matches!(command, Subcommand::Report(_)) && config.root_pin.is_some() && via.is_none() {
+        site::create_data_directory(&config)?;
+    }
     let control = async || Client::open(config.clone(), via).await;
     match command {
         Subcommand::Import(args) => import::run(args, &config, &mut control().await?).await,

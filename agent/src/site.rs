@@ -12,7 +12,7 @@ use tokio::{sync::watch, time::timeout};
 use windlass_encryption::AgeKey;
 use windlass_transport::identity::KeyMaterial;
 
-pub(crate) use self::storage::{open_checkpoint, remember_storage};
+pub(crate) use self::storage::{create_data_directory, open_checkpoint, remember_storage};
 use crate::{
     checkpoint::Checkpoint,
     cluster::{self, ClusterPort, SecretStore},

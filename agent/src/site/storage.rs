@@ -3,13 +3,17 @@
 //! With another key, every stored manifest would appear damaged and be removed. As another user, the subcommand would
 //! create files that the agent cannot read.
 
-use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf};
+use std::{
+    fs,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
+    path::PathBuf,
+};
 
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    checkpoint::{self, Checkpoint},
+    checkpoint::{self, Checkpoint, DATABASE},
     config::{Config, IdentityStore},
     identity::IdentityStorage,
 };
@@ -72,11 +76,23 @@ pub(crate) fn remember_storage(config: &Config) {
     }
 }
 
-/// Checks that this process has the user and the keys of the agent that last used the data directory.
+/// Prepares the data directory of a site whose agent has never run. An existing one is not changed.
+pub(crate) fn create_data_directory(config: &Config) -> anyhow::Result<()> {
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(config.data.join(DATABASE));
+    created.with_context(|| format!("cannot create the data directory {}", config.data.display()))
+}
+
+/// Checks that an agent has used the data directory, and that this process has that agent's user and keys.
 pub(super) fn check_access(config: &Config) -> anyhow::Result<()> {
     let data = config.data.display();
+    if config.data.join(DATABASE).try_exists().is_ok_and(|exists| !exists) {
+        bail!(
+            "{data} is not the data directory of an agent: pass the agent's --data or --config; at a new site, start \
+             the agent, or run `windlass-agent report` with --cluster and --root-pin"
+        );
+    }
     let owner = |path: PathBuf| fs::metadata(path).ok().map(|found| found.uid());
-    if let (Some(agent), Some(user)) = (owner(config.data.join("state")), owner("/proc/self".into()))
+    if let (Some(agent), Some(user)) = (owner(config.data.join(DATABASE)), owner("/proc/self".into()))
         && agent != user
     {
         bail!(
@@ -100,9 +116,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subcommand_without_the_agents_key_file_is_refused() {
+    fn a_subcommand_needs_the_agents_directory_and_key_file() {
         let data = tempfile::tempdir().unwrap();
         let command = Config::embedded(data.path().to_owned(), Vec::new(), None, None);
+        assert!(check_access(&command).unwrap_err().to_string().contains("is not the data directory"));
+        create_data_directory(&command).unwrap();
         check_access(&command).unwrap();
         let agent = Config { checkpoint_key_file: Some("/etc/key".into()), ..command.clone() };
         remember_storage(&agent);

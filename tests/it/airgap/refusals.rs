@@ -23,6 +23,17 @@ async fn refuses_changed(
     Ok(fs::write(file, original)?)
 }
 
+/// Checks that a site accepts an export from under a new root, and afterwards no longer trusts the old one.
+async fn follows_a_rotation_of_the_root(centre: &Centre, plant: &Plant) -> Result<()> {
+    let (before, old) = centre.export_when(plant, "before-rotation", &[], |_| true).await?;
+    centre.run(&["hub", "rotate-root"]).await?;
+    let (_, during) = centre.export_when(plant, "during-rotation", &[], |index| index.roots != old.roots).await?;
+    centre.run(&["hub", "rotate-root", "--finish"]).await?;
+    let (after, _) = centre.export_when(plant, "after-rotation", &[], |index| index.roots != during.roots).await?;
+    plant.import(&after, &[]).await?;
+    plant.refuses(&before, &[], "trusted root").await
+}
+
 #[test]
 fn a_refused_import_changes_nothing() -> Result<()> {
     scenario(async {
@@ -54,6 +65,6 @@ fn a_refused_import_changes_nothing() -> Result<()> {
         let (full, _) = centre.export_when(&north, "full", &["--full"], |index| is_released(index, &commit)).await?;
         let printed = north.import(&full, &[]).await?;
         ensure!(printed.contains(&format!("-> {commit}")), "{printed}");
-        Ok(())
+        Box::pin(follows_a_rotation_of_the_root(&centre, &north)).await
     })
 }
