@@ -351,6 +351,7 @@ mod tests {
     fn the_largest_inputs_fit() {
         let mut rules = ClusterRules::default();
         rules.settings.insert("resource.exclusions".to_owned(), "x".repeat(1024 * 1024));
+        let limits = CheckLimits { min: Some("0.001".into()), max: Some("0.999".into()), passes_without_data: true };
         for number in 0..1_000 {
             let name = format!("{}/{number:0>253}", "n".repeat(63));
             let said = ApplicationRules {
@@ -367,6 +368,7 @@ mod tests {
                 permitted: None,
                 last: None,
                 asked: Some(AssignedChecks { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
+                check_limits: (0..10).map(|check| (format!("{check:0>20}"), limits.clone())).collect(),
                 way_back: Some(Digest::of(b"")),
                 keeps_data: true,
                 min_ready: Some(Millis(u64::MAX)),
