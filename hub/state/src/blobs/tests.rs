@@ -100,7 +100,7 @@ fn a_delta_base_requires_its_content_and_not_only_its_digest() {
     let folder = tempfile::tempdir().unwrap();
     let bundles = bundles(folder.path());
     let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}});
-    let content = windlass_protocol::manifest::canonical(&manifest);
+    let content = manifest::canonical(&manifest);
     let _stored = bundles.put(&[manifest]).unwrap();
     let digest = Digest::of(&content);
     assert_eq!(bundles.delta_base(&DeltaBase::new(digest, b"a guess")), None);
