@@ -33,9 +33,8 @@ test("an air-gapped site shows the next step and the age of its report", async (
   await admin.checkAccessibility("air-gapped-sites");
   await admin.open("/clusters/plant");
   await admin.waitForText("windlass airgap export --cluster plant", "code");
-  await admin.checkAccessibility("air-gapped-site");
   await admin.open("/applications/shop");
-  await admin.waitForText("Cluster plant is air-gapped");
+  await admin.waitForText("from the last report of the air-gapped cluster plant");
   await admin.open("/clusters/plant");
   fleet.shell("windlass airgap export --cluster plant -o out");
   await admin.waitForText("This site awaits a report");

@@ -35,7 +35,6 @@ import { logs } from "./logs.js";
 import { operationButtons } from "./operations.js";
 import { events } from "./resource.js";
 import { rolloutsOf } from "./rollouts.js";
-import { statusAgeNotice } from "./sites.js";
 import { tree } from "./tree.js";
 
 /** The title and the suggested next step for each condition type. @type {Record<string, [title: string, advice: string] | undefined>} */
@@ -83,7 +82,6 @@ class Application extends View {
           "div.stack",
           {},
           disconnectedNotice(app),
-          statusAgeNotice(live.clusters.find({ name: app.cluster })),
           syncNotice(app, fullApp),
           deletionConfirmation(this, app, fullApp),
           conditions(fullApp),
@@ -158,7 +156,7 @@ function conditions(fullApp) {
   types.sort(([a], [b]) => Number(b.endsWith("Error")) - Number(a.endsWith("Error")));
   return types.map(([type, all]) => {
     const [title, advice] = CONDITIONS[type] ?? [type, ""];
-    const tone = type.endsWith("Error") ? "bad" : type.endsWith("Pending") ? "busy" : "warn";
+    const tone = type.endsWith("Error") ? "bad" : type.endsWith("Pending") ? "busy" : type === "StatusOutdated" ? "idle" : "warn";
     const [first, ...rest] = all.map(({ message = "" }) => h("p", {}, withCode(formatMessage(message))));
     const more = rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), rest);
     return notice(tone, title, [first, more, h("p.dim", {}, advice)]);

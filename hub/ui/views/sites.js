@@ -60,14 +60,6 @@ export function airGapNotice(cluster) {
   return airGapOf(cluster) && command && notice(tone, `This site ${label.toLowerCase()}`, ["Next: ", h("code", {}, command)]);
 }
 
-/** Renders the age of the status of an Application at an air-gapped site. @param {ClusterRow | undefined} cluster */
-export function statusAgeNotice(cluster) {
-  const at = cluster && phaseOf(cluster) === "AirGapped" && airGapOf(cluster)?.lastReportAt;
-  return (
-    at && notice("idle", `Cluster ${cluster.name} is air-gapped`, ["This status is from the report that was imported ", time(at), "."])
-  );
-}
-
 /** @param {Api.AirGapStatus | undefined} airGap @returns {[string, Content][]} */
 export const airGapFacts = (airGap) =>
   airGap
