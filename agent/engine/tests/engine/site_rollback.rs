@@ -86,7 +86,7 @@ fn a_failed_release_is_rolled_back_and_reported_as_a_failed_sync() {
 #[test]
 fn a_release_that_the_api_server_rejects_is_rolled_back() {
     let mut site = Site::new(true, POLICY);
-    site.driver.cluster.reject("ConfigMap", "late", "denied");
+    site.driver.cluster.faults.reject("ConfigMap", "late", "denied");
     site.import(&[deployment("web", "good:1"), wave(config("late", "1"), 1)]);
     assert_eq!((site.image().as_str(), site.progress()), ("good:0", Some(SiteRollbackProgress::Applied)));
 }

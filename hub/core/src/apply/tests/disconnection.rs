@@ -21,7 +21,7 @@ impl Hub {
     /// Runs the leader's heartbeat check once a second, and returns the second at which it first changed something.
     pub(super) fn listen(&mut self, listener: &mut ReachabilityMonitor, seconds: std::ops::Range<u64>) -> Option<u64> {
         for second in seconds {
-            let commands = listener.poll(&self.state, &super::rules::Hourly, Millis::from_secs(second));
+            let commands = listener.poll(&self.state, &rules::Hourly, Millis::from_secs(second));
             let is_news = !commands.is_empty();
             commands.into_iter().for_each(|command| drop(self.apply(command).unwrap()));
             if is_news {
