@@ -15,6 +15,12 @@ fn command_deadline() -> Duration {
     skip::short_or_long(WAIT_DEADLINE, Duration::from_secs(300))
 }
 
+/// Returns the resident memory of a process without its mapped files, which are most of the memory of a debug build.
+fn anonymous_kib(process: &Process) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{}/status", process.pid()?)).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?.parse().ok()
+}
+
 struct RoundTrip {
     hub: Hub,
     both: Registries,
@@ -31,11 +37,11 @@ impl RoundTrip {
         let logs = tempfile::tempdir_in(files.path())?;
         let (mut process, mut peak) = (Process::start(program, logs.path(), command)?, 0);
         wait_until(command_deadline(), line, async || {
-            peak = process.memory_kib().map_or(peak, |(_, peak)| peak);
+            peak = anonymous_kib(&process).unwrap_or(0).max(peak);
             Ok((!process.is_running()?).then_some(()))
         })
         .await?;
-        println!("{line}: at most {peak} KiB of memory");
+        println!("{line}: {peak} KiB of anonymous memory");
         ensure!(peak <= MEMORY_KIB_MAX, "{line} used {peak} KiB of memory");
         Ok((process.wait_for_exit(WAIT_DEADLINE).await?.success(), process.log()?))
     }
