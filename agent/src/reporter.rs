@@ -104,6 +104,7 @@ enum ReportedDeletion {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cursor {
     sent: Option<ReceiptSeq>,
+    has_started: bool,
     /// Whether the hub supports the results of rollout checks.
     takes_checks: bool,
     takes_release_health: bool,
@@ -115,6 +116,7 @@ impl Cursor {
     pub(crate) fn new(knows: impl Fn(&str) -> bool) -> Self {
         Self {
             sent: None,
+            has_started: false,
             takes_checks: knows(CHECKS_CAPABILITY),
             takes_release_health: knows(RELEASE_HEALTH_CAPABILITY),
             takes_compression: knows(COMPRESSED_MESSAGES_CAPABILITY),
@@ -297,7 +299,7 @@ impl Reporter {
 
     /// Returns the next batch of reports after `cursor` and advances the cursor. Returns `None` if there are none.
     pub(crate) fn next_upload(&mut self, cursor: &mut Cursor) -> Option<Vec<ReceiptUpload>> {
-        if cursor.sent.is_none() {
+        if !std::mem::replace(&mut cursor.has_started, true) {
             self.sent_details.restart();
         }
         let from = cursor.sent.map_or(ReceiptSeq::ZERO, ReceiptSeq::next);
@@ -309,7 +311,8 @@ impl Reporter {
         for (seq, waiting) in self.waiting.range(from..).filter(|(_, waiting)| is_known(waiting)).take(BATCH) {
             if let (Some((digest, content)), Some(report)) = (&waiting.detail, waiting.receipt.assignment()) {
                 if cursor.takes_compression {
-                    uploads.extend(self.sent_details.encode(&report.application, *seq, *digest, content));
+                    let detail = (*digest, content.as_slice());
+                    uploads.extend(self.sent_details.encode(&report.application, *seq, detail, is_transient(report)));
                 } else if sent.insert(*digest) {
                     self.sent_details.forget(&report.application);
                     uploads.extend(chunks(*digest, content));
@@ -431,6 +434,11 @@ impl Reporter {
 /// Returns the start time of the running operation if it is being retried.
 fn retrying(view: &StatusView) -> Option<Millis> {
     view.operation.as_ref().filter(|_| view.is_retrying).map(|operation| operation.started_at)
+}
+
+/// Returns whether a report is from the middle of a comparison or sync.
+fn is_transient(report: &AssignmentReceipt) -> bool {
+    report.sync != SyncStatus::Synced || report.operation.as_ref().is_some_and(|operation| !operation.phase.is_final())
 }
 
 /// Returns whether a status has no information yet. Sending it as the first detailed status would delay the first

@@ -1,8 +1,12 @@
-//! Compresses each detailed status against the one that was last sent for the same Application.
+//! Compresses each detailed status against an earlier one of the same Application, its base.
 //!
-//! Invariant: a base was either sent earlier in this session, or belongs to a report that a hub has committed. A hub
-//! that lacks a base anyway, for example after a restore, ends the session without committing the report. A session
-//! that starts after an uncommitted detailed status uses no earlier base, so the retry succeeds.
+//! The base is the status that was sent last. The exception is a status that is incomplete because a sync is in
+//! progress: the status after the sync has more in common with the one before it.
+//!
+//! Invariant: a base was either sent in this session, or belonged to the Application's newest committed report when
+//! the session started. The hub protects both from garbage collection. A hub that lacks a base anyway, for example
+//! after a restore, ends the session without committing the report. A session that starts after an uncommitted detailed
+//! status uses no earlier base, so the retry succeeds.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +20,7 @@ use windlass_protocol::{
 /// The maximum total size of the compressed bases. Above it, an Application's status is compressed without a base.
 const BASES_BYTES_MAX: usize = 8 << 20;
 
-/// The detailed status that was last sent for each Application.
+/// The base of each Application.
 #[derive(Debug, Default)]
 pub(super) struct SentDetails {
     bases: BTreeMap<NamespacedName, SentDetail>,
@@ -30,9 +34,12 @@ pub(super) struct SentDetails {
 #[derive(Debug)]
 struct SentDetail {
     base: DetailBase,
-    seq: ReceiptSeq,
-    /// The compressed content.
+    /// The compressed content of the base.
     frame: Vec<u8>,
+    /// The digest of the status that was sent last.
+    newest: Digest,
+    /// The report with which that status was sent.
+    seq: ReceiptSeq,
 }
 
 impl SentDetails {
@@ -41,6 +48,8 @@ impl SentDetails {
         if self.sent > self.committed {
             *self = Self::default();
         }
+        self.bases.retain(|_, sent| sent.base.digest == sent.newest);
+        self.bytes = self.bases.values().map(|sent| sent.frame.len()).sum();
     }
 
     pub(super) const fn record_commit(&mut self, up_to: ReceiptSeq) {
@@ -58,29 +67,33 @@ impl SentDetails {
         self.take(application);
     }
 
-    /// Returns the messages that transfer `content`, the detailed status of the report `seq`.
+    /// Returns the messages that transfer `content`, the detailed status of the report `seq`. `is_transient` is whether
+    /// a sync or comparison is in progress.
     pub(super) fn encode(
         &mut self,
         application: &NamespacedName,
         seq: ReceiptSeq,
-        digest: Digest,
-        content: &[u8],
+        (digest, content): (Digest, &[u8]),
+        is_transient: bool,
     ) -> Vec<ReceiptUpload> {
         self.sent = Some(seq);
-        let is_in_flight = |sent: &SentDetail| sent.base.digest == digest && Some(sent.seq) > self.committed;
+        let is_in_flight = |sent: &SentDetail| sent.newest == digest && Some(sent.seq) > self.committed;
         if self.bases.get(application).is_some_and(is_in_flight) {
             return Vec::new();
         }
-        let previous = self.take(application);
-        let Ok(whole) = compress(content) else { return super::chunks(digest, content).collect() };
-        let delta = previous.and_then(|previous| {
-            let base = decompress(&previous.frame, BLOB_BYTES_MAX).ok()?;
-            Some((Some(previous.base), compress_delta(&base, content).ok()?))
-        });
-        let (base, frame) = delta.unwrap_or_else(|| (None, whole.clone()));
-        if self.bytes.saturating_add(whole.len()) <= BASES_BYTES_MAX {
-            self.bytes += whole.len();
-            self.bases.insert(application.clone(), SentDetail { base: DetailBase::of(content), seq, frame: whole });
+        let previous =
+            self.take(application).and_then(|sent| Some((decompress(&sent.frame, BLOB_BYTES_MAX).ok()?, sent)));
+        let base = previous.as_ref().map(|(_, sent)| sent.base);
+        let earlier = previous.as_ref().map(|(earlier, _)| earlier.as_slice()).unwrap_or_default();
+        let Ok(frame) = compress_delta(earlier, content) else { return super::chunks(digest, content).collect() };
+        let next = match previous {
+            Some((earlier, sent)) if is_transient && content.len() < earlier.len() => Some((sent.base, sent.frame)),
+            Some(_) => compress(content).ok().map(|whole| (DetailBase::of(content), whole)),
+            None => Some((DetailBase::of(content), frame.clone())),
+        };
+        if let Some((base, frame)) = next.filter(|(_, frame)| self.bytes + frame.len() <= BASES_BYTES_MAX) {
+            self.bytes += frame.len();
+            self.bases.insert(application.clone(), SentDetail { base, frame, newest: digest, seq });
         }
         if frame.len() > CHUNK_BYTES {
             return super::chunks(digest, content).collect();
@@ -103,8 +116,12 @@ mod tests {
         seq: u64,
     }
 
+    /// The version of a status from the middle of a sync, which lacks half of the resources.
+    const SYNCING: u8 = 99;
+
     fn status(version: u8) -> Vec<u8> {
-        (0..100_u8).flat_map(|resource| Digest::of(&[resource]).0).chain([version]).collect()
+        let resources: u8 = if version == SYNCING { 50 } else { 100 };
+        (0..resources).flat_map(|resource| Digest::of(&[resource]).0).chain([version]).collect()
     }
 
     impl Peers {
@@ -112,7 +129,7 @@ mod tests {
             self.seq += 1;
             let application = NamespacedName { namespace: "argocd".to_owned(), name: name.to_owned() };
             let content = status(version);
-            self.agent.encode(&application, ReceiptSeq(self.seq), Digest::of(&content), &content)
+            self.agent.encode(&application, ReceiptSeq(self.seq), (Digest::of(&content), &content), version == SYNCING)
         }
 
         /// Sends a status and returns the size of its frame, or `None` if the hub lacks the base.
@@ -145,6 +162,19 @@ mod tests {
     }
 
     #[test]
+    fn an_incomplete_status_does_not_replace_the_base_until_the_session_ends() {
+        let mut peers = Peers::default();
+        peers.send("shop", 1).unwrap();
+        assert!(peers.send("shop", SYNCING).unwrap() < 60);
+        assert!(peers.send("shop", 2).unwrap() < 60);
+        peers.send("shop", SYNCING).unwrap();
+        peers.commit();
+        peers.hub.retain(|digest, _| *digest == Digest::of(&status(SYNCING)));
+        peers.agent.restart();
+        assert!(peers.send("shop", 3).is_some(), "the hub keeps only the newest status between sessions");
+    }
+
+    #[test]
     fn a_hub_that_lost_the_bases_costs_one_session() {
         let mut peers = Peers::default();
         peers.send("shop", 1).unwrap();
@@ -163,7 +193,7 @@ mod tests {
             for version in 0..5 {
                 match events % 4 {
                     0 => assert!(peers.send("shop", version).is_some()),
-                    1 => assert!(peers.send("shop", 0).is_some()),
+                    1 => assert!(peers.send("shop", SYNCING).is_some()),
                     2 => peers.commit(),
                     _ => {
                         peers.encode("shop", version);

@@ -447,12 +447,16 @@ impl Session {
         let lease = stored
             .context("the agent's per-resource status could not be stored")?
             .context("the agent's per-resource status could not be stored")?;
+        self.keep_detail(lease);
+        Ok(true)
+    }
+
+    fn keep_detail(&mut self, lease: BlobLease) {
         // By now the oldest blob is either referenced by a committed report or never will be.
         if self.details.len() >= DETAILS_LEASED_MAX {
             self.details.pop_front();
         }
         self.details.push_back(lease);
-        Ok(true)
     }
 
     /// Returns whether the session can buffer more status reports during a commit. If not, it stops reading, which

@@ -257,6 +257,11 @@ impl Bundles {
         Ok(self.blobs.missing(lease.digests()).is_empty().then_some(lease))
     }
 
+    /// Protects an agent's detailed status report from garbage collection, if this hub has it.
+    pub fn lease_detail(&self, digest: &Digest) -> BlobLease {
+        self.blobs.lease(vec![BlobDigest(digest.0)])
+    }
+
     /// Stores an agent's detailed status report on this hub and replicates it to a majority.
     ///
     /// # Errors

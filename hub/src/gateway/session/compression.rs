@@ -52,6 +52,10 @@ impl Session {
             while self.stored().await? {}
         }
         let bundles = self.gateway.bundles.clone();
+        if let Some(base) = base {
+            // The agent may use the base again after a newer status has replaced it in the state.
+            self.keep_detail(bundles.lease_detail(&base.digest));
+        }
         let task = tokio::task::spawn_blocking(move || expand(base, &frame, |digest| bundles.detail_text(digest)));
         task.await.context("cannot decompress the agent's per-resource status")?
     }
