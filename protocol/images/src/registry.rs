@@ -195,7 +195,7 @@ impl Registry {
         let hint = if servers::is_unknown_issuer(outermost) {
             ". Pass the certificate of its CA with --registry-ca"
         } else if error.is_connect() && self.base.scheme() == "https" {
-            ". Check that it is reachable and uses TLS"
+            ". Check that it is reachable and uses TLS. A self-signed certificate needs --registry-ca"
         } else {
             ""
         };

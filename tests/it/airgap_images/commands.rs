@@ -35,13 +35,14 @@ impl RoundTrip {
         command.args(arguments.split(' ')).current_dir(files.path());
         command.env("WINDLASS_KUBECONFIG", &self.hub.kubeconfig).env("DOCKER_CONFIG", files.join("docker"));
         let logs = tempfile::tempdir_in(files.path())?;
-        let (mut process, mut peak) = (Process::start(program, logs.path(), command)?, 0);
+        let (mut process, mut peak, mut resident) = (Process::start(program, logs.path(), command)?, 0, 0);
         wait_until(command_deadline(), line, async || {
+            resident = process.memory_kib().map_or(resident, |(_, highest)| highest);
             peak = anonymous_kib(&process).unwrap_or(0).max(peak);
             Ok((!process.is_running()?).then_some(()))
         })
         .await?;
-        println!("{line}: {peak} KiB of anonymous memory");
+        println!("{line}: at most {resident} KiB resident, and {peak} KiB without mapped files");
         ensure!(peak <= MEMORY_KIB_MAX, "{line} used {peak} KiB of memory");
         Ok((process.wait_for_exit(WAIT_DEADLINE).await?.success(), process.log()?))
     }
