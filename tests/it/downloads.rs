@@ -40,6 +40,14 @@ async fn wait_for(site: &RemoteSite, path: &str, what: &str, is_expected: fn(&Va
     .await
 }
 
+/// Returns the sorted names of an Application's resources.
+fn resources(application: &Value) -> Vec<&str> {
+    let listed = application["status"]["resources"].as_array().into_iter().flatten();
+    let mut names: Vec<&str> = listed.map(|resource| json::text(resource, &["name"])).collect();
+    names.sort_unstable();
+    names
+}
+
 /// Returns the file with the saved parts of the one blob that the agent has partly received.
 fn saved_parts(agent_folder: &Path) -> Result<Vec<u8>> {
     let file = fs::read_dir(agent_folder.join("partial"))?.next().context("no blob is partly received")??;
@@ -85,6 +93,7 @@ fn a_large_download_delays_only_the_pruning_of_its_resources_and_outlives_a_rest
             let status = &application["status"];
             let message = json::text(status, &["operationState", "message"]);
             message.contains("still downloading")
+                && resources(application) == ["till", "till-1"]
                 && status["summary"]["images"] == json!(["registry.example.com/till:1.1"])
         })
         .await?;
@@ -101,7 +110,10 @@ fn a_large_download_delays_only_the_pruning_of_its_resources_and_outlives_a_rest
         ensure!(continued.get(..1_000) == saved.get(..1_000), "the download has started again");
 
         site.relay.set_shape(Shape::default());
-        site.wait_for_sync("shop", START_DEADLINE).await?;
+        wait_for(&site, &format!("{APPLICATIONS}/shop"), "the large change", |application| {
+            application["status"]["sync"]["status"] == "Synced" && resources(application) == ["large", "shop", "till-1"]
+        })
+        .await?;
         site.wait_for_sync("till", START_DEADLINE).await?;
         wait_for(&site, &cluster, "the end of the download", |it| it["status"]["facts"]["download"].is_null()).await?;
         ensure!(saved_parts(&agent_folder).is_err(), "the saved parts remain");
