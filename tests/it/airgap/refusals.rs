@@ -50,16 +50,16 @@ fn a_refused_import_changes_nothing() -> Result<()> {
         north.refuses(&export.join("parts"), &[], "not a complete export").await?;
         south.refuses(&export, &[], "foreign").await?;
         north.refuses(&export, &["--root-pin", &format!("sha256:{}", "0".repeat(64))], "foreign").await?;
-        north.run(&["hold", "--reason", "stocktaking"]).await?;
-        north.refuses(&export, &[], "stocktaking").await?;
-        north.import(&export, &["--dry-run"]).await?;
-        north.run(&["resume"]).await?;
         let printed = north.import(&export, &[]).await?;
         ensure!(printed.contains(&format!("argocd/north: new, at revision {commit}")), "{printed}");
 
         centre.carry_report(&north, &[]).await?;
         let commit = centre.commit("two")?;
         let (update, _) = centre.export(&north, "update", &commit).await?;
+        north.run(&["hold", "--reason", "stocktaking"]).await?;
+        north.refuses(&update, &[], "stocktaking").await?;
+        north.import(&update, &["--dry-run"]).await?;
+        north.run(&["resume"]).await?;
         fs::remove_dir_all(north.folder.join("data/blobs"))?;
         north.refuses(&update, &[], "--full").await?;
         let (full, _) = centre.export_when(&north, "full", &["--full"], |index| is_released(index, &commit)).await?;
