@@ -187,7 +187,7 @@ pub struct FrameLimits {
     pub receive_deadline: Duration,
     /// The time without progress after which writing a frame to the connection's send buffer fails.
     pub send_deadline: Duration,
-    /// How long to wait for the peer to allow another stream.
+    /// How long to wait for the peer to allow another stream, on a fast link.
     pub open_deadline: Duration,
 }
 

@@ -101,7 +101,7 @@ impl Connection {
     /// Opens a bidirectional stream, which the peer sees when the first frame arrives. Fails with
     /// [`StreamError::Deadline`] if the peer allows no further stream within [`FrameLimits::open_deadline`].
     pub async fn open_bi(&self) -> Result<(FrameSender, FrameReceiver), StreamError> {
-        let after = self.frames.open_deadline;
+        let after = self.scaled_timeout(self.frames.open_deadline);
         let (send, receive) = timeout(after, self.inner.open_bi())
             .await
             .map_err(|_| StreamError::deadline("opening a stream", after))??;
@@ -110,7 +110,7 @@ impl Connection {
 
     /// Opens a send-only stream to the peer, with the same timeout as [`open_bi`](Self::open_bi).
     pub async fn open_uni(&self) -> Result<FrameSender, StreamError> {
-        let after = self.frames.open_deadline;
+        let after = self.scaled_timeout(self.frames.open_deadline);
         let send = timeout(after, self.inner.open_uni())
             .await
             .map_err(|_| StreamError::deadline("opening a stream", after))??;
