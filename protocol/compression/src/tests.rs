@@ -42,8 +42,8 @@ fn content_above_the_limit_is_refused() {
 
 #[test]
 fn a_wrong_base_is_detected() {
-    let base = noise(1000);
-    let delta = compress_delta(&base, &base).unwrap();
+    // zstd ignores a base that overlaps the content in memory, so each needs its own buffer.
+    let delta = compress_delta(&noise(1000), &noise(1000)).unwrap();
     for wrong in [&[0; 1000][..], &[]] {
         assert!(matches!(decompress_delta(wrong, &delta, 1000), Err(CompressionError::Damaged(_))));
     }
