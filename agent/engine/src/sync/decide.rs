@@ -294,7 +294,7 @@ impl Reconciler {
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.settled.contains(*key))
             .filter(|key| comparison.placed.items.get(*key).is_none_or(|item| item.denied.is_none()));
-        let extra = prunable.iter().filter(|_| succeeded);
+        let extra = prunable.iter().filter(|_| succeeded && !self.is_on_hold);
         let settings = &self.environment.settings;
         let (due, later): (Vec<_>, Vec<_>) =
             drifted.chain(extra).map(|key| (key, self.heals.due(key, settings))).partition(|(_, due)| *due <= now);

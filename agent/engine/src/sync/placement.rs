@@ -27,7 +27,8 @@ impl Reconciler {
         }
         self.record_changed = true;
         // Older hubs change the placement without a release. That is drift, which only self-heal corrects.
-        if old.ordinal == new.ordinal {
+        // During a hold it must be an update, or self-heal would move the Application.
+        if old.ordinal == new.ordinal && !self.is_on_hold {
             return;
         }
         let released = self.assignment.released.as_ref().map(|bundle| bundle.digest);

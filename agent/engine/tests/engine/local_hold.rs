@@ -4,7 +4,7 @@ use serde_json::json;
 use windlass_engine::DeletionProgress;
 use windlass_protocol::{
     manifest::ResourceKey,
-    message::Cascade,
+    message::{Automated, Cascade},
     status::{HealthStatus::Healthy, OperationPhase, SyncStatus::Synced},
     time::Millis,
 };
@@ -60,6 +60,23 @@ fn waiting_updates_show_the_hold_and_proceed_when_it_ends() {
     driver.reconciler.handle_local_hold(false);
     driver.run(MINUTE);
     assert_eq!(driver.status().end, Some(DeletionProgress::Done));
+}
+
+#[test]
+fn enabling_pruning_during_a_hold_deletes_nothing_until_it_ends() {
+    let mut driver = Driver::new(Some(Automated { prune: false, ..ALL }));
+    for manifests in [&[config("a", "1"), config("b", "1")][..], &[config("a", "2")]] {
+        driver.release(manifests);
+        driver.run(MINUTE);
+    }
+    driver.reconciler.handle_local_hold(true);
+    driver.assignment.policy.automated = Some(ALL);
+    driver.assign();
+    driver.run(MINUTE);
+    assert!(driver.live("ConfigMap", "b").is_some());
+    driver.reconciler.handle_local_hold(false);
+    driver.run(MINUTE);
+    assert!(driver.live("ConfigMap", "b").is_none());
 }
 
 #[test]
