@@ -158,7 +158,7 @@ impl Sites {
         if !receipts.is_empty() {
             self.hub.apply(Command::Batch { hub: 1, sessions: Vec::new(), receipts }).unwrap();
         }
-        let heard = self.listener.poll(&self.hub.state, &crate::windows::tests::Hours, Millis(self.round * ROUND.0));
+        let heard = self.listener.poll(&self.hub.state, &Hours, Millis(self.round * ROUND.0));
         heard.into_iter().for_each(|command| drop(self.hub.apply(command).unwrap()));
         self.hub.clock = self.hub.clock.plus(ROUND);
         self.hub.apply(Command::Tick { elapsed: ROUND }).unwrap();
