@@ -43,6 +43,8 @@ use crate::{
 const RENEWAL_CHECK: Duration = Duration::from_secs(10);
 /// The interval at which the cluster facts, such as the Kubernetes version, are read again.
 const FACTS_PERIOD: Duration = Duration::from_secs(300);
+/// The interval at which unchanged cluster facts are sent again. The hub does not acknowledge them, so this repairs a loss.
+const FACTS_REPEAT: Duration = Duration::from_secs(3600);
 /// The period over which agents randomly spread their certificate renewals after receiving new roots.
 const RENEWAL_SPREAD: Duration = Duration::from_secs(3);
 /// The timeout for reading the cluster facts from the API server.
@@ -64,6 +66,8 @@ struct Session<'a> {
     received: MessageHistory,
     /// The history of the control messages to the hub, if the hub supports compression.
     sent: Option<MessageHistory>,
+    /// The cluster facts that were last sent in this session, and the time at which they were sent.
+    sent_facts: Option<(serde_json::Value, Instant)>,
     connected: bool,
     /// Keeps the session in the metrics, from the moment that the hub accepts it.
     counted: Option<GaugeGuard<0>>,
@@ -119,6 +123,7 @@ pub(super) async fn run(
         uploads: None,
         received: MessageHistory::default(),
         sent: None,
+        sent_facts: None,
         connected: false,
         counted: None,
         connection: connection.clone(),
@@ -441,10 +446,14 @@ impl Session<'_> {
                 json::set(&mut facts, &["trust", "issuedBelow"], root.to_string().into());
             }
         }
-        // The key is long, so only hubs that receive compressed messages get it. Repeating it then costs a few bytes.
+        // The key is long, so only hubs that receive compressed messages get it.
         if self.sent.is_some() {
             self.uplink.add_recipient(&mut facts).await;
         }
+        if self.sent_facts.as_ref().is_some_and(|(sent, at)| *sent == facts && at.elapsed() < FACTS_REPEAT) {
+            return Ok(());
+        }
+        self.sent_facts = Some((facts.clone(), Instant::now()));
         let mut message = AgentControl::Facts { facts: Json(facts) };
         if let Some(history) = &mut self.sent {
             message = history.pack(message);
