@@ -201,16 +201,30 @@ pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Op
     }
 }
 
+/// The state of an agent that still has to process a deletion. Of several agents, the greatest state is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DeletingAgent {
+    Connected,
+    AirGapped,
+    Disconnected,
+}
+
 /// Sets the conditions of an Application whose deletion waits for its agent: a `DeletionError` unless the agent is
-/// `online`.
-pub fn deletion(value: &mut Value, online: bool, now: &str) {
+/// connected.
+pub(crate) fn deletion(value: &mut Value, agent: DeletingAgent, now: &str) {
     let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
-    if online {
-        set_conditions(&mut status, &[], now);
-    } else {
-        let message = "AgentUnreachable: the cluster's agent is not connected; the deletion goes on when it returns";
-        set_conditions(&mut status, &[Condition::new(conditions::DELETION_ERROR, message)], now);
-    }
+    let message = match agent {
+        DeletingAgent::Connected => None,
+        DeletingAgent::AirGapped => Some(
+            "AwaitingReport: the cluster is air-gapped, so the deletion needs an export and then a report. Run \
+             `windlass airgap export`, import the export at the site, and import the site's next report",
+        ),
+        DeletingAgent::Disconnected => {
+            Some("AgentUnreachable: the cluster's agent is not connected; the deletion goes on when it returns")
+        }
+    };
+    let condition = message.map(|message| Condition::new(conditions::DELETION_ERROR, message));
+    set_conditions(&mut status, condition.as_slice(), now);
     json::set(value, &["status"], status);
 }
 

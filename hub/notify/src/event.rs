@@ -52,10 +52,13 @@ pub enum FleetEvent {
     ClusterDisconnected {
         cluster: String,
     },
-    /// The end of a disconnection. `removed` is set if the Cluster was deleted instead.
+    /// The end of a disconnection. `removed` is set if the Cluster was deleted instead, and `air_gapped` if it became
+    /// air-gapped.
     ClusterReconnected {
         cluster: String,
         removed: bool,
+        #[serde(default, rename = "airGapped")]
+        air_gapped: bool,
     },
     HubDown {
         hub: String,

@@ -99,15 +99,16 @@ pub(super) fn application_set(name: &NamespacedName, set: &Value) -> Signal {
 pub(super) fn cluster(state: &State, name: &str, uid: &str) -> Signal {
     let cluster = || name.to_owned();
     let is_down = state.silent(uid).is_some();
+    let recovery = |air_gapped| FleetEvent::ClusterReconnected { cluster: cluster(), removed: false, air_gapped };
     if state.offline_site(uid).is_some() {
-        return Signal::Ended(None);
+        return Signal::Ended(Some(recovery(true)));
     }
     // A cluster whose agent was revoked is no longer marked, but it has not reconnected either.
     if !is_down && state.cluster(uid).is_none_or(|record| record.session.is_none()) {
         return Signal::Unchanged;
     }
     let problem = FleetEvent::ClusterDisconnected { cluster: cluster() };
-    Signal::incident(is_down, problem, FleetEvent::ClusterReconnected { cluster: cluster(), removed: false })
+    Signal::incident(is_down, problem, recovery(false))
 }
 
 pub(super) fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {

@@ -116,6 +116,11 @@ fn each_fleet_event_is_one_message() -> Result<()> {
         expect(&mock, 10, &["on-cluster-disconnected", "north"]).await?;
         fleet.write(Write::Delete { key: ObjectKey::new(Kind::Cluster, "", "north") }).await?;
         expect(&mock, 11, &["on-cluster-reconnected", "north", r#""removed":true"#]).await?;
+
+        agents[1].stop();
+        expect(&mock, 12, &["on-cluster-disconnected", "west"]).await?;
+        edit(&fleet, ObjectKey::new(Kind::Cluster, "", "west"), &["spec", "airGapped"], json!(true)).await?;
+        expect(&mock, 13, &["on-cluster-reconnected", "west", r#""airGapped":true"#]).await?;
         fleet.stop().await;
         Ok(())
     })

@@ -44,6 +44,11 @@ const DELETION_REASONS: &[CatalogueEntry] = &[
         "Reconnect the agent, or leave the resources behind with `windlass app delete NAME --force-orphan`.",
     ),
     entry(
+        "AwaitingReport",
+        "The deletion is waiting because the cluster is air-gapped.",
+        "Run `windlass airgap export`, import the export at the site, and import the site's next report.",
+    ),
+    entry(
         "HeldForUndelete",
         "An ApplicationSet deleted the Application, and the deletion can still be undone.",
         "Wait, or [undo the deletion](../how-to/deletion-safeguard.md#undo-a-deletion).",

@@ -226,7 +226,7 @@ cluster-disconnected:
 
 cluster-reconnected:
   message: |-
-    Resolved: cluster {{.event.cluster}} {{if .event.removed}}was removed{{else}}is connected again{{end}}.
+    Resolved: cluster {{.event.cluster}} {{if .event.removed}}was removed{{else if .event.airGapped}}is now air-gapped{{else}}is connected again{{end}}.
     {{- with .context.argocdUrl}}
     {{trimSuffix "/" .}}{{$.event.path}}
     {{- end}}

@@ -25,7 +25,7 @@ fn events() -> [FleetEvent; 11] {
             reason: "9 of 10".into(),
         },
         FleetEvent::ClusterDisconnected { cluster: "oslo".into() },
-        FleetEvent::ClusterReconnected { cluster: "oslo".into(), removed: false },
+        FleetEvent::ClusterReconnected { cluster: "oslo".into(), removed: false, air_gapped: false },
         FleetEvent::HubDown { hub: "b".into() },
         FleetEvent::HubRecovered { hub: "b".into(), removed: true },
         FleetEvent::BackupFailed { error: "disk full".into() },
@@ -68,6 +68,14 @@ fn every_event_is_one_message_with_a_link() {
     );
     assert!(texts[6].contains("oslo is connected again.") && texts[8].contains("hub b was removed."));
     assert_eq!(Timeline::new(settings).triggers(healthy()), NOTHING);
+}
+
+#[test]
+fn a_cluster_that_became_air_gapped_is_not_called_connected() {
+    let settings = settings(&[SLACK, ("subscriptions", &subscription(&["on-cluster-disconnected"]))]);
+    let event = FleetEvent::ClusterReconnected { cluster: "oslo".into(), removed: false, air_gapped: true };
+    let sent = announce(&settings, &event, &EventSubject::default());
+    assert_eq!(render(&settings, &sent[0]), "Resolved: cluster oslo is now air-gapped.");
 }
 
 #[test]

@@ -41,7 +41,7 @@ impl Evaluator {
     /// Resolves the incident of a deleted Cluster, if it has one.
     pub(super) fn follow_removal(&mut self, inputs: &Inputs, change: &Change, outbox: &mut Outbox) {
         let (key, record) = (&change.key, &*change.object);
-        let event = FleetEvent::ClusterReconnected { cluster: key.name.name.clone(), removed: true };
+        let event = FleetEvent::ClusterReconnected { cluster: key.name.name.clone(), removed: true, air_gapped: false };
         self.announce_object(inputs, (key, record, &record.value()), Signal::Ended(Some(event)), Mode::Send, outbox);
     }
 

@@ -20,7 +20,7 @@ use crate::{
     feature::Feature,
     legacy::MemberEvent,
     state::{AssignmentRecord, ClusterRecord, ObjectKey},
-    status::{self, operation::OperationUpdate},
+    status::{self, DeletingAgent, operation::OperationUpdate},
 };
 
 /// The maximum number of Applications on one cluster. An agent keeps all of its assignments in memory.
@@ -278,8 +278,7 @@ impl Transaction {
         if is_held && !self.state.has(Feature::WholeHeldStatus) {
             status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
         } else if record.deleting && !is_held {
-            let waits_for = self.are_deleting_agents_connected(application, &record.uid);
-            let Some(online) = waits_for else {
+            let Some(agent) = self.deleting_agent(application, &record.uid) else {
                 drop_resource_finalizers(&mut value);
                 if manifest::finalizers(&value).is_empty() {
                     self.remove(&key);
@@ -288,8 +287,8 @@ impl Transaction {
                 }
                 return;
             };
-            status::deletion(&mut value, online, &self.wall.rfc3339());
-            if !online && self.state.has(Feature::UnknownWhileAway) {
+            status::deletion(&mut value, agent, &self.wall.rfc3339());
+            if agent != DeletingAgent::Connected && self.state.has(Feature::UnknownWhileAway) {
                 status::unknown(&mut value);
             }
         } else {
@@ -315,15 +314,21 @@ impl Transaction {
         self.put(&key, value, record.sealed.clone());
     }
 
-    /// Returns whether all agents that still have to process this Application's deletion are connected, or `None` if
-    /// there are no such agents.
-    fn are_deleting_agents_connected(&self, application: &NamespacedName, uid: &str) -> Option<bool> {
+    /// Returns the state of the agents that still have to process this Application's deletion, or `None` if there are
+    /// no such agents.
+    fn deleting_agent(&self, application: &NamespacedName, uid: &str) -> Option<DeletingAgent> {
         let holds = |tombstone: &Tombstone| tombstone.uid == uid && tombstone.application == *application;
-        let clusters = self.state.clusters.iter();
-        let mut holders = clusters.filter(|(_, record)| record.tombstones.values().any(holds));
-        let (uid, first) = holders.next()?;
-        let online = |uid: &String, record: &ClusterRecord| uid == app_of_apps::CLUSTER || record.session.is_some();
-        Some(online(uid, first) && holders.all(|(uid, record)| online(uid, record)))
+        let agent = |uid: &String, record: &ClusterRecord| {
+            if uid == app_of_apps::CLUSTER || record.session.is_some() {
+                DeletingAgent::Connected
+            } else if self.state.air_gap(uid).is_some() {
+                DeletingAgent::AirGapped
+            } else {
+                DeletingAgent::Disconnected
+            }
+        };
+        let holders = self.state.clusters.iter().filter(|(_, record)| record.tombstones.values().any(holds));
+        holders.map(|(uid, record)| agent(uid, record)).max()
     }
 }
 

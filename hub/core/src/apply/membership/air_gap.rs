@@ -34,6 +34,8 @@ impl Transaction {
             // A site that is not expected to connect is not unreachable.
             self.state.silent.remove_mut(uid);
             self.dirty_applications.extend(self.state.assignments_of(uid).map(|(name, _)| name.clone()));
+            let tombstones = self.state.cluster(uid).into_iter().flat_map(|record| record.tombstones.values());
+            self.dirty_applications.extend(tombstones.map(|tombstone| tombstone.application.clone()));
             self.clusters_with_new_rules.insert(uid.to_owned());
         }
     }

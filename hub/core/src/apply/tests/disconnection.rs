@@ -110,6 +110,26 @@ fn a_deleting_application_on_a_disconnected_cluster_is_unknown() {
 }
 
 #[test]
+fn a_deletion_on_an_air_gapped_cluster_waits_for_a_report() {
+    let mut hub = Hub::running(true);
+    hub.application("old", "o", &[RESOURCES_FINALIZER]);
+    hub.target("old", "o", "v1", true).unwrap();
+    hub.connect(1);
+    hub.receipt(2, "old", "v1", HealthStatus::Healthy).unwrap();
+    hub.disconnect(1);
+    hub.delete("old");
+    for (is_air_gapped, reason) in [(true, "AwaitingReport"), (false, "AgentUnreachable")] {
+        let key = ObjectKey::new(Kind::Cluster, "", "east");
+        let mut cluster = hub.state.object(&key).unwrap().value();
+        cluster["spec"] = json!({"airGapped": is_air_gapped});
+        let write = Write::Replace { key, part: Part::Main, body: cluster.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] }).unwrap();
+        let application = hub.object("old").unwrap();
+        assert!(at(&application, "/status/conditions/0/message").starts_with(reason), "{application}");
+    }
+}
+
+#[test]
 fn a_new_leader_starts_the_heartbeat_timeout_at_its_first_check() {
     let mut hub = Hub::running(true);
     let mut first = ReachabilityMonitor::new(LIMIT);
