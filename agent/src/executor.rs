@@ -684,6 +684,7 @@ impl Executor {
         let begun = self.clock.now();
         let mut view = slot.reconciler.status();
         slot.report_took = self.clock.now().since(begun);
+        slot.log_site_rollback(&view);
         if let (None, Some(error)) = (&self.discovery, &self.cluster_error) {
             view.message = error.to_string();
         }

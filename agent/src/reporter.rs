@@ -185,6 +185,8 @@ impl Reporter {
             // since.
             let told = StatusView { operation: Some(ended.clone()), ..view.clone() };
             self.push(told.receipt(now, None), None);
+            // The current status must follow, even if it has not changed.
+            self.assignments.entry(view.application.clone()).or_default().told = None;
         }
         let (detail, due) = self.due_detail(view, now);
         let entry = self.assignments.entry(view.application.clone()).or_default();

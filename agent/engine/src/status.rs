@@ -38,7 +38,8 @@ pub struct StatusView {
     pub operation: Option<OperationReport>,
     /// Whether an attempt of the running operation has failed, and another one is scheduled or running.
     pub is_retrying: bool,
-    /// The requested operations that have finished since [`crate::Reconciler::acknowledge_report`], oldest first.
+    /// The requested operations and site rollbacks that have finished since
+    /// [`crate::Reconciler::acknowledge_report`], oldest first.
     pub ended: Vec<OperationReport>,
     /// The status of every desired or managed resource, sorted by key.
     pub resources: Vec<ResourceStatus>,

@@ -1,9 +1,13 @@
 //! The records from which an air-gapped agent writes its reports.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use windlass_protocol::{ids::NamespacedName, json::Json, message::Assignment};
+use windlass_protocol::{
+    ids::NamespacedName,
+    json::Json,
+    message::{Assignment, BundleRef},
+};
 
-use super::{Checkpoint, CheckpointError, StoredAssignment, assignment_key, encode};
+use super::{Checkpoint, CheckpointError, StoredAssignment, StoredResume, assignment_key, encode, resume_key};
 
 const JOURNAL: &str = "report/journal-1";
 const LAST_REPORT: &str = "report/last-1";
@@ -48,6 +52,12 @@ impl Checkpoint {
     pub(crate) fn stored_assignment(&self, name: &NamespacedName) -> Result<Option<Assignment>, CheckpointError> {
         let stored = self.read_record::<StoredAssignment>(&assignment_key(name))?;
         Ok(stored.map(|StoredAssignment::V1 { assignment, .. }| assignment))
+    }
+
+    /// Returns the bundle that a rollback at the site restores, if it is readable.
+    pub(crate) fn site_rollback_bundle(&self, name: &NamespacedName, uid: &str) -> Option<BundleRef> {
+        let bytes = self.inner.store.read(&resume_key(name, uid)).ok()??;
+        Some(serde_json::from_slice::<StoredResume>(&bytes).ok()?.point.site?.previous?.bundle)
     }
 
     fn read_or_default<T: DeserializeOwned + Default>(&self, key: &str) -> Result<T, CheckpointError> {

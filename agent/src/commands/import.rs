@@ -37,6 +37,9 @@ pub struct ImportArgs {
     /// Verify the export and show its changes, without importing it.
     #[arg(long)]
     dry_run: bool,
+    /// Verify the export with the root that has this pin instead of the stored roots, and trust its roots from now on.
+    #[arg(long, value_name = "PIN")]
+    trust_root: Option<String>,
     #[command(flatten)]
     registry: RegistryArgs,
 }
@@ -44,7 +47,11 @@ pub struct ImportArgs {
 pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client) -> anyhow::Result<String> {
     let export = Export::open(&args.directory)?;
     let key: Digest = control.call(Request::AgentKey).await?;
-    let index = OfferedIndex { text: export.index_for(&key)?, root_pin: config.root_pin.clone() };
+    let index = OfferedIndex {
+        text: export.index_for(&key)?,
+        root_pin: config.root_pin.clone(),
+        new_root: args.trust_root.clone(),
+    };
     let plan: ImportPlan = control.call(Request::BeginImport { index: index.clone(), dry_run: args.dry_run }).await?;
     send_blobs(&export, &plan, control).await?;
     // Pushing moves tags in the registry, so it follows every check that can refuse the export.

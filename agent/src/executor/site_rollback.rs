@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::oneshot;
-use windlass_engine::sync::SiteRollbackView;
-use windlass_protocol::ids::NamespacedName;
+use windlass_engine::{StatusView, sync::SiteRollbackView};
+use windlass_protocol::{ids::NamespacedName, status::conditions::ROLLED_BACK_AT_SITE};
 
-use super::Executor;
+use super::{Executor, slot::Slot};
 
 /// A request to start or cancel rollbacks. One without Applications only reads the state.
 #[derive(Debug)]
@@ -15,6 +15,18 @@ pub(crate) struct RollbackCommand {
     pub(crate) cancels: bool,
     /// The receiver of the resulting state of every Application that has a release at the site.
     pub(crate) reply: oneshot::Sender<BTreeMap<NamespacedName, SiteRollbackView>>,
+}
+
+impl Slot {
+    /// Logs each change in the state of a rollback at the site.
+    pub(super) fn log_site_rollback(&mut self, view: &StatusView) {
+        let condition = view.conditions.iter().find(|condition| condition.kind == ROLLED_BACK_AT_SITE);
+        let state = condition.map_or("", |condition| condition.message.as_str());
+        if state != self.logged_rollback && !state.is_empty() {
+            tracing::warn!(application = %view.application, reason = state, "rollback at the site");
+        }
+        state.clone_into(&mut self.logged_rollback);
+    }
 }
 
 impl Executor {

@@ -67,6 +67,8 @@ pub(super) struct Slot {
     /// The last Application from the same repository that failed to render. It is remembered because the hub reports
     /// its recovery shortly before its new manifests arrive.
     pub(super) failed_sibling: String,
+    /// The last logged state of a rollback at the site, or an empty string.
+    pub(super) logged_rollback: String,
     /// The time at which the assignment last changed.
     pub(super) assigned_at: Millis,
     /// Whether the Application is being deleted.
@@ -114,6 +116,7 @@ impl Slot {
             is_unknown: false,
             is_skipped: false,
             failed_sibling: String::new(),
+            logged_rollback: String::new(),
             assigned_at: now,
             ending: false,
             ending_since: None,

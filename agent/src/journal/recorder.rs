@@ -82,13 +82,16 @@ pub(crate) async fn update<'a>(
         match &receipt {
             Receipt::V1(status) | Receipt::V2(status, _) => {
                 let synced = status.operation.as_ref().filter(|it| it.phase.is_final()).map(|it| it.bundle);
-                let name = status.application.clone();
+                let (name, uid) = (status.application.clone(), status.uid.clone());
+                let read = move |disk: &Checkpoint| {
+                    Ok((disk.stored_assignment(&name)?, disk.site_rollback_bundle(&name, &uid)))
+                };
                 let mut revision = String::new();
                 if let Some(synced) = synced
-                    && let Ok(Some(assignment)) = checkpoint.run(move |disk| disk.stored_assignment(&name)).await
+                    && let Ok((Some(assignment), restored)) = checkpoint.run(read).await
                 {
                     let Assignment { target, released, last_good, operation, .. } = assignment;
-                    let bundles = [released, operation.and_then(|it| it.bundle), target, last_good];
+                    let bundles = [released, operation.and_then(|it| it.bundle), target, last_good, restored];
                     revision.extend(bundles.into_iter().flatten().find(|it| it.digest == synced).map(|it| it.revision));
                 }
                 journal.record_status(receipt, detail, &revision);

@@ -31,6 +31,8 @@ pub(crate) struct OfferedIndex {
     pub(crate) text: String,
     /// The command's `--root-pin`, which is used only until the agent has enrolled.
     pub(crate) root_pin: Option<String>,
+    /// The command's `--trust-root`, which replaces the roots that the agent trusts.
+    pub(crate) new_root: Option<String>,
 }
 
 /// The facts from a verified index that the command needs in order to continue.
@@ -179,7 +181,8 @@ async fn verify(site: &Site, record: &IdentityRecord, offered: &OfferedIndex) ->
     }
     let roots = record.enrolled.as_ref().map(|enrolled| TrustBundle::from_pem(&enrolled.roots)).transpose()?;
     let pin = [&offered.root_pin, &site.config.root_pin, &record.root_pin].into_iter().flatten().next();
-    let anchor = match (&roots, pin) {
+    let pin = offered.new_root.as_ref().or(pin);
+    let anchor = match (roots.as_ref().filter(|_| offered.new_root.is_none()), pin) {
         (Some(roots), _) => Anchor::Roots(roots),
         (None, Some(pin)) => Anchor::Pin(pin.parse()?),
         (None, None) => bail!(

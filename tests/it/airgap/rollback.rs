@@ -51,6 +51,15 @@ async fn a_site_rolls_back_on_request_and_after_a_failure() -> Result<()> {
     centre.await_synced(&plant, &second).await?;
     let printed = plant.run(&["rollback"]).await?;
     ensure!(printed.contains(&format!("rolled back from {second} to {first}")), "{printed}");
+    wait_until(WAIT_DEADLINE, "the rollback in the history", async || {
+        centre.carry_report(&plant, &[]).await?;
+        let status = centre.hub.look.get("applications", "argocd", "plant-7").await?["status"].clone();
+        let history = status["history"].as_array().cloned().unwrap_or_default();
+        ensure!(history.len() == 3 && history[2]["revision"] == first.as_str(), "{status}");
+        ensure!(status["operationState"]["phase"] == "Failed", "{status}");
+        Ok(Some(()))
+    })
+    .await?;
     plant.start(&["--air-gapped", "--cluster", "embedded"]).await?;
     await_dry_run(&plant, &format!("already rolled back to {first}")).await?;
     centre.carry_report(&plant, &[]).await?;
@@ -88,4 +97,17 @@ async fn a_site_rolls_back_on_request_and_after_a_failure() -> Result<()> {
         Ok(Some(()))
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_named_root_replaces_the_roots_that_a_site_trusts() -> Result<()> {
+    let centre = Centre::start().await?;
+    let commit = centre.commit("one")?;
+    let plant = centre.enrol("plant-7").await?;
+    deliver(&centre, &plant, &commit).await?;
+    let printed = centre.run(&["cluster", "add", "plant-8", "--air-gapped"]).await?;
+    let pin = printed.split_whitespace().find(|word| word.starts_with("sha256:")).unwrap_or_default();
+    let (export, _) = centre.export(&plant, "out", &commit).await?;
+    plant.refuses(&export, &["--trust-root", &format!("sha256:{}", "0".repeat(64))], "foreign").await?;
+    plant.import(&export, &["--trust-root", pin]).await.map(drop)
 }

@@ -61,7 +61,8 @@ impl RoundTrip {
 
     async fn enrol(&self, repository: &GitRepo) -> Result<()> {
         let printed = self.run("windlass cluster add plant --air-gapped").await?;
-        self.run(printed.lines().find(|line| line.starts_with("windlass-agent ")).context("no command")?).await?;
+        let command = printed.lines().find(|line| line.starts_with("windlass-agent ")).context("no command")?;
+        self.run(&command.replace("/var/lib/windlass-agent", "windlass-agent-plant")).await?;
         self.run("windlass airgap import plant.report").await?;
         let application = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",

@@ -475,7 +475,8 @@ impl Reconciler {
             retries: running.retries,
         };
         // Queue the report, because another operation may start before the hub receives it.
-        self.ended.extend(id.map(|_| report.clone()));
+        let is_site_rollback = succeeded && running.cause == Cause::Automatic && self.is_rolled_back_at_site();
+        self.ended.extend((id.is_some() || is_site_rollback).then(|| report.clone()));
         self.record.report = Some(report);
         if operation.tasks.is_some() {
             self.note_results(operation);

@@ -92,6 +92,14 @@ fn a_release_that_the_api_server_rejects_is_rolled_back() {
 }
 
 #[test]
+fn a_rollback_of_a_release_that_changed_nothing_completes() {
+    let mut site = Site::new(true, POLICY);
+    site.driver.cluster.faults.reject("ConfigMap", "new", "denied");
+    site.import(&[deployment("web", "good:0"), config("new", "1")]);
+    assert_eq!(site.progress(), Some(SiteRollbackProgress::Applied));
+}
+
+#[test]
 fn a_requested_sync_ends_a_rollback() {
     let mut site = Site::new(true, POLICY);
     site.import(&[deployment("web", "good:1")]);

@@ -41,7 +41,8 @@ pub enum Refusal {
     /// No root that the site trusts has signed the hub that made the export.
     #[error(
         "the export is foreign: it was signed by a hub that does not descend from this site's trusted root \
-         certificate ({trusted}); create the export on the hubs that this site is enrolled with"
+         certificate ({trusted}); create the export on the hubs that this site is enrolled with, or see \
+         --trust-root if they were restored from a backup"
     )]
     Untrusted { trusted: String },
     /// The index is intact, but its signature does not match.

@@ -16,6 +16,11 @@ impl SiteReport {
         ];
         if self.cluster_uid.is_none() {
             lines.push("The agent requests enrolment.".to_owned());
+            if !self.is_agent_running {
+                lines.push(
+                    "No agent is running with this data directory. Start the agent with the same --data.".to_owned(),
+                );
+            }
         } else {
             let (blobs, layers) = (self.inventory.blobs.len(), self.inventory.layers.len());
             lines.push(format!("Desired state: generation {}; {blobs} blobs, {layers} image layers", self.generation));

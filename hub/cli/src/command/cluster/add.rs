@@ -175,11 +175,11 @@ async fn show_enrolment_by_file(client: &Client, name: &str, verb: &str, output:
     let preview = airgap::export::preview(client, name).await;
     let preview = preview.with_context(|| format!("cluster '{name}' {verb}, but the hub cannot export it"))?;
     output.print_message(format!(
-        "cluster '{name}' {verb}; run this command at the site, carry its report back, and enrol the site with \
-         `windlass airgap import {name}.report`:"
+        "cluster '{name}' {verb}; at the site, start the agent with --air-gapped and run this command with its --data; \
+         then enrol the site with `windlass airgap import {name}.report`:"
     ));
     output.line(format!(
-        "windlass-agent report --data ./windlass-agent-{name} --cluster {name} --root-pin {} -o {name}.report",
+        "windlass-agent report --data /var/lib/windlass-agent --cluster {name} --root-pin {} -o {name}.report",
         preview.root_pin
     ))
 }
