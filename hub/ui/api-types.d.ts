@@ -309,6 +309,8 @@ declare namespace Api {
   interface AirGapStatus {
     needsExport: boolean;
     awaitsReport: boolean;
+    awaitsReportReason?: string;
+    reportWarning?: string;
     lastExportAt?: string;
     /** The time at which the hub imported the latest report. The site's own clock may be wrong. */
     lastReportAt?: string;

@@ -3,14 +3,16 @@
 //! Invariant: a report takes effect at most once, and never after a newer one. Reports are cumulative, so the state
 //! after the newest report does not depend on which earlier reports were lost.
 
+mod progress;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_protocol::{
     codec,
     ids::{Digest, Epoch, Generation, NamespacedName},
-    json::{self, Json},
+    json::Json,
     manifest,
     site_status::{REPORT_DEADLINE_ANNOTATION, SiteEvidence, SiteInventory, SiteStatus},
     time::Millis,
@@ -19,7 +21,6 @@ use windlass_protocol::{
 use crate::{
     Command, State,
     command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
-    state::ClusterRecord,
 };
 
 const DAY: Millis = Millis::from_secs(86_400);
@@ -38,6 +39,10 @@ pub struct AirGapRecord {
     pub export: Option<ExportRecord>,
     /// The number of the newest imported report, or zero.
     pub report: u64,
+    /// The epoch of the desired state that this report describes, or zero if the site had imported none.
+    pub(crate) epoch: Epoch,
+    /// The number of statuses in that report that matched no Application or release of the cluster.
+    pub(crate) ignored: u32,
     /// `state.now` when that report was imported.
     pub(crate) reported_at: Millis,
     /// The wall-clock time at which that report was imported.
@@ -65,6 +70,7 @@ pub(crate) struct SiteApplication {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportRecord {
     pub at: Millis,
+    /// The epoch of the exported desired state, or zero if the site can no longer import the export.
     pub epoch: Epoch,
     pub generation: Generation,
 }
@@ -180,51 +186,6 @@ impl AirGapRecord {
     #[must_use]
     pub fn report_deadline(&self) -> Millis {
         self.deadline.unwrap_or(REPORT_DEADLINE)
-    }
-
-    /// Returns whether neither an export nor the site has the cluster's current desired state.
-    #[must_use]
-    pub fn needs_export(&self, cluster: &ClusterRecord, epoch: Epoch) -> bool {
-        let is_exported = self.export.is_some_and(|it| (it.epoch, it.generation) == (epoch, cluster.generation));
-        let is_delivered = cluster.acknowledged == cluster.generation && cluster.generation > Generation::ZERO;
-        cluster.key.is_some() && !is_exported && !is_delivered
-    }
-
-    /// Writes the Cluster's `status.airGap` and `status.recipient`.
-    pub(crate) fn write_status(&self, status: &mut Value, cluster: &ClusterRecord, epoch: Epoch) {
-        if !self.is_active {
-            json::remove(status, &["airGap"]);
-            return;
-        }
-        json::set(status, &["airGap"], self.status(cluster, epoch));
-        if !self.recipient.is_empty() {
-            json::set(status, &["recipient"], json!(self.recipient));
-        }
-    }
-
-    fn status(&self, cluster: &ClusterRecord, epoch: Epoch) -> Value {
-        let awaits_report = self.export.is_some_and(|it| it.epoch == epoch && it.generation > cluster.acknowledged);
-        let mut fields = vec![
-            ("needsExport", json!(self.needs_export(cluster, epoch))),
-            ("awaitsReport", json!(awaits_report)),
-            ("reportDeadline", json!(self.report_deadline().human_duration())),
-        ];
-        if let Some(export) = self.export {
-            fields.push(("lastExportAt", json!(export.at.rfc3339())));
-            fields.push(("exportedGeneration", json!(export.generation.0)));
-        }
-        if self.report > 0 {
-            fields.push(("reportNumber", json!(self.report)));
-            fields.push(("lastReportAt", json!(self.imported_at.rfc3339())));
-            fields.push(("reportCreatedAt", json!(self.created_at.rfc3339())));
-        }
-        if self.deadline.is_none() {
-            let problem = format!(
-                "the annotation {REPORT_DEADLINE_ANNOTATION} must be a duration such as 30d or 12h; the default applies"
-            );
-            fields.push(("problem", json!(problem)));
-        }
-        Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
 }
 

@@ -348,6 +348,7 @@ impl Transaction {
     fn settle(&mut self) {
         self.legacy_settle();
         for application in std::mem::take(&mut self.dirty_applications) {
+            self.touch_site_of(&application);
             self.settle_application(&application);
         }
         for rollout in std::mem::take(&mut self.dirty_rollouts) {

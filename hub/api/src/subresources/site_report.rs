@@ -62,12 +62,18 @@ impl ApiServer {
             Some(refusal) => return Err(conflict(refusal.to_string())),
             None => (if has_enrolled { "Enrolled" } else { "Imported" }, number),
         };
-        if outcome != "Known" {
+        let uid = header.cluster.clone();
+        let warning = if outcome == "Known" {
+            let state = self.context.replica.state();
+            state.air_gap(&uid).and_then(|site| site.lost_data_warning(number, report.created_at))
+        } else {
             self.store_report(request, header, report).await?;
-        }
+            let (state, _) = self.read_state(None).await?;
+            state.air_gap(&uid).and_then(|site| site.report_warning(state.meta().epoch))
+        };
         let answer = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "ReportImport", "metadata": {"name": cluster},
-            "status": {"outcome": outcome, "number": number, "newestNumber": newest, "key": key},
+            "status": {"outcome": outcome, "number": number, "newestNumber": newest, "key": key, "warning": warning},
         });
         Ok(response::json(StatusCode::OK, &answer))
     }

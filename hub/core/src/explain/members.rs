@@ -98,7 +98,11 @@ impl MemberExplainer<'_> {
     pub(crate) fn disconnection_message(&self, uid: &str) -> Option<String> {
         let cluster = self.state.cluster(uid)?;
         if self.state.offline_site(uid).is_some() {
-            return Some(format!("cluster {} is air-gapped, and no report has confirmed the change", cluster.name));
+            let hold = self.state.local_hold(uid).map(|hold| format!("; {}", hold.message())).unwrap_or_default();
+            return Some(format!(
+                "cluster {} is air-gapped, and no report has confirmed the change{hold}",
+                cluster.name
+            ));
         }
         if let Some(silence) = self.state.silent(uid) {
             return Some(format!(

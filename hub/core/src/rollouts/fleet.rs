@@ -156,9 +156,10 @@ impl Surroundings<'_> {
     fn link(&self, cluster: &str) -> Link {
         match (self.state.silent(cluster), self.state.has_no_session(cluster)) {
             (Some(_), _) => Link::Lost,
-            _ if self.state.local_hold(cluster).is_some() => Link::Lost,
-            // Exports reach the site, and its reports arrive, without a session.
+            // Exports reach the site, and its reports arrive, without a session. A hold in its last report may have
+            // ended since, so only the report deadline ends the wait.
             (None, true) if self.state.air_gap(cluster).is_some() => Link::Connected,
+            _ if self.state.local_hold(cluster).is_some() => Link::Lost,
             (None, true) => Link::Disconnected,
             (None, false) => Link::Connected,
         }

@@ -74,27 +74,12 @@ impl RolloutView<'_> {
                 None => Wait::new(format!("{}; rolling back{}", self.cause(cause), alone(cause))),
             },
             Stage::Ended(Outcome::RolledBack(cause)) => {
-                let is_away = |name: &NamespacedName| {
-                    self.state
-                        .assignment(name)
-                        .is_some_and(|it| it.receipt.as_ref().is_none_or(|receipt| receipt.ordinal != it.ordinal))
-                };
-                let away =
-                    self.members().filter(|(name, member)| member.state == MemberState::RolledBack && is_away(name));
-                let is_on_site = |name: &NamespacedName| {
-                    self.state.assignment(name).is_some_and(|it| self.state.offline_site(&it.cluster).is_some())
-                };
-                let has_site = self.members().any(|(name, _)| is_on_site(name) && is_away(name));
-                let site = if has_site { " or imports a new export" } else { "" };
-                let away = some(away.map(|(name, _)| name)).map(|names| {
-                    format!("; {names} could not be reached and may run the change until the cluster reconnects{site}")
-                });
                 let is_blocking =
                     self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
                 let kept = self
                     .without_earlier_revision()
                     .map(|names| format!("; the change stays on {names}, where no earlier revision was deployed"));
-                let exceptions: String = away.into_iter().chain(kept).collect();
+                let exceptions = format!("{}{}", self.unconfirmed_rollbacks(), kept.unwrap_or_default());
                 let next = if is_blocking { format!("; {}", self.fix()) } else { String::new() };
                 let done = if self.count(&[MemberState::RolledBack]) > 0 {
                     format!("rolled back{}", alone(cause))
@@ -115,6 +100,32 @@ impl RolloutView<'_> {
                 self.offer(Wait::new(why), Decision::Retry, "starts a new rollout of the change")
             }
         }
+    }
+
+    /// Names the Applications whose clusters have not received the hub's rollback, or returns an empty string.
+    fn unconfirmed_rollbacks(&self) -> String {
+        let is_away = |name: &NamespacedName| {
+            self.state
+                .assignment(name)
+                .is_some_and(|it| it.receipt.as_ref().is_none_or(|receipt| receipt.ordinal != it.ordinal))
+        };
+        let away = self.members().filter(|(name, member)| member.state == MemberState::RolledBack && is_away(name));
+        let (reverted, away): (Vec<&NamespacedName>, Vec<&NamespacedName>) =
+            away.map(|(name, _)| name).partition(|name| self.has_site_reverted(name));
+        let is_on_site = |name: &NamespacedName| {
+            self.state.assignment(name).is_some_and(|it| self.state.offline_site(&it.cluster).is_some())
+        };
+        let site = if away.iter().copied().any(is_on_site) { " or imports a new export" } else { "" };
+        let away = some(away.into_iter()).map(|names| {
+            format!("; {names} could not be reached and may run the change until the cluster reconnects{site}")
+        });
+        let reverted = some(reverted.into_iter()).map(|names| {
+            format!(
+                "; the site reports the earlier revision as the last successful sync of {names}, and gets the hub's \
+                 rollback with its next export"
+            )
+        });
+        away.into_iter().chain(reverted).collect()
     }
 
     /// Names the Applications that a rollback had to leave on the quarantined change.

@@ -10,7 +10,7 @@ use super::{
     RolloutView,
     messages::{failing_check, reported},
 };
-use crate::state::{AssignmentRecord, State, Wait};
+use crate::state::{AssignmentRecord, State, Wait, has_sync_failed};
 
 /// Returns the facts about an Application's site, or `None` if its status does not arrive in report files.
 pub(super) fn site_facts(state: &State, name: &NamespacedName, record: &AssignmentRecord) -> Option<SiteFacts> {
@@ -44,6 +44,18 @@ impl RolloutView<'_> {
         self.offer(Wait { why, ..first }, Decision::Skip, "continues without the reports")
     }
 
+    /// Returns whether a site's last report shows that this rollout's change has failed there, and that its last
+    /// successful sync is that of the bundle which the hub has restored. A rollback at the site is reported this way.
+    pub(super) fn has_site_reverted(&self, name: &NamespacedName) -> bool {
+        let change = self.scope.member(self.id, name).and_then(|member| member.version.as_ref());
+        let record = self.state.assignment(name).filter(|it| self.state.offline_site(&it.cluster).is_some());
+        record.zip(change).is_some_and(|(record, change)| {
+            record.receipt.as_ref().zip(record.released.as_ref()).is_some_and(|(receipt, released)| {
+                has_sync_failed(receipt, Some(change.bundle.digest)) && receipt.applied == Some(released.digest)
+            })
+        })
+    }
+
     /// Returns what an updated member waits for, or `None` if its cluster is not air-gapped.
     pub(super) fn site_wait(&self, name: &NamespacedName, member: &Member) -> Option<Wait> {
         let record = self.state.assignment(name)?;
@@ -54,6 +66,7 @@ impl RolloutView<'_> {
         let receipt = record.receipt.as_ref().filter(|it| it.ordinal == record.ordinal && record.operation.is_none());
         let (cluster, is_enrolled) = (&cluster.name, cluster.key.is_some());
         let import = |why: String| Wait::new(why).or("windlass airgap import FILE".to_owned(), "imports a report");
+        let is_applied = receipt.is_some_and(|it| it.applied == record.released.as_ref().map(|bundle| bundle.digest));
         let wait = match receipt {
             None if !is_enrolled => import(format!("cluster {cluster} has not enrolled yet")),
             None if !is_exported => Wait::new(format!("the change to {name} has not been exported"))
@@ -74,6 +87,15 @@ impl RolloutView<'_> {
                 };
                 import(format!("the last report of cluster {cluster} does not verify {name} yet ({status})"))
             }
+        };
+        let wait = match self.state.local_hold(&record.cluster).filter(|_| !is_applied) {
+            Some(hold) => Wait::new(format!("cluster {cluster}: {}", hold.message()))
+                .or(
+                    "windlass-agent resume".to_owned(),
+                    "ends the hold at the site, which then needs the export and a new report",
+                )
+                .and(&wait),
+            None => wait,
         };
         let Some(since) = member.since.filter(|_| self.pause().is_none()) else { return Some(wait) };
         let (end, deadline) = (since.max(self.rollout.resumed_at).plus(site.report_deadline()), site.report_deadline());

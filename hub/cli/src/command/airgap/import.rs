@@ -72,7 +72,12 @@ async fn import(client: &Client, file: &Path, options: &Import) -> Result<String
     let answer = client.create(&path, &json!({"report": text, "replaceAgent": options.replace_agent})).await?;
     let number = report.number;
     let newest = json::at(&answer, &["status", "newestNumber"]).and_then(Value::as_u64).unwrap_or(number);
-    Ok(match json::text(&answer, &["status", "outcome"]) {
+    Ok(describe(&answer, &cluster, (number, newest), &key.short()))
+}
+
+/// Returns the message for the hub's response to a report.
+fn describe(answer: &Value, cluster: &str, (number, newest): (u64, u64), key: &str) -> String {
+    let outcome = match json::text(answer, &["status", "outcome"]) {
         "Known" if newest == number => {
             format!("cluster {cluster}: report {number} is already imported; nothing changed")
         }
@@ -80,10 +85,27 @@ async fn import(client: &Client, file: &Path, options: &Import) -> Result<String
             format!("cluster {cluster}: report {number} is older than the imported report {newest}; nothing changed")
         }
         "Enrolled" => format!(
-            "cluster {cluster}: enrolled the agent with the key {}; next, run `windlass airgap export --cluster \
-             {cluster} -o DIR`",
-            key.short()
+            "cluster {cluster}: enrolled the agent with the key {key}; next, run `windlass airgap export --cluster \
+             {cluster} -o DIR`"
         ),
         _ => format!("cluster {cluster}: imported report {number}"),
-    })
+    };
+    match json::text(answer, &["status", "warning"]) {
+        "" => outcome,
+        warning => format!("{outcome}; warning: {warning}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_from_the_hub_follows_the_outcome() {
+        let message = |warning: Value| {
+            describe(&json!({"status": {"outcome": "Imported", "warning": warning}}), "plant", (3, 3), "key")
+        };
+        assert_eq!(message(Value::Null), "cluster plant: imported report 3");
+        assert_eq!(message(json!("restored")), "cluster plant: imported report 3; warning: restored");
+    }
 }

@@ -66,7 +66,10 @@ fn row(cluster: &Value, now: Millis) -> Vec<String> {
             .map_or_else(|| "never".to_owned(), |at| format!("{} ago", now.since(at).human_duration()))
     };
     let hold = LocalHold::of_cluster(cluster).map(|hold| hold.message());
-    let messages: Vec<String> = hold.into_iter().chain([field("problem")]).filter(|text| !text.is_empty()).collect();
+    // A needed export comes first, and replaces the one that a report is awaited for.
+    let awaited = if is_set(cluster, "needsExport") { String::new() } else { field("awaitsReportReason") };
+    let fields = [field("reportWarning"), awaited, field("problem")];
+    let messages: Vec<String> = hold.into_iter().chain(fields).filter(|text| !text.is_empty()).collect();
     vec![
         list::plain_name(cluster),
         state(cluster).to_owned(),
@@ -95,5 +98,12 @@ mod tests {
         assert_eq!(state(&cluster("AirGapped", false, true)), "AwaitsReport");
         assert_eq!(state(&cluster("AirGapped", false, false)), "UpToDate");
         assert_eq!(state(&cluster("Pending", false, false)), "AwaitsEnrolment");
+    }
+
+    #[test]
+    fn the_message_has_the_warning_and_the_reason_for_the_wait() {
+        let air_gap = json!({"awaitsReport": true, "awaitsReportReason": "soaking", "reportWarning": "restored"});
+        let cluster = json!({"metadata": {"name": "plant"}, "status": {"phase": "AirGapped", "airGap": air_gap}});
+        assert_eq!(row(&cluster, Millis(0))[4], "restored; soaking");
     }
 }

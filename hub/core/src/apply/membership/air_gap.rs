@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use windlass_protocol::{
-    ids::{Digest, Generation, Incarnation, ReceiptSeq},
+    ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
+    message::Receipt,
     resource::Kind,
     site_status::{PAST_SYNCS_MAX, SiteInventory, SiteStatus},
 };
 
 use crate::{
+    State,
     air_gap::{
         AirGapCommand, AirGapRecord, ExportRecord, ReportHeader, ReportRefusal, SiteApplication, parse_deadline,
     },
+    app_of_apps,
     apply::{Transaction, within_limit},
     command::{Rejection, SessionChange},
     effect::Effect,
@@ -38,6 +41,16 @@ impl Transaction {
             self.dirty_applications.extend(tombstones.map(|tombstone| tombstone.application.clone()));
             self.clusters_with_new_rules.insert(uid.to_owned());
         }
+    }
+
+    /// Marks the status of an Application's cluster as outdated if the cluster is air-gapped, because that status shows
+    /// whether the Application needs another report.
+    pub(in crate::apply) fn touch_site_of(&mut self, application: &NamespacedName) {
+        if self.state.air_gaps.is_empty() {
+            return;
+        }
+        let record = self.state.assignment(application).filter(|it| self.state.air_gap(&it.cluster).is_some());
+        self.dirty_clusters.extend(record.map(|record| record.cluster.clone()));
     }
 
     /// Drops what a site's last report confirmed. A connected agent changes its content without reporting it.
@@ -75,8 +88,16 @@ impl Transaction {
                 }
                 let state = self.state.clone();
                 self.edit_air_gap(uid, |site| {
-                    (site.report, site.unfinished) = (number, (0, 0));
+                    (site.report, site.epoch, site.unfinished) = (number, epoch, (0, 0));
+                    if *parts == 0 {
+                        site.ignored = 0;
+                    }
                     (site.reported_at, site.imported_at, site.created_at) = (now, wall, *created_at);
+                    // The site cannot decrypt an export that was made for its previous age key.
+                    let is_new_key = !site.recipient.is_empty() && site.recipient != *recipient;
+                    if let Some(export) = site.export.as_mut().filter(|_| is_new_key) {
+                        export.epoch = Epoch::ZERO;
+                    }
                     site.recipient.clone_from(recipient);
                     site.inventory.clone_from(inventory);
                     site.applications.retain(|name, _| state.assignment(name).is_some_and(|it| it.cluster == uid));
@@ -146,7 +167,9 @@ impl Transaction {
         let uid = report.cluster.as_str();
         let known = self.state.air_gaps.get(uid).cloned().unwrap_or_default();
         let mut measured = Vec::new();
+        let mut ignored = if part == 0 { 0 } else { known.ignored };
         for status in statuses {
+            ignored = ignored.saturating_add(u32::from(is_unknown(&self.state, uid, &status.current)));
             let own = status.current.assignment().and_then(|it| known.applications.get(&it.application));
             let passed = own.map_or(known.report, |own| own.report);
             for sync in status.history.iter().take(PAST_SYNCS_MAX).filter(|sync| sync.report > passed) {
@@ -168,6 +191,7 @@ impl Transaction {
         }
         self.edit_air_gap(uid, |site| {
             site.unfinished = (report.number, part.saturating_add(1));
+            site.ignored = ignored;
             site.applications.extend(measured);
         });
         Ok(())
@@ -179,6 +203,18 @@ impl Transaction {
         self.state.air_gaps.insert_mut(uid.to_owned(), Arc::new(site));
         self.dirty_clusters.insert(uid.to_owned());
     }
+}
+
+/// Returns whether a status describes an Application or a release that the hub neither assigns to the cluster nor is
+/// deleting there.
+fn is_unknown(state: &State, cluster: &str, status: &Receipt) -> bool {
+    let Some(receipt) = status.assignment() else { return false };
+    let is_assigned = state.assignment(&receipt.application).is_some_and(|it| {
+        it.cluster == app_of_apps::CLUSTER
+            || it.cluster == cluster && it.uid == receipt.uid && receipt.ordinal <= it.ordinal
+    });
+    let mut tombstones = state.cluster(cluster).into_iter().flat_map(|record| record.tombstones.values());
+    !is_assigned && !tombstones.any(|it| it.application == receipt.application && it.uid == receipt.uid)
 }
 
 fn refused(refusal: ReportRefusal) -> Rejection {

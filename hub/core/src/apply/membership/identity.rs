@@ -313,9 +313,11 @@ impl Transaction {
         let (now, has_schedules) = (self.wall.rfc3339(), self.state.has(Feature::ScheduledSites));
         let silent = self.state.silent(uid).map(|silence| silence.since.rfc3339());
         let site = self.state.air_gaps.get(uid).cloned();
-        let epoch = self.state.meta.epoch;
+        let air_gap = self.state.air_gap_status(uid);
         self.edit_status(&key, |status| {
-            site.iter().for_each(|site| site.write_status(status, &record, epoch));
+            if let Some(site) = site {
+                site.write_status(status, air_gap);
+            }
             if json::text(status, &["phase"]) != phase.as_str() {
                 // While the agent has no session, the time stays that of its last contact.
                 let absent = [ClusterPhase::Scheduled.as_str(), ClusterPhase::Disconnected.as_str()];

@@ -107,10 +107,30 @@ impl Transaction {
         }
         let writes: Vec<Write> = part.writes.iter().map(|write| self.carry_out_write(scope, write)).collect();
         self.state.gated_rollouts.ledger.store(scope, &writes);
+        self.touch_sites(scope, &writes);
         part.objects.iter().for_each(|object| self.put_rollout_object(scope, object));
         part.audit.iter().for_each(|decision| self.append(decision.clone()));
         if next.is_none() {
             self.state.gated_rollouts.ledger.remove_if_empty(scope);
+        }
+    }
+
+    /// Marks the air-gapped clusters for which these writes may have started or ended a rollout's wait.
+    fn touch_sites(&mut self, scope: &ScopeId, writes: &[Write]) {
+        if self.state.air_gaps.is_empty() {
+            return;
+        }
+        let state = self.state.clone();
+        for write in writes {
+            match write {
+                Write::Track(name, ..) | Write::Member(_, name, _) => self.touch_site_of(name),
+                Write::Rollout(id, rollout) if rollout.is_finished() => {
+                    for (name, _) in state.ledger().scope(scope).into_iter().flat_map(|it| it.members(*id)) {
+                        self.touch_site_of(name);
+                    }
+                }
+                _ => {}
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Tests of an air-gapped cluster: its reports, and the rollouts that wait for them. The canary `a` is the site.
 
+mod progress;
+
 use proptest::{prelude::*, test_runner::RngSeed};
 use serde_json::Value;
 use windlass_protocol::{
