@@ -70,10 +70,10 @@ impl Pass<'_> {
             if !is_decided {
                 self.set_state(id, name, MemberState::Deferred);
             }
-        } else if let Some(site) = facts.site {
-            self.observe_site(it, site);
         } else if member.state == MemberState::Updating && member.is_canary() && is_out_of_reach(facts) {
             self.set_state(id, name, MemberState::Deferred);
+        } else if let Some(site) = facts.site {
+            self.observe_site(it, site);
         } else if facts.report.is_healthy() && (facts.link != Link::Lost || is_decided) {
             self.observe_healthy(it);
         } else if !member.is_late && self.is_unchanged(name, member) {
@@ -221,5 +221,7 @@ impl Pass<'_> {
 
 /// Returns whether an Application has not applied its release and cannot do so now.
 fn is_out_of_reach(facts: &Facts) -> bool {
-    !facts.report.is_applied && (facts.link != Link::Connected || facts.is_denied)
+    // An air-gapped site may have applied the release before the deny window. Its report will show that.
+    let is_denied = facts.is_denied && facts.site.is_none();
+    !facts.report.is_applied && (facts.link != Link::Connected || is_denied)
 }

@@ -83,6 +83,7 @@ impl Hub {
         self.world.clusters.resize(self.world.clusters.len().max(cluster + 1), Cluster::default());
         self.world.clusters[cluster] = Cluster { environment, ..Cluster::default() };
         self.world.first_clusters = self.world.first_clusters.min(cluster);
+        self.world.draw_site(cluster);
         self.world.generate();
     }
 
@@ -268,6 +269,7 @@ impl Hub {
     fn decide_early(&mut self) -> Option<windlass_rollout::Transition> {
         self.world.now = self.world.now.plus(windlass_protocol::time::Millis::from_secs(12));
         self.world.names().iter().for_each(|name| self.world.run_agent(name));
+        self.run_sites();
         self.world.refresh();
         self.oracle.observe(&self.world);
         self.decide()

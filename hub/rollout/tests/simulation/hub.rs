@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, fmt::Write as _};
 
 use windlass_protocol::{ids::NamespacedName, time::Millis};
 use windlass_rollout::{
-    Action, EventKind, JoinRender, JoinRequest, Ledger, Request, RolloutId, Scope, ScopeId, Stage, Transition, Write,
-    decide, refusal,
+    Action, EventKind, JoinRender, JoinRequest, Ledger, Link, MemberState, Request, RolloutId, Scope, ScopeId, Stage,
+    Transition, Write, decide, refusal,
 };
 
 use crate::{
@@ -133,6 +133,7 @@ impl Hub {
             }
         }
         transition.events.iter().for_each(|event| self.count(counter(&event.kind)));
+        self.count_site_outcomes(&before, &transition);
         self.log(|hub| hub.describe_transition(&before, &transition, &deploys));
         let after = self.scope().clone();
         let result = self.oracle.check_transition(&self.world, (&before, &after), &transition.events, &deploys);
@@ -144,6 +145,22 @@ impl Hub {
         }
         let result = self.oracle.check_data(&self.world, &after);
         self.report(result);
+    }
+
+    fn count_site_outcomes(&mut self, before: &Scope, transition: &Transition) {
+        for write in &transition.writes {
+            let Write::Member(id, name, new) = write else { continue };
+            let is_updating = before.member(*id, name).is_some_and(|old| old.state == MemberState::Updating);
+            let Some(facts) = self.world.facts.get(name).filter(|it| it.site.is_some() && is_updating) else {
+                continue;
+            };
+            match new.state {
+                MemberState::Verified => self.count("site: verified"),
+                MemberState::Deferred if facts.link == Link::Connected => self.count("site: report overdue"),
+                _ if new.failure.is_some() => self.count("site: failed"),
+                _ => {}
+            }
+        }
     }
 
     pub(crate) fn sync_ungoverned(&mut self, name: &NamespacedName) {
@@ -174,6 +191,7 @@ impl Hub {
                 self.world.run_agent(&name);
             }
         }
+        self.run_sites();
         self.settle();
     }
 

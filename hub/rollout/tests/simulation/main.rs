@@ -13,6 +13,7 @@ mod policy;
 mod progress;
 mod random;
 mod scenarios;
+mod sites;
 mod world;
 
 use std::collections::BTreeMap;
@@ -36,7 +37,9 @@ const EXPECTED: &str = "abort, approve, awaits approval, blocked, cluster: deny 
     commit: namespace metadata, commit: new matrix element, commit: no effect, commit: private file, commit: revert, \
     commit: shared file, commit: tag, commit: template, emergency, halted: failed, halted: nothing to restore, \
     leader change, manual rollback, manual sync, outage, override, pause, policy removed, promote, release, resume, \
-    retry, rollback, rollback-to, rolled back, rolled back alone, skip, stale transition, step passed, \
+    retry, rollback, rollback-to, rolled back, rolled back alone, site: automatic rollback, site: export lost, \
+    site: export overtaken, site: failed, site: manual rollback, site: release skipped, site: report lost, \
+    site: report overdue, site: report overtaken, site: verified, skip, stale transition, step passed, \
     stream of commits, succeeded, superseded, synced in a rollout, undoing: private failure, undoing: revert, \
     undoing: shared failure, window opened";
 
@@ -44,7 +47,10 @@ fn run(seed: u64, bug: Option<Bug>, is_traced: bool) -> Hub {
     let mut random = Random(seed.wrapping_mul(0x2545_f491_4f6c_dd1d));
     let policy = Policy::random(&mut random);
     let environments: Vec<usize> = (0..2 + random.below(3)).map(|_| random.below(ENVIRONMENTS)).collect();
-    let world = World::new(policy, &environments, random.pick(&[1, 1, 2]), bug);
+    let mut world = World::new(policy, &environments, random.pick(&[1, 1, 2]), bug);
+    let mut sites = Random(!seed);
+    world.site_draws = (sites.pick(&[0, 0, 0, 30, 70]), sites);
+    (0..environments.len()).for_each(|cluster| world.draw_site(cluster));
     let (mut hub, mix) = (Hub::new(world, is_traced), Mix::random(&mut random));
     for _ in 0..random.pick(&[10, 15, 20, 30, 50]) {
         if hub.violation.is_none() {

@@ -5,6 +5,7 @@
 
 mod releases;
 mod rollbacks;
+mod sites;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_protocol::{ids::NamespacedName, resource::Decision, time::Millis};
 use windlass_rollout::{Action, Event, EventKind, Fleet, Outcome, RolloutId, Scope, Stage};
 
-use crate::{git::Content, world::World};
+use crate::{git::Content, sites::Measurement, world::World};
 
-/// The invariants 1 to 9 of `.github/ROLLOUTS.md`, followed by those of the implementation.
+/// The invariants 1 to 10 of `.github/ROLLOUTS.md`, followed by those of the implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
     Order,
@@ -26,6 +27,7 @@ pub(crate) enum Rule {
     Data,
     Convergence,
     Success,
+    Site,
     FixedPoint,
     Records,
     Independence,
@@ -75,8 +77,12 @@ struct History {
     /// The longest time for which each version was reported healthy without interruption.
     healthy: BTreeMap<Content, Millis>,
     healthy_since: Option<(Content, Millis)>,
+    /// What the last report of an air-gapped site states about the released version.
+    measured: Option<(Content, Measurement)>,
     /// The versions that were not healthy at some time after their release, or failed a check.
     troubled: BTreeSet<Content>,
+    /// The versions that a report showed as rolled back at an air-gapped site.
+    rolled_back_at_site: BTreeSet<Content>,
     /// The versions in rollouts that succeeded.
     succeeded: BTreeSet<Content>,
     /// The rollouts in which the Application caught up, without a soak.
@@ -100,6 +106,8 @@ struct Undone {
     /// Whether the Application's failure rolled back others too.
     is_shared: bool,
     is_by_user: bool,
+    /// Whether an air-gapped site rolled the change back itself, which the hub sees as a failed sync.
+    is_by_site: bool,
 }
 
 #[derive(Debug, Default)]
@@ -162,7 +170,12 @@ impl Oracle {
             let Some((history, content)) = self.histories.get_mut(&facts.uid).zip(application.released) else {
                 continue;
             };
-            if facts.report.is_healthy() {
+            history.rolled_back_at_site.extend(world.is_rolled_back_at_site(name).then_some(content));
+            history.measured = world.measurement(name).map(|measurement| (content, measurement));
+            if let Some((_, measurement)) = history.measured.filter(|_| facts.report.is_healthy()) {
+                let longest = history.healthy.entry(content).or_default();
+                *longest = measurement.healthy_for.max(*longest);
+            } else if facts.report.is_healthy() {
                 let since = history.healthy_since.filter(|(it, _)| *it == content).map_or(world.now, |(_, at)| at);
                 history.healthy_since = Some((content, since));
                 let longest = history.healthy.entry(content).or_default();
@@ -239,6 +252,7 @@ impl Oracle {
                 self.history_mut(world, name).late_in.insert(id);
             }
         }
+        self.check_sites(world, (before, after))?;
         self.undone.retain(|undone| after.rollout(undone.rollout).is_some());
         let (back, forward): (Vec<_>, Vec<_>) =
             deploys.iter().partition(|(name, _)| after.track(name).is_some_and(|track| track.is_rolled_back));

@@ -22,6 +22,7 @@ pub(crate) enum Bug {
     PrunesAtOnce,
     NeverRendersJoiners,
     DropsMinReady,
+    CountsHubTime,
 }
 
 impl Bug {
@@ -65,6 +66,7 @@ fn each_planted_bug_breaks_its_invariant() {
         (Bug::PrunesAtOnce, Rule::Data),
         (Bug::NeverRendersJoiners, Rule::Convergence),
         (Bug::DropsMinReady, Rule::Success),
+        (Bug::CountsHubTime, Rule::Site),
     ] {
         let breaks = |seed: u64, bug| run(seed, bug, false).violation.is_some_and(|it| it.rule == rule);
         let seed = (0..SEEDS_MAX).find(|seed| breaks(*seed, Some(bug)) && !breaks(*seed, None));

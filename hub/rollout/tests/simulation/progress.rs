@@ -8,6 +8,7 @@ use crate::{
     hub::Hub,
     oracle::{Rule, Violation},
     random::Random,
+    sites::Site,
 };
 
 /// The number of rounds within which the fleet must converge. A round is longer than any soak.
@@ -21,6 +22,7 @@ impl Hub {
         self.log(|_| "quiet phase".to_owned());
         for cluster in &mut self.world.clusters {
             (cluster.away_since, cluster.is_denied, cluster.outage_since) = (None, false, None);
+            cluster.site.iter_mut().for_each(Site::calm);
         }
         (self.world.is_window_open, self.world.has_metrics) = (true, true);
         self.request_newest(Decision::Resume);
@@ -81,7 +83,10 @@ impl Hub {
             // The record of what a scope ran before its first rollout has no name, so users cannot retry it.
             for name in self.world.names() {
                 let block = self.scope().track(&name).and_then(|track| track.block);
-                if block.and_then(|it| self.scope().rollout(it.rollout)).is_some_and(|it| it.name.is_none()) {
+                if block.and_then(|it| self.scope().rollout(it.rollout)).is_some_and(|it| it.name.is_none())
+                    // A site keeps its own rollback until it gets another release.
+                    || block.is_none() && self.world.is_rolled_back_at_site(&name)
+                {
                     self.sync(&name);
                 }
             }

@@ -3,6 +3,7 @@
 mod commands;
 mod failures;
 mod pipeline;
+mod sites;
 
 use windlass_protocol::resource::Decision;
 use windlass_rollout::{Action, MemberState, Rollout, RolloutId, Rules, Share};

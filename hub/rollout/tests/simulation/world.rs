@@ -21,6 +21,8 @@ use crate::{
     git::{Content, ELEMENTS_MAX, Fault, Git, Place},
     planted::Bug,
     policy::{Policy, ScopeKind},
+    random::Random,
+    sites::Site,
 };
 
 /// The time after which the hub considers a disconnected agent lost.
@@ -30,10 +32,12 @@ const HEARTBEAT_TIMEOUT: Millis = Millis::from_secs(90);
 pub(crate) struct Cluster {
     pub(crate) environment: usize,
     pub(crate) has_left: bool,
+    /// The start of a disconnection, or of a local hold if the cluster is air-gapped.
     pub(crate) away_since: Option<Millis>,
     pub(crate) is_denied: bool,
     /// The start of a failure that no change has caused.
     pub(crate) outage_since: Option<Millis>,
+    pub(crate) site: Option<Site>,
 }
 
 #[derive(Clone, Debug)]
@@ -72,6 +76,8 @@ pub(crate) struct World {
     pub(crate) created: usize,
     /// The clusters below this index have existed since the first commit.
     pub(crate) first_clusters: usize,
+    /// The chance in percent that a new cluster is air-gapped, and the generator that decides it.
+    pub(crate) site_draws: (usize, Random),
 }
 
 pub(crate) fn name(cluster: usize, element: usize) -> NamespacedName {
@@ -98,6 +104,7 @@ impl World {
             bug,
             created: 0,
             first_clusters: environments.len(),
+            site_draws: (0, Random(0)),
         };
         world.generate();
         for name in world.names() {
@@ -172,6 +179,7 @@ impl World {
         application.released = Some(content);
         facts.ordinal = facts.ordinal.next();
         facts.report = Report { is_applied: false, has_synced: false, has_sync_failed: false, ..facts.report };
+        self.refresh_site_facts(name);
     }
 
     pub(crate) fn cluster(&self, name: &NamespacedName) -> &Cluster {
@@ -180,9 +188,16 @@ impl World {
 
     /// Lets a connected agent apply its release and report.
     pub(crate) fn run_agent(&mut self, name: &NamespacedName) {
-        let (cluster, now, mut report) = (self.cluster(name), self.now, self.facts[name].report);
-        let Application { place, released, mut live, .. } = self.applications[name];
-        let Some(released) = released.filter(|_| cluster.away_since.is_none()) else { return };
+        let is_connected = self.cluster(name).away_since.is_none() && self.cluster(name).site.is_none();
+        let Some(released) = self.applications[name].released.filter(|_| is_connected) else { return };
+        let report = self.apply(name, released, self.facts[name].report);
+        self.application(name).1.report = report;
+    }
+
+    /// Syncs a release unless `report` has its outcome. Returns the new status.
+    pub(crate) fn apply(&mut self, name: &NamespacedName, released: Content, mut report: Report) -> Report {
+        let (cluster, now) = (self.cluster(name), self.now);
+        let Application { place, mut live, .. } = self.applications[name];
         if !report.is_applied && !report.has_sync_failed && !cluster.is_denied {
             match live {
                 Some((old, at)) if old.differs_only_in_hook(released) => live = Some((released, at)),
@@ -208,8 +223,8 @@ impl World {
         if report.health != HealthStatus::Healthy {
             report.interrupted_at = now;
         }
-        let (application, facts) = self.application(name);
-        (application.live, facts.report) = (live, report);
+        self.application(name).0.live = live;
+        report
     }
 
     /// Updates the facts that follow from the clusters and the time.
@@ -218,11 +233,23 @@ impl World {
             let cluster = &self.clusters[application.place.cluster];
             facts.link = match cluster.away_since.filter(|_| self.bug != Some(Bug::HidesDisconnections)) {
                 None => Link::Connected,
-                Some(since) if self.now < since.plus(HEARTBEAT_TIMEOUT) => Link::Disconnected,
+                Some(since) if cluster.site.is_none() && self.now < since.plus(HEARTBEAT_TIMEOUT) => Link::Disconnected,
                 Some(_) => Link::Lost,
             };
             (facts.is_denied, facts.is_governed) = (cluster.is_denied, self.is_governed);
             facts.is_held = matches!(&facts.render, Render::Done(it) if application.held == Some(Content::of(it)));
+        }
+        if self.clusters.iter().any(|cluster| cluster.site.is_some()) {
+            self.names().iter().for_each(|name| self.refresh_site_facts(name));
+        }
+    }
+
+    /// Returns the state of the checks for the version in the cluster.
+    pub(crate) fn live_checks(&self, name: &NamespacedName) -> CheckState {
+        match (self.has_metrics, self.fails_check(name)) {
+            (false, _) => CheckState::Waiting,
+            (true, true) => CheckState::Failed,
+            (true, false) => CheckState::Within,
         }
     }
 
@@ -284,12 +311,10 @@ impl Fleet for World {
     }
 
     fn checks(&self, application: &NamespacedName, _: &[CheckRules]) -> CheckState {
-        if !self.has_metrics || self.cluster(application).away_since.is_some() {
-            CheckState::Waiting
-        } else if self.fails_check(application) {
-            CheckState::Failed
-        } else {
-            CheckState::Within
+        match self.measurement(application) {
+            Some(measurement) => measurement.checks,
+            None if self.cluster(application).away_since.is_some() => CheckState::Waiting,
+            None => self.live_checks(application),
         }
     }
 
@@ -298,7 +323,9 @@ impl Fleet for World {
     }
 
     fn symptom(&self, application: &NamespacedName) -> Option<String> {
-        let is_unhealthy = self.facts.get(application)?.report.health != HealthStatus::Healthy;
+        let facts = self.facts.get(application)?;
+        let is_unreported = facts.site.is_some() && facts.report == Report::NONE;
+        let is_unhealthy = facts.report.health != HealthStatus::Healthy && !is_unreported;
         let cause = if self.cluster(application).outage_since.is_some() { "outage" } else { "fault" };
         is_unhealthy.then(|| cause.to_owned())
     }

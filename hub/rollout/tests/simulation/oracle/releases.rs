@@ -224,7 +224,7 @@ fn readers(world: &World, value: usize) -> impl Iterator<Item = (&NamespacedName
 pub(super) fn repeats(world: &World, undone: &Undone, content: Content) -> bool {
     let (failed, good) = (undone.failed.0, undone.good.0);
     let is_kept = |kind: usize| content.0[kind] == failed[kind];
-    let has_sync_failed = world.git.faults(undone.failed).any(|fault| fault == Fault::Sync);
+    let has_sync_failed = undone.is_by_site || world.git.faults(undone.failed).any(|fault| fault == Fault::Sync);
     let has_objects = (0..OBJECTS).any(|kind| failed[kind] != good[kind]);
     content == undone.failed
         || has_objects

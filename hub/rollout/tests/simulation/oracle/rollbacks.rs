@@ -68,7 +68,18 @@ impl Oracle {
                     (world.facts[name].uid.clone(), world.applications[name].place, world.git.head());
                 // After a longer way back, only the failed version itself is known to be bad.
                 let good = if is_last_healthy { good } else { failed };
-                self.undone.push(Undone { rollout: id, uid, failed, good, place, head, is_shared, is_by_user });
+                let is_by_site = history.rolled_back_at_site.contains(&failed);
+                self.undone.push(Undone {
+                    rollout: id,
+                    uid,
+                    failed,
+                    good,
+                    place,
+                    head,
+                    is_shared,
+                    is_by_user,
+                    is_by_site,
+                });
             }
         }
         let release = Release { content: good, commit, by: None, is_manual: false, is_late: false };

@@ -150,7 +150,11 @@ impl Oracle {
                 let is_reachable = world.cluster(name).away_since.is_none() && !world.cluster(name).is_denied;
                 let is_due = member.state == MemberState::Waiting
                     || member.state == MemberState::Updating && !world.facts[name].report.is_applied;
-                let is_canary = member.step == rollout.step && is_due;
+                // The hub cannot know whether an air-gapped site applied its release before a deny window.
+                let awaits_report = member.state == MemberState::Updating
+                    && world.cluster(name).site.is_some()
+                    && world.cluster(name).away_since.is_none();
+                let is_canary = member.step == rollout.step && is_due && !awaits_report;
                 ensure!(!is_canary || is_reachable, Rule::Canary, "R{} waits for the unreachable canary {name}", id.0);
                 let is_candidate = member.state == MemberState::Waiting
                     && member.step > rollout.step
