@@ -24,7 +24,7 @@ pub enum Subcommand {
     Import(import::ImportArgs),
     /// Pause updates at this site until `resume` is run.
     ///
-    /// Syncs, deletions and imports wait, and the hub treats the cluster as unreachable in rollouts. Self-heal continues.
+    /// Syncs and deletions wait, and imports are refused. Self-heal continues.
     Hold(hold::HoldArgs),
     /// End a hold, so that updates at this site continue.
     #[command(after_help = hold::RESUME_EXAMPLES)]

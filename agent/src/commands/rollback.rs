@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io::Write as _,
     time::Duration,
 };
 
@@ -84,16 +85,18 @@ pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Res
         request(control, selected.clone(), args.cancel).await?;
     }
     if !args.dry_run && !args.cancel {
+        let _ = writeln!(std::io::stderr(), "waiting up to {} s for the rollback", args.timeout.as_secs());
         wait(control, &selected, args.timeout).await?;
     }
     for (name, view) in before.iter().filter(|(name, _)| selected.contains(name)) {
         let (released, previous) = (&view.released, view.previous.as_deref().unwrap_or_default());
-        let line = match (args.cancel, &view.progress) {
+        lines.push(match (args.cancel, &view.progress) {
+            (true, _) if args.dry_run => format!("{name}: would deploy {released} again"),
             (true, _) => format!("{name}: rollback cancelled; the agent deploys {released} again"),
             (false, Some(SiteRollbackProgress::Applied)) => format!("{name}: already rolled back to {previous}"),
+            (false, _) if args.dry_run => format!("{name}: would roll back from {released} to {previous}"),
             (false, _) => format!("{name}: rolled back from {released} to {previous}"),
-        };
-        lines.push(if args.dry_run { format!("{line} (dry run)") } else { line });
+        });
     }
     Ok(lines.join("\n"))
 }

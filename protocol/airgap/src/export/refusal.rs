@@ -56,7 +56,7 @@ pub enum Refusal {
     /// The export omits blobs that the site's report confirmed, but the site no longer has them.
     #[error(
         "the export omits {count} manifests that this site does not have (the first is {first}): create it again with \
-         `windlass airgap export --full`, or after importing a new report from this site"
+         `windlass airgap export --full`"
     )]
     MissingBlobs { count: usize, first: Digest },
     /// The Secrets are encrypted to an age key that the agent does not have.

@@ -50,7 +50,9 @@ pub enum TunnelError {
     #[error("the proxy {proxy} responded with status 407; set its user name and password in HTTPS_PROXY")]
     Credentials { proxy: String },
     /// The proxy did not open the tunnel.
-    #[error("the proxy {proxy} responded with status {status}; check that it allows CONNECT to this host and port")]
+    #[error(
+        "the proxy {proxy} responded with status {status}; check the credentials in HTTPS_PROXY, and that it allows CONNECT to this host and port"
+    )]
     Status { proxy: String, status: u16 },
     /// The response is not HTTP.
     #[error("the proxy {proxy} did not send a valid HTTP response; check HTTPS_PROXY")]
