@@ -271,11 +271,8 @@ impl Reconciler {
             let is_owed = spares || self.needs_sync_without_diff(&released) || self.placement_needs_sync(comparison);
             if !changes.is_empty() || !prunable.is_empty() || is_owed {
                 self.begin(Cause::Automatic, released, now);
-            } else if self.is_rolled_back_at_site()
-                && self.record.applied.as_ref().is_some_and(|it| it.digest == released.digest)
-            {
-                // The failed release changed nothing, so its rollback is complete without a sync.
-                (self.record.attempt, self.record_changed) = (Some(self.attempt(&released, true)), true);
+            } else {
+                self.finish_empty_site_rollback(&released);
             }
             return;
         };

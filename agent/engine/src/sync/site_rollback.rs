@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 use windlass_protocol::{
     ids::{Digest, Epoch, Generation},
-    message::{Assignment, OperationReport},
+    message::{Assignment, BundleRef, OperationReport},
     older_peers::OperationWait,
     rules::SiteRules,
     status::{Condition, HealthStatus, OperationPhase, conditions},
@@ -110,6 +110,14 @@ impl Reconciler {
 
     pub(super) const fn is_rolled_back_at_site(&self) -> bool {
         self.site.replaced.is_some()
+    }
+
+    /// Completes a rollback without a sync, if the failed release has changed nothing.
+    pub(super) fn finish_empty_site_rollback(&mut self, restored: &BundleRef) {
+        if self.is_rolled_back_at_site() && self.record.applied.as_ref().is_some_and(|it| it.digest == restored.digest)
+        {
+            (self.record.attempt, self.record_changed) = (Some(self.attempt(restored, true)), true);
+        }
     }
 
     fn switch_release(&mut self) {
