@@ -108,6 +108,8 @@ impl Surroundings<'_> {
             };
             let known = track.and_then(|track| track.target.clone()).or_else(|| released().map(Arc::new));
             render = known.map_or(Render::Failed, Render::Done);
+        } else if record.zip(track).is_some_and(|(record, track)| may_undo_manual_rollback(&render, record, track)) {
+            render = Render::Pending;
         }
         let target = if let Render::Done(version) = &render { Some(version) } else { None };
         let mut link = record.map_or(Link::Disconnected, |record| self.link(&record.cluster));
@@ -187,6 +189,16 @@ fn with_migrated_inputs(render: Render, track: Option<&Track>) -> Render {
         return render;
     }
     Render::Done(Arc::new(Version { inputs: version.inputs.iter().chain(migrated()).collect(), ..(**version).clone() }))
+}
+
+/// Returns whether a render would replace a user's release although it is not the stored target. A new target ends the
+/// quarantine of a manual rollback before the planner publishes its render, and until then the newest render is the
+/// version that the user rolled back.
+fn may_undo_manual_rollback(render: &Render, record: &AssignmentRecord, track: &Track) -> bool {
+    let Render::Done(version) = render else { return false };
+    let is_rendered = |bundle: &BundleRef| bundle.digest == version.bundle.digest;
+    let is_manual = track.ordinal != record.ordinal || track.running().is_some_and(|entry| entry.is_manual);
+    is_manual && !record.target.iter().chain(&record.released).any(is_rendered)
 }
 
 /// Returns the facts that the agent has reported about an Application's current release.

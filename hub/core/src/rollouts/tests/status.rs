@@ -107,6 +107,30 @@ fn the_name_of_a_user_does_not_turn_a_manual_rollback_into_a_rollouts() {
 }
 
 #[test]
+fn a_manual_rollback_lasts_until_the_render_of_the_next_commit_is_published() {
+    let mut site = site(CANARY);
+    for content in ["v2", "v3"] {
+        site.commit(content);
+        site.work(120);
+    }
+    assert_eq!(site.operate("a", Site::operation(Some("v2"), false)), None);
+    site.work(20);
+    assert_eq!(site.runs(), "v2 v3 v3 v3");
+
+    let published = site.renders.clone();
+    site.push(&[], "v1");
+    let unpublished = std::mem::replace(&mut site.renders, published);
+    site.run();
+    assert_eq!(site.runs(), "v2 v3 v3 v3", "the version that the user rolled back is not released again");
+
+    site.renders = unpublished;
+    site.work(30);
+    assert_eq!(site.runs(), "v1 v3 v3 v3", "the commit soaks in the first step");
+    site.work(120);
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v1 v1 v1 v1", "Succeeded"));
+}
+
+#[test]
 fn a_rollback_names_the_applications_that_have_no_earlier_revision() {
     let mut site = site(CANARY);
     site.add("e");
