@@ -52,6 +52,10 @@ pub(super) enum Purpose {
     Restarts(ResourceKey),
 }
 
+/// The time for which a postponed prune keeps its place. After the last wave it would wait for healthy resources, so a
+/// brief download by another Application must not move it there.
+const PRUNE_KEEPS_WAVE: Millis = Millis::from_secs(4);
+
 impl Reconciler {
     /// Returns the request that a task needs now, or `None` if the task must wait or needs no request.
     pub(super) fn issue(&mut self, task: &mut Task, now: Millis) -> Option<Work> {
@@ -564,9 +568,12 @@ impl Reconciler {
         }
     }
 
-    /// Schedules a retry of a task. A prune is also moved after the last wave, so that waiting for another Application
-    /// does not block the rest of the sync.
+    /// Schedules a retry of a task. A prune that has waited for [`PRUNE_KEEPS_WAVE`] is also moved after the last wave, so
+    /// that waiting for another Application does not block the rest of the sync.
     fn wait_behind(&mut self, task: &mut Task, message: &str, now: Millis) {
+        if task.waiting_since.is_none_or(|since| now.since(since) < PRUNE_KEEPS_WAVE) {
+            return self.wait(task, message, now);
+        }
         let tasks = self.operation.as_ref().map(Operation::tasks).unwrap_or_default();
         let others =
             tasks.iter().filter(|other| task.is_prune() && other.phase == Phase::Sync && other.key != task.key);

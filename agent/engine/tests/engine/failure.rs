@@ -153,3 +153,17 @@ fn a_secret_whose_values_are_no_map_keeps_those_that_it_has() {
         assert_eq!(driver.live("Secret", "db").unwrap()["data"]["password"], "YQ==");
     }
 }
+
+#[test]
+fn a_briefly_postponed_prune_does_not_wait_for_healthy_resources() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[config("old", "1"), config("kept", "1")]);
+    driver.run(Millis(10_000));
+    driver.cluster.faults.fail_temporarily("ConfigMap", "old");
+    driver.release(&[config("kept", "1"), deployment("web", "bad:1")]);
+    driver.run(Millis(2_000));
+    assert!(driver.live("ConfigMap", "old").is_some());
+    driver.cluster.faults.accept("ConfigMap", "old");
+    driver.run(Millis(10_000));
+    assert!(driver.live("ConfigMap", "old").is_none(), "{:?}", driver.phase());
+}
