@@ -29,7 +29,7 @@ pub const REPORT_DEADLINE: Millis = Millis(14 * DAY.0);
 /// The encoded size of statuses at which a log entry is closed.
 const PART_BYTES_MAX: usize = ENVELOPE_BYTES_MAX / 2;
 
-/// What the hub knows about a Cluster that is or was air-gapped.
+/// The record of a Cluster that is or was air-gapped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AirGapRecord {
     /// Whether the Cluster is air-gapped now. The record outlives that, so that old reports stay refused.
@@ -57,7 +57,7 @@ pub struct AirGapRecord {
     pub(crate) applications: BTreeMap<NamespacedName, SiteApplication>,
 }
 
-/// What a site has reported about one Application, in addition to its status.
+/// A site's measurements for one Application, in addition to its status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SiteApplication {
     pub(crate) uid: String,

@@ -84,7 +84,7 @@ pub struct Facts {
     pub site: Option<SiteFacts>,
 }
 
-/// What an air-gapped site has measured for an Application's current release. The durations are zero without a report
+/// An air-gapped site's measurements for an Application's current release. The durations are zero without a report
 /// about that release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SiteFacts {

@@ -77,7 +77,7 @@ struct History {
     /// The longest time for which each version was reported healthy without interruption.
     healthy: BTreeMap<Content, Millis>,
     healthy_since: Option<(Content, Millis)>,
-    /// What the last report of an air-gapped site states about the released version.
+    /// The state of the released version in the last report of an air-gapped site.
     measured: Option<(Content, Measurement)>,
     /// The versions that were not healthy at some time after their release, or failed a check.
     troubled: BTreeSet<Content>,
