@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 /// The workspace crates that each crate may depend on. Every workspace crate must be listed here.
-const ALLOWED: [(&str, &[&str]); 33] = [
+const ALLOWED: &[(&str, &[&str])] = &[
     ("windlass-protocol", &[]),
     ("windlass-transport", &["windlass-protocol"]),
     ("windlass-metrics", &["windlass-transport"]),
@@ -234,7 +234,7 @@ pub(super) fn check(members: &[Member]) -> Vec<String> {
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     let mut violations = Vec::new();
     for member in members {
-        let Some(allowed) = lookup(&ALLOWED, &member.name) else {
+        let Some(allowed) = lookup(ALLOWED, &member.name) else {
             violations.push(format!("{} is not listed: add it to ALLOWED in tests/it/tidy/layers.rs", member.name));
             continue;
         };
