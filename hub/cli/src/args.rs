@@ -142,6 +142,9 @@ pub(crate) enum Command {
     /// Back up, restore, export and import the hub's data, and test settings
     #[command(subcommand)]
     Admin(command::admin::Admin),
+    /// Move from Argo CD to Windlass
+    #[command(subcommand)]
+    Migrate(command::migrate::Migrate),
     /// Create or update objects on the hub from YAML or JSON files
     ///
     /// Like `kubectl apply`, this command does a three-way merge, so you can use both tools on the same object. It

@@ -16,6 +16,7 @@ pub(crate) mod helm;
 pub(crate) mod hub;
 pub(crate) mod lint;
 pub(crate) mod login;
+pub(crate) mod migrate;
 pub(crate) mod notifications;
 pub(crate) mod proj;
 pub(crate) mod render;
@@ -74,6 +75,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Audit(command) => audit::run(&global, command, output).await,
         Command::Notifications(command) => notifications::run(&client().await?, command, output).await,
         Command::Admin(command) => admin::run(&global, command, output).await,
+        Command::Migrate(command) => Box::pin(migrate::run(&global, command, output)).await,
         Command::Hub(hub::Hub::UpdateKubeconfig) => Box::pin(hub::update_kubeconfig(&global, output)).await,
         Command::Hub(command) => hub::run(&client().await?, command, output).await,
         Command::Apply(command) => apply::run(&client().await?, command, output).await,
