@@ -18,6 +18,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("windlass-hub-metrics", &["windlass-protocol", "windlass-metrics", "windlass-hub-core", "windlass-rollout"]),
     ("windlass-template", &["windlass-protocol"]),
     ("windlass-fields", &["windlass-protocol"]),
+    ("windlass-grpc", &["windlass-protocol"]),
     ("windlass-generate", &["windlass-protocol", "windlass-template"]),
     ("windlass-rollout", &["windlass-protocol"]),
     ("windlass-expr", &["windlass-template"]),
@@ -84,6 +85,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "windlass-raft",
             "windlass-source",
             "windlass-fields",
+            "windlass-grpc",
             "windlass-hub-core",
             "windlass-engine",
             "windlass-interpreter",
@@ -164,7 +166,8 @@ const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 11] = [
+pub(super) const PURE: [&str; 12] = [
+    "windlass-grpc",
     "windlass-notify",
     "windlass-expr",
     "windlass-rollout",
