@@ -9,6 +9,7 @@
 //! envelope.
 
 pub mod access;
+pub mod adoption;
 pub mod agent_upgrade;
 pub mod air_gap;
 pub mod app_of_apps;

@@ -5,6 +5,7 @@
 //!
 //! Globs follow [`windlass_protocol::glob`]. `sourceNamespaces` may also contain `/regular expressions/`.
 
+mod cluster_limit;
 mod destination;
 mod integrity;
 mod multi_source;
@@ -20,6 +21,7 @@ use windlass_protocol::{
     status::{Condition, conditions},
 };
 
+pub use self::cluster_limit::ClusterLimit;
 pub use self::destination::{ClusterEntry, DestinationError, Destinations, ResolvedDestination};
 pub use self::integrity::{IntegrityError, SignatureRequirement, SourceRules, key_id};
 pub use self::repository::is_source_permitted;

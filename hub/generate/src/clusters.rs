@@ -72,7 +72,7 @@ impl ClusterView {
 
 impl From<ClusterSecret> for ClusterView {
     fn from(secret: ClusterSecret) -> Self {
-        let ClusterSecret { name, server, project, labels, annotations } = secret;
+        let ClusterSecret { name, server, project, labels, annotations, .. } = secret;
         Self { name, server, project, labels, annotations }
     }
 }

@@ -1,7 +1,7 @@
 //! `windlass.io/v1alpha1` Cluster: a managed Kubernetes cluster that an administrator registers and whose agent reports
 //! its status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,12 @@ pub struct ClusterSpec {
     /// Whether the cluster has no link to the hub, so that exports and reports are carried instead.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub air_gapped: bool,
+    /// The only namespaces that Applications may deploy to. Empty means all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
+    /// Whether Applications may deploy cluster-scoped resources although `namespaces` is set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cluster_resources: bool,
 }
 
 /// The connection status of a Cluster.
@@ -94,6 +100,10 @@ pub struct ClusterSecret {
     pub server: String,
     /// Project that the cluster is reserved for; empty for none.
     pub project: String,
+    /// The only namespaces that Applications may deploy to. Empty means all.
+    pub namespaces: Vec<String>,
+    /// Whether cluster-scoped resources are permitted although `namespaces` is set.
+    pub cluster_resources: bool,
     /// Labels of the Secret, which cluster generators select by.
     pub labels: BTreeMap<String, String>,
     /// Annotations of the Secret.
@@ -125,6 +135,16 @@ impl ClusterSecret {
             return None;
         }
         let name = Some(field("name")).filter(|name| !name.is_empty()).unwrap_or_else(|| server.clone());
-        Some(Self { name, server, project: field("project"), labels, annotations: map("annotations") })
+        let listed = field("namespaces");
+        let listed: BTreeSet<&str> = listed.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+        Some(Self {
+            name,
+            server,
+            project: field("project"),
+            namespaces: listed.into_iter().map(str::to_owned).collect(),
+            cluster_resources: field("clusterResources") == "true",
+            labels,
+            annotations: map("annotations"),
+        })
     }
 }

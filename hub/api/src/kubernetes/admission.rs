@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, State,
     access::{Permission, sets},
+    adoption,
     feature::Feature,
     gating::Policy,
     planner::cluster_secrets,
@@ -122,6 +123,10 @@ pub(crate) fn check(
     }
     let unknown = prune(key.kind, scope, value);
     set_caller_fields(request, key, value, old);
+    if key.kind == Kind::ApplicationSet && part == TargetPart::Whole {
+        let is_administrator = request.has_permission(&Permission::administrators());
+        adoption::record_author(state, &key.name.namespace, old, value, is_administrator);
+    }
     let mut errors = validate(key, scope, value).err().unwrap_or_default();
     if let Some(old) = old.filter(|_| !errors.is_empty()) {
         // Ignore errors that the stored object already has. Otherwise an invalid object could not even have its

@@ -10,6 +10,7 @@ use windlass_protocol::{
 
 use super::sets;
 use crate::{
+    adoption::{self, ADMINISTRATOR_SPEC},
     app_of_apps::{
         CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, annotation_patterns, child_projects, patterns, tracker,
     },
@@ -87,6 +88,9 @@ pub enum HubObjectDenied {
     /// A tenant's ApplicationSet would read data outside its project and namespace.
     #[error("{0} cannot be created by an Application outside the namespace argocd: {1}")]
     Reach(ObjectKey, String),
+    /// An ApplicationSet would pass as one that an administrator wrote.
+    #[error("{0} has the annotation {ADMINISTRATOR_SPEC}, which only the hub sets: remove it from the manifest")]
+    Author(ObjectKey),
 }
 
 /// Checks that a parent Application may create, change or adopt an object in the hub's API. The existing object is
@@ -118,6 +122,9 @@ pub fn authorize(
         }
     }
     let live = state.object(key).map(|record| record.value());
+    if key.kind == Kind::ApplicationSet && adoption::claims_administrator(live.as_ref(), wanted) {
+        return Err(HubObjectDenied::Author(key.clone()));
+    }
     if matches!(key.kind, Kind::ConfigMap | Kind::Secret | Kind::RolloutPolicy) {
         let why = match &live {
             // An object that the parent or its project already manages stays writable, even a hub setting.

@@ -28,7 +28,7 @@ use crate::{
     command::{PlannedChange, TargetChange},
     feature::Feature,
     gating::Rolling,
-    projects::{self, ClusterEntry, DestinationError, Destinations, ResolvedDestination, SourceRules},
+    projects::{self, ClusterEntry, ClusterLimit, DestinationError, Destinations, ResolvedDestination, SourceRules},
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -40,6 +40,8 @@ const CONDITION_CHARS_MAX: usize = 4_000;
 pub struct Applications {
     destinations: Destinations,
     uids: BTreeMap<String, String>,
+    /// The limits of the Clusters that have one, by name.
+    limits: BTreeMap<String, ClusterLimit>,
     projects: BTreeMap<String, Result<AppProjectSpec, String>>,
     rules: BTreeMap<String, Arc<SourceRules>>,
     /// For each project that has any, the other projects in which its Applications may create child Applications.
@@ -114,7 +116,7 @@ impl Applications {
     /// Reads the projects and clusters from the state.
     #[must_use]
     pub fn new(state: &State) -> Self {
-        let mut uids = BTreeMap::new();
+        let (mut uids, mut limits) = (BTreeMap::new(), BTreeMap::new());
         let mut entries = Vec::new();
         for (key, record) in state.objects(Kind::Cluster, None) {
             let value = record.value();
@@ -122,6 +124,9 @@ impl Applications {
                 serde_json::from_value(value.get("spec").cloned().unwrap_or_default()).unwrap_or_default();
             let name = key.name.name.clone();
             uids.insert(name.clone(), record.uid.clone());
+            if !spec.namespaces.is_empty() {
+                limits.insert(name.clone(), ClusterLimit::new(&spec));
+            }
             let alias = json::text(&value, &["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION]).to_owned();
             entries.push(ClusterEntry { name, servers: spec.servers, project: spec.project, alias });
         }
@@ -143,6 +148,7 @@ impl Applications {
         Self {
             destinations,
             uids,
+            limits,
             projects,
             rules,
             child_projects,
@@ -208,7 +214,9 @@ impl Applications {
             change.conditions.push(Condition::new(conditions::INVALID_SPEC_ERROR, message));
         }
         change.cluster = self.uids.get(&destination.name).cloned();
-        change.policy = assignment_policy(&spec, projects::permitted(project_name, project, &destination));
+        let limit = self.limits.get(&destination.name).cloned().unwrap_or_default();
+        change.policy =
+            assignment_policy(&spec, limit.restrict(projects::permitted(project_name, project, &destination)));
         let children = self.child_projects.get(project_name).map(Vec::as_slice).unwrap_or_default();
         let in_cluster = shares.then(|| InCluster { no_agent, parameters: source_parameters(&sources, children) });
         let Some(rules) = self.rules.get(project_name).cloned() else { return blocked(change, problems) };

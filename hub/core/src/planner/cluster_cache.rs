@@ -13,6 +13,7 @@ use super::{Applications, build_options};
 use crate::{
     app_of_apps,
     gating::Rolling,
+    projects::ClusterLimit,
     rules::pause,
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -26,7 +27,7 @@ pub struct ClusterCache {
     views: Option<Arc<Vec<ClusterView>>>,
     /// Incremented when a cluster changes in a way that a generator can see.
     views_version: u64,
-    /// Incremented when a destination may resolve to a different cluster, or a cluster is paused or resumed.
+    /// Incremented when a destination may resolve to a different cluster, or a cluster's limit or pause changes.
     destinations_version: u64,
     applications: Option<(Digest, Arc<Applications>)>,
 }
@@ -36,6 +37,7 @@ struct Cluster {
     revision: StateRevision,
     uid: String,
     view: ClusterView,
+    limit: ClusterLimit,
     is_paused: bool,
 }
 
@@ -69,13 +71,15 @@ impl ClusterCache {
         if known.is_some_and(|known| known.revision == record.revision) {
             return;
         }
-        let view = ClusterView::of_cluster(&record.value());
+        let value = record.value();
+        let (view, limit) = (ClusterView::of_cluster(&value), ClusterLimit::of_object(&value));
         let same = known.filter(|known| known.uid == record.uid);
         let place = |view: &ClusterView| (view.name.clone(), view.server.clone(), view.project.clone());
         let is_paused = pause::is_paused(record);
         let views = same.is_none_or(|known| known.view != view);
         let destinations = same.is_none_or(|known| place(&known.view) != place(&view) || known.is_paused != is_paused);
-        let cluster = Cluster { revision: record.revision, uid: record.uid.clone(), view, is_paused };
+        let destinations = destinations || same.is_some_and(|known| known.limit != limit);
+        let cluster = Cluster { revision: record.revision, uid: record.uid.clone(), view, limit, is_paused };
         self.clusters.insert(name.to_owned(), cluster);
         self.count(views, destinations);
     }

@@ -156,7 +156,9 @@ pub fn secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<S
 #[must_use]
 pub fn cluster_warning(state: &State, key: &ObjectKey, old: &Value, new: &Value) -> Option<String> {
     let paths = [&["metadata", "labels"][..], &["metadata", "annotations"], &["spec", "servers"], &["spec", "project"]];
-    let cluster = state.object(key).filter(|_| paths.iter().any(|path| json::at(old, path) != json::at(new, path)))?;
+    let mut paths = paths.into_iter().chain([&["spec", "namespaces"][..], &["spec", "clusterResources"][..]]);
+    let is_changed = paths.any(|path| json::at(old, path) != json::at(new, path));
+    let cluster = state.object(key).filter(|_| is_changed)?;
     let secret = &secret_of(state, cluster)?.name;
     Some(format!(
         "this change will be overwritten: the labels, annotations and spec of {key} come from the Secret {secret}. Edit that Secret \
@@ -233,6 +235,10 @@ fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
     let mut spec = json!({ "servers": [secret.server] });
     if !secret.project.is_empty() {
         json::set(&mut spec, &["project"], json!(secret.project));
+    }
+    if !secret.namespaces.is_empty() {
+        json::set(&mut spec, &["namespaces"], json!(secret.namespaces));
+        json::set(&mut spec, &["clusterResources"], json!(secret.cluster_resources));
     }
     // An Argo CD cluster Secret has no field for this setting.
     if let Some(is_air_gapped) = json::at(&value, &["spec", "airGapped"]) {

@@ -56,9 +56,9 @@ impl GeneratedApplications {
     ) -> u64 {
         let key = write.key();
         let print = application_index::fingerprint(&key.name, body);
-        if let Some(made_of) = written.get(&key.name.name) {
-            self.applications.insert(*made_of, (key.name.clone(), print));
-        }
+        // An adoption is not recorded, because another generation has to follow it.
+        let Some(made_of) = written.get(&key.name.name) else { return 0 };
+        self.applications.insert(*made_of, (key.name.clone(), print));
         print.wrapping_sub(index.fingerprint(&key.name).unwrap_or_default())
     }
 }

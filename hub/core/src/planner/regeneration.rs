@@ -58,8 +58,10 @@ impl<'a> SharedInputs<'a> {
         let (state, value) = (self.state, set.value());
         let own_clusters = set_projects::own_clusters(state, &value, self.clusters);
         let names = own_clusters.as_ref().map(|own| own.iter().map(|cluster| &cluster.name).collect::<Vec<_>>());
-        // A conflicting Application can be adopted while it is being deleted, or created once it is gone.
-        let taken: Vec<Option<bool>> = taken.iter().map(|key| state.object(key).map(|it| it.deleting)).collect();
+        // A conflicting Application can be adopted while it is being deleted or after a change of its owner or project,
+        // and it can be created once it is gone.
+        let taken: Vec<_> =
+            taken.iter().map(|key| state.object(key).map(|it| (it.deleting, &it.owners, it.project()))).collect();
         let safeguard = safeguard_inputs(state, &value);
         let text = format!("{} {} {} {safeguard} {taken:?} {names:?} {fits}", set.uid, set.generation, self.text);
         SetInputs { own_clusters, text }

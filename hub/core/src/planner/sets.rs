@@ -17,6 +17,7 @@ use serde_json::Value;
 use windlass_generate::{GenerateError, GeneratedApplication, GeneratorRun};
 use windlass_protocol::{
     ids::Digest,
+    json,
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
     time::Millis,
 };
@@ -24,6 +25,7 @@ use windlass_protocol::{
 pub(super) use self::content::ApplicationBuilder;
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
+    adoption,
     command::{Command, Part, Undeletion, Withdrawal, Write},
     deletion_safeguard,
     feature::Feature,
@@ -46,9 +48,10 @@ pub struct SetPlan {
     pub report: Vec<Write>,
     /// The names of the Applications that are up to date, keyed by the digest of their generator parameters.
     pub settled: BTreeMap<Digest, String>,
-    /// The digest of the generator parameters of each Application in `writes`, keyed by name.
+    /// The digest of the generator parameters of each Application in `writes`, keyed by name. An adoption has none,
+    /// because it writes only the owner reference.
     pub written: BTreeMap<String, Digest>,
-    /// The generated Applications that already exist and are not owned by this ApplicationSet.
+    /// The generated Applications that already exist and that this ApplicationSet may not adopt.
     pub taken: Vec<ObjectKey>,
     /// Whether the Applications match the run once the plan is committed. They do not if a generator failed or the
     /// changes need an approval.
@@ -126,6 +129,7 @@ impl Difference {
     ) -> Self {
         let sync = spec.sync_policy.as_ref().and_then(|policy| policy.applications_sync).unwrap_or_default();
         let content = ApplicationBuilder::new(state, key, set, spec);
+        let set_value = set.value();
         let mut difference = Self { settled: run.unchanged.clone(), ..Self::default() };
         for one in generated {
             let app = ObjectKey::new(Kind::Application, one.namespace.as_str(), one.name.as_str());
@@ -139,10 +143,13 @@ impl Difference {
                     difference.regenerated.push(Undeletion { name: app.name.name, uid: String::new() });
                 }
                 Some(record) if !record.owners.contains(&set.uid) => {
-                    let problem =
-                        format!("Application {} already exists and is not owned by this ApplicationSet", app.name);
-                    difference.problems.push(problem);
-                    difference.taken.push(app);
+                    match adoption::check(&set_value, record, json::text(&one.spec, &["project"])) {
+                        Ok(()) => difference.writes.push(content.adopt(app, record)),
+                        Err(refused) => {
+                            difference.problems.push(format!("Application {} {refused}", app.name));
+                            difference.taken.push(app);
+                        }
+                    }
                 }
                 Some(record) if record.deleting => {
                     if is_in_undelete_hold(state, &app, record) {

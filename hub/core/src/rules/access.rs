@@ -49,7 +49,8 @@ impl ProjectAccess {
         let name = application::project(application);
         let project: AppProjectSpec = spec(state, &ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, name));
         let destination = destination(state, application, cluster);
-        let mut permitted = projects::permitted(name, &project, &destination);
+        let limit = projects::ClusterLimit::of(state, &destination.name);
+        let mut permitted = limit.restrict(projects::permitted(name, &project, &destination));
         if !projects::is_cluster_permitted(name, &project, &destination) {
             permitted.cluster_allow.clear();
         }

@@ -21,7 +21,8 @@ const INCOMING_MAX: usize = 1_000;
 /// Returns an Application's project and what it currently permits on a cluster, or `None` if the cluster is unknown.
 pub(super) fn permitted(state: &State, cluster: &str, application: &ObjectRecord) -> Option<(String, Permitted)> {
     let (name, project, destination) = project_and_destination(state, cluster, application)?;
-    let mut permitted = projects::permitted(&name, &project, &destination);
+    let limit = projects::ClusterLimit::of(state, &destination.name);
+    let mut permitted = limit.restrict(projects::permitted(&name, &project, &destination));
     if permitted.namespaces.is_empty() {
         // The project has lost the whole cluster, and deleting a Namespace would delete everything in it.
         permitted.cluster_allow.clear();

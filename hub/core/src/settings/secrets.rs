@@ -35,13 +35,10 @@ pub(super) const REPOSITORY_FIELDS: &[Field] = &[
     ("username", &[]),
 ];
 /// The fields that `ClusterSecret::read` reads.
-const CLUSTER_FIELDS: &[Field] = &[("name", &[]), ("project", &[]), ("server", &[])];
+const CLUSTER_FIELDS: &[Field] =
+    &[("clusterResources", &["true", "false"]), ("name", &[]), ("namespaces", &[]), ("project", &[]), ("server", &[])];
 /// Unsupported fields of cluster Secrets, and what applies instead. This list only adds advice to a warning.
-const CLUSTER_ADVICE: [(&str, &str); 3] = [
-    ("clusterResources", "limit cluster-scoped kinds in the AppProject or in the agent's RBAC"),
-    ("config", "the agent connects to its cluster with its own credentials"),
-    ("namespaces", "Applications can deploy to all namespaces unless the AppProject or the agent's RBAC limits them"),
-];
+const CLUSTER_ADVICE: [(&str, &str); 1] = [("config", "the agent connects to its cluster with its own credentials")];
 
 /// Returns the field that holds the URL of a repository or cluster Secret, or `None` for any other Secret.
 pub(super) fn address_field(secret: &Value) -> Option<&'static str> {
@@ -80,8 +77,8 @@ pub(super) fn check(secret: &Value) -> Vec<SettingWarning> {
                 warnings.push(warning(format!("has no effect: the value must be {}", alternatives(values))));
             }
             None if name == "config" && serde_json::from_str(value).is_ok_and(|config| is_unset(&config)) => {}
-            // Argo CD's clients write every flag. Only `clusterResources` restricts something when it is false.
-            None if value.is_empty() || value == "false" && name != "clusterResources" => {}
+            // Argo CD's clients write every flag.
+            None if value.is_empty() || value == "false" => {}
             None => {
                 let advice = advice.iter().find(|(field, _)| field == name).map(|(_, advice)| format!(": {advice}"));
                 let problem = format!("is not supported and has no effect{}", advice.unwrap_or_default());

@@ -78,7 +78,7 @@ fn fields_of_secrets_are_implemented_or_reported() {
     expect(Kind::Secret, &secret("repo-write-creds", &json!({})), &["`repo-write-creds` is not supported"]);
     expect(Kind::Secret, &secret("cluster", &json!({"config": r#"{"tlsClientConfig": {"insecure": false}}"#})), &[]);
     let limited = json!({"config": r#"{"bearerToken": "t"}"#, "namespaces": "shop", "clusterResources": "false"});
-    expect(Kind::Secret, &secret("cluster", &limited), &["field config", "field namespaces", "field clusterResources"]);
+    expect(Kind::Secret, &secret("cluster", &limited), &["field config"]);
     let mut without_url = secret("repository", &json!({}));
     json::remove(&mut without_url, &["stringData", "url"]);
     expect(Kind::Secret, &without_url, &["the field url is missing"]);

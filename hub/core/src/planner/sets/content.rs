@@ -14,6 +14,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    command::{Part, Write},
     gating::Rolling,
     planner::owners,
     state::{ObjectKey, ObjectRecord, State},
@@ -49,6 +50,15 @@ impl<'a> ApplicationBuilder<'a> {
         // An ApplicationSet with invalid rules fails during generation, before this point.
         let ignored = IgnoredFields::new(&spec.ignore_application_differences).unwrap_or_default();
         Self { spec, owner, ignored, is_rolling: Rolling::governs(state, set) }
+    }
+
+    /// Returns the write that makes the ApplicationSet the controller of an existing Application.
+    ///
+    /// Nothing else changes, so the next run applies the sync policy and the deletion safeguard as to any other update.
+    pub(super) fn adopt(&self, key: ObjectKey, record: &ObjectRecord) -> Write {
+        let mut value = record.value();
+        json::set(&mut value, &["metadata", "ownerReferences"], self.owner.clone());
+        Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None }
     }
 
     /// Returns the desired Application object, with the preserved fields taken from `existing`.
