@@ -11,6 +11,7 @@ mod custom_actions;
 mod events;
 mod live;
 mod logs;
+mod mirror;
 mod owned;
 mod owned_tree;
 mod scope;
@@ -154,7 +155,7 @@ impl RequestHandler {
             return Err(AskError::new(AskFailure::Limit, message));
         }
         let follows = request.follows();
-        let preparing = Box::pin(async { self.within(request.of(), scope).await?.prepare(request).await });
+        let preparing = Box::pin(self.prepare_within(request, scope));
         let ready = timeout(PREPARE_DEADLINE, preparing).await.map_err(|_| {
             let message =
                 format!("the cluster's API server did not respond to the agent within {FIRST_RESPONSE_SECONDS} s");
@@ -182,8 +183,18 @@ impl RequestHandler {
         })
     }
 
-    async fn prepare(&self, request: AskRequest) -> Result<PreparedResponse, AskError> {
-        let view = self.permitted_part(self.view(request.of()).await?);
+    async fn prepare_within(&self, request: AskRequest, scope: Option<AskScope>) -> Result<PreparedResponse, AskError> {
+        if request.writes() && *self.shared.observes.borrow() {
+            let message = "the cluster is in observe mode, so its agent changes no resource";
+            return Err(AskError::new(AskFailure::Forbidden, message));
+        }
+        let Some(of) = request.of() else { return self.prepare(request, ManagedObjects::new()).await };
+        let handler = self.within(of, scope).await?;
+        let view = handler.permitted_part(handler.view(of).await?);
+        handler.prepare(request, view).await
+    }
+
+    async fn prepare(&self, request: AskRequest, view: ManagedObjects) -> Result<PreparedResponse, AskError> {
         match request {
             AskRequest::Logs { query, .. } => self.logs(&view, query).await.map(PreparedResponse::Logs),
             AskRequest::Events { object, uid, .. } => lines(&self.events(&view, object, &uid).await?),
@@ -195,6 +206,7 @@ impl RequestHandler {
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
             AskRequest::Tree { .. } => lines(&self.tree(&self.readable_part(view).await?).await?),
+            AskRequest::MirroredSecrets { namespace } => lines(&self.mirrored_secrets(&namespace).await?),
             AskRequest::Scope { .. } => Err(AskError::new(
                 AskFailure::Invalid,
                 "invalid request from the hub: it contains the AppProject's restrictions twice",

@@ -114,6 +114,8 @@ pub(crate) struct ExecutorShared {
     pub(crate) time: SharedTime,
     /// The hold that a user at the site has placed on updates.
     pub(crate) hold: watch::Sender<Option<LocalHold>>,
+    /// Whether the executor follows rules that put the cluster in observe mode.
+    pub(crate) observes: watch::Sender<bool>,
     scripts: Mutex<Scripts>,
 }
 
@@ -129,6 +131,7 @@ impl ExecutorShared {
             usage: watch::Sender::default(),
             time: SharedTime::start(),
             hold: watch::Sender::default(),
+            observes: watch::Sender::default(),
             scripts: Mutex::default(),
         }
     }
@@ -436,6 +439,7 @@ impl Executor {
         let is_customized_otherwise = rules.settings != self.rules.settings;
         let wanted = checks::requested_checks(&rules);
         self.shared.wanted.send_if_modified(|known| std::mem::replace(known, wanted) != *known);
+        self.shared.observes.send_if_modified(|known| std::mem::replace(known, rules.observes) != rules.observes);
         self.rules = rules;
         self.timetables_cover = Range::default();
         if is_customized_otherwise {

@@ -11,6 +11,7 @@
 //! | `recovery` | Recovery of the last surviving hub after a majority is lost |
 //! | `stop` | Signals, and the deadline for the exit of the process |
 //! | `app_of_apps` | Syncing of Applications whose destination is the hub's own API |
+//! | `secret_mirror` | Copying of repository and cluster Secrets from one cluster |
 //! | `metrics` | The Prometheus metrics of this hub |
 //! | `notifications` | The evaluation of triggers and the delivery of their messages, on the leader |
 //! | `airgap_export` | The signed exports for air-gapped clusters |
@@ -34,6 +35,7 @@ mod metrics;
 pub mod node;
 mod notifications;
 mod recovery;
+mod secret_mirror;
 mod stop;
 pub mod telemetry;
 #[cfg(test)]

@@ -42,7 +42,7 @@ use crate::{
     app_of_apps::{HubApiAdapter, sync_parents},
     backup::{BackupSource, Backups, OnDemandBackups},
     config::{Config, reachable},
-    gateway::{Gateway, Registry},
+    gateway::{AgentRequests, Gateway, Registry},
     group::{
         GroupService,
         announce::{announce, announcement},
@@ -56,6 +56,7 @@ use crate::{
     metrics::{self, HubComponents},
     notifications::{NotificationCounters, Notifier},
     recovery::fence,
+    secret_mirror::SecretMirror,
 };
 
 /// How long shutdown waits for sessions, requests and background tasks to finish.
@@ -326,6 +327,9 @@ impl Components {
         if let Some(backups) = self.backups {
             tasks.spawn(backups.run(shutdown.clone()));
         }
+        let agents = AgentRequests::new(self.replica.clone(), Arc::clone(&self.backend.registry));
+        let mirror = SecretMirror { replica: self.replica.clone(), sealer: Arc::clone(&self.sealer), agents };
+        tasks.spawn(mirror.run(shutdown.clone()));
         let (router, proxies) = (server.router(), TrustedProxies::new(&config.api.trusted_proxies));
         for listener in sockets.http.map(ApiListener::Plain).into_iter().chain([ApiListener::Tls(sockets.https)]) {
             tasks.spawn(windlass_hub_api::serve(listener, router.clone(), proxies.clone(), shutdown.clone()));

@@ -3,10 +3,11 @@
 use serde_json::Value;
 
 use crate::{
-    ask::SCOPE_CAPABILITY,
+    ask::{MIRROR_CAPABILITY, SCOPE_CAPABILITY},
     checks::COMPLETE_RESULTS_CAPABILITY,
     clock::TIME_CAPABILITY,
     message::{DISMISSAL_CAPABILITY, Hello},
+    resource::OBSERVE_CAPABILITY,
     session,
 };
 
@@ -27,11 +28,22 @@ pub enum AgentFeature {
     SingleWriter,
     /// The agent evaluates sync windows in the hub's time.
     HubTime,
+    /// The agent compares without writing while its Cluster is in observe mode.
+    ObserveMode,
+    /// The agent sends its repository and cluster Secrets to the hub on request.
+    SecretMirror,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 5] =
-        [Self::ApplicationRules, Self::CompleteCheckResults, Self::ScopedRequests, Self::SingleWriter, Self::HubTime];
+    const ALL: [Self; 7] = [
+        Self::ApplicationRules,
+        Self::CompleteCheckResults,
+        Self::ScopedRequests,
+        Self::SingleWriter,
+        Self::HubTime,
+        Self::ObserveMode,
+        Self::SecretMirror,
+    ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
     #[must_use]
@@ -42,6 +54,8 @@ impl AgentFeature {
             Self::ScopedRequests => "scoped-requests",
             Self::SingleWriter => "single-writer",
             Self::HubTime => "hub-time",
+            Self::ObserveMode => "observe-mode",
+            Self::SecretMirror => "secret-mirror",
         }
     }
 
@@ -55,8 +69,17 @@ impl AgentFeature {
             Self::ScopedRequests => offers(SCOPE_CAPABILITY),
             Self::SingleWriter => offers(DISMISSAL_CAPABILITY),
             Self::HubTime => offers(TIME_CAPABILITY),
+            Self::ObserveMode => offers(OBSERVE_CAPABILITY),
+            Self::SecretMirror => offers(MIRROR_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
+    }
+
+    /// Returns whether the status of a Cluster lists this feature as missing from its agent.
+    #[must_use]
+    pub fn is_missing_in(self, cluster: &Value) -> bool {
+        let listed = crate::json::at(cluster, &["status", "facts", MISSING_FEATURES_FACT]).and_then(Value::as_array);
+        listed.is_some_and(|names| names.iter().any(|name| name == self.name()))
     }
 
     /// Writes the missing features into the facts that an agent has sent, replacing any list of its own.

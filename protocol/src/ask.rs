@@ -26,6 +26,8 @@ use crate::{codec::as_bytes, ids::NamespacedName, manifest::ResourceKey, message
 pub const CAPABILITY: &str = "ask";
 /// The handshake capability of agents that accept [`AskRequest::Scope`] and enforce its limits.
 pub const SCOPE_CAPABILITY: &str = "ask-scope";
+/// The handshake capability of agents that accept [`AskRequest::MirroredSecrets`].
+pub const MIRROR_CAPABILITY: &str = "ask-mirror";
 /// The maximum number of concurrent requests to one agent. It is also the number of QUIC streams that a hub may open.
 pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The maximum number of concurrent requests to one agent that follow a log.
@@ -80,6 +82,9 @@ pub enum AskRequest {
     Change { of: RequestedApplication, object: ResourceKey, change: ObjectChange, subject: String },
     /// The limits for the request in the next frame. Only for agents with [`SCOPE_CAPABILITY`].
     Scope { of: RequestedApplication, scope: AskScope },
+    /// Requests the repository and cluster Secrets of a namespace, with their values. The response consists of core/v1
+    /// Secrets. Only the hub itself sends this request, and only to agents with [`MIRROR_CAPABILITY`].
+    MirroredSecrets { namespace: String },
 }
 
 /// The limits that an Application's project puts on one request.
@@ -305,9 +310,9 @@ pub struct ActionOffer {
 }
 
 impl AskRequest {
-    /// Returns the Application that the request refers to.
+    /// Returns the Application that the request refers to, if any.
     #[must_use]
-    pub const fn of(&self) -> &RequestedApplication {
+    pub const fn of(&self) -> Option<&RequestedApplication> {
         match self {
             Self::Logs { of, .. }
             | Self::Events { of, .. }
@@ -316,8 +321,15 @@ impl AskRequest {
             | Self::Act { of, .. }
             | Self::Tree { of }
             | Self::Change { of, .. }
-            | Self::Scope { of, .. } => of,
+            | Self::Scope { of, .. } => Some(of),
+            Self::MirroredSecrets { .. } => None,
         }
+    }
+
+    /// Returns whether the request changes a resource.
+    #[must_use]
+    pub const fn writes(&self) -> bool {
+        matches!(self, Self::Act { .. } | Self::Change { .. })
     }
 
     /// Returns whether the request follows a log, so that its response is open-ended.
@@ -338,6 +350,7 @@ impl AskRequest {
             Self::Tree { .. } => "tree",
             Self::Change { .. } => "change",
             Self::Scope { .. } => "scope",
+            Self::MirroredSecrets { .. } => "mirror",
         }
     }
 }

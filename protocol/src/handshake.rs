@@ -10,6 +10,7 @@ use crate::{
         COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, DOWNLOAD_CAPABILITY, ENDED_CAPABILITY, Hello,
         PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY,
     },
+    resource::OBSERVE_CAPABILITY,
 };
 
 /// The capabilities that this build offers. Each enables messages that older peers do not support.
@@ -22,6 +23,8 @@ pub const CAPABILITIES: &[&str] = &[
     COMPLETE_RESULTS_CAPABILITY,
     TIME_CAPABILITY,
     DISMISSAL_CAPABILITY,
+    OBSERVE_CAPABILITY,
+    ask::MIRROR_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

@@ -42,6 +42,9 @@ pub struct ClusterRules {
     /// The lists of rollout checks, keyed by the name that [`ApplicationRules::asked`] refers to.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, Vec<CheckDefinition>>,
+    /// Whether the Cluster is in observe mode.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub observes: bool,
 }
 
 /// The rules that the agent must follow for one Application.
@@ -53,6 +56,12 @@ pub struct ApplicationRules {
     /// Whether reconciliation is skipped entirely: no comparison, sync, self-heal, prune or deletion.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skip_reconcile: bool,
+    /// Whether `skip_reconcile` is set only to stop agents that lack observe mode. [`ClusterRules::of`] clears both.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_in_older_agents: bool,
+    /// Whether the agent must not change any resource, filled in from [`ClusterRules::observes`].
+    #[serde(skip)]
+    pub observes: bool,
     /// Whether the Application is being deleted but can still be restored. Automated sync and self-heal are suspended,
     /// because another Application may have taken over its resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -275,7 +284,13 @@ impl ClusterRules {
     pub fn of(&self, application: &NamespacedName, uid: &str) -> ApplicationRules {
         let rules = self.applications.get(&application.to_string()).filter(|rules| rules.uid == uid);
         let rules = rules.cloned().unwrap_or_default();
-        ApplicationRules { permitted: self.projects.get(&rules.project).cloned(), ..rules }
+        ApplicationRules {
+            permitted: self.projects.get(&rules.project).cloned(),
+            skip_reconcile: rules.skip_reconcile && !rules.skips_in_older_agents,
+            skips_in_older_agents: false,
+            observes: self.observes,
+            ..rules
+        }
     }
 
     /// Encodes the rules. Equal rules produce equal bytes.
@@ -357,6 +372,8 @@ mod tests {
             let said = ApplicationRules {
                 uid: "u".repeat(36),
                 skip_reconcile: true,
+                skips_in_older_agents: true,
+                observes: true,
                 held: true,
                 unread: true,
                 unverified: true,

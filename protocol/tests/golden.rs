@@ -252,6 +252,7 @@ fn added(lines: &mut Lines) {
     lines.add("ask.tree", &AskRequest::Tree { of: of.clone() });
     let scope = AskScope { permitted: Permitted::default(), user: Some(text("deployer")) };
     lines.add("ask.scope", &AskRequest::Scope { of: of.clone(), scope });
+    lines.add("ask.mirror", &AskRequest::MirroredSecrets { namespace: text("argocd") });
     for (name, change) in [
         ("delete", ObjectChange::Delete { orphan: true, force: false }),
         ("merge", ObjectChange::Merge { patch: text("{}") }),

@@ -24,6 +24,7 @@
 //! | `rollback` | rollbacks |
 //! | `site_rollback` | rollbacks that the agent of an air-gapped cluster decides |
 //! | `local_hold` | the hold that a user at the site places on updates |
+//! | `observe_mode` | comparing without writing |
 //! | `placement` | releases that change the destination namespace or its metadata |
 //! | `restarts` | containers that restart within a rollout's `minReady` |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
@@ -50,6 +51,7 @@ mod live_cache;
 mod local_hold;
 mod managed;
 mod observe;
+mod observe_mode;
 mod outcome;
 mod oversized;
 mod placement;
@@ -493,6 +495,12 @@ impl Reconciler {
             if now < self.unavailable.until {
                 self.wake(self.unavailable.until);
                 return None;
+            }
+            if self.rules.observes {
+                if matches!(self.step_observed(now), run::OperationStep::Wait) && !self.record_changed {
+                    return self.poll_restarts(now).or_else(|| self.poll_pods(now));
+                }
+                continue;
             }
             if let Some(action) = self.poll_finalizer_removal(now) {
                 return Some(action);

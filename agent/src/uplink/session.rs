@@ -186,7 +186,7 @@ impl Session<'_> {
         let facts = ask();
         tokio::pin!(facts);
         let (mut unseen, mut notice) = (shared.cluster_outage.subscribe(), self.uplink.writer.notice.subscribe());
-        let mut holds = shared.hold.subscribe();
+        let (mut holds, mut modes) = (shared.hold.subscribe(), shared.observes.subscribe());
         let (mut asked, mut facts_known) = (Instant::now(), false);
         loop {
             if let Some(ended) = self.perform().await? {
@@ -196,6 +196,7 @@ impl Session<'_> {
             tokio::select! {
                 Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = holds.changed(), if facts_known => self.send_facts().await?,
+                Ok(()) = modes.changed(), if facts_known => self.send_facts().await?,
                 () = shared.repair.notified() => return self.end_for_repair().await,
                 frame = control.recv::<HubControl>() => {
                     let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
@@ -429,6 +430,9 @@ impl Session<'_> {
         self.time.add_skew(&mut facts);
         if let Some(hold) = &*self.uplink.shared.hold.borrow() {
             json::set(&mut facts, &[windlass_protocol::site::LOCAL_HOLD], serde_json::json!(hold));
+        }
+        if *self.uplink.shared.observes.borrow() {
+            json::set(&mut facts, &[windlass_protocol::resource::OBSERVING_FACT], true.into());
         }
         if let Some(progress) = &self.progress.reported {
             json::set(&mut facts, &[DOWNLOAD_FACT], serde_json::to_value(progress)?);

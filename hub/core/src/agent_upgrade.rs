@@ -4,18 +4,16 @@
 //! acknowledges also stays below the withheld work. Any hub can therefore deliver that work once the agent is upgraded
 //! or the restriction is removed, without a record of what was withheld.
 
-use serde_json::Value;
 use windlass_protocol::{
-    agent_feature::{AgentFeature, MISSING_FEATURES_FACT},
+    agent_feature::AgentFeature,
     ids::{Generation, NamespacedName},
-    json,
     message::Delta,
     resource::Kind,
     status::{Condition, conditions},
 };
 
 use crate::{
-    rules::{self, pause::PausedCluster},
+    rules::{self, observe::ObservedCluster, pause::PausedCluster},
     state::{ClusterRecord, ObjectKey, State},
     windows,
 };
@@ -41,10 +39,14 @@ fn restriction(
                 rules::impersonates(state).then_some("impersonation")
             }
         }
+        AgentFeature::ObserveMode => ObservedCluster::with_uid(state, cluster).map(|_| "observe mode"),
         // Withholding checks would block every gated rollout, including the one that upgrades the agents.
         AgentFeature::CompleteCheckResults => None,
         // No assignment needs these. The gateway refuses a user's request that needs a scope.
-        AgentFeature::ScopedRequests | AgentFeature::SingleWriter | AgentFeature::HubTime => None,
+        AgentFeature::ScopedRequests
+        | AgentFeature::SingleWriter
+        | AgentFeature::HubTime
+        | AgentFeature::SecretMirror => None,
     }
 }
 
@@ -95,17 +97,12 @@ pub(crate) fn conditions(
         return Vec::new();
     };
     let lacks = |feature: AgentFeature| {
-        let is_listed = |object: Value| {
-            let listed = json::at(&object, &["status", "facts", MISSING_FEATURES_FACT]).and_then(Value::as_array);
-            listed.is_some_and(|names| names.iter().any(|name| name == feature.name()))
-        };
         // This runs for every Application of a list, so the Cluster is parsed only if its text has the name.
-        object.body.contains(feature.name()) && is_listed(object.value())
+        object.body.contains(feature.name()) && feature.is_missing_in(&object.value())
     };
     let (name, mut found) = (&cluster.name, Vec::new());
-    if lacks(AgentFeature::ApplicationRules)
-        && let Some(setting) = restriction(state, &object.uid, application, AgentFeature::ApplicationRules)
-    {
+    let mut lacked = [AgentFeature::ObserveMode, AgentFeature::ApplicationRules].into_iter().filter(|it| lacks(*it));
+    if let Some(setting) = lacked.find_map(|it| restriction(state, &object.uid, application, it)) {
         let message = format!(
             "The agent of cluster {name} does not support {setting}, so the hub withholds new revisions, syncs and the deletion of \
              this Application. The agent keeps running the last version that it received. Upgrade the agent."

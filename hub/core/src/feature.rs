@@ -93,6 +93,8 @@ pub enum Feature {
     VersionLabels,
     /// A Cluster can be air-gapped, and its status has the age key of its agent.
     AirGaps,
+    /// A Cluster can be in observe mode.
+    ObserveMode,
 }
 
 impl Feature {
@@ -145,6 +147,7 @@ impl Feature {
             | Self::ScheduledSites
             | Self::VersionLabels
             | Self::AirGaps
+            | Self::ObserveMode
             | Self::RemovedClusterNames => 7,
         }
     }

@@ -31,6 +31,7 @@ pub mod planner;
 pub mod projects;
 pub mod rollouts;
 pub mod rules;
+pub mod secret_mirror;
 mod set_projects;
 pub mod settings;
 pub mod snapshot;

@@ -8,6 +8,7 @@ pub mod access;
 mod accounts;
 pub(crate) mod deletions;
 mod kinds;
+pub mod observe;
 pub mod pause;
 pub mod redaction;
 mod same_repository;
@@ -113,14 +114,15 @@ impl CommonRules {
     pub fn document(&self, state: &State, cluster: &str, moment: Moment<'_>) -> Result<RulesDocument, RulesTooLarge> {
         let needs_names = self.differs_by_cluster || accounts::is_on(state);
         let names = if needs_names { names(state, cluster) } else { Vec::new() };
+        let observes = observe::ObservedCluster::with_uid(state, cluster).is_some();
         let of = |detail: WindowDetail| {
             let ClusterApplicationRules { applications, projects, checks } =
                 applications(state, cluster, moment, detail, &names);
             let newcomers = deletions::incoming_applications(state, cluster);
-            if applications.is_empty() && newcomers.is_empty() && !self.differs_by_cluster {
+            if applications.is_empty() && newcomers.is_empty() && !self.differs_by_cluster && !observes {
                 return self.document.clone();
             }
-            let mut rules = ClusterRules { applications, projects, newcomers, checks, ..self.rules.clone() };
+            let mut rules = ClusterRules { applications, projects, newcomers, checks, observes, ..self.rules.clone() };
             if self.differs_by_cluster {
                 kinds::choose(&mut rules.settings, &names);
             }
@@ -173,7 +175,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
         }
         // The project may now forbid resources that are being deleted.
         Kind::AppProject => AffectedClusters::These(ending_clusters(state)),
-        Kind::Cluster if pause::is_toggled_by(change) => {
+        Kind::Cluster if pause::is_toggled_by(change) || observe::is_toggled_by(change) => {
             AffectedClusters::These(BTreeSet::from([change.object.uid.clone()]))
         }
         Kind::Application => {
@@ -327,6 +329,7 @@ fn applications(
         |said: &ApplicationRules| *said != ApplicationRules { uid: said.uid.clone(), ..ApplicationRules::default() };
     let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();
     pause::skip_all(state, cluster, &mut rules);
+    observe::stop_older_agents(state, cluster, &mut rules);
     rules.retain(|_, said| is_news(said));
     ClusterApplicationRules { applications: rules, projects, checks }
 }

@@ -131,8 +131,8 @@ impl AgentClient {
             let (mut control, mut replies) = self.connection.open_bi().await?;
             // On a slow link, status reports and desired state take priority.
             control.set_priority(-1);
-            if let Some(scope) = scope {
-                control.send(&AskRequest::Scope { of: request.of().clone(), scope }).await?;
+            if let Some((scope, of)) = scope.zip(request.of()) {
+                control.send(&AskRequest::Scope { of: of.clone(), scope }).await?;
             }
             control.send(&request).await?;
             let first = replies.recv::<AskReply>().await?;

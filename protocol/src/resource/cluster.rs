@@ -42,6 +42,40 @@ pub struct ClusterSpec {
     /// Whether Applications may deploy cluster-scoped resources although `namespaces` is set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cluster_resources: bool,
+    /// Whether the agent may write to the cluster. `None` means [`ClusterMode::Manage`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<ClusterMode>,
+}
+
+/// The handshake capability of agents that obey [`ClusterMode::Observe`].
+pub const OBSERVE_CAPABILITY: &str = "observe";
+/// The key in a Cluster's `status.facts` that is `true` while its agent obeys [`ClusterMode::Observe`].
+pub const OBSERVING_FACT: &str = "observing";
+
+/// The extent to which an agent controls its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterMode {
+    /// The agent syncs, self-heals and deletes resources.
+    #[default]
+    Manage,
+    /// The agent compares and reports, but never changes a resource.
+    Observe,
+}
+
+impl ClusterMode {
+    /// Returns the `spec.mode` of a Cluster.
+    #[must_use]
+    pub fn of_cluster(cluster: &Value) -> Self {
+        if json::text(cluster, &["spec", "mode"]) == Self::Observe.as_str() { Self::Observe } else { Self::Manage }
+    }
+
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Manage => "Manage",
+            Self::Observe => "Observe",
+        }
+    }
 }
 
 /// The connection status of a Cluster.
@@ -89,6 +123,9 @@ pub const KUBERNETES_VERSION_LABEL: &str = "argocd.argoproj.io/kubernetes-versio
 
 /// Argo CD's label for the purpose of a Secret in the control namespace: `cluster`, `repository` or `repo-creds`.
 pub const SECRET_TYPE_LABEL: &str = "argocd.argoproj.io/secret-type";
+
+/// The values of [`SECRET_TYPE_LABEL`] whose Secrets an agent can mirror to the hub.
+pub const MIRRORED_SECRET_TYPES: [&str; 3] = ["cluster", "repo-creds", "repository"];
 
 /// An Argo CD cluster Secret, which has the label [`SECRET_TYPE_LABEL`] set to `cluster`. Its credentials are ignored,
 /// because the agent runs inside the cluster.

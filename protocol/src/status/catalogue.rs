@@ -58,6 +58,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Correct the field that the message names, or permit the source and destination in the AppProject.",
     },
     CatalogueEntry {
+        name: conditions::OBSERVE_MODE,
+        meaning: "The destination Cluster is in observe mode, so the Application is compared but never synced.",
+        next_step: "Run `windlass migrate cutover CLUSTER` when Windlass should manage the cluster.",
+    },
+    CatalogueEntry {
         name: conditions::QUARANTINED,
         meaning: "The target revision was rolled back, or its rollout was aborted. That revision is not synced \
             automatically.",

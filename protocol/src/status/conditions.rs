@@ -15,6 +15,8 @@ pub const DELETION_ERROR: &str = "DeletionError";
 pub const EXCLUDED_RESOURCE_WARNING: &str = "ExcludedResourceWarning";
 /// The Application's spec is invalid or not permitted by its project.
 pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
+/// Windlass only: the destination cluster is in observe mode, so the Application is compared but never synced.
+pub const OBSERVE_MODE: &str = "ObserveMode";
 /// Windlass only: the target revision was rolled back and will not be synced automatically.
 pub const QUARANTINED: &str = "Quarantined";
 /// Windlass only: a Windlass upgrade changed the rendered manifests, and the change waits for a manual sync or a

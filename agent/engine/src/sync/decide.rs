@@ -192,6 +192,10 @@ impl Reconciler {
 
     /// Starts an operation. It is saved to disk before it makes its first change.
     pub(super) fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
+        if self.rules.observes && !matches!(cause, Cause::Asked(_)) {
+            self.blocked_reason = Some(super::observe_mode::WOULD_SYNC.to_owned());
+            return;
+        }
         self.record.sequence = self.record.sequence.saturating_add(1);
         self.began_at = Some(now);
         let started_at = self.time.offset.apply(now);
@@ -238,7 +242,7 @@ impl Reconciler {
 
     /// Starts an automated sync, once for each combination of bundle and sync policy. After that, only self-heal
     /// corrects drift.
-    fn decide_automatic(&mut self, now: Millis) {
+    pub(super) fn decide_automatic(&mut self, now: Millis) {
         let Some(automated) = self.assignment.policy.automated else { return };
         let Some(released) = self.assignment.released.clone() else { return };
         if !self.is_ready(&released.digest) {
@@ -284,7 +288,7 @@ impl Reconciler {
             self.begin(Cause::Heal(vec![namespace]), released, now);
             return;
         }
-        if succeeded && !self.is_on_hold && self.is_grace_over() {
+        if succeeded && !self.is_on_hold && !self.rules.observes && self.is_grace_over() {
             return self.prune_spared(&prunable, &released, now);
         }
         if !automated.self_heal {
@@ -402,7 +406,7 @@ impl Reconciler {
     }
 
     /// Marks the released bundle as applied, without an operation, if the cluster already matches it.
-    fn adopt(&mut self) {
+    pub(super) fn adopt(&mut self) {
         let Some(released) = self.assignment.released.clone() else { return };
         let is_applied = self.record.applied.as_ref() == Some(&released) && self.record.placement_change.is_none();
         if is_applied || !self.is_ready(&released.digest) {

@@ -44,7 +44,9 @@ impl Reconciler {
         let current = self.health();
         let health = current.unwrap_or(HealthStatus::Unknown);
         let mut conditions = self.conditions(comparison);
-        if let Some(withheld) = self.blocked_reason.as_ref().filter(|_| sync == SyncStatus::OutOfSync) {
+        if let Some(withheld) =
+            self.blocked_reason.as_ref().filter(|_| sync == SyncStatus::OutOfSync || self.rules.observes)
+        {
             conditions.push(Condition::new(conditions::SYNC_PENDING, withheld.clone()));
         }
         conditions.extend(self.site_rollback_condition());

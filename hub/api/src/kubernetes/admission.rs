@@ -136,6 +136,7 @@ pub(crate) fn check(
     }
     errors.extend(immutable_changes(key, value, old));
     errors.extend(unsupported_air_gap(state, key, value));
+    errors.extend(unsupported_observe_mode(state, key, value));
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_connection_schedule(key, value, old));
     if !errors.is_empty() {
@@ -211,6 +212,15 @@ fn invalid_bandwidth(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Optio
     let is_new = old.and_then(|old| Bandwidth::of_cluster(old).err()).as_ref() != Some(&error);
     let path = format!("metadata.annotations[{BANDWIDTH_ANNOTATION}]");
     is_new.then(|| FieldError { path, message: format!("Invalid value: {error}") })
+}
+
+/// Returns an error for an observed Cluster while an older hub is a member, because that hub would let the agent write.
+fn unsupported_observe_mode(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
+    use windlass_protocol::resource::ClusterMode;
+
+    let is_observed = key.kind == Kind::Cluster && ClusterMode::of_cluster(value) == ClusterMode::Observe;
+    let message = "Forbidden: observe mode needs state version 7; upgrade all hubs first";
+    (is_observed && !state.has(Feature::ObserveMode)).then(|| FieldError::new("spec.mode", message))
 }
 
 /// Returns an error for an air-gapped Cluster while an older hub is a member, because the setting would have no effect.

@@ -15,7 +15,9 @@ use windlass_hub_core::{
     access::{Authorizer, Permission, Rights, without_password},
     legacy::{BlockedCommit, GatesRecord},
     rollouts::RolloutView,
-    rules::{access::masked_annotations, is_skipped, pause::PausedCluster, redaction::Corrections},
+    rules::{
+        access::masked_annotations, is_skipped, observe::ObservedCluster, pause::PausedCluster, redaction::Corrections,
+    },
     settings, status, wording,
 };
 use windlass_hub_state::{replica::wall_clock, sealing::Sealer};
@@ -108,6 +110,7 @@ impl View {
                     && standing.conditions(wall_clock()).is_empty()
                     && !is_skipped(record)
                     && PausedCluster::of_application(&self.state, &key.name).is_none()
+                    && ObservedCluster::of_application(&self.state, &key.name).is_none()
                     && !settings::has_conditions(key, &record.body)
             }
             Kind::AppProject => !settings::has_conditions(key, &record.body),
@@ -177,6 +180,7 @@ impl View {
         let mut added = settings::conditions(key, &value);
         if key.kind == Kind::Application {
             added.extend(PausedCluster::of_application(&self.state, &key.name).map(|cluster| cluster.condition()));
+            added.extend(ObservedCluster::of_application(&self.state, &key.name).map(|cluster| cluster.condition()));
         }
         if !added.is_empty() {
             let known = json::at(&value, &["status", "conditions"]).and_then(Value::as_array).cloned();

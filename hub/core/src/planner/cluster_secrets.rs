@@ -19,6 +19,7 @@ use windlass_protocol::{
 
 use crate::{
     command::{Part, Write},
+    secret_mirror::MIRRORED_FROM_ANNOTATION,
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -74,6 +75,9 @@ impl<'a> Link<'a> {
             Some(_) if secret_of(state, record).is_some() => {
                 Self::Inactive("another cluster Secret already defines a Cluster with the same name")
             }
+            Some(_) if !has_same_origin(record, secret) => Self::Inactive(
+                "a Cluster with the name in this mirrored Secret already exists and was not created from a mirrored Secret",
+            ),
             // Authorization checks the URL and the explicit name of a Secret, so only those may claim an existing Cluster.
             Some((name, record)) if has_server(record, secret) || is_named(record, name, secret) => {
                 Self::Lost(name, record)
@@ -171,6 +175,13 @@ fn is_from_secret(record: &ObjectRecord) -> bool {
     record.labels.get(SECRET_TYPE_LABEL).is_some_and(|label| label == "cluster")
 }
 
+/// Returns `false` if the Secret is mirrored and the Cluster does not come from the same place. A Cluster inherits the annotation.
+fn has_same_origin(cluster: &ObjectRecord, secret: &ClusterSecret) -> bool {
+    let origin = secret.annotations.get(MIRRORED_FROM_ANNOTATION);
+    origin
+        .is_none_or(|origin| manifest::annotation(&cluster.value(), MIRRORED_FROM_ANNOTATION) == Some(origin.as_str()))
+}
+
 fn has_server(cluster: &ObjectRecord, secret: &ClusterSecret) -> bool {
     let wanted = secret.server.trim_end_matches('/');
     let is_listed = |cluster: Value| {
@@ -240,9 +251,11 @@ fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
         json::set(&mut spec, &["namespaces"], json!(secret.namespaces));
         json::set(&mut spec, &["clusterResources"], json!(secret.cluster_resources));
     }
-    // An Argo CD cluster Secret has no field for this setting.
-    if let Some(is_air_gapped) = json::at(&value, &["spec", "airGapped"]) {
-        json::set(&mut spec, &["airGapped"], is_air_gapped.clone());
+    // An Argo CD cluster Secret has no field for these settings.
+    for field in ["airGapped", "mode"] {
+        if let Some(setting) = json::at(&value, &["spec", field]) {
+            json::set(&mut spec, &[field], setting.clone());
+        }
     }
     json::set(&mut value, &["spec"], spec);
     value

@@ -16,7 +16,7 @@ use super::{
     rollback_version, with_sources,
 };
 use crate::{
-    rules::{self, pause::PausedCluster},
+    rules::{self, observe::ObservedCluster, pause::PausedCluster},
     state::{ObjectRecord, State},
     status_inputs::StatusInputs,
     windows::{self, CHANGES_MAX, HORIZON, Moment},
@@ -104,6 +104,9 @@ pub fn admit(
         ));
     }
     let paused = PausedCluster::of_application(state, name).map(|cluster| cluster.message());
+    // The hub syncs an app-of-apps itself, also while the agent of `in-cluster` only observes.
+    let observed = state.assignment(name).and_then(|assigned| ObservedCluster::with_uid(state, &assigned.cluster));
+    let paused = paused.or_else(|| observed.map(|cluster| cluster.message()));
     if let Some(message) = paused.or_else(|| sync_window_message(state, name, record, moment)) {
         return Err(message);
     }

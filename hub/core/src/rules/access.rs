@@ -15,7 +15,7 @@ use windlass_protocol::{
     secrets,
 };
 
-use super::{accounts, names, settings_key};
+use super::{accounts, names, observe::ObservedCluster, settings_key};
 use crate::{
     app_of_apps,
     projects::{self, ClusterEntry, Destinations, ResolvedDestination},
@@ -29,6 +29,8 @@ pub struct ProjectAccess {
     pub permitted: Permitted,
     acts_as: Option<SyncIdentity>,
     has_custom_actions: bool,
+    /// The reason why no resource may be changed, if the cluster is in observe mode.
+    observe_mode: Option<String>,
 }
 
 /// The reason why a request is not sent to the agent.
@@ -40,6 +42,9 @@ pub enum AccessDenied {
     /// Impersonation is enabled, and the project names no service account for the destination.
     #[error("{0}: add a service account for this destination to the project's destinationServiceAccounts")]
     NoServiceAccount(String),
+    /// The request changes a resource, and the cluster is in observe mode.
+    #[error("{0}")]
+    ObserveMode(String),
 }
 
 impl ProjectAccess {
@@ -56,7 +61,8 @@ impl ProjectAccess {
         }
         let acts_as = accounts::is_on(state).then(|| accounts::of(state, application, &names(state, cluster)));
         let has_custom_actions = state.object(&settings_key()).is_some_and(|record| record.body.contains("action.lua"));
-        Self { permitted, acts_as, has_custom_actions }
+        let observe_mode = ObservedCluster::with_uid(state, cluster).map(|cluster| cluster.message());
+        Self { permitted, acts_as, has_custom_actions, observe_mode }
     }
 
     /// Checks the objects that a request names, and returns the scope within which the agent has to answer.
@@ -67,6 +73,9 @@ impl ProjectAccess {
     /// # Errors
     /// [`AccessDenied`] with the first rule that denies the request.
     pub fn check(&self, request: &AskRequest, reported: &[ResourceKey]) -> Result<AskScope, AccessDenied> {
+        if let Some(reason) = self.observe_mode.as_ref().filter(|_| request.writes()) {
+            return Err(AccessDenied::ObserveMode(reason.clone()));
+        }
         match request {
             AskRequest::Logs { query, .. } => {
                 self.check_object(&query.object, reported)?;
@@ -78,7 +87,7 @@ impl ProjectAccess {
             | AskRequest::Actions { object, .. }
             | AskRequest::Act { object, .. }
             | AskRequest::Change { object, .. } => self.check_object(object, reported)?,
-            AskRequest::Tree { .. } | AskRequest::Scope { .. } => {}
+            AskRequest::Tree { .. } | AskRequest::Scope { .. } | AskRequest::MirroredSecrets { .. } => {}
         }
         let user = match &self.acts_as {
             None => None,
@@ -114,7 +123,8 @@ impl ProjectAccess {
             | AskRequest::Actions { .. }
             | AskRequest::Tree { .. }
             | AskRequest::Change { .. }
-            | AskRequest::Scope { .. } => false,
+            | AskRequest::Scope { .. }
+            | AskRequest::MirroredSecrets { .. } => false,
         };
         cannot_be_filtered || self.acts_as.is_some()
     }

@@ -8,7 +8,10 @@ use windlass_protocol::{
 };
 
 use super::{BOOLEANS, GO_BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, shorten};
-use crate::audit::{POLICY_CONFIG_MAP, RETENTION_SETTING};
+use crate::{
+    audit::{POLICY_CONFIG_MAP, RETENTION_SETTING},
+    secret_mirror::{MIRROR_SETTING, MirrorSource},
+};
 
 /// The ConfigMap with the flags of Argo CD's own components.
 const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
@@ -37,6 +40,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("url", &[]),
     ("users.session.duration", &[]),
     (DELETION_BUDGET_SETTING, &[]),
+    (MIRROR_SETTING, &[]),
     (RETENTION_SETTING, &[]),
     (UNDELETE_HOLD_SETTING, &[]),
 ];
@@ -115,6 +119,10 @@ fn check_setting(key: &str, value: &str) -> Vec<SettingWarning> {
     let subject = format!("{SETTINGS_CONFIG_MAP}: key {}", shorten(key));
     if key == OIDC_KEY {
         return check_oidc(&subject, value);
+    }
+    if key == MIRROR_SETTING && !value.trim().is_empty() && MirrorSource::parse(value).is_none() {
+        let message = format!("{subject} has no effect: the value must be CLUSTER/NAMESPACE");
+        return vec![SettingWarning::unsupported(&[], message)];
     }
     if let Some((_, values)) = KEYS.iter().find(|(known, _)| *known == key) {
         let is_valid = values.is_empty() || value.trim().is_empty() || values.contains(&value.trim());

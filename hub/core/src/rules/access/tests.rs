@@ -16,7 +16,7 @@ fn access() -> ProjectAccess {
     let namespace_deny = vec![KindPattern { group: "batch".into(), kind: "Job".into() }];
     let permitted =
         Permitted { project: "shop".into(), namespaces: vec!["shop".into()], namespace_deny, ..Permitted::default() };
-    ProjectAccess { permitted, acts_as: None, has_custom_actions: false }
+    ProjectAccess { permitted, acts_as: None, has_custom_actions: false, observe_mode: None }
 }
 
 fn assignment() -> RequestedApplication {

@@ -1,0 +1,143 @@
+//! Copies repository and cluster Secrets from an agent's cluster to the hub, as [`windlass_hub_core::secret_mirror`] decides.
+//!
+//! The leader requests the whole list periodically. It changes nothing unless the list has arrived completely, so the
+//! copies stay usable while the agent is disconnected.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+use futures::StreamExt as _;
+use serde_json::Value;
+use tokio_util::sync::CancellationToken;
+use windlass_hub_api::ScopedRequest;
+use windlass_hub_core::{
+    Command, ObjectKey, Precondition, State,
+    command::{Part, Write},
+    secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource},
+    validate::{Scope, validate},
+};
+use windlass_hub_state::{replica::Replica, sealing::Sealer};
+use windlass_protocol::{
+    agent_feature::AgentFeature,
+    ask::{AGENT_RESPONSE_BYTES_MAX, AskRequest, AskScope},
+    resource::{CONTROL_NAMESPACE, Kind},
+};
+
+use crate::gateway::AgentRequests;
+
+/// The interval at which the Secrets are requested.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// The task that mirrors Secrets while this hub is the leader.
+#[derive(Debug)]
+pub(crate) struct SecretMirror {
+    pub(crate) replica: Replica,
+    pub(crate) sealer: Arc<Sealer>,
+    pub(crate) agents: AgentRequests,
+}
+
+impl SecretMirror {
+    /// Runs until shutdown. Each problem is logged when it first appears.
+    pub(crate) async fn run(self, shutdown: CancellationToken) {
+        let mut known = BTreeSet::new();
+        while shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+            let Some(source) = MirrorSource::of(&self.replica.state()).filter(|_| self.replica.is_leader()) else {
+                continue;
+            };
+            let Some(result) = shutdown.run_until_cancelled(self.mirror(&source)).await else { return };
+            let problems = result.unwrap_or_else(|error| BTreeSet::from([format!("{error:#}")]));
+            for error in problems.difference(&known) {
+                tracing::warn!(cluster = source.cluster, error, "cannot mirror Secrets from the cluster");
+            }
+            known = problems;
+        }
+    }
+
+    /// Updates the copies, and returns the problems of single Secrets.
+    async fn mirror(&self, source: &MirrorSource) -> anyhow::Result<BTreeSet<String>> {
+        let found = self.request(source).await?;
+        let state = self.replica.state();
+        let mut problems = BTreeSet::new();
+        if MirrorSource::of(&state).as_ref() != Some(source) {
+            return Ok(problems);
+        }
+        let mut stored = BTreeMap::new();
+        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+            let mut secret = record.value();
+            if let Some(sealed) = record.sealed.as_ref().filter(|_| source.owns(&secret)) {
+                self.sealer.join_secret(&mut secret, sealed).with_context(|| format!("cannot decrypt {key}"))?;
+            }
+            stored.insert(key.name.name.clone(), secret);
+        }
+        for change in source.plan(CONTROL_NAMESPACE, &stored, &found) {
+            let (MirrorChange::Store(name, _) | MirrorChange::Delete(name) | MirrorChange::Conflict(name)) = &change;
+            let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, name.as_str());
+            if let Err(error) = self.carry_out(&state, source, key.clone(), change).await {
+                problems.insert(format!("{key}: {error:#}"));
+            }
+        }
+        Ok(problems)
+    }
+
+    async fn request(&self, source: &MirrorSource) -> anyhow::Result<Vec<Value>> {
+        let key = ObjectKey::new(Kind::Cluster, "", source.cluster.as_str());
+        let cluster = self.replica.state().object(&key).map(|record| (record.uid.clone(), record.value()));
+        let (uid, cluster) =
+            cluster.context("the Cluster is not registered; check windlass.mirrorSecrets in argocd-cm")?;
+        ensure!(!AgentFeature::SecretMirror.is_missing_in(&cluster), "its agent is too old; upgrade the agent");
+        let request = AskRequest::MirroredSecrets { namespace: source.namespace.clone() };
+        let request = ScopedRequest { request, scope: AskScope::default(), must_be_enforced: false };
+        let (mut parts, mut text) = (self.agents.ask(&uid, request).await?, Vec::new());
+        while let Some(part) = parts.next().await {
+            text.extend_from_slice(&part?);
+            ensure!(text.len() <= AGENT_RESPONSE_BYTES_MAX, "the Secrets exceed {AGENT_RESPONSE_BYTES_MAX} bytes");
+        }
+        let secrets = serde_json::Deserializer::from_slice(&text).into_iter::<Value>().take(MIRRORED_SECRETS_MAX + 1);
+        let secrets = secrets.collect::<Result<Vec<_>, _>>().context("the agent's response is not JSON")?;
+        ensure!(secrets.len() <= MIRRORED_SECRETS_MAX, "there are more than {MIRRORED_SECRETS_MAX} labelled Secrets");
+        Ok(secrets)
+    }
+
+    /// Proposes one change, on condition that the Secret is as it was in `state`.
+    async fn carry_out(
+        &self,
+        state: &State,
+        source: &MirrorSource,
+        key: ObjectKey,
+        change: MirrorChange,
+    ) -> anyhow::Result<()> {
+        let old = state.object(&key);
+        if old.is_some_and(|old| old.deleting) {
+            return Ok(());
+        }
+        let unchanged = old.map(|old| Precondition::Object {
+            key: key.clone(),
+            uid: old.uid.clone(),
+            revision: Some(old.revision),
+        });
+        let write = match change {
+            MirrorChange::Conflict(_) => anyhow::bail!(
+                "the name is reserved, or the hub has another Secret with it. To replace that Secret, give it the annotation \
+                 windlass.io/mirrored-from={source}"
+            ),
+            MirrorChange::Delete(_) => Write::Delete { key },
+            MirrorChange::Store(_, mut secret) => {
+                let sealed = Some(self.sealer.split_secret(&mut secret)?);
+                validate(&key, Scope::Main, &secret)
+                    .map_err(|errors| anyhow!(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))?;
+                let body = secret.to_string();
+                match old {
+                    Some(_) => Write::Replace { key, part: Part::Main, body, sealed },
+                    None => Write::Create { key, uid: self.replica.new_uid()?, body, sealed },
+                }
+            }
+        };
+        let command = Command::Write { writes: vec![write] };
+        self.replica.propose("hub", "secret-mirror", unchanged.into_iter().collect(), command).await?;
+        Ok(())
+    }
+}
