@@ -40,6 +40,8 @@ pub(crate) struct ParsedManifests {
     pub(crate) manifests: Vec<Manifest>,
     /// The error messages, each with its file and line.
     pub(crate) problems: Vec<String>,
+    /// The limits for each file.
+    limits: Limits,
 }
 
 /// Reads manifests from files and directories, or from standard input for the path `-`.
@@ -47,11 +49,21 @@ pub(crate) struct ParsedManifests {
 /// # Errors
 /// A path does not exist or cannot be read. Invalid content is not an error; it is reported in `problems`.
 pub(crate) fn read(paths: &[PathBuf], depth: Depth, output: &mut Output) -> Result<ParsedManifests> {
-    let mut read = ParsedManifests::default();
+    read_within(paths, depth, Limits::default(), output)
+}
+
+/// Does the same as [`read`], with other limits for each file.
+pub(crate) fn read_within(
+    paths: &[PathBuf],
+    depth: Depth,
+    limits: Limits,
+    output: &mut Output,
+) -> Result<ParsedManifests> {
+    let mut read = ParsedManifests { limits, ..ParsedManifests::default() };
     for path in paths {
         if path.as_os_str() == "-" {
             let mut bytes = Vec::new();
-            let limit = u64::try_from(Limits::default().bytes).unwrap_or(u64::MAX).saturating_add(1);
+            let limit = u64::try_from(limits.bytes).unwrap_or(u64::MAX).saturating_add(1);
             std::io::stdin().take(limit).read_to_end(&mut bytes).context("cannot read standard input")?;
             parse("standard input", &bytes, &mut read, output);
             continue;
@@ -72,8 +84,7 @@ pub(crate) fn read(paths: &[PathBuf], depth: Depth, output: &mut Output) -> Resu
 }
 
 fn parse(file: &str, bytes: &[u8], read: &mut ParsedManifests, output: &mut Output) {
-    let options =
-        yaml::Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::MergeInArgo, limits: Limits::default() };
+    let options = yaml::Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::MergeInArgo, limits: read.limits };
     let documents = match yaml::values(bytes, &options) {
         Ok(documents) => documents,
         Err(error) => return read.problems.push(format!("{file}: {error}")),

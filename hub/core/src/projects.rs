@@ -285,13 +285,17 @@ fn is_match(pattern: &str, text: &str) -> bool {
 /// control namespace always may.
 pub(crate) fn is_app_namespace_permitted(project: &AppProjectSpec, namespace: &str, control_namespace: &str) -> bool {
     namespace == control_namespace
-        || project.source_namespaces.iter().any(|pattern| {
-            match pattern.strip_prefix('/').and_then(|pattern| pattern.strip_suffix('/')) {
-                // An invalid regular expression matches nothing, as in Argo CD.
-                Some(expression) => regex::Regex::new(expression).is_ok_and(|regex| regex.is_match(namespace)),
-                None => glob::matches(pattern, namespace, Dialect::Text),
-            }
-        })
+        || project.source_namespaces.iter().any(|pattern| matches_namespace(pattern, namespace))
+}
+
+/// Returns whether a namespace matches a glob or a `/regular expression/`.
+#[must_use]
+pub fn matches_namespace(pattern: &str, namespace: &str) -> bool {
+    match pattern.strip_prefix('/').and_then(|pattern| pattern.strip_suffix('/')) {
+        // An invalid regular expression matches nothing, as in Argo CD.
+        Some(expression) => regex::Regex::new(expression).is_ok_and(|regex| regex.is_match(namespace)),
+        None => glob::matches(pattern, namespace, Dialect::Text),
+    }
 }
 
 /// The Rollout label that records its members' projects at its start, because another project may later reuse their

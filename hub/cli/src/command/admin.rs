@@ -6,6 +6,7 @@
 mod backup;
 mod export;
 mod hub_binary;
+mod import;
 mod notifications;
 mod rbac;
 mod settings;
@@ -30,8 +31,12 @@ pub(crate) enum Admin {
     /// An export is not a backup: it omits status, accounts and agent reports. Secrets are included only with
     /// --with-secrets.
     Export(export::Export),
-    /// Create or update objects from a file that `windlass admin export` wrote
-    Import(export::Import),
+    /// Create or update objects from an export of a hub or of Argo CD, or from a running Argo CD
+    ///
+    /// An import from Argo CD also carries over sync histories and tokens, creates the Namespaces of Applications and the
+    /// Cluster in-cluster, and trusts the projects of Applications that manage projects or settings. It prints a warning
+    /// for everything that needs an action. To see those first, run `windlass migrate check`.
+    Import(import::Import),
     /// Show and test notification triggers and templates
     ///
     /// With --config-map and a file that contains the Application, these commands need no hub. They cannot read Git, so
@@ -62,7 +67,7 @@ pub(crate) async fn run(global: &Global, command: Admin, output: &mut Output) ->
     match command {
         Admin::Backup(options) => backup::run(global, options, output).await,
         Admin::Export(options) => export::export(&Client::new(global).await?, options, output).await,
-        Admin::Import(options) => export::import(&Client::new(global).await?, options, output).await,
+        Admin::Import(options) => Box::pin(import::run(global, &options, output)).await,
         Admin::Notifications(options) => Box::pin(notifications::run(global, options, output)).await,
         Admin::Settings(settings::Settings::ResourceOverrides(command)) => settings::run(&command, output),
         Admin::Settings(settings::Settings::Rbac(command)) => rbac::run(global, &command, output).await,

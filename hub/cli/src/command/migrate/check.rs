@@ -1,0 +1,68 @@
+//! `migrate check`: prints which objects of an Argo CD installation work with Windlass. It writes to no server.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::json;
+
+use super::{
+    findings::{self, ObjectReport, Support},
+    live::ArgoCdFlags,
+};
+use crate::{
+    args::Global,
+    failure::Failure,
+    output::{Colour, Document, Output, clean},
+};
+
+/// The exit code of a check that could not run. Code 1 means that something is unsupported.
+const NOT_CHECKED: u8 = 20;
+
+#[derive(Args, Debug)]
+pub(crate) struct Check {
+    /// File that `argocd admin export` wrote, or - for standard input [default: read the running Argo CD]
+    #[arg(value_name = "FILE", conflicts_with_all = ["argocd_context", "argocd_kubeconfig"])]
+    file: Option<PathBuf>,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT")]
+    output: Option<Document>,
+    #[command(flatten)]
+    argocd: ArgoCdFlags,
+}
+
+pub(super) async fn run(global: &Global, options: &Check, output: &mut Output) -> Result<()> {
+    let installation = super::read(global, options.file.as_deref(), &options.argocd, output).await;
+    let installation = installation.map_err(|error| Failure::with_code(NOT_CHECKED, format!("{error:#}")))?;
+    let mut reports = findings::assess(&installation);
+    // The objects that need attention come last, where a terminal shows them.
+    reports.sort_by_key(|report| report.result);
+    let count = |result| reports.iter().filter(|report| report.result == result).count();
+    let [works, actions, unsupported] = [Support::Works, Support::NeedsAction, Support::Unsupported].map(count);
+    match options.output {
+        Some(format) => output.document(format, &json!({ "objects": reports }))?,
+        None => reports.iter().try_for_each(|report| print(report, output))?,
+    }
+    output.flush()?;
+    output.print_message(format!("works: {works}, needs action: {actions}, unsupported: {unsupported}"));
+    if unsupported > 0 { Err(Failure::quiet(1).into()) } else { Ok(()) }
+}
+
+fn print(report: &ObjectReport, output: &mut Output) -> Result<()> {
+    let (word, colour) = match report.result {
+        Support::Works => ("works", Colour::Green),
+        Support::NeedsAction => ("needs action", Colour::Yellow),
+        Support::Unsupported => ("unsupported", Colour::Red),
+    };
+    let word = output.tint(&format!("{word:<12}"), colour);
+    output.line(format!("{word}  {} {}", clean(&report.kind), clean(&report.name)))?;
+    for finding in &report.findings {
+        let word = match finding.result {
+            Support::Works => "note",
+            Support::NeedsAction => "action",
+            Support::Unsupported => "unsupported",
+        };
+        output.line(format!("{:16}{word}: {}", "", clean(&finding.message)))?;
+    }
+    Ok(())
+}

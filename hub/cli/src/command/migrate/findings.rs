@@ -1,0 +1,266 @@
+//! Decides for each object of an Argo CD installation whether it works with Windlass.
+//!
+//! Invariant: every object gets exactly one report, and no message contains a value of a Secret. Validation and
+//! unsupported settings use the hub's own rules.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey,
+    settings::{self, WarningKind, is_unset, kind_of},
+    validate::{Scope, validate},
+};
+use windlass_protocol::{
+    application, json, manifest,
+    resource::{CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, Kind, SETTINGS_CONFIG_MAP},
+};
+
+use super::installation::{Installation, NEVER_EXPORTED, generator_fields, resources, targets_in_cluster};
+use crate::view;
+
+const INSTALL_AGENT: &str =
+    "the cluster needs an agent: after the import, run `windlass cluster add --waiting --image IMAGE`";
+const LIVE_IMPORT: &str = "`windlass admin import --argocd-context CONTEXT`";
+
+/// How well an object or a setting works, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) enum Support {
+    Works,
+    NeedsAction,
+    Unsupported,
+}
+
+/// One fact about an object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Finding {
+    pub(crate) result: Support,
+    pub(crate) message: String,
+    /// Whether the hub returns the same warning or error when the object is written.
+    #[serde(skip)]
+    pub(crate) is_reported_by_hub: bool,
+}
+
+/// The findings about one object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct ObjectReport {
+    pub(crate) kind: String,
+    /// The name, as `NAMESPACE/NAME` outside Argo CD's own namespace.
+    pub(crate) name: String,
+    /// The worst result of the findings.
+    pub(crate) result: Support,
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl ObjectReport {
+    fn new(kind: &str, name: String, findings: Vec<Finding>) -> Self {
+        let result = findings.iter().map(|finding| finding.result).max().unwrap_or(Support::Works);
+        Self { kind: kind.to_owned(), name, result, findings }
+    }
+}
+
+fn finding(result: Support, message: impl Into<String>) -> Finding {
+    Finding { result, message: message.into(), is_reported_by_hub: false }
+}
+
+fn action(message: impl Into<String>) -> Finding {
+    finding(Support::NeedsAction, message)
+}
+
+/// Returns a report for each object, and for Argo CD's own cluster if Applications use it without a Secret.
+pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
+    let clusters = installation.clusters();
+    let report = |object: &Value| {
+        let name = match manifest::namespace(object) {
+            "" => manifest::name(object).to_owned(),
+            _ => view::qualified(object),
+        };
+        ObjectReport::new(manifest::kind(object), name, of_object(installation, &clusters, object))
+    };
+    let mut reports: Vec<ObjectReport> = installation.objects().map(report).collect();
+    if installation.has_implicit_in_cluster() {
+        reports.push(ObjectReport::new("Cluster", IN_CLUSTER_NAME.to_owned(), vec![action(INSTALL_AGENT)]));
+    }
+    reports
+}
+
+fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &Value) -> Vec<Finding> {
+    let Some(kind) = kind_of(object) else {
+        return vec![finding(Support::Unsupported, "the hub does not store objects of this kind")];
+    };
+    let mut findings = by_hub_rules(kind, object);
+    if json::at(object, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
+        findings.push(action("Argo CD is deleting this object, so it is not imported: let the deletion finish"));
+    }
+    for (kind, _, name) in installation.missing_references_of(object) {
+        let step = if installation.is_live { "create it".to_owned() } else { format!("import with {LIVE_IMPORT}") };
+        findings.push(action(format!("refers to the {} {name}, which was not found: {step}", kind.info().name)));
+    }
+    match kind {
+        Kind::Application => {
+            findings.extend(of_sources(object));
+            findings.extend(of_destination(clusters, object));
+            findings.extend(of_status(installation, object));
+        }
+        Kind::ApplicationSet => {
+            findings.extend(json::at(object, &["spec", "template"]).into_iter().flat_map(of_sources));
+            if generator_fields(object).iter().any(|(field, value)| *field == "awsCodeCommit" && !is_unset(value)) {
+                findings.push(finding(Support::Unsupported, "the SCM provider awsCodeCommit is not supported"));
+            }
+        }
+        Kind::ConfigMap if manifest::name(object) == SETTINGS_CONFIG_MAP => {
+            findings.extend(of_settings(installation, object));
+        }
+        Kind::Secret => findings.extend(of_secret(object)),
+        _ => {}
+    }
+    findings
+}
+
+/// Returns the errors and warnings that the hub has for an object.
+fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
+    let mut stored = object.clone();
+    json::remove(&mut stored, &["operation"]);
+    let namespace = match manifest::namespace(object) {
+        "" if kind.info().namespaced => {
+            json::set(&mut stored, &["metadata", "namespace"], json!(CONTROL_NAMESPACE));
+            CONTROL_NAMESPACE
+        }
+        own => own,
+    };
+    let errors = validate(&ObjectKey::new(kind, namespace, manifest::name(object)), Scope::Main, &stored).err();
+    let errors = errors.into_iter().flatten().map(|error| match kind {
+        // A validation message may quote the value.
+        Kind::Secret => format!("the hub rejects the field {}", error.path),
+        _ => format!("the hub rejects the field {}: {}", error.path, error.message),
+    });
+    // An agent replaces a cluster's credentials, and Dex has a finding of its own.
+    let is_covered = |key: &String| (kind == Kind::Secret && key == "config") || key == "dex.config";
+    let warnings = settings::check(Some(kind), &stored).into_iter();
+    let warnings = warnings.filter(|it| it.kind != WarningKind::Unnecessary && !it.path.last().is_some_and(is_covered));
+    let messages = errors.chain(warnings.map(|warning| warning.to_string()));
+    messages.map(|message| Finding { result: Support::Unsupported, message, is_reported_by_hub: true }).collect()
+}
+
+/// Returns the findings about the plugins and encrypted files of an Application or a template.
+fn of_sources(application: &Value) -> Vec<Finding> {
+    let sources = application.get("spec").map(view::sources).unwrap_or_default();
+    let mut plugins: Vec<&str> = sources
+        .iter()
+        .filter_map(|source| source.get("plugin").filter(|plugin| plugin.is_object()))
+        .map(|plugin| json::text(plugin, &["name"]))
+        .collect();
+    let mut types =
+        view::items(application, &["status", "sourceTypes"]).chain(json::at(application, &["status", "sourceType"]));
+    if plugins.is_empty() && types.any(|kind| kind == "Plugin") {
+        plugins.push("");
+    }
+    let is_sops = |name: &str| name.contains("sops") || name.contains("helm-secrets");
+    let mut value_files = sources.iter().flat_map(|source| view::items(source, &["helm", "valueFiles"]));
+    let is_encrypted = |file: &Value| file.as_str().is_some_and(|it| it.starts_with("secrets") && it.contains("://"));
+    let mut findings = Vec::new();
+    if plugins.iter().any(|name| is_sops(name)) || value_files.any(is_encrypted) {
+        findings.push(action("uses files that are encrypted with SOPS: set up the keys (how-to/use-sops.md)"));
+    }
+    for name in plugins.into_iter().filter(|name| !is_sops(name)) {
+        let plugin = if name.is_empty() { "a discovered plugin".to_owned() } else { format!("the plugin {name}") };
+        findings.push(action(format!("uses {plugin}: run its sidecar next to each hub (how-to/use-plugins.md)")));
+    }
+    findings
+}
+
+fn of_destination(clusters: &[ClusterSecret], application: &Value) -> Option<Finding> {
+    let text = |field| json::text(application, &["spec", "destination", field]).trim_end_matches('/');
+    let (server, name) = (text("server"), text("name"));
+    let is_it = |cluster: &ClusterSecret| cluster.server.trim_end_matches('/') == server || cluster.name == name;
+    if targets_in_cluster(application) || clusters.iter().any(is_it) {
+        return None;
+    }
+    let command = if server.is_empty() { name.to_owned() } else { format!("NAME --server-url {server}") };
+    Some(action(format!("no cluster Secret describes the destination: run `windlass cluster add {command}`")))
+}
+
+/// Returns the findings that follow from Argo CD's status of an Application.
+fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if application.get("operation").is_some_and(Value::is_object) {
+        findings.push(action("a sync is in progress, and is not imported: let it finish in Argo CD"));
+    }
+    if resources(application).any(|resource| resource.get("requiresPruning") == Some(&Value::Bool(true))) {
+        findings.push(action(format!(
+            "has resources that are no longer in Git, which Windlass would not prune: run `argocd app sync {} --prune` \
+             before the cutover",
+            manifest::name(application)
+        )));
+    }
+    if installation.needs_trust(application) {
+        let project = application::project(application);
+        findings.push(finding(
+            Support::Works,
+            format!(
+                "manages projects, settings or Applications of other projects, so the import trusts the project \
+                 {project}, as `windlass proj trust {project}` does"
+            ),
+        ));
+    }
+    let namespace = installation.control_namespace();
+    let has = |kinds: &[&str], suffix: &str| {
+        let is_it = |resource: &Value| {
+            let text = |field| json::text(resource, &[field]);
+            kinds.contains(&text("kind")) && text("namespace") == namespace && text("name").ends_with(suffix)
+        };
+        resources(application).any(is_it) && installation.deploys_next_to_argo_cd(application)
+    };
+    if has(&["StatefulSet", "Deployment"], "application-controller") {
+        findings.push(action(
+            "installs Argo CD itself, so Windlass would keep Argo CD running: remove Argo CD's workloads from the \
+             source before you cut over in-cluster",
+        ));
+    }
+    if has(&["ExternalSecret", "SealedSecret"], "") {
+        findings.push(action(format!(
+            "creates Secrets in Argo CD's namespace through an operator. If they define repositories or clusters, set \
+             `windlass.mirrorSecrets: in-cluster/{namespace}` in argocd-cm"
+        )));
+    }
+    findings
+}
+
+/// Returns the findings about `argocd-cm`, which include those about the whole installation.
+fn of_settings(installation: &Installation, settings: &Value) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let namespace = installation.control_namespace();
+    if namespace != CONTROL_NAMESPACE {
+        findings.push(action(format!(
+            "Argo CD runs in the namespace {namespace}: install the hub with `--set controlNamespace={namespace}`, or \
+             with control_namespace in its configuration file"
+        )));
+    }
+    if !json::text(settings, &["data", "dex.config"]).trim().is_empty() {
+        findings.push(action(
+            "users sign in through Dex: install the hub with `--set dex.enabled=true` (how-to/sign-in.md#use-dex)",
+        ));
+    }
+    let omitted = NEVER_EXPORTED.into_iter().filter(|(kind, name)| installation.find(*kind, name).is_none());
+    let omitted: Vec<&str> = omitted.map(|(_, name)| name).collect();
+    if !installation.is_live && !omitted.is_empty() {
+        let omitted = omitted.join(", ");
+        findings.push(action(format!("the export omits {omitted}: if you use them, import with {LIVE_IMPORT}")));
+    }
+    findings
+}
+
+fn of_secret(secret: &Value) -> Option<Finding> {
+    if ClusterSecret::read(secret).is_some() {
+        return Some(action(INSTALL_AGENT));
+    }
+    // The second spelling is `true` in base64.
+    let key = "useAzureWorkloadIdentity";
+    if json::text(secret, &["stringData", key]) == "true" || json::text(secret, &["data", key]) == "dHJ1ZQ==" {
+        return Some(action("uses a workload identity: give it to the hub's Pods (how-to/use-cloud-identities.md)"));
+    }
+    let keys = ["data", "stringData"].into_iter().filter_map(|section| secret.get(section)?.as_object());
+    let has_webhook = keys.flat_map(serde_json::Map::keys).any(|key| key.starts_with("webhook."));
+    (has_webhook && manifest::name(secret) == "argocd-secret").then(|| {
+        action("the webhook secrets keep working: point your Git provider's webhooks at https://HUB/api/webhook")
+    })
+}
