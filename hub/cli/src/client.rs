@@ -22,7 +22,7 @@ use kube::{
     client::Body,
 };
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use windlass_protocol::{
     json, percent,
     resource::{CONTROL_NAMESPACE, Kind},
@@ -48,6 +48,7 @@ pub(crate) struct Client {
     group: Arc<Mutex<HubFailover>>,
     members: Arc<ReportedMembers>,
     namespace: String,
+    control_namespace: Arc<OnceCell<String>>,
     timeout: Duration,
     is_strict: bool,
 }
@@ -115,6 +116,22 @@ impl Client {
     /// Returns the default namespace of commands.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
+    }
+
+    /// Returns the hub's control namespace. Only the first call sends a request.
+    pub(crate) async fn control_namespace(&self) -> Result<&str, ApiError> {
+        let fetch = async {
+            let version = Box::pin(self.find("/version")).await?.unwrap_or_default();
+            // A hub that does not report the namespace cannot have another one than the default.
+            let name = version.get("controlNamespace").and_then(Value::as_str).unwrap_or(CONTROL_NAMESPACE);
+            Ok::<_, ApiError>(name.to_owned())
+        };
+        self.control_namespace.get_or_try_init(|| fetch).await.map(String::as_str)
+    }
+
+    /// Returns the API path of a collection in the control namespace, or of the object `name` in it.
+    pub(crate) async fn control_path(&self, kind: Kind, name: Option<&str>) -> Result<String, ApiError> {
+        Ok(path(kind, Some(self.control_namespace().await?), name))
     }
 
     /// Splits `NAMESPACE/NAME` into namespace and name. A plain `NAME` gets the default namespace.

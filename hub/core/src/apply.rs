@@ -195,6 +195,7 @@ impl Transaction {
                 self.legacy_tick(elapsed);
                 Ok(Reply::default())
             }
+            Command::SetControlNamespace { name, uids } => self.set_control_namespace(name, uids).map(done),
             Command::RaiseVersion { version } => self.raise_version(*version).map(done),
             Command::Write { writes } if writes.len() > ENVELOPE_OBJECTS_MAX => {
                 let count = writes.len();
@@ -278,6 +279,7 @@ impl Transaction {
             Command::Bootstrap { .. }
             | Command::Tick { .. }
             | Command::RaiseVersion { .. }
+            | Command::SetControlNamespace { .. }
             | Command::Write { .. }
             | Command::AddToken { .. }
             | Command::RedeemToken { .. }

@@ -404,6 +404,12 @@ pub enum Command {
     Fleet { command: Box<FleetCommand> },
     /// Records an export for an air-gapped Cluster, or imports its report.
     AirGap { command: Box<AirGapCommand> },
+    /// Replaces the default control namespace of a hub cluster that has only its built-in objects.
+    SetControlNamespace {
+        name: String,
+        /// The UIDs of the Namespace and of the project `default` in it.
+        uids: [String; 2],
+    },
 }
 
 impl Command {
@@ -457,6 +463,7 @@ impl Command {
             | Self::StageTransition { .. }
             | Self::Transition { .. }
             | Self::ContinueTransition { .. }
+            | Self::SetControlNamespace { .. }
             | Self::Fleet { .. }
             | Self::AirGap { .. }
             | Self::Notifications { .. } => 7,

@@ -80,6 +80,7 @@ enum Record {
     SyncTotal(PhaseCounts),
     Fleet(Box<FleetRecord>),
     AirGap(String, Box<AirGapRecord>),
+    ControlNamespace(String),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -219,6 +220,9 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     for (_, link) in &state.audit {
         put(&Record::Audit((**link).clone()))?;
     }
+    if let Some(name) = &state.control_namespace {
+        put(&Record::ControlNamespace(name.to_string()))?;
+    }
     if let Some(record) = &state.group_key {
         put(&Record::GroupKey((**record).clone()))?;
     }
@@ -341,6 +345,7 @@ impl Reader {
             Record::SyncTotal(total) => state.sync_counters.total = total,
             Record::Fleet(record) => state.fleet.load(*record),
             Record::AirGap(uid, record) => state.air_gaps.insert_mut(uid, Arc::new(*record)),
+            Record::ControlNamespace(name) => state.control_namespace = Some(name.into()),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());

@@ -4,6 +4,7 @@
 
 mod assigned;
 mod clocks;
+mod control_namespace;
 mod disconnection;
 mod failures;
 mod hubs;
@@ -306,6 +307,8 @@ pub struct Meta {
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub(crate) meta: Meta,
+    /// The control namespace if it is not the default, from state version 7.
+    pub(crate) control_namespace: Option<Arc<str>>,
     pub(crate) objects: Map<ObjectKey, ObjectRecord>,
     /// Cluster records, by the UID of the Cluster object.
     pub(crate) clusters: Map<String, ClusterRecord>,

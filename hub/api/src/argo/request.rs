@@ -41,6 +41,7 @@ pub(super) struct ArgoRequest<'a> {
     pub(super) headers: HeaderMap,
     authorization: Option<HeaderValue>,
     identity: OnceCell<Identity>,
+    control_namespace: String,
     extensions: Extensions,
     /// The query parameters.
     pub(super) parameters: Vec<(String, String)>,
@@ -55,7 +56,13 @@ impl<'a> ArgoRequest<'a> {
         let authorization = parts.headers.get(header::AUTHORIZATION).cloned().or_else(|| cookie(&parts.headers));
         let Parts { method, headers, extensions, .. } = parts;
         let (identity, warnings) = (OnceCell::new(), Mutex::default());
-        Ok(Self { api, method, headers, authorization, identity, extensions, parameters: query.0, warnings })
+        let control_namespace = api.context.replica.state().control_namespace().to_owned();
+        let parameters = query.0;
+        Ok(Self { api, method, headers, authorization, identity, control_namespace, extensions, parameters, warnings })
+    }
+
+    pub(super) fn control_namespace(&self) -> &str {
+        &self.control_namespace
     }
 
     /// Records a warning for the response.
@@ -90,7 +97,12 @@ impl<'a> ArgoRequest<'a> {
 
     /// Returns the Application's namespace from the `appNamespace` parameter. The default is the control namespace.
     pub(super) fn namespace(&self) -> &str {
-        or_control(self.query("appNamespace"))
+        self.or_control(self.query("appNamespace"))
+    }
+
+    /// Returns `namespace`, or the control namespace if it is empty.
+    pub(super) fn or_control<'n>(&'n self, namespace: &'n str) -> &'n str {
+        if namespace.is_empty() { self.control_namespace() } else { namespace }
     }
 
     /// Authenticates the caller and caches the identity. A failure counts toward the rate limit for invalid

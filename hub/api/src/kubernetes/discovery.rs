@@ -44,12 +44,12 @@ const GROUPS: [(&str, &str); 5] = [
     ("cluster.open-cluster-management.io", "v1beta1"),
 ];
 
-pub(crate) fn version() -> Value {
+pub(crate) fn version(control_namespace: &str) -> Value {
     json!({
         "major": KUBERNETES_MAJOR, "minor": KUBERNETES_MINOR,
         "gitVersion": format!("v{KUBERNETES_MAJOR}.{KUBERNETES_MINOR}.0+windlass.{}", env!("CARGO_PKG_VERSION")),
         "gitCommit": "", "gitTreeState": "", "buildDate": "1970-01-01T00:00:00Z",
-        "goVersion": "", "compiler": "rustc",
+        "goVersion": "", "compiler": "rustc", "controlNamespace": control_namespace,
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     })
 }

@@ -141,7 +141,10 @@ impl ApiServer {
             PublicRoute::Webhook => self.webhook(parts, body).await,
             PublicRoute::Badge => self.badge(&parts.uri).await,
             PublicRoute::SignIn(route) => Box::pin(self.sign_in(route, parts, body)).await,
-            PublicRoute::Version => Ok(response::json(StatusCode::OK, &discovery::version())),
+            PublicRoute::Version => {
+                let version = discovery::version(self.context.replica.state().control_namespace());
+                Ok(response::json(StatusCode::OK, &version))
+            }
             PublicRoute::Ready => Ok(match self.not_ready_reason() {
                 Some(reason) => response::plain(StatusCode::SERVICE_UNAVAILABLE, reason),
                 None => response::plain(StatusCode::OK, "ok"),

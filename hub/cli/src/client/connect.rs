@@ -76,6 +76,7 @@ pub(super) async fn client_from_entries(
         group: Arc::new(Mutex::new(group)),
         members: Arc::new(ReportedMembers::new(cache)),
         namespace: namespace.to_owned(),
+        control_namespace: Arc::default(),
         timeout: Duration::from_secs(timeout_seconds.max(1)),
         is_strict: false,
     })

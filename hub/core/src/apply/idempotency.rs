@@ -33,6 +33,7 @@ impl State {
             Command::Bootstrap { .. }
             | Command::Tick { .. }
             | Command::RaiseVersion { .. }
+            | Command::SetControlNamespace { .. }
             | Command::AddToken { .. }
             | Command::RedeemToken { .. }
             | Command::Fleet { .. }

@@ -1,6 +1,6 @@
 //! Applies the first log entry of a hub cluster, which creates the built-in namespaces and the default project.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_protocol::{
     ids::Epoch,
     resource::{AppProjectSpec, CONTROL_NAMESPACE, Kind},
@@ -28,21 +28,7 @@ impl Transaction {
         cluster_id.clone_into(&mut self.state.meta.cluster_id);
         trust_domain.clone_into(&mut self.state.meta.trust_domain);
         self.state.meta.epoch = Epoch(1);
-        let namespace = |name: &str| {
-            let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
-            (ObjectKey::new(Kind::Namespace, "", name), body)
-        };
-        let project = json!({
-            "apiVersion": "argoproj.io/v1alpha1",
-            "kind": "AppProject",
-            "metadata": {"name": "default", "namespace": CONTROL_NAMESPACE},
-            "spec": AppProjectSpec::allow_all(),
-        });
-        let objects = [
-            namespace("default"),
-            namespace(CONTROL_NAMESPACE),
-            (ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, "default"), project),
-        ];
+        let objects = [namespace("default"), namespace(CONTROL_NAMESPACE), default_project(CONTROL_NAMESPACE)];
         let (given, needed) = (uids.len(), objects.len());
         if given < needed {
             return Err(Rejection::Invalid(format!("bootstrap needs {needed} uids, not {given}")));
@@ -52,4 +38,40 @@ impl Transaction {
         }
         Ok(())
     }
+
+    /// Moves the project `default` to a new control namespace, and removes the previous one.
+    pub(in crate::apply) fn set_control_namespace(&mut self, name: &str, uids: &[String; 2]) -> Result<(), Rejection> {
+        let previous = [default_project(CONTROL_NAMESPACE).0, namespace(CONTROL_NAMESPACE).0];
+        let (kept, _) = namespace("default");
+        if self.state.all_objects().any(|(key, _)| *key != kept && !previous.contains(key)) {
+            return Err(Rejection::Precondition(
+                "the control namespace can be chosen only when the hub cluster is created".to_owned(),
+            ));
+        }
+        for key in &previous {
+            self.remove(key);
+        }
+        self.state.control_namespace = Some(name.into());
+        for ((key, body), uid) in [namespace(name), default_project(name)].into_iter().zip(uids) {
+            if key != kept {
+                self.write(&Write::Create { key, uid: uid.clone(), body: body.to_string(), sealed: None })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn namespace(name: &str) -> (ObjectKey, Value) {
+    let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+    (ObjectKey::new(Kind::Namespace, "", name), body)
+}
+
+fn default_project(namespace: &str) -> (ObjectKey, Value) {
+    let project = json!({
+        "apiVersion": "argoproj.io/v1alpha1",
+        "kind": "AppProject",
+        "metadata": {"name": "default", "namespace": namespace},
+        "spec": AppProjectSpec::allow_all(),
+    });
+    (ObjectKey::new(Kind::AppProject, namespace, "default"), project)
 }
