@@ -58,6 +58,9 @@ pub enum DuplicateKeys {
     /// Duplicates are merged in `argoproj.io` documents, where users often repeat `syncPolicy` and intend both. They
     /// are an error in other documents.
     MergeInArgo,
+    /// Like `MergeInArgo`, but duplicates of `metadata.annotations` and of its keys are accepted as in Kustomize. Across
+    /// the mappings the first value of a key is used, and within one mapping the last.
+    LikeKustomize,
 }
 
 /// Resource limits for parsing one YAML input. An error names the limit that was exceeded.

@@ -5,6 +5,7 @@
 //! instead of reimplementing them.
 //!
 //! - `repository`: the parsed files and their `windlass:ignore` comments
+//! - `patches`: the files that Kustomize uses as patches or completes with patches
 //! - `fleet`: the repository's Applications and their rendered manifests
 //! - `policies`: how many Applications a bad commit can reach under each RolloutPolicy
 //! - `rules`: one module per topic; [`rules`] lists every [`Rule`]
@@ -17,6 +18,7 @@ mod edit;
 mod finding;
 mod fix;
 mod fleet;
+mod patches;
 mod policies;
 mod repository;
 mod rules;

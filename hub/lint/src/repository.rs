@@ -7,7 +7,7 @@ use windlass_protocol::{
 };
 use windlass_render::{EntryKind, Tree};
 
-use crate::Limits;
+use crate::{Limits, patches::KustomizeUse};
 
 /// Directories that are skipped because they contain no manifests.
 const SKIPPED_DIRECTORIES: [&str; 2] = [".git", "node_modules"];
@@ -22,6 +22,7 @@ const IGNORE_FILE_COMMENT: &str = "windlass:ignore-file";
 pub(crate) struct Repository<'t> {
     pub(crate) tree: &'t dyn Tree,
     pub(crate) files: Vec<File>,
+    pub(crate) kustomize: KustomizeUse,
 }
 
 /// A parsed YAML or JSON file.
@@ -108,7 +109,7 @@ impl<'t> Repository<'t> {
         let charts: Vec<String> =
             files.iter().filter_map(|file| file.path.strip_suffix("Chart.yaml")).map(str::to_owned).collect();
         files.retain(|file| !charts.iter().any(|chart| file.path.starts_with(&format!("{chart}templates/"))));
-        Self { tree, files }
+        Self { tree, kustomize: KustomizeUse::of(&files), files }
     }
 
     pub(crate) fn file(&self, path: &str) -> Option<&File> {
@@ -121,9 +122,12 @@ impl<'t> Repository<'t> {
         self.files.iter().filter(|file| !file.skipped).flat_map(File::documents)
     }
 
-    /// Returns the documents with the given API group and kind.
+    /// Returns the documents with the given API group and kind. A patch is omitted unless its kind is in the core group,
+    /// in which each key is a setting of its own.
     pub(crate) fn of_kind(&self, group: &str, kind: &str) -> impl Iterator<Item = Document<'_>> {
-        self.documents().filter(move |document| document.is_kind(group, kind))
+        self.documents().filter(move |document| {
+            document.is_kind(group, kind) && (group.is_empty() || !self.kustomize.is_patch(&document.file.path))
+        })
     }
 }
 

@@ -59,12 +59,12 @@ pub(crate) fn check(
     findings: &mut Findings,
 ) {
     yaml::check(repository, findings);
-    schema::check(repository, findings);
+    schema::check(repository, limits, findings);
     application::check(repository, fleet, findings);
     sync::check(repository, fleet, findings);
     settings::check(repository, fleet, findings);
     sets::check(repository, fleet, findings);
-    project::check(fleet, findings);
+    project::check(repository, fleet, findings);
     kustomize::check(repository, fleet, limits, notes, findings);
     workloads::check(repository, fleet, findings);
     ignore::check(repository, fleet, findings);

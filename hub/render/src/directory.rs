@@ -257,7 +257,20 @@ fn parse(file: &str, content: &[u8]) -> Result<Vec<ValueDocument>, Problem> {
         limits: yaml::Limits { bytes: usize::MAX, ..yaml::Limits::default() },
         ..yaml::Options::default()
     };
-    yaml::values(content, &options).map_err(|error| Problem::from_yaml(file, &error))
+    let read = |duplicates| yaml::values(content, &yaml::Options { duplicates, ..options });
+    let documents = match read(options.duplicates) {
+        // Argo CD uses the last value. The `argoproj.io` objects of the same file are still merged.
+        Err(yaml::Error { kind: yaml::ErrorKind::DuplicateKey { .. }, .. }) => {
+            read(DuplicateKeys::Merge).and_then(|merged| {
+                let is_argo =
+                    |value: &Value| windlass_protocol::json::text(value, &["apiVersion"]).starts_with("argoproj.io/");
+                let pairs = merged.into_iter().zip(read(DuplicateKeys::LastWins)?);
+                Ok(pairs.map(|(merged, last)| if is_argo(&merged.value) { merged } else { last }).collect())
+            })
+        }
+        other => other,
+    };
+    documents.map_err(|error| Problem::from_yaml(file, &error))
 }
 
 fn text_of<'a>(map: &'a Map<String, Value>, name: &str) -> &'a str {

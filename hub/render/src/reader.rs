@@ -220,7 +220,7 @@ impl<'t> Reader<'t> {
 pub(crate) fn parse(name: &str, content: &[u8], warnings: &mut Vec<String>) -> Result<Vec<Node>, Problem> {
     let options = yaml::Options {
         dialect: Dialect::Kyaml,
-        duplicates: DuplicateKeys::MergeInArgo,
+        duplicates: DuplicateKeys::LikeKustomize,
         limits: yaml::Limits { bytes: usize::MAX, ..yaml::Limits::default() },
     };
     let content = text(name, content)?;

@@ -441,11 +441,6 @@ fn errors_name_the_file_and_line() {
     check(problem(&[("a/b", "")], at("nowhere")), ProblemKind::NotFound, &["nowhere", "does not exist"]);
     check(problem(&[("a/b", "")], at("a/b")), ProblemKind::NotFound, &["a/b", "not a directory"]);
     check(
-        app(&[("app/a.yaml", "kind: X\napiVersion: v1\nmetadata:\n  name: a\n  name: b\n")]),
-        ProblemKind::Syntax,
-        &["app/a.yaml:5", "mapping key \"name\" already defined at line 4"],
-    );
-    check(
         app(&[(
             "app/a.yaml",
             "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n---\napiVersion: v1\nmetadata: {name: b}\n",

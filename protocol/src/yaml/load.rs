@@ -76,6 +76,9 @@ pub(super) struct Duplicate {
     pub(super) at: Position,
 }
 
+/// The path of the only mapping that Kustomize accepts with duplicates.
+const ANNOTATIONS: [&str; 2] = ["metadata", "annotations"];
+
 struct Loader<'o> {
     options: &'o Options,
     stack: Vec<Open>,
@@ -269,7 +272,7 @@ impl<'o> Loader<'o> {
         let mergeable = match self.options.duplicates {
             DuplicateKeys::Error => false,
             DuplicateKeys::Merge | DuplicateKeys::LastWins => true,
-            DuplicateKeys::MergeInArgo => {
+            DuplicateKeys::MergeInArgo | DuplicateKeys::LikeKustomize => {
                 node.get("apiVersion").is_some_and(|version| version.text().starts_with("argoproj.io/"))
             }
         };
@@ -281,7 +284,10 @@ impl<'o> Loader<'o> {
             }
             let outcome = match self.options.duplicates {
                 DuplicateKeys::LastWins => "the last value is used",
-                DuplicateKeys::Error | DuplicateKeys::Merge | DuplicateKeys::MergeInArgo => "the values are merged",
+                DuplicateKeys::Error
+                | DuplicateKeys::Merge
+                | DuplicateKeys::MergeInArgo
+                | DuplicateKeys::LikeKustomize => "the values are merged",
             };
             let message = format!("mapping key \"{key}\" already defined at line {first_line}; {outcome}");
             warnings.push(Warning { line: at.line, message });
@@ -306,6 +312,12 @@ impl<'o> Loader<'o> {
         for (key, value) in entries {
             let known = index.get(&key.text).and_then(|at| result.get_mut(*at));
             if let Some((first, existing)) = known {
+                if self.is_in_kustomize_annotations(&key.text) {
+                    let message = format!("mapping key \"{}\" already defined at line {}", key.text, first.line);
+                    self.replaced.push(Warning { line: key.line, message });
+                    join_annotations(existing, value);
+                    continue;
+                }
                 let at = Position { line: key.line, column: 1 };
                 self.duplicates.push(Duplicate { key: key.text, first_line: first.line, at });
                 if self.options.duplicates == DuplicateKeys::LastWins {
@@ -319,6 +331,23 @@ impl<'o> Loader<'o> {
             }
         }
         result
+    }
+
+    /// Returns whether Kustomize's rule for annotations applies to `key` of the mapping that has just been closed.
+    fn is_in_kustomize_annotations(&self, key: &str) -> bool {
+        let parents = self.stack.iter().map(|open| match &open.content {
+            Content::Mapping { key: Some(parent), .. } => parent.text.as_str(),
+            Content::Mapping { .. } | Content::Sequence(_) => "",
+        });
+        let is_argo = self.stack.first().is_some_and(|root| match &root.content {
+            Content::Mapping { entries, .. } => {
+                entries.iter().any(|(key, value)| key.text == "apiVersion" && value.text().starts_with("argoproj.io/"))
+            }
+            Content::Sequence(_) => false,
+        });
+        self.options.duplicates == DuplicateKeys::LikeKustomize
+            && !is_argo
+            && (parents.clone().eq(ANNOTATIONS) || parents.chain([key]).eq(ANNOTATIONS))
     }
 
     fn scalar(&self, text: String, style: ScalarStyle, tag: Option<&str>, at: Position) -> Result<Scalar, Error> {
@@ -376,6 +405,18 @@ fn tag_name(tag: &granit_parser::Tag) -> String {
             ("tag:yaml.org,2002:", suffix) => format!("!!{suffix}"),
             (handle, suffix) => format!("{handle}{suffix}"),
         },
+    }
+}
+
+/// Combines two values of `metadata.annotations`, or of one annotation, as Kustomize does.
+fn join_annotations(existing: &mut Node, later: Node) {
+    let is_mapping = matches!(existing, Node::Mapping(_));
+    if is_mapping && later.is_null() {
+        return;
+    }
+    let first = std::mem::replace(existing, later);
+    if is_mapping {
+        merge::deep_merge(existing, first);
     }
 }
 

@@ -39,9 +39,9 @@ static NAMESPACE_OVERRIDE: Rule = Rule::new(
 );
 static MISSING_PATH: Rule = Rule::new(
     "application/missing-path",
-    Severity::Warning,
+    Severity::Error,
     "An Application's source path does not exist in this repository. Lint assumes that a `repoURL` refers to this \
-     repository if most source paths with that URL exist here.",
+     repository if most source paths with that URL exist here. It is a warning for a revision other than the default branch.",
 );
 static NO_FINALIZER: Rule = Rule::new(
     "application/no-finalizer",
@@ -182,7 +182,10 @@ fn missing_paths(fleet: &Fleet<'_>, findings: &mut Findings) {
             let place = application.at_source_field(&field, &["path"]).place();
             let message =
                 format!("{}: source path '{}' does not exist in this repository", application.title(), source.path);
-            let finding = Finding::new(&MISSING_PATH, application.document.file, place, message);
+            // Another revision than the default branch may have the directory.
+            let is_default = matches!(source.target_revision.as_str(), "" | "HEAD" | "main" | "master");
+            let severity = if is_default { Severity::Error } else { Severity::Warning };
+            let finding = Finding::new(&MISSING_PATH, application.document.file, place, message).severity(severity);
             findings.push_for(
                 application,
                 finding.help("correct `path`, or ignore this finding if the directory is on another branch"),

@@ -328,7 +328,7 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
     });
     let field = problem.field.as_deref().map(|field| format!("{field}: ")).unwrap_or_default();
     let (rule, severity, says) = match problem.kind {
-        ProblemKind::Unsupported => (&FAILS, Severity::Warning, "Windlass does not support this source"),
+        ProblemKind::Unsupported => (&FAILS, Severity::Error, "Windlass does not support this source"),
         ProblemKind::UnresolvedSecret => {
             (&super::secrets::UNRESOLVED, Severity::Error, "Windlass refuses to deploy this source")
         }

@@ -15,7 +15,7 @@ use crate::{
     edit,
     finding::{Finding, Findings, Rule, Severity},
     fleet::{Application, Fleet, Project},
-    repository::YamlEntry,
+    repository::{Repository, YamlEntry},
 };
 
 static UNKNOWN: Rule = Rule::new(
@@ -62,13 +62,20 @@ static NO_EFFECT: Rule = Rule::new(
 pub(super) static RULES: &[&Rule] =
     &[&UNKNOWN, &SOURCE, &DESTINATION, &KIND, &ROLE_POLICY, &REDUNDANT_POLICY, &NO_EFFECT];
 
-pub(super) fn check(fleet: &Fleet<'_>, findings: &mut Findings) {
+pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
+    let is_complete = |application: &&Application<'_>| {
+        let document = application.document;
+        !repository.kustomize.is_partial(&document.file.path, document.text(&["kind"]))
+    };
+    for application in fleet.applications.iter().filter(is_complete) {
+        undeployable(application, findings);
+    }
     let allow_all = AppProjectSpec::allow_all();
     // If the repository defines no projects, assume that they are managed elsewhere.
     if fleet.projects.is_empty() {
-        // The constraints between multiple sources apply in every project, so still check those.
+        // The constraints on sources apply in every project, so still check those.
         let anywhere = AppProjectSpec { source_namespaces: vec!["*".to_owned()], ..allow_all };
-        for application in fleet.applications.iter().filter(|application| application.spec.sources.len() > 1) {
+        for application in fleet.applications.iter().filter(|it| it.spec.sources.len() > 1 || is_complete(it)) {
             denials(application, application.spec.project_name(), Some(&anywhere), None, findings);
         }
     } else {
@@ -85,6 +92,22 @@ pub(super) fn check(fleet: &Fleet<'_>, findings: &mut Findings) {
     for (name, project) in &fleet.projects {
         roles(name, project, findings);
         no_effect(project, findings);
+    }
+}
+
+/// Reports a destination or a source that the hub refuses in every project.
+fn undeployable(application: &Application<'_>, findings: &mut Findings) {
+    let mut report = |rule: &'static Rule, field: &str, problem: &str| {
+        let (place, message) =
+            (application.at(&["spec", field]).place(), format!("{}: {problem}", application.title()));
+        findings.push_for(application, Finding::new(rule, application.document.file, place, message));
+    };
+    let destination = &application.spec.destination;
+    if destination.server.is_empty() == destination.name.is_empty() {
+        report(&DESTINATION, "destination", "the destination must have either `server` or `name`");
+    }
+    if application.spec.source_hydrator.is_some() && application.spec.all_sources().is_empty() {
+        report(&SOURCE, "sourceHydrator", "Windlass has no source hydrator, so `source` or `sources` is required");
     }
 }
 

@@ -3,14 +3,17 @@
 use windlass_hub_core::{
     ObjectKey,
     gating::Policy,
+    settings::kind_of,
     validate::{Scope, prune, validate},
     wording,
 };
-use windlass_protocol::{resource::Kind, schema::prune::suggest_field};
+use windlass_protocol::{manifest, resource::Kind, schema::prune::suggest_field};
+use windlass_render::{KustomizeFlags, kustomize_build};
 
 use crate::{
+    Limits,
     finding::{Finding, Findings, Rule, Severity},
-    repository::{Document, Repository},
+    repository::{Document, Repository, is_kustomization, parent},
 };
 
 static UNKNOWN_FIELD: Rule = Rule::new(
@@ -32,24 +35,53 @@ static BLOCKING_POLICY: Rule = Rule::new(
 );
 pub(super) static RULES: &[&Rule] = &[&UNKNOWN_FIELD, &INVALID, &BLOCKING_POLICY];
 
-pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
+pub(super) fn check(repository: &Repository<'_>, limits: &Limits, findings: &mut Findings) {
+    let mut has_partial = false;
     for document in repository.documents() {
         let kind = Kind::of(document.text(&["apiVersion"]), document.text(&["kind"]));
         // Skip ConfigMaps and Secrets: most are meant for managed clusters, and their names may still be templates.
         if let Some(kind) = kind.filter(|kind| !kind.info().group.is_empty()) {
-            object(document, kind, findings);
+            let is_partial = repository.kustomize.is_partial(&document.file.path, kind.info().name);
+            has_partial |= is_partial;
+            object(document, kind, is_partial, findings);
+        }
+    }
+    if has_partial {
+        built_objects(repository, limits, findings);
+    }
+}
+
+/// Validates the objects that the outermost kustomizations build, in place of their patches and bases.
+fn built_objects(repository: &Repository<'_>, limits: &Limits, findings: &mut Findings) {
+    let is_outermost = |path: &str| is_kustomization(path) && !repository.kustomize.is_included(parent(path));
+    let (flags, render_limits) = (KustomizeFlags::default(), windlass_render::Limits::default());
+    for document in repository.documents().filter(|document| is_outermost(&document.file.path)).take(limits.probes) {
+        let built = kustomize_build(repository.tree, parent(&document.file.path), &flags, &render_limits);
+        for object in built.map(|built| built.manifests).unwrap_or_default() {
+            let Some(kind) = kind_of(&object).filter(|kind| !kind.info().group.is_empty()) else { continue };
+            let name = manifest::name(&object);
+            let key = ObjectKey::new(kind, manifest::namespace(&object), name);
+            for error in validate(&key, Scope::Main, &object).err().unwrap_or_default() {
+                let (kind, problem) = (kind.info().name, wording::translate(&error.message));
+                let message = format!("the built {kind} '{name}' is invalid: `{}`: {problem}", error.path);
+                findings.push(Finding::new(&INVALID, document.file, document.at(&[]).place(), message));
+            }
         }
     }
 }
 
-fn object(document: Document<'_>, kind: Kind, findings: &mut Findings) {
+fn object(document: Document<'_>, kind: Kind, is_partial: bool, findings: &mut Findings) {
     let mut value = document.value.clone();
     let unknown = prune(kind, Scope::Main, &mut value);
-    for field in &unknown {
+    // A patch can have directives such as `$patch`.
+    for field in unknown.iter().filter(|field| !(is_partial && field.contains('$'))) {
         let name = field.rsplit(['.', ']']).next().unwrap_or(field);
         let message = format!("{} has no field `{field}`", kind.info().name);
         let finding = Finding::new(&UNKNOWN_FIELD, document.file, document.at_field(field).place(), message);
         findings.push(finding.help(where_it_belongs(kind, field, name)));
+    }
+    if is_partial {
+        return;
     }
     let key = ObjectKey::new(kind, document.text(&["metadata", "namespace"]), document.name());
     let errors = validate(&key, Scope::Main, &value).err().unwrap_or_default();

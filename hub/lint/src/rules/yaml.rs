@@ -18,7 +18,7 @@ static DUPLICATE_KEY: Rule = Rule::new(
     "yaml/duplicate-key",
     Severity::Error,
     "A mapping has a duplicate key. kubectl and Argo CD silently keep only the last value, and Kustomize rejects \
-     the file. Windlass merges the values in argoproj.io resources and rejects duplicates elsewhere.",
+     most duplicates. Windlass does the same, but merges the values in argoproj.io resources.",
 );
 pub(super) static RULES: &[&Rule] = &[&SYNTAX, &DUPLICATE_KEY];
 

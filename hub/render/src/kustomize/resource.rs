@@ -147,15 +147,21 @@ impl Resource {
         Ok(())
     }
 
-    /// Creates an empty `metadata.annotations` if Kustomize would have one for its build state, so that patches find
-    /// the field.
-    pub(super) fn ensure_annotations(&mut self) -> Result<(), Problem> {
-        let has_state = !self.history.previous.is_empty()
+    /// Returns whether Kustomize would store build state in the resource's annotations.
+    pub(super) fn has_build_state(&self) -> bool {
+        !self.history.previous.is_empty()
             || self.behavior != Behavior::Read
             || self.needs_hash
             || self.of_chart
-            || self.origin.is_some();
-        if has_state && self.node.get("metadata").is_some_and(|metadata| metadata.get("annotations").is_none()) {
+            || self.origin.is_some()
+    }
+
+    /// Creates an empty `metadata.annotations` if Kustomize would have one for its build state, so that patches find
+    /// the field.
+    pub(super) fn ensure_annotations(&mut self) -> Result<(), Problem> {
+        if self.has_build_state()
+            && self.node.get("metadata").is_some_and(|metadata| metadata.get("annotations").is_none())
+        {
             let metadata = fields::child_mapping(&mut self.node, "metadata")?;
             fields::child_mapping(metadata, "annotations")?;
         }

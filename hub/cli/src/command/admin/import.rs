@@ -86,7 +86,10 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         return Err(Failure::new("the file contains no objects to import").into());
     }
     let is_argo_cd = installation.is_argo_cd();
-    let namespace = client.namespace().to_owned();
+    let namespace = match &global.namespace {
+        None if is_argo_cd => client.control_namespace().await?.to_owned(),
+        _ => client.namespace().to_owned(),
+    };
     let mut importer = Importer {
         client: &client,
         options,

@@ -3,7 +3,7 @@
 //! As in kustomize, an HTTP URL is first tried as a file. Anything else is cloned with the `git` binary, which uses the
 //! user's keys, credentials and proxies.
 
-use std::{process::Stdio, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, process::Stdio, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use http::{Request, StatusCode, Uri, header};
@@ -11,15 +11,18 @@ use http_body_util::{BodyExt as _, Limited};
 use kube::client::Body;
 use tempfile::TempDir;
 use tokio::process::Command;
-use windlass_render::{GitDirectory, Limits, MountedTree, RenderError, Tree, is_web_address};
+use windlass_render::{ChartOrigin, GitDirectory, Limits, MountedTree, RenderError, Tree, is_web_address};
 
 use super::{Disk, refused};
 
 /// The timeout for downloading one file.
 const FILE_TIME: Duration = Duration::from_secs(30);
 const REDIRECTS_MAX: usize = 5;
+/// The maximum number of `file://` chart dependencies in one rendering.
+const LOCAL_CHARTS_MAX: usize = 256;
 
-/// Runs `render`, fetching the remote resources that it reports as missing and retrying until none is missing.
+/// Runs `render`, fetching the remote resources that it reports as missing and retrying until none is missing. A
+/// chart dependency in the same tree is added as a hub adds it.
 ///
 /// `Limits::remotes` limits the number of remote resources.
 pub(crate) async fn with_remotes<T>(
@@ -29,13 +32,24 @@ pub(crate) async fn with_remotes<T>(
     let mut mounted = MountedTree::new(tree);
     // The temporary clones are deleted when this function returns.
     let mut clones = Vec::new();
+    let mut copied = BTreeSet::new();
     loop {
         let error = match render(&mounted) {
             Ok(rendered) => return Ok(rendered),
             Err(error) => error,
         };
         let missing = error.remotes();
-        if missing.is_empty() {
+        let copied_before = copied.len();
+        for chart in error.dependencies() {
+            let place = format!("{}/{}", chart.directory, chart.name).trim_start_matches('/').to_owned();
+            if let ChartOrigin::Directory(source) = &chart.from
+                && copied.len() < LOCAL_CHARTS_MAX
+                && copied.insert(place.clone())
+            {
+                mounted.insert_copy(&place, source);
+            }
+        }
+        if missing.is_empty() && copied.len() == copied_before {
             return Err(refused(&error).into());
         }
         for url in missing {

@@ -151,6 +151,12 @@ fn apply_json(
     let mut value = std::mem::replace(&mut resource.node, Node::null())
         .into_value(Dialect::Kyaml)
         .map_err(|error| Problem::object(error.kind.to_string()).at_line(error.line))?;
+    if let Some(annotations) = value.pointer_mut("/metadata/annotations")
+        && annotations.is_null()
+        && resource.has_build_state()
+    {
+        *annotations = serde_json::json!({});
+    }
     patch.apply(&mut value, reader)?;
     if !value.is_object() {
         return Err(Problem::patch("after the patch, the resource is no longer a YAML mapping"));

@@ -19,4 +19,4 @@ metadata:
   labels: {argocd.argoproj.io/secret-type: cluster}
 stringData:
   server: https://east.example.com
-  namespaces: shop
+  shard: "2"
