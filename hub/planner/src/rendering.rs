@@ -211,7 +211,10 @@ impl Renderer {
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
         loop {
             match self.attempt(application, parts.clone(), &revision).await {
-                Ok(rendering) => return Ok(rendering),
+                Ok(mut rendering) => {
+                    rendering.observed.warnings.extend(opened.iter().filter_map(|opened| opened.warning.clone()));
+                    return Ok(rendering);
+                }
                 Err(AttemptError::Problems(problems)) => return Err(problems.into()),
                 Err(AttemptError::Hub(problem)) => {
                     return Err(NotRendered { problems: vec![problem], is_transient: true });

@@ -10,9 +10,11 @@
 mod archive;
 mod artifact;
 mod index;
+mod manifests;
 mod registry;
 mod source;
 mod store;
+mod throttle;
 mod transfer;
 
 use std::{
@@ -27,8 +29,10 @@ use tokio::time::Instant;
 use self::{
     archive::ChartTree,
     index::ChartVersion,
+    manifests::ManifestCache,
     source::ChartClient,
     store::{ArchiveCache, ArchiveKey},
+    throttle::Throttle,
     transfer::Transfer,
 };
 use super::{Chart, CommitId, SourceConfig, SourceError};
@@ -51,6 +55,10 @@ pub(super) struct Charts {
     /// The cached indexes by repository and credentials, each with the time of its last use.
     indexes: Mutex<BTreeMap<(String, Fingerprint), (Instant, SharedIndex)>>,
     known: Mutex<BTreeMap<VersionKey, CachedVersion>>,
+    manifests: ManifestCache,
+    throttle: Throttle,
+    /// Whether a chart was found at its `oci://` URL itself rather than below it. The key's version is empty.
+    is_at_url: Mutex<BTreeMap<VersionKey, bool>>,
 }
 
 /// A cached `index.yaml` that pollers share. It is `None` until the first download.
@@ -80,7 +88,14 @@ struct CachedIndex {
 
 impl Charts {
     pub(super) fn new(config: &SourceConfig) -> Self {
-        Self { store: ArchiveCache::new(config), indexes: Mutex::default(), known: Mutex::default() }
+        Self {
+            store: ArchiveCache::new(config),
+            indexes: Mutex::default(),
+            known: Mutex::default(),
+            manifests: ManifestCache::default(),
+            throttle: Throttle::default(),
+            is_at_url: Mutex::default(),
+        }
     }
 
     fn index(&self, remote: &Remote) -> SharedIndex {
@@ -95,6 +110,18 @@ impl Charts {
 
     fn cached_version(&self, version: &VersionKey) -> Option<CachedVersion> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).get(version).cloned()
+    }
+
+    fn is_at_url(&self, chart: &VersionKey) -> Option<bool> {
+        self.is_at_url.lock().unwrap_or_else(PoisonError::into_inner).get(chart).copied()
+    }
+
+    fn remember_place(&self, chart: VersionKey, is_at_url: bool) {
+        let mut all = self.is_at_url.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() >= CACHED_VERSIONS_MAX {
+            all.pop_first();
+        }
+        all.insert(chart, is_at_url);
     }
 
     fn remember(&self, version: VersionKey, known: CachedVersion) {
@@ -192,6 +219,18 @@ impl Backend {
         self.open_chart(remote, &found).await.map(|_| found)
     }
 
+    /// Returns a warning if `index.yaml` lists another digest for a chart version than its archive has.
+    pub(super) fn chart_warning(&self, remote: &Remote, chart: &Chart, version: &CommitId) -> Option<String> {
+        let known = self.charts().cached_version(&version_key(remote, chart, version.as_str()))?;
+        let actual = version.archive().filter(|archive| *archive == known.archive)?.digest();
+        let listed = known.release.digest.filter(|listed| *listed != actual)?;
+        Some(format!(
+            "the archive of chart {} {version} has the digest sha256:{actual}, but index.yaml of {} lists \
+             sha256:{listed}; the archive is used anyway, as by Helm: ask the publisher to regenerate the index",
+            chart.name, remote.label
+        ))
+    }
+
     /// Checks that a Helm repository is reachable and accepts the credentials.
     pub(super) async fn check_charts(&self, remote: &Remote, chart: &Chart) -> Result<(), SourceError> {
         let source = self.source(remote, chart)?;
@@ -211,6 +250,8 @@ impl Backend {
             config: self.config(),
             own,
             others: self.client().get(&remote.access.for_others(), label)?,
+            throttle: &self.charts().throttle,
+            fingerprint: remote.fingerprint(),
         };
         Ok(ChartClient { backend: self, remote, chart, base_url: place, transfer })
     }

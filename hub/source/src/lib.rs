@@ -32,7 +32,9 @@ mod remote;
 pub mod webhook;
 
 pub use self::credentials::access::{Access, Installation};
-pub use self::credentials::repository::{Chart, Credentials, Origin, Repository, Scope, TlsOptions, normalize_url};
+pub use self::credentials::repository::{
+    Chart, Credentials, Origin, Repository, Scope, TlsOptions, normalize_url, with_ssh_colon,
+};
 pub use self::git::authorship::Authorship;
 pub use self::git::checkout::Checkouts;
 pub use self::git::reference::CommitId;

@@ -132,6 +132,14 @@ impl Sources {
         self.backend.has(&remote, &commit).await.then_some(commit)
     }
 
+    /// Returns a problem of a resolved revision that does not prevent its use.
+    #[must_use]
+    pub fn warning(&self, repository: &Repository, commit: &CommitId) -> Option<String> {
+        repository.chart.as_ref()?;
+        let remote = self.backend.admit(repository).ok()?;
+        self.backend.chart_warning(&remote, remote.chart.as_ref()?, commit)
+    }
+
     /// Converts the revision string of a rendered bundle back to a [`CommitId`]. Contacts the repository only for a
     /// chart version or digest that is not cached.
     pub async fn resolve_pinned(&self, repository: &Repository, revision: &str) -> Result<CommitId, SourceError> {

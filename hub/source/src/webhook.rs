@@ -288,7 +288,7 @@ mod tests {
             let Ok(Event::Push(hint)) = event else { panic!("a push, not {event:?}") };
             assert_eq!(hint.reference, "refs/heads/main");
             let names: Vec<String> = hint.urls.iter().map(|url| normalize_url(url)).collect();
-            assert_eq!(names, vec!["github.com/Codertocat/Hello-World"; 3]);
+            assert_eq!(names, vec!["github.com/codertocat/hello-world"; 3]);
         }
     }
 

@@ -20,7 +20,9 @@ use windlass_protocol::{
     json,
     resource::{ApplicationSource, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
 };
-use windlass_source::{Access, Chart, Credentials, Installation, Origin, Repository, Scope, TlsOptions};
+use windlass_source::{
+    Access, Chart, Credentials, Installation, Origin, Repository, Scope, TlsOptions, with_ssh_colon,
+};
 
 use self::{credential_url::CredentialUrl, trusted::RepositoryTrust};
 use crate::sealing::Sealer;
@@ -100,6 +102,22 @@ impl Repositories {
         repository.within(origin.scope.clone())
     }
 
+    /// Returns the repository of a chart that another chart or a kustomization refers to. As in Argo CD, a registered
+    /// OCI repository also serves the dependencies below its URL, after any credential template.
+    #[must_use]
+    pub fn dependency(&self, url: &str, name: &str, rules: &SourceRules) -> Repository {
+        let is_oci = |entry: &&Arc<RepositorySecret>| entry.charts.as_ref().is_some_and(|chart| chart.is_oci);
+        let mut registries: Vec<_> = self.exact.iter().filter(is_oci).filter(|_| url.starts_with("oci://")).collect();
+        registries.sort_by_key(|entry| std::cmp::Reverse(entry.reach.depth()));
+        let widened = Self { templates: self.templates.iter().chain(registries).cloned().collect(), ..self.clone() };
+        let origin = Origin { url: url.to_owned(), chart: name.to_owned(), ..Origin::default() };
+        let mut repository = widened.for_project(origin, rules);
+        if let Some(chart) = &mut repository.chart {
+            chart.is_below_url = true;
+        }
+        repository
+    }
+
     /// Resolves the repository URL of a chart dependency. `@name` and `alias:name` refer to a registered Helm
     /// repository and give `None` if there is no such repository. Other values are returned unchanged.
     #[must_use]
@@ -152,7 +170,14 @@ impl Repositories {
     }
 
     fn git(&self, url: &str) -> Repository {
-        self.with_credentials(Repository::new(url), CredentialUrl::parse(url))
+        let wanted = CredentialUrl::parse(url);
+        let mut repository = Repository::new(url);
+        // `git@host/path` does not show whether the path is absolute, so the registered spelling decides, as in Argo CD.
+        if let Some(wanted) = wanted.as_ref().filter(|_| with_ssh_colon(url).is_some()) {
+            repository.registered_url =
+                self.exact.iter().find(|entry| entry.reach.is(wanted)).map(|entry| entry.url.clone());
+        }
+        self.with_credentials(repository, wanted)
     }
 
     fn chart(&self, origin: &Origin) -> Repository {
@@ -229,6 +254,7 @@ fn charts(field: &dyn Fn(&str) -> String) -> Option<Chart> {
         is_oci: is_oci || kind == "oci",
         is_plain: is("insecureOCIForceHttp"),
         passes_credentials: is("passCredentials"),
+        is_below_url: false,
         tls,
     })
 }

@@ -259,8 +259,9 @@ pub(super) fn same_url(left: &str, right: &str) -> bool {
         let url = url.trim().trim_end_matches('/');
         let url = url.strip_suffix(".git").unwrap_or(url);
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-        let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-        format!("{}://{}/{path}", scheme.to_ascii_lowercase(), host.to_ascii_lowercase())
+        let plain = format!("{scheme}://{rest}");
+        // As in Argo CD, case is ignored, except in a path on the hub's disk.
+        if rest.starts_with('/') { plain } else { plain.to_lowercase() }
     };
     plain(left) == plain(right)
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use windlass_hub_core::planner::RenderableApplication;
 use windlass_hub_state::repositories::Repositories;
 use windlass_render::{ChartDependency, ChartOrigin, MountedTree};
-use windlass_source::{FetchedChart, Origin};
+use windlass_source::FetchedChart;
 
 use super::{NotRendered, Renderer};
 
@@ -125,8 +125,7 @@ impl Renderer {
         };
         let unnamed = || refuse("no Helm repository of that name is registered".to_owned(), false);
         let url = repositories.url(written, &application.project).ok_or_else(unnamed)?;
-        let origin = Origin { url: url.to_owned(), chart: name.clone(), ..Origin::default() };
-        let repository = repositories.for_project(origin, &application.rules);
+        let repository = repositories.dependency(url, name, &application.rules);
         let fetched = tokio::time::timeout_at(until, self.remotes.chart(&repository, version)).await;
         let fetched = fetched.map_err(|_| refuse("the download is still in progress".to_owned(), true))?;
         fetched.map_err(|error| refuse(error.to_string(), error.is_transient()))

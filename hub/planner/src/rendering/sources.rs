@@ -56,6 +56,8 @@ impl SourceRef {
 pub struct OpenedSource {
     pub(crate) commit: CommitId,
     pub(super) tree: Arc<dyn Tree>,
+    /// A problem of the revision that does not prevent rendering.
+    pub(super) warning: Option<String>,
 }
 
 impl std::fmt::Debug for OpenedSource {
@@ -74,7 +76,7 @@ impl OpenedSource {
         let mut opened = Vec::with_capacity(commits.len());
         for (SourceRef { repository, reference }, commit) in named.iter().zip(commits) {
             let tree = reader.tree(repository, reference, &commit).await?;
-            opened.push(Self { commit, tree });
+            opened.push(Self { warning: reader.warning(repository, &commit), commit, tree });
         }
         Ok(opened)
     }

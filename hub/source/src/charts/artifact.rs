@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{
-    Archive, ArchiveDigest, CachedVersion, index::ChartVersion, registry::Layer, source::ChartClient,
+    Archive, ArchiveDigest, CachedVersion, index::ChartVersion, manifests::Layer, source::ChartClient,
     store::ArchiveKey, transfer::SizeLimit, version_key,
 };
 use crate::{

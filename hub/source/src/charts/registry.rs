@@ -1,16 +1,17 @@
 //! A client for OCI registries. A repository's tags are the chart's versions, and one layer of a tag's manifest is the
 //! archive.
 //!
-//! The protocol needs only four requests. They use the hub's own HTTP client, which existing OCI crates do not accept,
+//! The protocol needs only a few requests. They use the hub's own HTTP client, which existing OCI crates do not accept,
 //! so that the address restrictions, limits and credential rules apply.
 
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use reqwest::Url;
 use serde::Deserialize;
 use windlass_protocol::challenge::{parameters, strip_scheme};
 
 use super::{
     archive::ArchiveDigest,
+    manifests::{Layer, Manifest, ManifestCache},
     transfer::{DownloadRequest, DownloadResponse, SizeLimit, Transfer, with_header},
 };
 use crate::{Credentials, SourceError, network::http::status_error};
@@ -23,11 +24,15 @@ const MANIFEST: SizeLimit = SizeLimit { name: "the size of an OCI manifest in by
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCKER_MANIFEST_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
+const DOCKER_INDEX_TYPE: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
+/// The maximum number of manifests that are read for one OCI index.
+const INDEXED_MAX: usize = 16;
 const CHART_TYPES: [&str; 2] = ["application/vnd.cncf.helm.chart.content.v1.tar+gzip", "application/tar+gzip"];
 
 /// A client for one repository in an OCI registry. It is used for a single operation.
 pub(super) struct Registry<'a> {
     transfer: &'a Transfer<'a>,
+    manifests: &'a ManifestCache,
     credentials: Option<&'a Credentials>,
     /// The repository's URL, such as `https://registry.example.com/charts/redis`.
     base_url: Url,
@@ -41,33 +46,25 @@ struct Tags {
 }
 
 #[derive(Deserialize)]
-struct Manifest {
-    #[serde(default)]
-    layers: Vec<Layer>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Layer {
-    pub(super) media_type: String,
-    pub(super) digest: String,
-}
-
-#[derive(Deserialize)]
 struct Token {
     token: Option<String>,
     access_token: Option<String>,
 }
 
 impl<'a> Registry<'a> {
-    pub(super) fn new(transfer: &'a Transfer<'a>, credentials: Option<&'a Credentials>, place: Url) -> Self {
+    pub(super) fn new(
+        transfer: &'a Transfer<'a>,
+        manifests: &'a ManifestCache,
+        credentials: Option<&'a Credentials>,
+        place: Url,
+    ) -> Self {
         let mut place = place;
         // Docker Hub serves its API from a different host than the one in image names.
         if matches!(place.host_str(), Some("docker.io" | "index.docker.io")) {
             // `set_host` only fails for a URL that cannot have a host.
             let _ = place.set_host(Some("registry-1.docker.io"));
         }
-        Self { transfer, credentials, base_url: place, authorization: None }
+        Self { transfer, manifests, credentials, base_url: place, authorization: None }
     }
 
     /// Checks that the registry is reachable and accepts the credentials.
@@ -112,21 +109,75 @@ impl<'a> Registry<'a> {
             .ok_or_else(|| self.transfer.protocol_error(format!("{} {version} is not a Helm chart", self.name())))
     }
 
-    /// Fetches the OCI manifest for a tag or digest. Returns its locally computed digest and its layers, or `None` if
-    /// it does not exist.
+    /// Returns the locally computed digest and the layers of the OCI manifest for a tag or digest, or `None` if it does
+    /// not exist. For an index, these are the index's digest and the layers of the manifest that it points to.
+    ///
+    /// Docker Hub counts each GET of a manifest as a pull, but no HEAD. A known manifest is therefore not downloaded.
     pub(super) async fn manifest(&mut self, name: &str) -> Result<Option<(ArchiveDigest, Vec<Layer>)>, SourceError> {
-        let url = self.url(&format!("/v2/{}/manifests/{}", self.name(), name.replace('+', "_")))?;
-        let mut accepted = with_header(header::ACCEPT, MANIFEST_TYPE);
-        // A registry returns 404 for a manifest whose media type is not in `Accept`.
-        for other in [DOCKER_MANIFEST_TYPE, INDEX_TYPE] {
-            accepted.append(header::ACCEPT, HeaderValue::from_static(other));
+        let answer = self.request_manifest(&Method::HEAD, name).await?;
+        if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            self.require_success(&answer)?;
         }
-        let answer = self.get(url, accepted, MANIFEST).await?;
+        let current = answer.headers.get("docker-content-digest").filter(|_| answer.status.is_success());
+        let current = current.and_then(|digest| ArchiveDigest::parse(digest.to_str().ok()?));
+        if let Some(known) = current.and_then(|digest| Some((digest, self.manifests.get(&self.base_url, digest)?))) {
+            return Ok(Some(known));
+        }
+        let Some((digest, manifest)) = self.download_manifest(name).await? else { return Ok(None) };
+        let layers = if manifest.is_index() { self.follow_index(name, &manifest).await? } else { manifest.layers };
+        self.manifests.insert(&self.base_url, digest, &layers);
+        Ok(Some((digest, layers)))
+    }
+
+    /// Returns the layers of the one manifest in an index that contains a chart or, without a chart, other files.
+    async fn follow_index(&mut self, name: &str, index: &Manifest) -> Result<Vec<Layer>, SourceError> {
+        let transfer = self.transfer;
+        let refuse = |reason: String| transfer.protocol_error(format!("the OCI index {name} cannot be used: {reason}"));
+        let (mut open, mut found) = (index.candidates(), Vec::<Vec<Layer>>::new());
+        for _ in 0..INDEXED_MAX {
+            let Some(listed) = open.pop() else { break };
+            let listed =
+                ArchiveDigest::parse(&listed).ok_or_else(|| refuse("it lists an invalid digest".to_owned()))?;
+            let manifest = self.download_manifest(&format!("sha256:{listed}")).await?;
+            let Some((_, manifest)) = manifest.filter(|(digest, _)| *digest == listed) else {
+                return Err(refuse(format!("the registry does not return its manifest sha256:{listed}")));
+            };
+            open.extend(manifest.candidates());
+            found.extend((!manifest.layers.is_empty()).then_some(manifest.layers));
+        }
+        if !open.is_empty() {
+            return Err(refuse(format!("it points to more than {INDEXED_MAX} manifests")));
+        }
+        let has_chart =
+            |layers: &Vec<Layer>| layers.iter().any(|layer| CHART_TYPES.contains(&layer.media_type.as_str()));
+        if found.iter().any(has_chart) {
+            found.retain(has_chart);
+        }
+        match <[Vec<Layer>; 1]>::try_from(found) {
+            Ok([layers]) => Ok(layers),
+            Err(found) => {
+                Err(refuse(format!("it points to {} artifacts; use a tag that names exactly one", found.len())))
+            }
+        }
+    }
+
+    async fn download_manifest(&mut self, name: &str) -> Result<Option<(ArchiveDigest, Manifest)>, SourceError> {
+        let answer = self.request_manifest(&Method::GET, name).await?;
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
         self.require_success(&answer)?;
-        Ok(Some((ArchiveDigest::of(&answer.content), self.read::<Manifest>(&answer.content)?.layers)))
+        Ok(Some((ArchiveDigest::of(&answer.content), self.read(&answer.content)?)))
+    }
+
+    async fn request_manifest(&mut self, method: &Method, name: &str) -> Result<DownloadResponse, SourceError> {
+        let url = self.url(&format!("/v2/{}/manifests/{}", self.name(), name.replace('+', "_")))?;
+        // A registry returns 404 for a manifest whose media type is not in `Accept`.
+        let mut accepted = with_header(header::ACCEPT, MANIFEST_TYPE);
+        for other in [DOCKER_MANIFEST_TYPE, INDEX_TYPE, DOCKER_INDEX_TYPE] {
+            accepted.append(header::ACCEPT, HeaderValue::from_static(other));
+        }
+        self.request(method, url, accepted, MANIFEST).await
     }
 
     pub(super) async fn download(&mut self, digest: ArchiveDigest, limit: SizeLimit) -> Result<Vec<u8>, SourceError> {
@@ -157,20 +208,36 @@ impl<'a> Registry<'a> {
         Err(status_error(self.transfer.label, subject.as_deref(), answer.status))
     }
 
-    /// Sends a GET request. After the first 401 response, authenticates and repeats the request once.
     async fn get(&mut self, url: Url, headers: HeaderMap, limit: SizeLimit) -> Result<DownloadResponse, SourceError> {
-        let answer = self.send(&url, headers.clone(), limit).await?;
+        self.request(&Method::GET, url, headers, limit).await
+    }
+
+    /// Sends a request. After the first 401 response, authenticates and repeats the request once.
+    async fn request(
+        &mut self,
+        method: &Method,
+        url: Url,
+        headers: HeaderMap,
+        limit: SizeLimit,
+    ) -> Result<DownloadResponse, SourceError> {
+        let answer = self.send(method, &url, headers.clone(), limit).await?;
         if answer.status != StatusCode::UNAUTHORIZED || self.authorization.is_some() {
             return Ok(answer);
         }
         self.authorization = self.authorize(&answer.headers).await?;
-        if self.authorization.is_none() { Ok(answer) } else { self.send(&url, headers, limit).await }
+        if self.authorization.is_none() { Ok(answer) } else { self.send(method, &url, headers, limit).await }
     }
 
-    async fn send(&self, url: &Url, headers: HeaderMap, limit: SizeLimit) -> Result<DownloadResponse, SourceError> {
+    async fn send(
+        &self,
+        method: &Method,
+        url: &Url,
+        headers: HeaderMap,
+        limit: SizeLimit,
+    ) -> Result<DownloadResponse, SourceError> {
         let origin = self.base_url.origin();
         let authorization = |url: &Url| self.authorization.clone().filter(|_| url.origin() == origin);
-        self.transfer.get(DownloadRequest { url, headers, authorization: &authorization, limit }).await
+        self.transfer.request(method, DownloadRequest { url, headers, authorization: &authorization, limit }).await
     }
 
     /// Returns the `Authorization` value for the registry's challenge. For a `Bearer` challenge, this is a token from

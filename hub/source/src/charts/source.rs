@@ -43,7 +43,7 @@ pub(super) struct ChartClient<'a> {
 
 impl ChartClient<'_> {
     pub(super) fn registry(&self, place: Url) -> Registry<'_> {
-        Registry::new(&self.transfer, self.remote.credentials.as_ref(), place)
+        Registry::new(&self.transfer, &self.backend.charts().manifests, self.remote.credentials.as_ref(), place)
     }
 
     pub(super) async fn check_registry(&self) -> Result<(), SourceError> {
@@ -56,10 +56,39 @@ impl ChartClient<'_> {
         wanted: &TargetRevision,
     ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
         let _permits = self.backend.permits(self.remote).await?;
+        let charts = self.backend.charts();
+        let key = version_key(self.remote, self.chart, "");
+        let is_below = self.chart.is_below_url || self.base_url.path().trim_matches('/').is_empty();
+        // Once the chart has been found, a failure of its repository must not select the other one.
+        if let Some(is_at_url) = if is_below { Some(false) } else { charts.is_at_url(&key) } {
+            return self.find_at(is_at_url, wanted).await;
+        }
+        // Argo CD treats an `oci://` URL as the chart's full address. Registries report a missing repository with any
+        // of several statuses, so every failure leads to the second attempt.
+        let at_url = match self.find_at(true, wanted).await {
+            Ok(found) => {
+                charts.remember_place(key, true);
+                return Ok(found);
+            }
+            Err(error) => error,
+        };
+        let found = self.find_at(false, wanted).await;
+        let ends_in_name = self.remote.label.ends_with(&format!("/{}", self.chart.name));
+        found.inspect(|_| charts.remember_place(key, false)).map_err(|below| if ends_in_name { at_url } else { below })
+    }
+
+    /// Resolves a version in the registry's repository at the URL itself, or at `URL/name`.
+    async fn find_at(
+        &self,
+        is_at_url: bool,
+        wanted: &TargetRevision,
+    ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
         let began = Instant::now();
         let mut place = self.base_url.clone();
-        let path = format!("{}/{}", place.path().trim_end_matches('/'), self.chart.name.trim_matches('/'));
-        place.set_path(&path);
+        if !is_at_url {
+            let path = format!("{}/{}", place.path().trim_end_matches('/'), self.chart.name.trim_matches('/'));
+            place.set_path(&path);
+        }
         let mut registry = self.registry(place);
         // Try the exact tag first: one lookup is cheaper than listing thousands of tags.
         let exact = match wanted {
@@ -140,7 +169,16 @@ impl ChartClient<'_> {
             let shown = url.as_str().split('?').next().unwrap_or_default();
             return Err(self.archive_error(&release.version, &format!("{shown} returned HTTP {}", answer.status)));
         }
-        self.verify_and_cache(&release.version, answer.content, release.digest).await
+        // Helm does not compare the digest, and public repositories repack archives without updating their index.
+        let archive = self.verify_and_cache(&release.version, answer.content, None).await?;
+        if release.digest.is_some_and(|listed| listed != archive) {
+            tracing::warn!(
+                repository = %self.remote.label,
+                revision = %format!("{} {}", self.chart.name, release.version),
+                "index.yaml lists another digest than the chart's archive has; using the archive anyway"
+            );
+        }
+        Ok(archive)
     }
 
     /// Downloads an archive whose index entry points to an OCI registry, such as
@@ -154,7 +192,7 @@ impl ChartClient<'_> {
             self.archive_error(&release.version, &format!("the chart's URL in index.yaml is invalid: {error}"))
         })?;
         let credentials = self.remote.credentials.as_ref().filter(|_| self.chart.passes_credentials);
-        let mut registry = Registry::new(&self.transfer, credentials, place);
+        let mut registry = Registry::new(&self.transfer, &self.backend.charts().manifests, credentials, place);
         let archive = registry.archive(tag).await?;
         let archive =
             archive.ok_or_else(|| self.archive_error(&release.version, &format!("{location} does not exist")))?;
@@ -262,12 +300,7 @@ impl ChartClient<'_> {
     /// Sends a GET request, trying each form of the credentials. Credentials are sent to servers other than the
     /// repository's only if `passCredentials` is set.
     async fn get(&self, url: &Url, headers: HeaderMap, limit: SizeLimit) -> Result<DownloadResponse, SourceError> {
-        let mut forms =
-            self.remote.credentials.iter().flat_map(Credentials::authorizations).map(Some).collect::<Vec<_>>();
-        if forms.is_empty() {
-            forms.push(None);
-        }
-        let mut answers = forms.into_iter().peekable();
+        let mut answers = self.remote.authorizations(self.remote.credentials.as_ref()).into_iter().peekable();
         while let Some(form) = answers.next() {
             let authorization = |url: &Url| {
                 let is_safe = url.scheme() == "https" || self.base_url.scheme() == "http";

@@ -1,11 +1,14 @@
 //! HTTP downloads from chart servers, with limits on time, rate and size. The caller decides which servers receive
 //! credentials.
 
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use reqwest::{Response, Url};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{SourceConfig, SourceError, describe, network::http::describe_send_error};
+use super::throttle::Throttle;
+use crate::{
+    SourceConfig, SourceError, credentials::repository::Fingerprint, describe, network::http::describe_send_error,
+};
 
 /// The maximum number of redirects to follow. Git requests have the same limit.
 const REDIRECTS_MAX: usize = 5;
@@ -18,6 +21,8 @@ pub(super) struct Transfer<'a> {
     pub(super) own: (&'a Url, reqwest::Client),
     /// The client for other servers that the repository redirects or links to.
     pub(super) others: reqwest::Client,
+    pub(super) throttle: &'a Throttle,
+    pub(super) fingerprint: Fingerprint,
 }
 
 /// A request to download one file.
@@ -47,10 +52,22 @@ pub(super) struct DownloadResponse {
 
 impl Transfer<'_> {
     pub(super) async fn get(&self, wish: DownloadRequest<'_>) -> Result<DownloadResponse, SourceError> {
+        self.request(&Method::GET, wish).await
+    }
+
+    pub(super) async fn request(
+        &self,
+        method: &Method,
+        wish: DownloadRequest<'_>,
+    ) -> Result<DownloadResponse, SourceError> {
         let mut url = wish.url.clone();
         for _ in 0..=REDIRECTS_MAX {
-            let response = self.send(&url, &wish).await?;
+            self.throttle.check(&url, self.fingerprint).map_err(|reason| self.unreachable(reason))?;
+            let response = self.send(method, &url, &wish).await?;
             let status = response.status();
+            self.throttle
+                .record(&url, self.fingerprint, (status, response.headers()))
+                .map_err(|reason| self.unreachable(reason))?;
             let target = response.headers().get(header::LOCATION).and_then(|target| target.to_str().ok());
             if status.is_redirection() && status != StatusCode::NOT_MODIFIED {
                 let next = target.and_then(|target| url.join(target).ok());
@@ -70,10 +87,10 @@ impl Transfer<'_> {
         Err(self.protocol_error("the server sent too many redirects"))
     }
 
-    async fn send(&self, url: &Url, wish: &DownloadRequest<'_>) -> Result<Response, SourceError> {
+    async fn send(&self, method: &Method, url: &Url, wish: &DownloadRequest<'_>) -> Result<Response, SourceError> {
         self.config.addresses.check_host(url).map_err(|reason| self.unreachable(reason))?;
         let client = if url.origin() == self.own.0.origin() { &self.own.1 } else { &self.others };
-        let mut request = client.get(url.clone()).headers(wish.headers.clone());
+        let mut request = client.request(method.clone(), url.clone()).headers(wish.headers.clone());
         if let Some(value) = (wish.authorization)(url) {
             let mut value = HeaderValue::from_str(&value).map_err(|_| SourceError::Unauthorized {
                 repository: self.label.to_owned(),

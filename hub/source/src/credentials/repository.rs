@@ -30,6 +30,9 @@ pub struct Chart {
     /// Whether credentials are also sent to other servers that host the repository's archives (Helm's
     /// `passCredentials`).
     pub passes_credentials: bool,
+    /// Whether the chart is always at `URL/name` in a registry, as a dependency is. Otherwise, an `oci://` URL may also
+    /// be the chart's full address.
+    pub is_below_url: bool,
     pub tls: TlsOptions,
 }
 
@@ -96,13 +99,22 @@ pub struct Repository {
     /// The HTTP credentials. They are sent only to the server in `url`.
     pub credentials: Option<Credentials>,
     pub access: Access,
+    /// The URL under which the repository is registered, if the hub must connect to it instead of to `url`.
+    pub registered_url: Option<String>,
     pub(crate) scope: Scope,
 }
 
 impl Repository {
     /// Returns a repository without credentials.
     pub fn new(url: impl Into<String>) -> Self {
-        Self { url: url.into(), chart: None, credentials: None, access: Access::default(), scope: Scope::default() }
+        Self {
+            url: url.into(),
+            chart: None,
+            credentials: None,
+            access: Access::default(),
+            registered_url: None,
+            scope: Scope::default(),
+        }
     }
 
     /// Returns a repository that the project's `sourceRepos` does not permit. It is read without credentials and must
@@ -211,6 +223,8 @@ pub(crate) struct Remote {
     /// The URL without a password. It is shown in messages and determines the mirror's directory name.
     pub(crate) label: String,
     pub(crate) chart: Option<Chart>,
+    /// Whether `credentials` is only the user name in the URL. That name may be a token, or mean nothing to the server.
+    is_bare_user: bool,
 }
 
 /// A hash of a repository's credentials and connection settings. It distinguishes tenants that use the same URL,
@@ -221,6 +235,19 @@ pub(crate) struct Fingerprint([u8; 32]);
 impl Remote {
     /// The maximum length of a URL. Servers and proxies reject longer ones.
     const MAX_URL: usize = 4096;
+
+    /// Returns the `Authorization` values to try for a download, in order. `None` is an anonymous request.
+    pub(crate) fn authorizations(&self, credentials: Option<&Credentials>) -> Vec<Option<String>> {
+        let anonymous = (credentials.is_none() || self.is_bare_user).then_some(None);
+        credentials.into_iter().flat_map(Credentials::authorizations).map(Some).chain(anonymous).collect()
+    }
+
+    /// Returns the same values as [`Self::authorizations`], but with the anonymous request first, as Git sends them.
+    pub(crate) fn git_authorizations(&self, credentials: Option<&Credentials>) -> Vec<Option<String>> {
+        let mut all = self.authorizations(credentials);
+        all.sort_by_key(Option::is_some);
+        all
+    }
 
     fn parse(repository: &Repository) -> Result<Self, SourceError> {
         let mut remote = Self { access: repository.access.clone(), ..Self::locate(repository)? };
@@ -235,7 +262,7 @@ impl Remote {
     }
 
     fn locate(repository: &Repository) -> Result<Self, SourceError> {
-        let url = repository.url.trim();
+        let url = repository.registered_url.as_deref().unwrap_or(&repository.url).trim();
         let refuse = |reason: &str| SourceError::Url { repository: redact(url), reason: reason.to_owned() };
         if url.is_empty() {
             return Err(refuse("the URL is empty"));
@@ -248,6 +275,9 @@ impl Remote {
         }
         if url.starts_with('/') {
             return Self::local(url, PathBuf::from(url), refuse);
+        }
+        if let Some(url) = with_ssh_colon(url) {
+            return Self::ssh(&url, refuse);
         }
         let Some((scheme, rest)) = url.split_once("://") else {
             // `git@host:path` is the scp-like form of an SSH URL.
@@ -272,7 +302,14 @@ impl Remote {
     fn ssh(url: &str, refuse: impl Fn(&str) -> SourceError) -> Result<Self, SourceError> {
         let place = RepositoryLocation::Ssh(ssh::Address::parse(url).map_err(refuse)?);
         // The label keeps the user name, because a relative path resolves in that user's home directory.
-        Ok(Self { location: place, credentials: None, access: Access::default(), label: url.to_owned(), chart: None })
+        Ok(Self {
+            location: place,
+            credentials: None,
+            access: Access::default(),
+            label: url.to_owned(),
+            chart: None,
+            is_bare_user: false,
+        })
     }
 
     fn local(url: &str, path: PathBuf, refuse: impl Fn(&str) -> SourceError) -> Result<Self, SourceError> {
@@ -285,6 +322,7 @@ impl Remote {
             access: Access::default(),
             label: redact(url),
             chart: None,
+            is_bare_user: false,
         })
     }
 
@@ -307,7 +345,8 @@ impl Remote {
                 return Err(refuse(&reason));
             }
         };
-        let chart = Some(Chart { is_oci, ..chart.clone() });
+        let chart =
+            Some(Chart { is_oci, is_below_url: chart.is_below_url || !url.starts_with("oci://"), ..chart.clone() });
         if !is_oci {
             return Ok(Self { chart, ..Self::http(url, credentials, refuse)? });
         }
@@ -341,6 +380,7 @@ impl Remote {
         let label = parsed.as_str().trim_end_matches('/').to_owned();
         Ok(Self {
             location: RepositoryLocation::Http(parsed),
+            is_bare_user: credentials.is_none() && matches!(embedded, Some(Credentials::Token(_))),
             credentials: credentials.or(embedded),
             access: Access::default(),
             label,
@@ -375,24 +415,34 @@ impl Remote {
             hasher.update(part.as_bytes());
             hasher.update(&[0]);
         }
-        if let Some(Chart { tls, passes_credentials, is_oci, is_plain, .. }) = &self.chart {
+        if let Some(Chart { tls, passes_credentials, is_oci, is_plain, is_below_url, .. }) = &self.chart {
             let (certificate, key) = tls.certificate.as_ref().map_or(("", ""), |(certificate, key)| (certificate, key));
             for part in [certificate, key] {
                 hasher.update(part.as_bytes());
                 hasher.update(&[0]);
             }
-            hasher.update(&[passes_credentials, &tls.is_unverified, is_oci, is_plain].map(|flag| u8::from(*flag)));
+            hasher.update(
+                &[passes_credentials, &tls.is_unverified, is_oci, is_plain, is_below_url].map(|flag| u8::from(*flag)),
+            );
         }
         Fingerprint(*hasher.finalize().as_bytes())
     }
 }
 
+/// Returns `user@host:path` for `user@host/path`, which Argo CD treats as the same repository, or `None` for any other
+/// URL.
+pub fn with_ssh_colon(url: &str) -> Option<String> {
+    let (server, path) = url.trim().split_once('/')?;
+    (server.contains('@') && !url.contains(':')).then(|| format!("{server}:{path}"))
+}
+
 /// Normalizes a repository URL so that different spellings compare equal. Removes the scheme, the user, the ports 22,
-/// 80 and 443, `.git` and trailing slashes, and converts the host to lower case.
+/// 80 and 443, `.git` and trailing slashes, and converts all but a local path to lower case.
 ///
 /// This is how Argo CD matches webhooks: `git@GitHub.com:a/b.git` equals `https://github.com/a/b`.
 pub fn normalize_url(url: &str) -> String {
-    let url = url.trim();
+    let scp = with_ssh_colon(url);
+    let url = scp.as_deref().unwrap_or(url).trim();
     let (scheme, rest) = match url.split_once("://") {
         Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest.to_owned()),
         // `git@host:path` is `ssh://git@host/path`.
@@ -414,7 +464,7 @@ pub fn normalize_url(url: &str) -> String {
     let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
     let host = host.to_ascii_lowercase();
     let host = [":443", ":80", ":22"].iter().find_map(|port| host.strip_suffix(port)).unwrap_or(&host);
-    trim(&format!("{host}/{path}"))
+    trim(&format!("{host}/{path}").to_lowercase())
 }
 
 /// Removes the `user:password@` part from a URL. Also works on strings that are not valid URLs.

@@ -8,14 +8,14 @@ use std::{
 };
 
 use http::{Method, StatusCode, header};
-use reqwest::{RequestBuilder, Url};
+use reqwest::{RequestBuilder, Response, Url};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::{fetch::Server, mirror, resolve::Job};
 use crate::{
-    Credentials, SourceError,
+    SourceError,
     credentials::repository::RepositoryLocation,
     network::{http::status_error, request::RESPONSE_BYTES_MAX},
 };
@@ -98,11 +98,29 @@ impl Server<'_> {
         }
         let url = &self.remote.label;
         let href = format!("{}.git/info/lfs", url.strip_suffix(".git").unwrap_or(url));
-        let Some(values) = self.credentials()?.as_ref().map(Credentials::authorizations) else {
-            return Ok(vec![Link { href, header: None }]);
+        let link = |value: Option<String>| Link {
+            href: href.clone(),
+            header: value.map(|value| [("Authorization".to_owned(), value)].into()),
         };
-        let link = |value| Link { href: href.clone(), header: Some([("Authorization".to_owned(), value)].into()) };
-        Ok(values.into_iter().map(link).collect())
+        Ok(self.remote.authorizations(self.credentials()?.as_ref()).into_iter().map(link).collect())
+    }
+
+    /// Sends a batch request. It follows redirects, such as those of a renamed repository, but sends the endpoint's
+    /// headers only to the endpoint's own server.
+    fn post_batch(self, endpoint: &Link, first: &Url, body: &Value) -> Result<Response, SourceError> {
+        let mut url = first.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            let request = self.request(Method::POST, &url)?.body(body.to_string());
+            let request = request.header(header::ACCEPT, MEDIA_TYPE).header(header::CONTENT_TYPE, MEDIA_TYPE);
+            let response =
+                self.send(if url.origin() == first.origin() { endpoint.with_headers(request) } else { request })?;
+            let target = response.headers().get(header::LOCATION).filter(|_| response.status().is_redirection());
+            match target.and_then(|target| target.to_str().ok()) {
+                Some(target) => url = self.address(Some(&url), target)?,
+                None => return Ok(response),
+            }
+        }
+        Err(self.protocol_error(format!("the Git LFS server sent more than {REDIRECTS_MAX} redirects")))
     }
 
     fn locate(self, Pointer { oid, size }: &Pointer) -> Result<Link, SourceError> {
@@ -110,9 +128,7 @@ impl Server<'_> {
             json!({"operation": "download", "transfers": ["basic"], "objects": [{"oid": oid, "size": size}]});
         for endpoint in self.endpoints()? {
             let url = self.address(None, &format!("{}/objects/batch", endpoint.href.trim_end_matches('/')))?;
-            let request = endpoint.with_headers(self.request(Method::POST, &url)?).body(question.to_string());
-            let response =
-                self.send(request.header(header::ACCEPT, MEDIA_TYPE).header(header::CONTENT_TYPE, MEDIA_TYPE))?;
+            let response = self.post_batch(&endpoint, &url, &question)?;
             match response.status() {
                 StatusCode::UNAUTHORIZED => continue,
                 status if !status.is_success() => {

@@ -30,6 +30,8 @@ use crate::{
 
 /// The maximum number of cached HTTP clients. Each has its own settings and connection pool.
 const CLIENTS_MAX: usize = 64;
+/// The `User-Agent` of requests that set none. Some servers refuse requests without one.
+pub(crate) const USER_AGENT: &str = concat!("windlass-hub/", env!("CARGO_PKG_VERSION"));
 
 /// A cache of HTTP clients, created on first use. Repositories with the same connection settings share a connection
 /// pool.
@@ -103,6 +105,7 @@ impl Client {
     /// Returns a builder with the settings that all clients share.
     fn builder(&self) -> reqwest::ClientBuilder {
         servers::http_client()
+            .user_agent(USER_AGENT)
             .connect_timeout(Duration::from_secs(20))
             .pool_idle_timeout(Duration::from_secs(30))
             .pool_max_idle_per_host(4)
@@ -124,7 +127,7 @@ impl Client {
             guard: guard.clone(),
             session: Arc::new(Mutex::new(Session {
                 origin: origin.clone(),
-                authorizations: credentials.map(Credentials::authorizations).unwrap_or_default(),
+                authorizations: remote.git_authorizations(credentials),
                 attempt: 0,
                 subject: credentials.map(Credentials::subject),
                 redirected: None,
@@ -171,7 +174,8 @@ pub(crate) struct GitHttp {
 /// The state that the requests of one Git operation share: the form of credentials in use, and the redirect target.
 struct Session {
     origin: Url,
-    authorizations: Vec<String>,
+    /// The `Authorization` values to try, in order. `None` is an anonymous request.
+    authorizations: Vec<Option<String>>,
     attempt: usize,
     subject: Option<String>,
     redirected: Option<String>,
@@ -195,7 +199,7 @@ impl Session {
             && self.origin.port().is_none()
             && url.port().is_none();
         (same_host && (same_origin || upgraded))
-            .then(|| self.authorizations.get(self.attempt).map(String::as_str))
+            .then(|| self.authorizations.get(self.attempt).and_then(Option::as_deref))
             .flatten()
     }
 }
@@ -263,10 +267,10 @@ impl Exchange {
             if redirected {
                 redirects += 1;
                 url = self.redirect(&url, &response)?;
-            } else if status == StatusCode::UNAUTHORIZED && self.next_authorization() {
+            } else if self.next_authorization(status) {
                 tracing::debug!(
                     repository = self.guard.label(),
-                    "the Git server returned HTTP 401; retrying with the same credentials in another form of \
+                    "the Git server refused the request; retrying with the same credentials in another form of \
                      Authorization header"
                 );
             } else {
@@ -321,9 +325,14 @@ impl Exchange {
         Ok(target)
     }
 
-    fn next_authorization(&self) -> bool {
+    fn next_authorization(&self, status: StatusCode) -> bool {
         let mut session = self.session();
-        let more = self.method == Method::GET && session.attempt + 1 < session.authorizations.len();
+        // Some servers hide a private repository from anonymous requests instead of asking for credentials.
+        let is_hidden = matches!(status, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
+            && session.authorizations.get(session.attempt).is_some_and(Option::is_none);
+        let more = (status == StatusCode::UNAUTHORIZED || is_hidden)
+            && self.method == Method::GET
+            && session.attempt + 1 < session.authorizations.len();
         if more {
             session.attempt += 1;
         }

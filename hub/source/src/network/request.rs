@@ -1,7 +1,7 @@
 //! Blocking HTTP requests outside the Git protocol, for Git LFS and GitHub App tokens. They share the limits of the
 //! current operation.
 
-use http::{Method, header};
+use http::Method;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::de::DeserializeOwned;
 
@@ -14,7 +14,7 @@ impl Server<'_> {
     pub(crate) fn request(self, method: Method, url: &Url) -> Result<RequestBuilder, SourceError> {
         self.client.addresses.check_host(url).map_err(|reason| self.unreachable(reason))?;
         let client = self.client.to(url, self.remote)?;
-        Ok(client.request(method, url.clone()).header(header::USER_AGENT, "windlass-hub"))
+        Ok(client.request(method, url.clone()))
     }
 
     pub(crate) fn send(self, request: RequestBuilder) -> Result<Response, SourceError> {

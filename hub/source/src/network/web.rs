@@ -5,7 +5,7 @@ use reqwest::Url;
 
 use super::http::describe_send_error;
 use crate::{
-    Credentials, Repository, SourceError,
+    Repository, SourceError,
     credentials::repository::{Remote, RepositoryLocation},
     describe,
     git::backend::Backend,
@@ -27,7 +27,7 @@ impl Backend {
         let mut origin = origin.clone();
         origin.set_query(query);
         let _permits = self.permits(&remote).await?;
-        let credentials: Vec<String> = remote.credentials.iter().flat_map(Credentials::authorizations).collect();
+        let credentials = remote.authorizations(remote.credentials.as_ref());
         let reading = self.follow(&remote, &origin, &credentials);
         let seconds = self.config().stall_window.as_secs();
         let late = |_| SourceError::TimedOut { repository: remote.label.clone(), seconds };
@@ -38,7 +38,7 @@ impl Backend {
         &self,
         remote: &Remote,
         origin: &Url,
-        credentials: &[String],
+        credentials: &[Option<String>],
     ) -> Result<Option<Vec<u8>>, SourceError> {
         let label = remote.label.as_str();
         let unreachable = |error: &reqwest::Error| SourceError::Unreachable {
@@ -50,7 +50,7 @@ impl Backend {
             let refused = |reason| SourceError::Unreachable { repository: label.to_owned(), reason };
             self.client().addresses.check_host(&url).map_err(refused)?;
             let mut request = self.client().to(&url, remote)?.get(url.clone());
-            if let Some(credentials) = credentials.get(attempt).filter(|_| url.origin() == origin.origin()) {
+            if let Some(Some(credentials)) = credentials.get(attempt).filter(|_| url.origin() == origin.origin()) {
                 request = request.header(header::AUTHORIZATION, credentials);
             }
             let response = request.send().await.map_err(|error| unreachable(&error))?;

@@ -341,8 +341,9 @@ async fn invalid_archives_and_indexes_report_the_cause() {
     }
     server.put("/stable/web.tgz", good);
     let (_dir, sources) = start();
-    let error = sources.resolve(&server.web(), "1.2.0").await.unwrap_err().to_string();
-    assert!(error.contains("digest is sha256:"), "{error}");
+    let stale = sources.resolve(&server.web(), "1.2.0").await.unwrap();
+    let warning = sources.warning(&server.web(), &stale).unwrap();
+    assert!(warning.contains("but index.yaml of"), "{warning}");
     for (index, words) in [("<html></html>", "index.yaml"), ("entries:\n  web:\n  - version: [", "cannot be read")] {
         server.put("/stable/index.yaml", index);
         let error = start().1.resolve(&server.web(), "1.2.0").await.unwrap_err().to_string();

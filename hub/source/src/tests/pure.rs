@@ -95,11 +95,12 @@ fn spellings_of_one_repository_are_equal() {
         "ssh://git@github.com:22/acme/App.git",
         "git://github.com/acme/App.git",
     ] {
-        assert_eq!(normalize_url(url), "github.com/acme/App", "{url}");
+        assert_eq!(normalize_url(url), "github.com/acme/app", "{url}");
     }
     assert_eq!(normalize_url("file:///srv/app.git"), "/srv/app");
     assert_eq!(normalize_url("/srv/app"), "/srv/app");
-    assert_ne!(normalize_url("https://github.com/acme/app"), normalize_url("https://github.com/acme/App"));
+    assert_eq!(normalize_url("git@github.com/acme/App"), "github.com/acme/app");
+    assert_ne!(normalize_url("/srv/app"), normalize_url("/srv/App"));
     assert_ne!(normalize_url("https://h:8443/a"), normalize_url("https://h/a"));
 }
 

@@ -1,7 +1,8 @@
 //! Matches repository URLs against the URL of a credential Secret. Credentials are only sent to the server that their
-//! Secret names, even if another URL looks similar.
+//! Secret names, even if another URL looks similar. As in Argo CD, case is ignored.
 
 use windlass_protocol::percent;
+use windlass_source::with_ssh_colon;
 
 /// A normalized repository URL or URL prefix, used to decide which credentials apply to a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +18,8 @@ impl CredentialUrl {
     /// Parses a Git URL. Returns `None` if it has no host, an unsupported scheme, or a path that could escape its
     /// prefix (such as `..`).
     pub(super) fn parse(url: &str) -> Option<Self> {
-        let url = url.trim();
+        let scp = with_ssh_colon(url);
+        let url = scp.as_deref().unwrap_or(url).trim();
         let (scheme, rest) = match url.split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase().replace("git+ssh", "ssh"), rest.to_owned()),
             None => {
@@ -41,7 +43,8 @@ impl CredentialUrl {
         };
         let port = port.filter(|port| !port.is_empty() && *port != own).map(str::to_owned);
         let path = path.split(['?', '#']).next().unwrap_or_default();
-        let mut path: Vec<String> = path.split('/').map(percent::decode).filter(|part| !part.is_empty()).collect();
+        let mut path: Vec<String> =
+            path.split('/').map(|part| percent::decode(part).to_lowercase()).filter(|part| !part.is_empty()).collect();
         if host.is_empty() || path.iter().any(|part| part == "." || part == ".." || part.contains(['/', '\\'])) {
             return None;
         }
@@ -110,6 +113,9 @@ mod tests {
             ("https://git.example.com/team", "https://git.example.com/team/b"),
             ("https://git.example.com/team/b", "https://git.example.com/team/b.git"),
             ("https://git.example.com/a%20b", "https://user@git.example.com/a b/c"),
+            ("https://git.example.com/team", "https://git.example.com/Team/B.git"),
+            ("https://git.example.com/TEAM/b.GIT", "https://git.example.com/team/B"),
+            ("git@git.example.com:team/b.git", "git@git.example.com/team/b"),
             ("http://git.example.com", "https://git.example.com/a"),
             ("git@git.example.com:team", "ssh://git@git.example.com/team/b"),
             ("https://[::1]:8443/a", "https://[::1]:8443/a/b"),
@@ -136,6 +142,8 @@ mod tests {
             ("https://git.example.com/team", "https://git.example.com/team-b/a"),
             ("https://git.example.com/team", "https://git.example.com/team/../other/a"),
             ("https://git.example.com/team", "https://git.example.com/team/%2e%2e/other/a"),
+            ("https://git.example.com/team", "https://git.example.com/TEAM-b/a"),
+            ("git@git.example.com:team", "git@evil.org/git.example.com/team"),
             ("https://git.example.com", "file:///git.example.com/a"),
             ("https://git.example.com", "/git.example.com/a"),
         ] {

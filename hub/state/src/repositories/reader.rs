@@ -83,6 +83,12 @@ impl Reader {
         Ok(tree)
     }
 
+    /// Returns a problem of a resolved revision that does not prevent its use.
+    #[must_use]
+    pub fn warning(&self, repository: &Repository, commit: &CommitId) -> Option<String> {
+        self.sources.warning(repository, commit)
+    }
+
     /// Returns whether a read missed a submodule or Git LFS file that may become available soon.
     pub fn is_incomplete(&self) -> bool {
         self.checkouts.is_incomplete()
