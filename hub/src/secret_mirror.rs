@@ -24,7 +24,7 @@ use windlass_hub_state::{replica::Replica, sealing::Sealer};
 use windlass_protocol::{
     agent_feature::AgentFeature,
     ask::{AGENT_RESPONSE_BYTES_MAX, AskRequest, AskScope},
-    resource::{CONTROL_NAMESPACE, Kind},
+    resource::Kind,
 };
 
 use crate::gateway::AgentRequests;
@@ -66,16 +66,16 @@ impl SecretMirror {
             return Ok(problems);
         }
         let mut stored = BTreeMap::new();
-        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+        for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             let mut secret = record.value();
             if let Some(sealed) = record.sealed.as_ref().filter(|_| source.owns(&secret)) {
                 self.sealer.join_secret(&mut secret, sealed).with_context(|| format!("cannot decrypt {key}"))?;
             }
             stored.insert(key.name.name.clone(), secret);
         }
-        for change in source.plan(CONTROL_NAMESPACE, &stored, &found) {
+        for change in source.plan(state.control_namespace(), &stored, &found) {
             let (MirrorChange::Store(name, _) | MirrorChange::Delete(name) | MirrorChange::Conflict(name)) = &change;
-            let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, name.as_str());
+            let key = ObjectKey::new(Kind::Secret, state.control_namespace(), name.as_str());
             if let Err(error) = self.carry_out(&state, source, key.clone(), change).await {
                 problems.insert(format!("{key}: {error:#}"));
             }

@@ -286,7 +286,7 @@ declare namespace Api {
   // Clusters
 
   interface Cluster extends StoredObject<"Cluster"> {
-    spec?: { project?: string; servers?: string[]; airGapped?: boolean };
+    spec?: { project?: string; servers?: string[]; airGapped?: boolean; mode?: "Manage" | "Observe" };
     status?: ClusterStatus;
   }
 

@@ -48,6 +48,8 @@ rbac:
   namespaces: []
   # More kinds for a restricted agent, such as {apiGroups: [""], resources: [secrets]}. It can read them in ALL namespaces.
   extraResources: []
+  # If true, the agent cannot change resources. Use it for a Cluster in observe mode.
+  readOnly: false
   # Lets the agent impersonate ServiceAccounts, which projects with destinationServiceAccounts need.
   impersonate: false
 

@@ -13,16 +13,12 @@ use windlass_protocol::{
     json,
     manifest::{self, OWNER_LABEL, TRACKING_ANNOTATION},
     resource::{
-        CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, CONTROL_NAMESPACE, Kind, MIRRORED_SECRET_TYPES,
-        SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION,
+        CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, Kind, MIRRORED_SECRET_TYPES, SECRET_TYPE_LABEL,
+        SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION,
     },
 };
 
-use crate::{
-    planner::cluster_secrets,
-    state::{ObjectKey, State},
-    validate::is_cluster_name,
-};
+use crate::{planner::cluster_secrets, state::State, validate::is_cluster_name};
 
 /// The key of `argocd-cm` that names the source, as `CLUSTER/NAMESPACE`.
 pub const MIRROR_SETTING: &str = "windlass.mirrorSecrets";
@@ -74,7 +70,7 @@ impl MirrorSource {
     /// Returns the source that `argocd-cm` names, if any.
     #[must_use]
     pub fn of(state: &State) -> Option<Self> {
-        let settings = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP))?;
+        let settings = state.object(&state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP))?;
         let settings = settings.body.contains(MIRROR_SETTING).then(|| settings.value())?;
         Self::parse(json::text(&settings, &["data", MIRROR_SETTING]))
     }

@@ -35,6 +35,7 @@ class Cluster extends View {
       heading(
         found.name,
         isStale ? status(`${phase} (stale)`, "unknown") : status(phase),
+        found.object.spec?.mode === "Observe" && status("Observe mode", "idle"),
         !airGap && may("update", "clusters", found) && button("Join command", () => rejoin(found)),
         editButton("clusters", found),
         deleteButton("clusters", found, effect),

@@ -107,6 +107,8 @@ subjects:
 {{- fail "windlass-agent: a fleet token needs clusterName. Set it to the name of the Cluster to register" -}}
 {{- else if and (or $rbac.namespaces $rbac.extraResources) (not $rbac.restricted) -}}
 {{- fail "windlass-agent: rbac.namespaces and rbac.extraResources apply only to a restricted agent. Set rbac.restricted=true" -}}
+{{- else if and $rbac.readOnly (or $rbac.impersonate (not $rbac.create)) -}}
+{{- fail "windlass-agent: rbac.readOnly needs rbac.create=true and rbac.impersonate=false, because impersonation permits writes" -}}
 {{- else if and (or $rbac.restricted $rbac.impersonate) (not $rbac.create) -}}
 {{- fail "windlass-agent: rbac.restricted and rbac.impersonate need rbac.create=true" -}}
 {{- else if and .Values.persistence.existingClaim (gt (int .Values.replicas) 1) -}}

@@ -45,6 +45,7 @@ rules:
   {{- end }}
 ---
 {{ include "windlass-agent.binding" (list . "ClusterRole" (printf "%s-read" $name) "") }}
+{{- if not .Values.rbac.readOnly }}
 {{- range $namespace := .Values.rbac.namespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -85,5 +86,6 @@ rules:
   {{- end }}
 ---
 {{ include "windlass-agent.binding" (list $ "Role" (printf "%s-write" $name) $namespace) }}
+{{- end }}
 {{- end }}
 {{- end }}

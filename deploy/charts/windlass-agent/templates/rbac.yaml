@@ -29,10 +29,14 @@ metadata:
 rules:
   - apiGroups: ["*"]
     resources: ["*"]
+    {{- if .Values.rbac.readOnly }}
+    verbs: [get, list, watch]
+    {{- else }}
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, clusterroles]
     verbs: [escalate, bind]
+    {{- end }}
   {{- if .Values.rbac.impersonate }}
   - apiGroups: [""]
     resources: [serviceaccounts]

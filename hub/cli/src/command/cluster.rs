@@ -4,7 +4,7 @@ mod add;
 pub(crate) mod approve;
 mod fleet_token;
 mod install;
-mod join;
+pub(crate) mod join;
 mod set;
 
 use anyhow::Result;
@@ -14,7 +14,7 @@ use windlass_protocol::{
     clock::CLOCK_SKEW,
     json,
     message::{DOWNLOAD_FACT, DownloadProgress},
-    resource::{Kind, own_server},
+    resource::{ClusterMode, Kind, own_server},
     site::LocalHold,
     status::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED},
     time::Millis,
@@ -138,6 +138,9 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
     output.field("Name", &list::plain_name(&cluster))?;
     output.field("Status", &shown_phase(&cluster))?;
     output.field("Since", json::text(&cluster, &["status", "lastTransitionTime"]))?;
+    if ClusterMode::of_cluster(&cluster) == ClusterMode::Observe {
+        output.field("Mode", ClusterMode::Observe.as_str())?;
+    }
     if let Some(schedule) = json::at(&cluster, &["status", "schedule"]).and_then(Value::as_str) {
         output.field("Connects", schedule)?;
     }
@@ -191,7 +194,8 @@ fn message(cluster: &Value) -> String {
     let problem = Some(agent_problem(cluster)).filter(|problem| !problem.is_empty());
     let hold = LocalHold::of_cluster(cluster).map(|hold| hold.message());
     let schedule = json::at(cluster, &["status", "scheduleError"]).and_then(Value::as_str).map(str::to_owned);
-    pause.into_iter().chain(hold).chain(schedule).chain(problem).collect::<Vec<_>>().join("; ")
+    let mode = (ClusterMode::of_cluster(cluster) == ClusterMode::Observe).then(|| "observe mode".to_owned());
+    mode.into_iter().chain(pause).chain(hold).chain(schedule).chain(problem).collect::<Vec<_>>().join("; ")
 }
 
 fn agent_problem(cluster: &Value) -> String {

@@ -3,7 +3,11 @@
 use anyhow::{Context as _, Result};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
-use windlass_protocol::{json, resource::Kind, time::Millis};
+use windlass_protocol::{
+    json,
+    resource::{ClusterMode, Kind},
+    time::Millis,
+};
 
 use super::{install, join::Join};
 use crate::{
@@ -44,6 +48,9 @@ pub(super) struct ClusterFields {
     /// Register a cluster that has no link to the hub, and print how to enrol it with files instead of a join token
     #[arg(long, conflicts_with_all = ["installation", "expires", "manifest", "image", "hubs", "output"])]
     air_gapped: bool,
+    /// Put the cluster in observe mode, in which the agent compares but never writes, and give the agent read-only permissions
+    #[arg(long)]
+    pub(super) observe: bool,
     /// If the cluster already exists, update the specified labels, annotations, URLs and project
     #[arg(long)]
     pub(super) upsert: bool,
@@ -66,6 +73,9 @@ impl ClusterFields {
         }
         if self.air_gapped {
             json::set(&mut patch, &["spec", "airGapped"], json!(true));
+        }
+        if self.observe {
+            json::set(&mut patch, &["spec", "mode"], json!(ClusterMode::Observe));
         }
         patch
     }
@@ -162,7 +172,8 @@ async fn show(client: &Client, name: &str, verb: &str, options: TokenOptions, ou
         output.print_message(
             "apply these manifests to the cluster: windlass cluster add ... --manifest | kubectl apply -f -",
         );
-        return output.raw(&join.manifest(&options.image)?);
+        let mode = ClusterMode::of_cluster(&client.get(&path(Kind::Cluster, None, Some(name))).await?);
+        return output.raw(&join.manifest(&options.image, mode)?);
     }
     output.print_message(
         "run this command on a host that can reach the cluster's API server and the hub (over UDP or TCP):",

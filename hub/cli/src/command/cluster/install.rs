@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use windlass_protocol::{
     glob::{Dialect, Glob},
     json, manifest,
-    resource::{ClusterPhase, Kind},
+    resource::{ClusterMode, ClusterPhase, Kind},
     time::Millis,
 };
 
@@ -240,8 +240,10 @@ impl Installer<'_> {
     async fn install(&self, candidate: &Candidate, facts: &TargetFacts, token: Option<Value>) -> Result<()> {
         let name = candidate.name.as_str();
         let target = TargetCluster::connect(&self.kubeconfig, &candidate.context).await?;
+        let stored = self.clusters.get(name).map(ClusterMode::of_cluster).unwrap_or_default();
+        let mode = if self.fields.observe { ClusterMode::Observe } else { stored };
         // The permissions come first, so that a user who may not install the agent leaves no Cluster behind.
-        target.apply_permissions(name, &self.token.image).await?;
+        target.apply_permissions(name, &self.token.image, mode).await?;
         let cluster = self.bind_cluster(name, &facts.kube_system_uid).await?;
         let uid = json::text(&cluster, &["metadata", "uid"]);
         let mut token = match token {
@@ -250,7 +252,7 @@ impl Installer<'_> {
         };
         self.token.override_hubs(&mut token);
         json::set(&mut token, &["metadata", "uid"], json!(uid));
-        let manifests = Join::of(name, &token)?.manifest(&self.token.image)?;
+        let manifests = Join::of(name, &token)?.manifest(&self.token.image, mode)?;
         if target.apply_agent(&manifests, &token, facts).await? {
             return Ok(());
         }

@@ -4,12 +4,36 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_protocol::json;
+use windlass_protocol::{json, resource::ClusterMode};
 
 use crate::{failure::Failure, view};
 
 /// The agent's manifests, with `${...}` placeholders.
 const TEMPLATE: &str = include_str!("../../../../../deploy/agent/agent.yaml");
+
+/// The verbs in the first rule of the agent's ClusterRole. All later rules of that role only serve writes.
+const ALL_VERBS: &str = "    verbs: [get, list, watch, create, update, patch, delete]\n";
+const DOCUMENT_SEPARATOR: &str = "---\n";
+
+/// Returns the agent's ClusterRole for a cluster in this mode.
+pub(crate) fn cluster_role(mode: ClusterMode) -> String {
+    let template = template(mode);
+    let role = template.split(DOCUMENT_SEPARATOR).find(|document| document.contains("\nkind: ClusterRole\n"));
+    role.unwrap_or_default().lines().filter(|line| !line.starts_with('#')).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// Returns the agent's manifests, whose ClusterRole permits only reading in observe mode.
+fn template(mode: ClusterMode) -> String {
+    let reduce = |document: &str| match document.split_once(ALL_VERBS).filter(|_| mode == ClusterMode::Observe) {
+        Some((head, _)) => {
+            let head: String =
+                head.lines().filter(|line| !line.starts_with('#')).flat_map(|line| [line, "\n"]).collect();
+            format!("# The agent's permissions in observe mode.\n{head}    verbs: [get, list, watch]\n")
+        }
+        None => document.to_owned(),
+    };
+    TEMPLATE.split(DOCUMENT_SEPARATOR).map(reduce).collect::<Vec<_>>().join(DOCUMENT_SEPARATOR)
+}
 
 /// The values that an agent needs to enrol with a hub.
 pub(super) struct Join<'a> {
@@ -69,7 +93,7 @@ impl<'a> Join<'a> {
     ///
     /// # Errors
     /// A value is empty or contains characters that are not safe in a quoted YAML string.
-    pub(super) fn manifest(&self, image: &str) -> Result<String> {
+    pub(super) fn manifest(&self, image: &str, mode: ClusterMode) -> Result<String> {
         let hubs = self.hubs.join(",");
         let values = [
             ("${CLUSTER}", self.cluster),
@@ -89,7 +113,7 @@ impl<'a> Join<'a> {
             }
         }
         let mut text = String::with_capacity(TEMPLATE.len().saturating_add(512));
-        for line in TEMPLATE.lines() {
+        for line in template(mode).lines() {
             let mut line = line.to_owned();
             // Skip the template's comments. They mention the placeholders and must not receive the token.
             if !line.trim_start().starts_with('#') {
@@ -141,7 +165,7 @@ mod tests {
     fn the_manifest_is_filled_in_and_stays_yaml() {
         let token = token();
         let join = Join::of("eu-1", &token).unwrap();
-        let text = join.manifest("registry/agent:1").unwrap();
+        let text = join.manifest("registry/agent:1", ClusterMode::Manage).unwrap();
         let documents = windlass_protocol::yaml::values(text.as_bytes(), &Default::default()).unwrap();
         let kinds: Vec<&str> = documents.iter().map(|document| json::text(&document.value, &["kind"])).collect();
         assert_eq!(kinds.first(), Some(&"Namespace"));
@@ -155,7 +179,16 @@ mod tests {
             assert!(code.contains(value), "{value}");
         }
         assert_eq!(text.matches("wj.abc").count(), 1);
-        assert!(join.manifest("a\"b").is_err());
+        assert!(join.manifest("a\"b", ClusterMode::Manage).is_err());
+    }
+
+    #[test]
+    fn the_role_of_an_observing_agent_only_reads() {
+        let rules = |mode| windlass_protocol::yaml::value(&cluster_role(mode)).unwrap()["rules"].clone();
+        let reading = json!([{"apiGroups": ["*"], "resources": ["*"], "verbs": ["get", "list", "watch"]}]);
+        assert_eq!(rules(ClusterMode::Observe), reading);
+        assert!(rules(ClusterMode::Manage).to_string().contains("escalate"));
+        assert_eq!(template(ClusterMode::Manage), TEMPLATE);
     }
 
     #[test]

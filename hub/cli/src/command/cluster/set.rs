@@ -1,9 +1,12 @@
-//! `cluster set`: changes the labels, annotations, API server URLs, project and air-gapped mode of a registered cluster.
+//! `cluster set`: changes the labels, annotations, API server URLs, project and modes of a registered cluster.
 
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_protocol::{json, resource::Kind};
+use windlass_protocol::{
+    json,
+    resource::{ClusterMode, Kind},
+};
 
 use super::add::pair;
 use crate::{
@@ -37,6 +40,9 @@ pub(crate) struct Set {
     /// Carry exports and reports instead of expecting a connection; --air-gapped=false switches back
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     air_gapped: Option<bool>,
+    /// Only compare, and never write to the cluster; --observe=false switches back without the checks of `migrate cutover`
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    observe: Option<bool>,
     /// Not supported: a cluster cannot be renamed, because its name is part of the agent's certificate
     #[arg(long, hide = true, value_name = "NAME")]
     name: Option<String>,
@@ -66,6 +72,13 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
     }
     if let Some(is_air_gapped) = options.air_gapped {
         json::set(&mut patch, &["spec", "airGapped"], if is_air_gapped { json!(true) } else { Value::Null });
+    }
+    if let Some(observes) = options.observe {
+        json::set(
+            &mut patch,
+            &["spec", "mode"],
+            json!(if observes { ClusterMode::Observe } else { ClusterMode::Manage }),
+        );
     }
     if patch == json!({}) {
         return Err(Failure::usage("nothing to change: pass at least one flag, such as --label KEY=VALUE").into());

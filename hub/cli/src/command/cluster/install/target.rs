@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use windlass_protocol::{ids::Digest, json, manifest, percent, time::Millis, yaml};
+use windlass_protocol::{ids::Digest, json, manifest, percent, resource::ClusterMode, time::Millis, yaml};
 
 use crate::{
     client::{ApiError, Client},
@@ -140,9 +140,9 @@ impl TargetCluster {
     }
 
     /// Applies the agent's manifests except for the token Secret and the Deployment. They are the same for every name.
-    pub(super) async fn apply_permissions(&self, name: &str, image: &str) -> Result<()> {
+    pub(super) async fn apply_permissions(&self, name: &str, image: &str, mode: ClusterMode) -> Result<()> {
         let unused = json!({"status": {"token": "unused", "rootPin": "unused", "hubs": ["unused"]}});
-        for object in objects(&Join::of(name, &unused)?.manifest(image)?)? {
+        for object in objects(&Join::of(name, &unused)?.manifest(image, mode)?)? {
             if !matches!(json::text(&object, &["kind"]), "Secret" | "Deployment") {
                 self.apply(&object).await?;
             }

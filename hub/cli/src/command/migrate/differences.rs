@@ -1,0 +1,118 @@
+//! Finds the differences between the manifests that Argo CD and the hub have rendered for one Application.
+//!
+//! The result names resources and fields, but never a value. Both servers mask Secrets, so only their keys are compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    json,
+    manifest::{self, OWNER_LABEL, ResourceKey, TRACKING_ANNOTATION},
+};
+
+/// The maximum number of fields that are named for one resource.
+const FIELDS_SHOWN_MAX: usize = 5;
+/// The annotations that a server adds to a rendered manifest.
+const ADDED_ANNOTATIONS: [&str; 2] = [TRACKING_ANNOTATION, "argocd.argoproj.io/installation-id"];
+
+/// Returns one line for each resource that differs. `application` is the hub's Application.
+pub(super) fn of_manifests(application: &Value, argo: Vec<Value>, hub: Vec<Value>) -> Vec<String> {
+    let namespace = json::text(application, &["spec", "destination", "namespace"]);
+    let (mut argo, mut hub) = (by_key(argo, namespace), by_key(hub, namespace));
+    let name = manifest::name(application);
+    let instances = [json!(name), json!(format!("{}_{name}", manifest::namespace(application)))];
+    let keys: BTreeSet<ResourceKey> = argo.keys().chain(hub.keys()).cloned().collect();
+    let describe = |key: ResourceKey| match (argo.remove(&key), hub.remove(&key)) {
+        (Some(mut theirs), Some(ours)) => {
+            // With tracking by label, Argo CD adds the Application's name under a configurable key.
+            if let Some(Value::Object(labels)) = theirs.pointer_mut("/metadata/labels") {
+                labels.retain(|label, value| !instances.contains(value) || manifest::label(&ours, label).is_some());
+            }
+            let mut fields = Vec::new();
+            differing_fields("", &theirs, &ours, &mut fields);
+            let more = if fields.len() > FIELDS_SHOWN_MAX { " and more fields" } else { "" };
+            fields.truncate(FIELDS_SHOWN_MAX);
+            (!fields.is_empty()).then(|| format!("{key} differs in {}{more}", fields.join(", ")))
+        }
+        (Some(_), None) => Some(format!("{key} is rendered only by Argo CD")),
+        (None, _) => Some(format!("{key} is rendered only by Windlass")),
+    };
+    keys.into_iter().filter_map(describe).collect()
+}
+
+fn by_key(manifests: Vec<Value>, namespace: &str) -> BTreeMap<ResourceKey, Value> {
+    let mut found = BTreeMap::new();
+    for mut object in manifests.into_iter().filter(Value::is_object) {
+        if manifest::namespace(&object) == namespace {
+            json::remove(&mut object, &["metadata", "namespace"]);
+        }
+        json::remove(&mut object, &["metadata", "labels", OWNER_LABEL]);
+        for annotation in ADDED_ANNOTATIONS {
+            json::remove(&mut object, &["metadata", "annotations", annotation]);
+        }
+        if manifest::is_secret(&object) {
+            let maps = ["data", "stringData"].map(|field| json::remove(&mut object, &[field]).unwrap_or_default());
+            let keys = maps.iter().filter_map(Value::as_object).flat_map(|map| map.keys());
+            json::set(&mut object, &["data"], Value::Object(keys.map(|key| (key.clone(), json!(true))).collect()));
+        }
+        let mut key = ResourceKey::of(&object);
+        if key.name.is_empty() {
+            json::text(&object, &["metadata", "generateName"]).clone_into(&mut key.name);
+        }
+        found.insert(key, object);
+    }
+    found
+}
+
+/// Collects the paths at which two values differ. A null equals an absent field, and so do empty labels and annotations.
+fn differing_fields(path: &str, theirs: &Value, ours: &Value, fields: &mut Vec<String>) {
+    let is_map = |value: &Value| {
+        value.is_object() || value.is_null() && [".metadata.labels", ".metadata.annotations"].contains(&path)
+    };
+    if theirs == ours || fields.len() > FIELDS_SHOWN_MAX {
+        return;
+    }
+    match (theirs, ours) {
+        _ if is_map(theirs) && is_map(ours) => {
+            let maps = [theirs, ours].into_iter().filter_map(Value::as_object);
+            for name in maps.flat_map(|map| map.keys()).collect::<BTreeSet<_>>() {
+                let [theirs, ours] = [theirs, ours].map(|map| map.get(name).unwrap_or(&Value::Null));
+                differing_fields(&format!("{path}.{name}"), theirs, ours, fields);
+            }
+        }
+        (Value::Array(theirs), Value::Array(ours)) if theirs.len() == ours.len() => {
+            for (index, (theirs, ours)) in theirs.iter().zip(ours).enumerate() {
+                differing_fields(&format!("{path}[{index}]"), theirs, ours, fields);
+            }
+        }
+        _ => fields.push(path.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compare(argo: Value, hub: Value) -> String {
+        let application = json!({"metadata": {"name": "shop"}, "spec": {"destination": {"namespace": "web"}}});
+        of_manifests(&application, vec![argo], vec![hub]).join("\n")
+    }
+
+    #[test]
+    fn tracking_metadata_and_secret_values_are_not_differences() {
+        let metadata = json!({"name": "a", "labels": {"instance": "shop"}, "annotations": {TRACKING_ANNOTATION: "x"}});
+        let argo = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"key": "++++"}});
+        let mut hub = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a", "namespace": "web"}});
+        assert!(compare(argo.clone(), hub.clone()).ends_with("differs in .data.key"));
+        json::set(&mut hub, &["stringData", "key"], json!("++++++++"));
+        assert_eq!(compare(argo, hub), "");
+    }
+
+    #[test]
+    fn fields_and_missing_resources_are_named_without_values() {
+        let pod = |name: &str, image: &str| json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [{"image": image}]}});
+        assert!(compare(pod("a", "one"), pod("a", "two")).ends_with("a differs in .spec.containers[0].image"));
+        let lines = compare(pod("a", "one"), pod("b", "one"));
+        assert!(lines.contains("a is rendered only by Argo CD") && lines.contains("b is rendered only by Windlass"));
+    }
+}

@@ -1,0 +1,187 @@
+//! Decides whether a cluster can be cut over.
+//!
+//! Invariant: a cluster is ready only if Argo CD reconciles none of its Applications, and the agent would start no sync.
+//! A sync is the only thing that runs a hook or changes a workload.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use windlass_protocol::{
+    application::{is_operating, is_skipped},
+    application_status::ApplicationStatus,
+    json, manifest,
+    resource::{ClusterPhase, OBSERVING_FACT, SKIP_RECONCILE_ANNOTATION},
+    semver::Version,
+    status::{SyncStatus, conditions},
+};
+
+use crate::view::{self, Policy};
+
+/// The first version of Argo CD that obeys `skip-reconcile` on a cluster Secret.
+const FIRST_PAUSING_VERSION: &str = "3.4.0-0";
+/// The conditions after which the agent may apply something else than the manifests that were compared.
+const BLOCKING_CONDITIONS: [&str; 6] = [
+    conditions::COMPARISON_ERROR,
+    conditions::INVALID_SPEC_ERROR,
+    conditions::QUARANTINED,
+    conditions::RENDERING_CHANGED,
+    conditions::ROLLOUT_PENDING,
+    conditions::SYNC_PENDING,
+];
+
+/// The state of Argo CD's application controllers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Controllers {
+    /// All of them are scaled to zero, and their Pods are gone.
+    Stopped,
+    /// One of them is too old to pause a whole cluster.
+    Old,
+    Current,
+    /// None was found, or its image has no version.
+    Unknown,
+}
+
+/// The objects that concern one cluster.
+pub(super) struct ClusterView<'a> {
+    pub(super) cluster: &'a Value,
+    pub(super) on_hub: &'a [&'a Value],
+    pub(super) in_argo: &'a [&'a Value],
+    /// Whether Argo CD has Secrets for the cluster, and all of them have `skip-reconcile`.
+    pub(super) is_paused_in_argo: bool,
+    pub(super) controllers: Controllers,
+}
+
+impl Controllers {
+    /// Reads the StatefulSets and Deployments of Argo CD's namespace.
+    pub(super) fn of(workloads: &[Value]) -> Self {
+        let found: Vec<&Value> =
+            workloads.iter().filter(|it| manifest::name(it).ends_with("application-controller")).collect();
+        let replicas = |workload: &Value, part: &str| json::at(workload, &[part, "replicas"]).and_then(Value::as_u64);
+        let is_stopped = |it: &&Value| replicas(it, "spec") == Some(0) && replicas(it, "status").unwrap_or(0) == 0;
+        let is_current = |workload: &&Value| {
+            let container = view::items(workload, &["spec", "template", "spec", "containers"]).next()?;
+            let (_, tag) = json::text(container, &["image"]).split('@').next()?.rsplit_once(':')?;
+            let version = Version::parse(tag.trim_start_matches('v')).ok()?;
+            Some(version.precedence(&Version::parse(FIRST_PAUSING_VERSION).ok()?).is_ge())
+        };
+        let versions: Vec<Option<bool>> = found.iter().map(is_current).collect();
+        match () {
+            () if found.is_empty() => Self::Unknown,
+            () if found.iter().all(is_stopped) => Self::Stopped,
+            () if versions.contains(&Some(false)) => Self::Old,
+            () if versions.contains(&None) => Self::Unknown,
+            () => Self::Current,
+        }
+    }
+}
+
+impl ClusterView<'_> {
+    /// Returns the reasons why both systems could write to the cluster, or why the hub's view of it may be outdated.
+    pub(super) fn obstacles(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        if json::text(self.cluster, &["status", "phase"]) != ClusterPhase::Connected.as_str() {
+            found.push("its agent is not connected".to_owned());
+        } else if !is_observing(self.cluster) {
+            found.push("its agent has not confirmed observe mode; upgrade the agent if this persists".to_owned());
+        }
+        if is_skipped(self.cluster) {
+            found.push(format!("it is paused on the hub too; remove the annotation {SKIP_RECONCILE_ANNOTATION} there"));
+        }
+        let is_stopped = match self.controllers {
+            Controllers::Stopped => true,
+            Controllers::Old => false,
+            Controllers::Current | Controllers::Unknown => self.is_paused_in_argo,
+        };
+        let reconciled: Vec<_> = self.in_argo.iter().filter(|it| !is_stopped && !is_skipped(it)).collect();
+        if let Some(first) = reconciled.first() {
+            let secret = if self.controllers == Controllers::Old { "" } else { " or on Argo CD's cluster Secret" };
+            found.push(format!(
+                "Argo CD still reconciles {} of its Applications, such as {}; set the annotation {SKIP_RECONCILE_ANNOTATION}=true \
+                 on each of them{secret}, or scale the application controller to zero",
+                reconciled.len(),
+                view::qualified(first)
+            ));
+        }
+        for application in self.in_argo.iter().filter(|it| is_operating(it)) {
+            found.push(format!("Argo CD has not finished a sync of {}", view::qualified(application)));
+        }
+        for application in self.on_hub.iter().filter(|it| json::at(it, &["metadata", "deletionTimestamp"]).is_some()) {
+            found.push(format!("the hub has not finished deleting {}", view::qualified(application)));
+        }
+        found
+    }
+
+    /// Returns the reasons why the cutover would change the cluster, or leave an Application unmanaged.
+    pub(super) fn differences(&self) -> Vec<String> {
+        let names: BTreeSet<String> = self.on_hub.iter().map(|it| view::qualified(it)).collect();
+        let missing = self.in_argo.iter().map(|it| view::qualified(it)).filter(|name| !names.contains(name));
+        let mut found: Vec<String> = missing.map(|name| format!("only Argo CD deploys {name} to it")).collect();
+        for application in self.on_hub {
+            found.extend(pending_change(application).map(|why| format!("{}: {why}", view::qualified(application))));
+        }
+        found
+    }
+}
+
+/// Returns whether the agent of a Cluster has reported that it only observes.
+pub(super) fn is_observing(cluster: &Value) -> bool {
+    json::at(cluster, &["status", "facts", OBSERVING_FACT]) == Some(&Value::Bool(true))
+}
+
+fn pending_change(application: &Value) -> Option<String> {
+    if is_operating(application) {
+        return Some("a sync is waiting on the hub".to_owned());
+    }
+    if is_skipped(application) || Policy::of(application.get("spec")?) == Policy::Manual {
+        return None;
+    }
+    let status = ApplicationStatus::of(application);
+    if status.sync().status() != Some(SyncStatus::Synced) {
+        return Some(format!("the Application is {}, and its sync is automated", view::sync_status(application)));
+    }
+    status.conditions().find(|it| BLOCKING_CONDITIONS.contains(&it.kind())).map(|it| it.message().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn controller(image: &str, wanted: u64, running: u64) -> Value {
+        json!({"metadata": {"name": "argocd-application-controller"}, "status": {"replicas": running},
+            "spec": {"replicas": wanted, "template": {"spec": {"containers": [{"image": image}]}}}})
+    }
+
+    #[test]
+    fn controllers_are_classified_by_replicas_and_version() {
+        for (workload, expected) in [
+            (controller("argocd:v3.4.3", 1, 1), Controllers::Current),
+            (controller("registry:5000/argocd:v3.3.9@sha256:00", 1, 1), Controllers::Old),
+            (controller("argocd:v3.3.9", 0, 1), Controllers::Old),
+            (controller("argocd:v3.3.9", 0, 0), Controllers::Stopped),
+            (controller("argocd@sha256:00", 1, 1), Controllers::Unknown),
+            (json!({"metadata": {"name": "argocd-server"}, "spec": {"replicas": 0}}), Controllers::Unknown),
+        ] {
+            assert_eq!(Controllers::of(std::slice::from_ref(&workload)), expected, "{workload}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_is_ready_only_if_argo_cd_has_stopped_and_no_sync_would_start() {
+        let cluster = json!({"status": {"phase": "Connected", "facts": {OBSERVING_FACT: true}}});
+        for case in 0..32_u8 {
+            let [is_skipped, is_paused_in_argo, is_old, is_synced, is_automated] =
+                [0, 1, 2, 3, 4].map(|bit| (case >> bit) & 1 == 1);
+            let argo =
+                json!({"metadata": {"name": "a", "annotations": {SKIP_RECONCILE_ANNOTATION: is_skipped.to_string()}}});
+            let hub = json!({"metadata": {"name": "a"}, "spec": {"syncPolicy": {"automated": {"enabled": is_automated}}},
+                "status": {"sync": {"status": if is_synced { "Synced" } else { "OutOfSync" }}}});
+            let controllers = if is_old { Controllers::Old } else { Controllers::Current };
+            let view =
+                ClusterView { cluster: &cluster, on_hub: &[&hub], in_argo: &[&argo], is_paused_in_argo, controllers };
+            assert_eq!(view.obstacles().is_empty(), is_skipped || is_paused_in_argo && !is_old, "case {case}");
+            assert_eq!(view.differences().is_empty(), is_synced || !is_automated, "case {case}");
+        }
+    }
+}
