@@ -22,6 +22,7 @@ mod projects;
 mod repositories;
 mod request;
 mod revisions;
+mod role_tokens;
 mod routes;
 mod secrets;
 mod session;

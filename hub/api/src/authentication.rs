@@ -7,6 +7,7 @@
 pub mod accounts;
 mod browser;
 mod credentials;
+mod imported_tokens;
 mod passwords;
 mod sign_in;
 mod single_sign_on;
@@ -26,6 +27,7 @@ use windlass_hub_core::{
 
 use self::{
     accounts::{
+        jwt::Jwt,
         oidc::OidcError,
         sessions::{Purpose, Session, SessionCredential, Ticket, VerifiedCredential},
         settings::Settings,
@@ -146,11 +148,14 @@ impl ApiServer {
     /// Verifies an account token, a project role token or an OIDC ID token. Returns `None` if the token is invalid.
     async fn verify_token(&self, token: &str, address: Option<IpAddr>) -> Result<Option<VerifiedCredential>, ApiError> {
         let (vault, hash) = (&self.authenticator.vault, TokenHash::of(token));
+        let local = Jwt::parse(token).filter(Jwt::is_local);
         let find = |state: &State, settings: &Settings| {
+            let imported = local.as_ref().and_then(|token| TokenHash::of_imported(vault, state, token));
+            let hash = imported.unwrap_or_else(|| hash.clone());
             let (identity, expires_at) = hash.check(vault, state, settings)?;
-            Some(VerifiedCredential { identity, expires_at, basis: SessionCredential::Token(hash.clone()) })
+            Some(VerifiedCredential { identity, expires_at, basis: SessionCredential::Token(hash) })
         };
-        if hash.is_issued() {
+        if hash.is_issued() || local.is_some() {
             return self.look_up(address, find).await;
         }
         let state = self.context.replica.state();

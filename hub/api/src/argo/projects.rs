@@ -14,6 +14,7 @@ use super::{
     error::ArgoError,
     repositories,
     request::{self, ArgoRequest, collection, object},
+    role_tokens,
 };
 
 /// Dispatches requests under `/api/v1/projects`.
@@ -22,7 +23,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
     match (gate.method.as_str(), path) {
         ("GET", []) => list(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
-        ("GET", [name]) => gate.get(&address(name)).await.map(|project| request::json(&project)),
+        ("GET", [name]) => gate.get(&address(name)).await.map(|project| shown(gate, project)),
         ("PUT", [name]) => update(gate, name, &gate.body(body).await?).await,
         ("DELETE", [name]) => delete(gate, name).await,
         ("GET", [name, "detailed"]) => detailed(gate, name).await,
@@ -47,25 +48,32 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
     }
 }
 
+fn shown(gate: &ArgoRequest<'_>, mut project: Value) -> http::Response<Body> {
+    role_tokens::show(gate, &mut project);
+    request::json(&project)
+}
+
 async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut list = gate.get(&collection(Kind::AppProject, CONTROL_NAMESPACE)).await?;
     let name = gate.query("name");
-    let items: Vec<Value> =
+    let mut items: Vec<Value> =
         request::items(&mut list).into_iter().filter(|one| name.is_empty() || request::name(one) == name).collect();
+    items.iter_mut().for_each(|project| role_tokens::show(gate, project));
     let revision = json::text(&list, &["metadata", "resourceVersion"]);
     Ok(request::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
 }
 
 /// Creates a project, or updates it if `upsert` is set. The body is `{"project": {...}, "upsert": true}`.
 async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
-    let project = payload(input)?;
+    let project = &payload(input)?;
     match gate.post(&collection(Kind::AppProject, CONTROL_NAMESPACE), project).await {
         Err(error) if error.reason == "AlreadyExists" => {
             let name = request::name(project);
             let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
-            let existing = gate.get(&path).await?;
+            let mut existing = gate.get(&path).await?;
+            role_tokens::strip(&mut existing);
             if existing.get("spec") == project.get("spec") {
-                return Ok(request::json(&existing));
+                return Ok(shown(gate, existing));
             }
             if input.get("upsert") != Some(&json!(true)) {
                 let message = "existing project spec is different, use upsert flag to force update";
@@ -78,7 +86,7 @@ async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
 }
 
 async fn update(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
-    let project = payload(input)?;
+    let project = &payload(input)?;
     let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
     let named = json::text(project, &["metadata", "resourceVersion"]);
     let existing = gate.get(&path).await?;
@@ -93,9 +101,11 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult
     replace_spec(gate, &path, project).await
 }
 
-fn payload(input: &Value) -> Result<&Value, ArgoError> {
-    let project = input.get("project").filter(|project| project.is_object());
-    project.ok_or_else(|| ArgoError::invalid("missing payload 'project' in request"))
+fn payload(input: &Value) -> Result<Value, ArgoError> {
+    let project = input.get("project").filter(|project| project.is_object()).cloned();
+    let mut project = project.ok_or_else(|| ArgoError::invalid("missing payload 'project' in request"))?;
+    role_tokens::strip(&mut project);
+    Ok(project)
 }
 
 async fn replace_spec(gate: &ArgoRequest<'_>, path: &str, project: &Value) -> ArgoResult {
@@ -103,7 +113,7 @@ async fn replace_spec(gate: &ArgoRequest<'_>, path: &str, project: &Value) -> Ar
         super::applications::copy_spec_and_metadata(existing, project, true);
         Ok(())
     });
-    Ok(request::json(&updated.await?))
+    Ok(shown(gate, updated.await?))
 }
 
 async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
@@ -124,7 +134,8 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
 
 /// Returns a project together with its project-scoped clusters and repositories.
 async fn detailed(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
-    let project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
+    let mut project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
+    role_tokens::show(gate, &mut project);
     let own = |one: &Value| json::text(one, &["project"]) == name;
     let clusters: Vec<Value> = clusters::all(gate).await?.into_iter().filter(own).collect();
     let repositories: Vec<Value> = repositories::all(gate, "repository").await?.into_iter().filter(own).collect();

@@ -1,6 +1,7 @@
 //! The storage of accounts and credentials. This file defines the Secret with the hash of each account's primary token,
 //! which is the only credential in a new hub cluster.
 
+pub(crate) mod jwt;
 pub(crate) mod oidc;
 pub(crate) mod password;
 pub(crate) mod sessions;

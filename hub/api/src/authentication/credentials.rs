@@ -120,6 +120,9 @@ impl ApiServer {
                 (CredentialRoute::Tokens(whose, None), &Method::POST) => {
                     self.issue_token(request, &state, whose, &input).await
                 }
+                (CredentialRoute::Tokens(whose, None), &Method::PUT) => {
+                    self.import_tokens(request, &state, whose, &input).await
+                }
                 (CredentialRoute::Tokens(whose, Some(id)), &Method::DELETE) => {
                     self.revoke_token(request, &state, whose, id).await
                 }
@@ -156,6 +159,19 @@ impl ApiServer {
             response::warn(&mut response, &settings.problems);
         }
         Ok(response)
+    }
+
+    /// Returns the `iat`, `exp` and `id` of each token of a project role, newest first, as Argo CD lists them.
+    pub(crate) fn role_token_claims(&self, project: &str, role: &str) -> Vec<Value> {
+        let state = self.context.replica.state();
+        let Some(holder) = Holder::role(&state, project, role) else { return Vec::new() };
+        let mut tokens = Tokens::of(&self.authenticator.vault, &state, holder).tokens;
+        tokens.sort_by_key(|token| std::cmp::Reverse(token.issued_at));
+        let claims = tokens.iter().map(|token| match token.expires_at {
+            Some(end) => json!({"iat": token.issued_at, "exp": end, "id": token.id}),
+            None => json!({"iat": token.issued_at, "id": token.id}),
+        });
+        claims.collect()
     }
 
     /// Sets an account's password. The body is `{"currentPassword", "newPassword"}`.
@@ -236,7 +252,7 @@ impl ApiServer {
             )));
         }
         let expires_at = token_lifetime(input)?.map(|seconds| now + seconds);
-        let token = all.issue(id.clone(), now, expires_at, vault.sealer.random()?);
+        let token = all.issue(state, id.clone(), now, expires_at, vault.sealer.random()?);
         all.save(vault, author(request), state).await?;
         Ok(json!({"token": token, "id": id, "issuedAt": now, "expiresAt": expires_at}))
     }
@@ -279,7 +295,7 @@ fn is_own(who: &Identity, account: &str) -> bool {
     who.origin == Origin::Account && who.subject == account
 }
 
-fn author(request: &ApiRequest) -> Author<'_> {
+pub(super) fn author(request: &ApiRequest) -> Author<'_> {
     Author { subject: &request.subject, source: &request.source }
 }
 
@@ -291,7 +307,7 @@ fn account<'a>(settings: &'a Settings, name: &str) -> Result<&'a Account, ApiErr
     settings.accounts.get(name).ok_or_else(|| absent(format!("account '{name}' does not exist")))
 }
 
-fn holder(state: &State, settings: &Settings, whose: &TokenHolderPath) -> Result<Holder, ApiError> {
+pub(super) fn holder(state: &State, settings: &Settings, whose: &TokenHolderPath) -> Result<Holder, ApiError> {
     match whose {
         TokenHolderPath::Account(name) => account(settings, name).map(|_| Holder::Account(name.clone())),
         TokenHolderPath::Role { project, role } => Holder::role(state, project, role)
@@ -301,7 +317,7 @@ fn holder(state: &State, settings: &Settings, whose: &TokenHolderPath) -> Result
 
 /// Returns the ID of an account's primary token, which is the account's name. Returns `None` if the holder has no
 /// primary token.
-fn primary_id<'a>(settings: &Settings, holder: &'a Holder) -> Option<&'a str> {
+pub(super) fn primary_id<'a>(settings: &Settings, holder: &'a Holder) -> Option<&'a str> {
     let Holder::Account(name) = holder else { return None };
     settings.accounts.get(name)?.primary_token.map(|_| name.as_str())
 }

@@ -10,6 +10,7 @@ use windlass_protocol::{json, time::Millis};
 
 use super::{
     accounts::{
+        jwt::{self, Jwt},
         oidc::{Frontend, OidcError},
         sessions::{Purpose, SESSIONS_MAX, Session, SessionCredential, Ticket, VerifiedCredential},
         tokens::TokenHash,
@@ -99,8 +100,8 @@ impl ApiServer {
         input.filter(Value::is_object).ok_or_else(|| ApiError::bad_request("the request body must be a JSON object"))
     }
 
-    /// Signs in and returns a bearer token that needs no renewal, for Argo CD's clients. If `secret` is already a valid
-    /// token, it is returned unchanged.
+    /// Signs in and returns a bearer token that needs no renewal, for Argo CD's clients, which require a JWT. If `secret`
+    /// is already a valid JWT, it is returned unchanged.
     pub(crate) async fn lasting_token(
         &self,
         name: &str,
@@ -109,12 +110,15 @@ impl ApiServer {
     ) -> Result<String, ApiError> {
         let vault = self.vault()?;
         let proven = self.verify_password_or_token(name, secret, address).await?;
-        if !matches!(proven.basis, SessionCredential::Password { .. }) {
+        let as_jwt = jwt::is_enabled(&self.context.replica.state());
+        let is_token = !matches!(proven.basis, SessionCredential::Password { .. });
+        if is_token && (!as_jwt || Jwt::parse(secret).is_some()) {
             self.audit_sign_in(name, address, SignInOutcome::SignedIn);
             return Ok(secret.to_owned());
         }
-        let (session, _) = self.begin_session(proven, address).await?;
-        Ok(session.long_ticket(Purpose::Bearer).write(vault)?)
+        let (session, identity) = self.begin_session(proven, address).await?;
+        let ticket = session.long_ticket(Purpose::Bearer);
+        Ok(if as_jwt { ticket.write_jwt(vault, &identity)? } else { ticket.write(vault)? })
     }
 
     /// Ends the session that a request's credential refers to, even if its ticket has expired. Returns the session if

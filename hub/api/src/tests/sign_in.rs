@@ -1,8 +1,12 @@
 //! Tests of local accounts, tokens and sessions, including credentials that must be rejected.
 
 use axum::body::Body;
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::{
+    Engine as _,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use http::{Request, header};
+use ring::hmac;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, STATE_VERSION};
@@ -292,6 +296,92 @@ async fn no_edit_moves_a_token_to_another_role() {
     }
     assert_eq!(hub.delete("/api/v1/projects/default/roles/ci/token/0?id=one", &Value::Null).await.code, 200);
     assert_eq!(whose(&hub, &second).await, "401");
+}
+
+fn claims(token: &str) -> Value {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap()).unwrap()).unwrap()
+}
+
+fn signed(key: &[u8], claims: &Value) -> String {
+    let text = [&json!({"alg": "HS256"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
+    format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature))
+}
+
+async fn upgrade_and_add_role(hub: &Hub) {
+    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+    let roles = json!({"spec": {"roles": [{"name": "ci"}]}});
+    assert_eq!(hub.merge(&format!("{PROJECTS}/default"), &roles).await.code, 200);
+}
+
+#[tokio::test]
+async fn tokens_become_jwts_after_an_upgrade_and_earlier_tokens_stay_valid() {
+    let hub = hub().await;
+    let old =
+        [token(hub.post("/api/v1/account/ci/token", &json!({})).await), token(log_in(&hub, "alice", PASSWORD).await)];
+    assert!(old[0].starts_with("wlt_") && old[1].starts_with("wls_"));
+    upgrade_and_add_role(&hub).await;
+    assert_eq!([whose(&hub, &old[0]).await, whose(&hub, &old[1]).await], ["ci", "alice"]);
+
+    let body = json!({"id": "one", "expiresIn": 3600});
+    let role = token(hub.post("/api/v1/projects/default/roles/ci/token", &body).await);
+    for (new, subject, user) in [
+        (token(hub.post("/api/v1/account/ci/token", &body).await), "ci:apiKey", "ci"),
+        (role.clone(), "proj:default:ci", "proj:default:ci"),
+        (token(log_in(&hub, "alice", PASSWORD).await), "alice:login", "alice"),
+        (token(log_in(&hub, "admin", "admin-token").await), "admin:login", "admin"),
+    ] {
+        let mut read = claims(&new);
+        assert_eq!([&read["iss"], &read["sub"]], ["argocd", subject]);
+        assert_eq!(whose(&hub, &new).await, user);
+        read["exp"] = json!(read["exp"].as_u64().unwrap() + 1);
+        let edited = new.replace(new.split('.').nth(1).unwrap(), &URL_SAFE_NO_PAD.encode(read.to_string()));
+        assert_eq!(whose(&hub, &edited).await, "401", "{subject}");
+        assert_eq!(call(&hub, "POST /auth/token", &[], json!({"refreshToken": new})).await.code, 401);
+    }
+
+    let listed = json!([{"id": "one", "iat": claims(&role)["iat"], "exp": claims(&role)["exp"]}]);
+    let project = hub.get("/api/v1/projects/default").await.body;
+    assert_eq!(project["spec"]["roles"][0]["jwtTokens"], listed);
+    assert_eq!(project["status"]["jwtTokensByRole"]["ci"]["items"], listed);
+    let updated = with_token(&hub, "admin-token", "PUT /api/v1/projects/default", json!({"project": project})).await;
+    assert_eq!(updated.body["spec"]["roles"][0]["jwtTokens"], listed);
+    assert_eq!(hub.get(&format!("{PROJECTS}/default")).await.body["spec"]["roles"], json!([{"name": "ci"}]));
+}
+
+#[tokio::test]
+async fn an_imported_token_needs_the_imported_key_and_a_listed_id() {
+    let hub = hub().await;
+    upgrade_and_add_role(&hub).await;
+    let items = json!([{"id": "one", "issuedAt": 5}, {"id": "7", "issuedAt": 7}, {"id": "past", "issuedAt": 5, "expiresAt": 6}]);
+    let body = json!({"signingKey": STANDARD.encode("key"), "items": items});
+    for holder in ["/apis/windlass.io/v1alpha1/accounts/ci".to_owned(), format!("{PROJECTS}/default/roles/ci")] {
+        let line = format!("PUT {holder}/tokens");
+        assert_eq!(with_token(&hub, "guest-token", &line, body.clone()).await.code, 403);
+        for imported in [2, 0] {
+            assert_eq!(with_token(&hub, "admin-token", &line, body.clone()).await.body, json!({"imported": imported}));
+        }
+    }
+    let argo = |subject: &str, id: &str| json!({"iss": "argocd", "sub": subject, "jti": id, "iat": 7});
+    for (claims, user) in [
+        (argo("ci:apiKey", "one"), "ci"),
+        (argo("ci", "one"), "ci"),
+        (argo("proj:default:ci", "one"), "proj:default:ci"),
+        (argo("proj:default:ci", ""), "proj:default:ci"),
+        (argo("proj:default:ci", "unlisted"), "401"),
+        (argo("ci:apiKey", "past"), "401"),
+        (argo("ci:login", "one"), "401"),
+        (argo("admin:apiKey", "one"), "401"),
+        (json!({"iss": "argocd", "sub": "ci:apiKey", "jti": "one", "exp": 9}), "401"),
+    ] {
+        assert_eq!(whose(&hub, &signed(b"key", &claims)).await, user, "{claims}");
+        assert_eq!(whose(&hub, &signed(b"other", &claims)).await, "401", "{claims}");
+    }
+    let one = signed(b"key", &argo("ci:apiKey", "one"));
+    let session = token(call(&hub, "POST /auth/token", &[], json!({"token": one})).await);
+    assert_eq!(whose(&hub, &session).await, "ci");
+    assert_eq!(hub.delete("/api/v1/account/ci/token/one", &Value::Null).await.code, 200);
+    assert_eq!([whose(&hub, &one).await, whose(&hub, &session).await], ["401", "401"]);
 }
 
 #[tokio::test]

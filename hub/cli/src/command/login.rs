@@ -232,7 +232,7 @@ async fn authenticate(
             }
             None => token(global, way.token_file.as_deref(), output)?,
         };
-        if may_be_password && !TOKEN_PREFIXES.iter().any(|prefix| secret.trim().starts_with(prefix)) {
+        if may_be_password && !is_token(secret.trim()) {
             question = Some(json!({"username": way.username, "password": secret}));
         } else {
             user = json!({"token": secret.trim()});
@@ -306,7 +306,13 @@ fn token(global: &Global, file: Option<&Path>, output: &mut Output) -> Result<St
     Ok(token.to_owned())
 }
 
-/// The prefixes of Windlass tokens. A password with such a prefix is stored in the kubeconfig as a token.
+/// Returns whether a password is really a token, which is stored in the kubeconfig instead of starting a session.
+fn is_token(secret: &str) -> bool {
+    let is_jwt = secret.starts_with("eyJ") && secret.split('.').count() == 3;
+    is_jwt || TOKEN_PREFIXES.iter().any(|prefix| secret.starts_with(prefix))
+}
+
+/// The prefixes of opaque Windlass tokens.
 const TOKEN_PREFIXES: [&str; 2] = ["wla_", "wlt_"];
 /// The size limit for a token on standard input. It stops a wrong, large file from being read completely.
 const TOKEN_BYTES_MAX: u64 = 64 * 1024;

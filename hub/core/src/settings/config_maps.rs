@@ -27,6 +27,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("application.resourceTrackingMethod", &["annotation", "label", "annotation+label"]),
     ("application.sync.impersonation.enabled", BOOLEANS),
     ("application.sync.requireOverridePrivilegeForRevisionSync", BOOLEANS),
+    ("dex.config", &[]),
     ("kustomize.buildOptions", &[]),
     (OIDC_KEY, &[]),
     ("passwordPattern", &[]),
@@ -47,12 +48,14 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
 /// The implemented prefixes of the keys that end in `.GROUP_KIND`.
 const CUSTOMIZATIONS: [&str; 3] =
     ["resource.customizations.health", "resource.customizations.actions", "resource.customizations.ignoreDifferences"];
-const OIDC_FIELDS: [&str; 11] = [
+const OIDC_FIELDS: [&str; 16] = [
     "allowedAudiences",
+    "azure",
     "cliClientID",
     "clientID",
     "clientSecret",
-    // `true` is refused with an error.
+    "domainHint",
+    "enablePKCEAuthentication",
     "enableUserInfoGroups",
     "issuer",
     "logoutURL",
@@ -60,15 +63,16 @@ const OIDC_FIELDS: [&str; 11] = [
     "requestedIDTokenClaims",
     "requestedScopes",
     "rootCA",
+    "userInfoCacheExpiration",
+    "userInfoPath",
 ];
 /// Prefixes of keys that tune work which Windlass does not do.
 const UNNECESSARY: [&str; 2] =
     ["resource.customizations.ignoreResourceUpdates.", "resource.ignoreResourceUpdatesEnabled"];
 /// Prefixes of unsupported keys, and what to do instead. This list only adds advice to a warning.
-const ADVICE: [(&str, &str); 6] = [
+const ADVICE: [(&str, &str); 5] = [
     ("accounts.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
     ("admin.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
-    ("dex.config", "configure the identity provider in oidc.config"),
     ("globalProjects", "copy the global project's rules into each AppProject"),
     ("repositor", "register each repository as a Secret, for example with `windlass repo add`"),
     ("timeout.reconciliation", "set git.poll_seconds in the hub's configuration file"),

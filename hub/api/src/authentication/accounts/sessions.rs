@@ -14,6 +14,7 @@ use windlass_hub_state::sealing::SealError;
 use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
 
 use super::{
+    jwt::{Claims, Jwt},
     oidc::{Grant, OidcError, Provider},
     settings::Settings,
     tokens::TokenHash,
@@ -22,6 +23,8 @@ use super::{
 
 const SECRET_PREFIX: &str = "windlass-session-";
 const PREFIX: &str = "wls_";
+/// The `kid` of a ticket in the form of a JWT, and the purpose for which its signing key is derived.
+const JWT_KEY: &str = "windlass-session";
 /// The label that identifies a session's owner. Labels let the hub count and expire sessions without decrypting them.
 const OWNER: &str = "windlass.io/session-of";
 const ENDS: &str = "windlass.io/session-ends";
@@ -189,10 +192,27 @@ impl Purpose {
 impl Ticket {
     /// Parses a ticket and verifies that a hub signed it for `purpose`. Does not check its expiry time.
     pub(crate) fn read(vault: &Vault, purpose: Purpose, text: &str) -> Option<Self> {
-        let (content, proof) = text.strip_prefix(PREFIX)?.rsplit_once('.')?;
+        let Some(rest) = text.strip_prefix(PREFIX) else { return Self::read_jwt(vault, purpose, text) };
+        let (content, proof) = rest.rsplit_once('.')?;
         let (session, until) = content.split_once('.')?;
         let ticket = Self { session: session.to_owned(), purpose, until: until.parse().ok()? };
         vault.verify_mac(purpose.name(), content, proof).then_some(ticket)
+    }
+
+    fn read_jwt(vault: &Vault, purpose: Purpose, text: &str) -> Option<Self> {
+        let token = Jwt::parse(text).filter(|token| token.key_id() == JWT_KEY)?;
+        let (session, until) = (token.claims.get("jti")?.as_str()?.to_owned(), token.claims.get("exp")?.as_u64()?);
+        let key = vault.mac(JWT_KEY, purpose.name()).ok()?;
+        token.is_signed_with(key.as_bytes()).then_some(Self { session, purpose, until })
+    }
+
+    /// Returns the ticket as a JWT for Argo CD's clients, which read the user and the expiry time from it.
+    pub(crate) fn write_jwt(&self, vault: &Vault, who: &Identity) -> Result<String, SealError> {
+        let subject =
+            if who.origin == Origin::Account { format!("{}:login", who.subject) } else { who.subject.clone() };
+        let claims =
+            Claims { subject: &subject, id: &self.session, issued_at: vault.now(), expires_at: Some(self.until) };
+        Ok(claims.sign(JWT_KEY, vault.mac(JWT_KEY, self.purpose.name())?.as_bytes()))
     }
 
     pub(crate) fn write(&self, vault: &Vault) -> Result<String, SealError> {

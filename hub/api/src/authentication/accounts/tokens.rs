@@ -1,10 +1,14 @@
-//! API tokens of accounts and project roles. A token has the form `wlt_<holder digest>_<secret>`, and only its hash is
-//! stored.
+//! API tokens of accounts and project roles. A token is a JWT whose `kid` is `wlt_<holder digest>`, or an opaque string
+//! of the form `wlt_<holder digest>_<secret>`. Only the hash of the whole token is stored, so its claims cannot be edited.
+//! A token that was imported from Argo CD is stored as its ID and Argo CD's signing key.
 //!
 //! The token's holder is stored with the hash in the [`Vault`], never in an AppProject. Editing an AppProject therefore
 //! cannot create a token or move one to another role.
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use base64::{
+    Engine as _,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_hub_core::{
@@ -18,6 +22,7 @@ use windlass_protocol::{
 };
 
 use super::{
+    jwt::{self, Claims, Jwt},
     settings::Settings,
     vault::{Author, Vault, VaultError, short_digest},
 };
@@ -76,6 +81,23 @@ impl Holder {
         }
     }
 
+    /// Returns the `sub` claim of the holder's tokens, in Argo CD's format.
+    fn subject_claim(&self) -> String {
+        match self {
+            Self::Account(name) => format!("{name}:apiKey"),
+            Self::Role { .. } => self.identity().subject,
+        }
+    }
+
+    /// Returns the holder that the `sub` claim of an API token names. Argo CD's sessions (`NAME:login`) have none.
+    fn of_subject_claim(state: &State, subject: &str) -> Option<Self> {
+        match subject.split(':').collect::<Vec<_>>().as_slice() {
+            ["proj", project, role] => Self::role(state, project, role),
+            [name] | [name, "apiKey"] => Some(Self::Account((*name).to_owned())),
+            _ => None,
+        }
+    }
+
     fn digest(&self) -> String {
         match self {
             Self::Account(name) => short_digest(format!("account/{name}").as_bytes()),
@@ -97,10 +119,19 @@ pub(crate) struct Token {
     pub(crate) id: String,
     pub(crate) issued_at: u64,
     pub(crate) expires_at: Option<u64>,
+    /// The hash of the token. An imported token has a random value, which only identifies the record.
     hash: String,
+    /// The key with which Argo CD signed an imported token, in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    signing_key: Option<String>,
 }
 
 impl Token {
+    pub(crate) fn is_imported_with(&self, signing_key: &str) -> bool {
+        let hash = |key: &str| blake3::hash(key.as_bytes());
+        self.signing_key.as_deref().is_some_and(|own| hash(own) == hash(signing_key))
+    }
+
     pub(crate) fn is_valid(&self, now: u64) -> bool {
         self.expires_at.is_none_or(|end| now < end)
     }
@@ -113,10 +144,36 @@ impl Tokens {
     }
 
     /// Adds a new token and returns it in plain text. Only its hash is stored, so it cannot be retrieved again.
-    pub(crate) fn issue(&mut self, id: String, now: u64, expires_at: Option<u64>, random: [u8; 32]) -> String {
-        let text = format!("{PREFIX}{}_{}", self.holder.digest(), URL_SAFE_NO_PAD.encode(random));
-        self.tokens.push(Token { id, issued_at: now, expires_at, hash: TokenHash::of(&text).hash });
+    pub(crate) fn issue(
+        &mut self,
+        state: &State,
+        id: String,
+        now: u64,
+        expires_at: Option<u64>,
+        random: [u8; 32],
+    ) -> String {
+        let place = format!("{PREFIX}{}", self.holder.digest());
+        let text = if jwt::is_enabled(state) {
+            // The key is discarded, which makes the signature the token's secret part.
+            Claims { subject: &self.holder.subject_claim(), id: &id, issued_at: now, expires_at }.sign(&place, &random)
+        } else {
+            format!("{place}_{}", URL_SAFE_NO_PAD.encode(random))
+        };
+        self.tokens.push(Token { id, issued_at: now, expires_at, hash: TokenHash::of(&text).hash, signing_key: None });
         text
+    }
+
+    /// Adds a token that Argo CD signed with `signing_key`, which is in base64.
+    pub(crate) fn import(
+        &mut self,
+        id: String,
+        issued_at: u64,
+        expires_at: Option<u64>,
+        signing_key: &str,
+        random: [u8; 32],
+    ) {
+        let (hash, signing_key) = (blake3::hash(&random).to_string(), Some(signing_key.to_owned()));
+        self.tokens.push(Token { id, issued_at, expires_at, hash, signing_key });
     }
 
     pub(crate) async fn save(&self, vault: &Vault, author: Author<'_>, state: &State) -> Result<(), VaultError> {
@@ -138,8 +195,26 @@ pub(crate) struct TokenHash {
 
 impl TokenHash {
     pub(crate) fn of(text: &str) -> Self {
-        let place = text.strip_prefix(PREFIX).and_then(|rest| rest.split_once('_')).map(|(place, _)| place.to_owned());
+        let place = match text.strip_prefix(PREFIX) {
+            Some(rest) => rest.split_once('_').map(|(place, _)| place.to_owned()),
+            None => Jwt::parse(text).and_then(|token| token.key_id().strip_prefix(PREFIX).map(str::to_owned)),
+        };
         Self { place, hash: blake3::hash(text.as_bytes()).to_string() }
+    }
+
+    /// Returns the reference to an imported token, if its ID was imported and it is signed with the imported key.
+    pub(crate) fn of_imported(vault: &Vault, state: &State, token: &Jwt<'_>) -> Option<Self> {
+        let holder = Holder::of_subject_claim(state, json::text(&token.claims, &["sub"]))?;
+        let id = match json::text(&token.claims, &["jti"]) {
+            // Argo CD's oldest tokens have no ID, and are listed under their issue time.
+            "" => token.claims.get("iat")?.as_u64()?.to_string(),
+            id => id.to_owned(),
+        };
+        let place = Some(holder.digest());
+        let record = Tokens::of(vault, state, holder).tokens.into_iter().find(|record| record.id == id)?;
+        let key = STANDARD.decode(record.signing_key?).ok()?;
+        let is_current = token.claims.get("exp").is_none_or(|end| end.as_u64().is_some_and(|end| vault.now() < end));
+        (token.is_signed_with(&key) && is_current).then_some(Self { place, hash: record.hash })
     }
 
     /// Returns whether the token has the format that [`Tokens::issue`] produces.

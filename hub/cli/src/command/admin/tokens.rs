@@ -1,0 +1,163 @@
+//! Carries the API tokens and project role tokens of an Argo CD export over to the hub.
+//!
+//! The hub accepts a token of Argo CD only if it is signed with the exported key and the export lists its ID.
+
+use std::collections::BTreeMap;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+use windlass_protocol::{json, percent, resource::Kind, time::Millis};
+
+use crate::client::{self, Client};
+
+const KEY: &str = "server.secretkey";
+
+/// The tokens that an Argo CD export lists.
+#[derive(Default)]
+pub(crate) struct ArgoTokens {
+    signing_key: Vec<u8>,
+    /// The tokens of each holder by ID, in the format of the hub's API.
+    listed: BTreeMap<TokenHolder, BTreeMap<String, Value>>,
+    /// One message for each group of tokens that cannot be carried over.
+    pub(crate) notes: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum TokenHolder {
+    Account(String),
+    Role { project: String, role: String },
+}
+
+impl ArgoTokens {
+    /// Collects the tokens from `argocd-secret` and the AppProjects, which must still have their status.
+    pub(crate) fn of(objects: &[Value]) -> Self {
+        let mut tokens = Self::default();
+        for object in objects {
+            match (json::text(object, &["kind"]), json::text(object, &["metadata", "name"])) {
+                ("Secret", "argocd-secret") => tokens.add_accounts(&secret_data(object)),
+                ("AppProject", project) => tokens.add_roles(project, object),
+                _ => {}
+            }
+        }
+        if tokens.signing_key.is_empty() && tokens.count() > 0 {
+            let count = tokens.count();
+            tokens.notes.push(format!(
+                "{count} token(s) cannot be imported, because the export has no {KEY} in argocd-secret: create new \
+                 tokens"
+            ));
+            tokens.listed.clear();
+        }
+        tokens
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.listed.values().map(BTreeMap::len).sum()
+    }
+
+    /// Registers the tokens with the hub, whose projects are in `namespace`. Returns one message for each account or
+    /// role that failed.
+    pub(crate) async fn import(&self, client: &Client, namespace: &str) -> Vec<String> {
+        let mut failures = Vec::new();
+        for (holder, tokens) in &self.listed {
+            let (path, name) = match holder {
+                TokenHolder::Account(name) => (
+                    format!("/apis/windlass.io/v1alpha1/accounts/{}", percent::encode(name)),
+                    format!("account {name}"),
+                ),
+                TokenHolder::Role { project, role } => {
+                    let path = client::path(Kind::AppProject, Some(namespace), Some(project));
+                    (format!("{path}/roles/{}", percent::encode(role)), format!("role {role} of project {project}"))
+                }
+            };
+            let items: Vec<&Value> = tokens.values().collect();
+            let body = json!({"signingKey": STANDARD.encode(&self.signing_key), "items": items});
+            if let Err(error) = client.replace(&format!("{path}/tokens"), &body).await {
+                failures.push(format!("cannot import the tokens of {name}: {error}"));
+            }
+        }
+        failures
+    }
+
+    fn add_accounts(&mut self, data: &BTreeMap<String, Vec<u8>>) {
+        self.signing_key = data.get(KEY).cloned().unwrap_or_default();
+        for (key, list) in data.iter().filter(|(_, list)| !list.is_empty()) {
+            let Some(prefix) = key.strip_suffix(".tokens") else { continue };
+            let Some(name) = prefix.strip_prefix("accounts.").or_else(|| (prefix == "admin").then_some(prefix)) else {
+                continue;
+            };
+            let Ok(list) = serde_json::from_slice::<Option<Vec<Value>>>(list) else {
+                self.notes
+                    .push(format!("argocd-secret: {key} is not a JSON list: create new tokens for account {name}"));
+                continue;
+            };
+            // Argo CD rejects the tokens that were issued before the account's password last changed.
+            let changed = data.get(&format!("{prefix}.passwordMtime")).and_then(|time| str::from_utf8(time).ok());
+            let changed = changed.and_then(Millis::parse_rfc3339).map_or(0, Millis::as_secs);
+            for token in list.iter().flatten().filter(|token| seconds(token, "iat") >= changed) {
+                self.add(TokenHolder::Account(name.to_owned()), token);
+            }
+        }
+    }
+
+    fn add_roles(&mut self, project: &str, object: &Value) {
+        for role in json::at(object, &["spec", "roles"]).and_then(Value::as_array).into_iter().flatten() {
+            let name = json::text(role, &["name"]);
+            let lists = [role.get("jwtTokens"), json::at(object, &["status", "jwtTokensByRole", name, "items"])];
+            for token in lists.into_iter().flatten().filter_map(Value::as_array).flatten() {
+                self.add(TokenHolder::Role { project: project.to_owned(), role: name.to_owned() }, token);
+            }
+        }
+    }
+
+    fn add(&mut self, holder: TokenHolder, token: &Value) {
+        let (issued_at, expires_at) = (seconds(token, "iat"), Some(seconds(token, "exp")).filter(|end| *end > 0));
+        let id = match json::text(token, &["id"]) {
+            "" => issued_at.to_string(),
+            id => id.to_owned(),
+        };
+        let item = json!({"id": id, "issuedAt": issued_at, "expiresAt": expires_at});
+        self.listed.entry(holder).or_default().insert(id, item);
+    }
+}
+
+fn seconds(token: &Value, claim: &str) -> u64 {
+    token.get(claim).and_then(Value::as_u64).unwrap_or_default()
+}
+
+fn secret_data(secret: &Value) -> BTreeMap<String, Vec<u8>> {
+    let texts = |field: &str| {
+        let entries = secret.get(field).and_then(Value::as_object).into_iter().flatten();
+        entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect::<Vec<_>>()
+    };
+    let decoded = texts("data").into_iter().filter_map(|(key, text)| Some((key, STANDARD.decode(text).ok()?)));
+    decoded.chain(texts("stringData").into_iter().map(|(key, text)| (key, text.into_bytes()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_only_the_tokens_that_argo_cd_accepts() {
+        let secret = json!({"kind": "Secret", "metadata": {"name": "argocd-secret"}, "data": {KEY: "a2V5"}, "stringData": {
+            "accounts.ci.tokens": r#"[{"id": "before-the-password", "iat": 59}, {"id": "new", "iat": 60, "exp": 90}]"#,
+            "accounts.ci.passwordMtime": "1970-01-01T00:01:00Z",
+            "accounts.idle.tokens": "null",
+            "accounts.broken.tokens": "{",
+        }});
+        let project = json!({"kind": "AppProject", "metadata": {"name": "shop"},
+            "spec": {"roles": [{"name": "ci", "jwtTokens": [{"iat": 7}, {"id": "both", "iat": 8}]}]},
+            "status": {"jwtTokensByRole": {
+                "ci": {"items": [{"id": "both", "iat": 8}, {"id": "status", "iat": 9}]},
+                "removed": {"items": [{"id": "orphan", "iat": 9}]},
+            }},
+        });
+        let tokens = ArgoTokens::of(&[secret, project.clone()]);
+        let ids: Vec<&String> = tokens.listed.values().flat_map(BTreeMap::keys).collect();
+        assert_eq!(ids, ["new", "7", "both", "status"]);
+        assert!(matches!(tokens.notes.as_slice(), [note] if note.contains("accounts.broken.tokens")));
+
+        let without_key = ArgoTokens::of(&[project]);
+        assert_eq!((without_key.count(), without_key.notes.len()), (0, 1));
+    }
+}
