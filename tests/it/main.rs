@@ -14,6 +14,7 @@ mod airgap_export;
 mod airgap_images;
 mod airgap_report;
 mod app_of_apps;
+mod argo_import;
 mod backup;
 mod cases;
 mod charts;

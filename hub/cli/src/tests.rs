@@ -4,6 +4,7 @@ mod api;
 mod commands;
 mod failover;
 mod helm;
+mod migration;
 mod notification_trials;
 mod nouns;
 mod offline;

@@ -265,3 +265,47 @@ fn a_good_repository_has_no_findings() {
     assert_eq!(format_findings(&report.findings), "");
     assert_eq!(report.files, 6);
 }
+
+fn errors(files: &[(&str, &str)]) -> Vec<String> {
+    let report = lint(&MemoryTree::new(files.iter().copied()), &Limits::default(), clock::moment());
+    let errors = report.findings.into_iter().filter(|finding| finding.severity == windlass_lint::Severity::Error);
+    errors.map(|finding| format!("{}: {}", finding.file, finding.message)).collect()
+}
+
+fn application(spec: &str) -> String {
+    format!(
+        "apiVersion: argoproj.io/v1alpha1\nkind: Application\nmetadata: {{name: web}}\nspec: {{project: p, {spec}}}\n"
+    )
+}
+
+const CHART: &str = "source: {repoURL: 'https://charts.example.com', chart: web, targetRevision: 1.0.0}";
+
+#[test]
+fn patches_and_their_bases_are_validated_as_built() {
+    let lint_with_patch = |patch: &str| {
+        errors(&[
+            ("base/kustomization.yaml", "resources: [web.yaml]\n"),
+            ("base/web.yaml", &application(CHART)),
+            ("east/kustomization.yaml", "resources: [../base]\npatches: [{path: ./patch.yaml}]\n"),
+            ("east/patch.yaml", &application(patch)),
+        ])
+    };
+    assert_eq!(lint_with_patch("destination: {name: east}"), Vec::<String>::new());
+    assert_eq!(
+        lint_with_patch("source: {targetRevision: 2.0.0}"),
+        ["east/kustomization.yaml: the built Application 'web' is invalid: `spec.destination`: Required value"]
+    );
+}
+
+#[test]
+fn an_application_that_cannot_be_deployed_is_an_error() {
+    for (spec, expected) in [
+        (format!("{CHART}, destination: {{namespace: web}}"), "either `server` or `name`"),
+        (format!("{CHART}, destination: {{name: a, server: 'https://a'}}"), "either `server` or `name`"),
+        ("source: {repoURL: r}, destination: {name: a}".to_owned(), "spec.source.path or spec.source.chart"),
+        ("source: {repoURL: r, chart: c}, destination: {name: a}".to_owned(), "targetRevision is required"),
+    ] {
+        let found = errors(&[("web.yaml", &application(&spec))]);
+        assert!(found.iter().any(|error| error.contains(expected)), "{spec}: {found:?}");
+    }
+}

@@ -646,3 +646,15 @@ fn errors_do_not_quote_the_value_of_a_secret() {
         assert!(!error.to_string().contains("hunter2"), "{error}");
     }
 }
+
+#[test]
+fn a_directory_uses_the_last_duplicate_except_in_argo_objects() {
+    let twice = |version: &str| {
+        format!("apiVersion: {version}\nkind: X\nmetadata: {{name: a}}\nspec: {{a: 1}}\nspec: {{b: 2}}\n")
+    };
+    let file = [twice("example.com/v1"), twice("argoproj.io/v1alpha1")].join("---\n");
+    let rendered = run(&[("app/a.yaml", &file)], json!({"path": "app"})).expect("a rendering");
+    let specs: Vec<_> = rendered.manifests.iter().map(|manifest| manifest.get("spec")).collect();
+    assert_eq!(specs, [Some(&json!({"b": 2})), Some(&json!({"a": 1, "b": 2}))]);
+    assert!(rendered.warnings.iter().any(|warning| warning.contains("app/a.yaml:5")), "{:?}", rendered.warnings);
+}

@@ -191,3 +191,21 @@ async fn helm_template_prints_output_and_errors_like_helm() {
     assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{refused:?}");
     assert!(refused.stderr.starts_with("Error: execution error at (shop/templates/a.yaml:1:"), "{refused:?}");
 }
+
+#[tokio::test]
+async fn chart_dependencies_in_the_checkout_are_rendered() {
+    let chart = |name: &str, dependency: &str| {
+        let entry = format!("{{name: {dependency}, version: 1.0.0, repository: 'file://../{dependency}'}}");
+        format!("apiVersion: v2\nname: {name}\nversion: 1.0.0\ndependencies: [{entry}]\n")
+    };
+    let application = "apiVersion: argoproj.io/v1alpha1\nkind: Application\nmetadata: {name: web}\n\
+        spec: {source: {repoURL: r, path: web}, destination: {name: c, namespace: n1}}\n";
+    let (_folder, root) = files(&[
+        ("app.yaml", application),
+        ("web/Chart.yaml", &chart("web", "common")),
+        ("common/Chart.yaml", "apiVersion: v2\nname: common\nversion: 1.0.0\n"),
+        ("common/templates/a.yaml", CONFIG_MAP),
+    ]);
+    let ended = render(&["--app", text(&root.join("app.yaml")), "--repo", text(&root)]).await;
+    assert!(ended.code == 0 && ended.stdout.contains("kind: ConfigMap"), "{ended:?}");
+}

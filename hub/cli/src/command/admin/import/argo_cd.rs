@@ -25,6 +25,7 @@ use crate::{
     view,
 };
 
+const CASCADE_SETTING: &str = "windlass.cascade-by-default";
 const TRUSTED_PROJECTS: &str = "windlass.trustedProjects";
 /// The time for which the import waits after the hub has last created a Cluster from a Secret.
 const CLUSTER_WAIT: Duration = Duration::from_secs(15);
@@ -82,6 +83,9 @@ fn add_hub_settings(settings: &mut Value, live: &Value, trusted: &BTreeSet<Strin
         if key.starts_with("windlass.") && json::at(settings, &["data", key]).is_none() {
             json::set(settings, &["data", key], value.clone());
         }
+    }
+    if json::at(settings, &["data", CASCADE_SETTING]).is_none() {
+        json::set(settings, &["data", CASCADE_SETTING], json!("true"));
     }
     let listed = json::text(settings, &["data", TRUSTED_PROJECTS]).split(',').map(|name| name.trim().to_owned());
     let all: BTreeSet<String> = listed.filter(|name| !name.is_empty()).chain(trusted.iter().cloned()).collect();

@@ -1,0 +1,67 @@
+//! Tests of `migrate check` on export files.
+
+use serde_json::{Value, json};
+
+use super::{
+    commands::{CommandResult, run_words},
+    render::{files, text},
+};
+
+async fn check(export: &str) -> CommandResult {
+    let (_folder, root) = files(&[("export.yaml", export)]);
+    let file = root.join("export.yaml");
+    run_words(["windlass", "migrate", "check", text(&file)].map(str::to_owned).to_vec()).await
+}
+
+fn application(path: &[&str], value: Value) -> Value {
+    let mut application = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "web"},
+        "spec": {
+            "project": "ops", "source": {"repoURL": "https://git.example.com/a", "path": "web"},
+            "destination": {"name": "in-cluster"},
+        },
+    });
+    windlass_protocol::json::set(&mut application, path, value);
+    application
+}
+
+#[tokio::test]
+async fn each_finding_names_its_next_step() {
+    let resource = |group: &str, kind: &str, name: &str| json!([{"group": group, "kind": kind, "namespace": "argocd", "name": name}]);
+    let resources = &["status", "resources"][..];
+    let settings = json!({
+        "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
+        "data": {"dex.config": "connectors: [{config: {clientSecret: $github:secret}}]"},
+    });
+    for (object, code, expected) in [
+        (application(&["spec", "project"], json!("a")), 0, "works         Application web"),
+        (application(&["spec", "source", "plugin"], json!({"name": "tanka"})), 0, "the plugin tanka: run its sidecar"),
+        (application(&["spec", "source", "plugin"], json!({"name": "ksops"})), 0, "use-sops.md"),
+        (application(&["spec", "source", "helm"], json!({"valueFiles": ["secrets://v.yaml"]})), 0, "use-sops.md"),
+        (application(&["status", "sourceType"], json!("Plugin")), 0, "a discovered plugin"),
+        (application(&["spec", "destination", "name"], json!("west")), 0, "`windlass cluster add west`"),
+        (application(resources, resource("", "ConfigMap", "argocd-cm")), 0, "`windlass proj trust ops`"),
+        (application(resources, resource("apps", "StatefulSet", "a-application-controller")), 0, "installs Argo CD"),
+        (application(resources, resource("bitnami.com", "SealedSecret", "repo")), 0, "in-cluster/argocd"),
+        (application(resources, json!([{"requiresPruning": true}])), 0, "`argocd app sync web --prune`"),
+        (
+            application(&["spec", "revisionHistoryLimit"], json!("ten")),
+            1,
+            "rejects the field spec.revisionHistoryLimit",
+        ),
+        (json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}}), 1, "unsupported   Pod a"),
+        (settings.clone(), 0, "dex.enabled=true"),
+        (settings.clone(), 0, "the Secret github, which was not found"),
+        (settings, 0, "the export omits argocd-cmd-params-cm"),
+    ] {
+        let ended = check(&object.to_string()).await;
+        assert!(ended.code == code && ended.stdout.contains(expected), "{expected}: {ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_export_has_its_own_exit_code() {
+    for export in ["", "a: [", "kind: Application\n"] {
+        assert_eq!(check(export).await.code, 20, "{export}");
+    }
+}
