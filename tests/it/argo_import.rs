@@ -132,7 +132,7 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
         install(&plane, &installation(repository.url(), plane.url(), &commits[0])).await?;
         let (file, kubeconfig) =
             (dir.join("export.yaml").display().to_string(), plane.kubeconfig().display().to_string());
-        export(Path::new(&argocd), &plane, &file).await?;
+        export(&argocd, &plane, &file).await?;
         let live = ["--argocd-kubeconfig", kubeconfig.as_str()];
 
         let (of_file, mut of_live) = (check(&hub, &[&file]).await?, check(&hub, &live).await?);

@@ -104,6 +104,14 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
     }
     importer.write_all(&installation, manifests, output).await?;
     if is_argo_cd {
+        let tokens = installation.tokens();
+        if tokens.count() > 0 {
+            let failures = if options.dry_run { Vec::new() } else { tokens.import(&client, &importer.namespace).await };
+            if failures.is_empty() {
+                output.line(format!("{} tokens imported{}", tokens.count(), note(options.dry_run)))?;
+            }
+            importer.failures.extend(failures);
+        }
         argo_cd::print_findings(&installation, output);
     }
     if !importer.failures.is_empty() {

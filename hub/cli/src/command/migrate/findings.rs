@@ -66,7 +66,7 @@ fn action(message: impl Into<String>) -> Finding {
     finding(Support::NeedsAction, message)
 }
 
-/// Returns a report for each object, and for Argo CD's own cluster if Applications use it without a Secret.
+/// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
 pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     let clusters = installation.clusters();
     let report = |object: &Value| {
@@ -79,6 +79,13 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     let mut reports: Vec<ObjectReport> = installation.objects().map(report).collect();
     if installation.has_implicit_in_cluster() {
         reports.push(ObjectReport::new("Cluster", IN_CLUSTER_NAME.to_owned(), vec![action(INSTALL_AGENT)]));
+    }
+    let tokens = installation.tokens();
+    let kept = (tokens.count() > 0).then(|| format!("{} API and project tokens keep working", tokens.count()));
+    let kept = kept.map(|message| finding(Support::Works, message));
+    let findings: Vec<Finding> = kept.into_iter().chain(tokens.notes.into_iter().map(action)).collect();
+    if !findings.is_empty() {
+        reports.push(ObjectReport::new("Tokens", "of accounts and roles".to_owned(), findings));
     }
     reports
 }

@@ -15,6 +15,7 @@ use windlass_protocol::{
 };
 
 use crate::{
+    command::admin::tokens::ArgoTokens,
     failure::Failure,
     manifest::{Depth, Manifest, read_within},
     output::Output,
@@ -103,6 +104,11 @@ impl Installation {
 
     fn is_own(&self, namespace: &str) -> bool {
         namespace.is_empty() || namespace == self.control_namespace()
+    }
+
+    pub(crate) fn tokens(&self) -> ArgoTokens {
+        let holders = self.of_kind(Kind::AppProject).chain(self.find(Kind::Secret, "argocd-secret"));
+        ArgoTokens::of(&holders.cloned().collect::<Vec<_>>())
     }
 
     pub(crate) fn clusters(&self) -> Vec<ClusterSecret> {
