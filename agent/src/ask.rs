@@ -12,6 +12,7 @@ mod events;
 mod live;
 mod logs;
 mod mirror;
+mod node_info;
 mod owned;
 mod owned_tree;
 mod scope;

@@ -123,6 +123,7 @@ async fn bootstrap_raft(
     if let Some(password) = password {
         writes.push(password.to_write(sealer, replica.new_uid()?)?);
     }
+    writes.push(windlass_hub_core::settings::enable_cascade_by_default());
     replica.propose("hub", "init", Vec::new(), Command::Write { writes }).await?;
     raft.shutdown().await;
     Ok(())

@@ -287,6 +287,12 @@ pub struct TreeNode {
     pub created_at: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
+    /// Facts about the object as Argo CD's `info` items, such as a Pod's node. Older agents omit them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub info: Vec<Value>,
+    /// Argo CD's `networkingInfo` of a Pod, Service or Ingress. Older agents omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub networking_info: Option<Value>,
 }
 
 /// The owner of a [`TreeNode`].

@@ -502,6 +502,9 @@ pub struct SyncResultResource {
     /// Windlass only: the reason for the status `PruneSkipped`. Older agents omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skip_reason: Option<crate::status::PruneSkipReason>,
+    /// The container images in the applied manifest. Older agents omit them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<String>,
 }
 
 /// A request from an agent that has no valid certificate. It can be repeated with the same token and key.

@@ -38,6 +38,8 @@ impl RequestHandler {
             health: health::assess(object, &scripts).map(|(health, _)| health),
             created_at: json::text(object, &["metadata", "creationTimestamp"]).to_owned(),
             images: images(object),
+            info: super::node_info::info(object),
+            networking_info: super::node_info::networking(object),
         };
         let managed = view.values().filter(|managed| managed.ours).filter_map(|managed| managed.live.as_ref());
         let mut nodes: Vec<TreeNode> = managed.map(|live| node(&live.parse(), None)).take(NODES_MAX).collect();

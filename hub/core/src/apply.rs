@@ -232,6 +232,7 @@ impl Transaction {
             }
             Command::Proceed { plan, part } => self.proceed(plan, *part).map(done),
             Command::Tried { tried } => self.tried(tried).map(done),
+            Command::AdvanceRevisions { advance } => self.tried(&advance.records(&self.state)).map(done),
             Command::StageTransition { .. } | Command::Transition { .. } | Command::ContinueTransition { .. } => {
                 self.transition_command(command).map(done)
             }
@@ -296,6 +297,7 @@ impl Transaction {
             | Command::Activate { .. }
             | Command::Proceed { .. }
             | Command::Tried { .. }
+            | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }

@@ -410,6 +410,8 @@ pub enum Command {
         /// The UIDs of the Namespace and of the project `default` in it.
         uids: [String; 2],
     },
+    /// Shows newer commits in the status of Applications whose manifests those commits do not change.
+    AdvanceRevisions { advance: Box<crate::state::RevisionAdvance> },
 }
 
 impl Command {
@@ -460,6 +462,7 @@ impl Command {
             | Self::Join { .. }
             | Self::Audit { .. } => 6,
             Self::Rerendered { .. }
+            | Self::AdvanceRevisions { .. }
             | Self::StageTransition { .. }
             | Self::Transition { .. }
             | Self::ContinueTransition { .. }

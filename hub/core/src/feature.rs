@@ -93,6 +93,8 @@ pub enum Feature {
     VersionLabels,
     /// A Cluster can be air-gapped, and its status has the age key of its agent.
     AirGaps,
+    /// `status.sync.revision` follows commits that do not change the manifests.
+    FollowedRevisions,
     /// A Cluster can be in observe mode.
     ObserveMode,
 }
@@ -147,6 +149,7 @@ impl Feature {
             | Self::ScheduledSites
             | Self::VersionLabels
             | Self::AirGaps
+            | Self::FollowedRevisions
             | Self::ObserveMode
             | Self::RemovedClusterNames => 7,
         }

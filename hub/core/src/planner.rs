@@ -30,6 +30,7 @@ mod renders;
 mod repeats;
 pub mod requests;
 mod rerendering;
+mod revision_sweep;
 pub mod sets;
 pub mod tracker;
 mod tried;
@@ -51,6 +52,7 @@ pub use self::{
     renders::{ApplicationRender, Renders, SetOutcome, SetRender},
     repeats::Repetition,
     rerendering::{OutdatedTarget, rollback_version},
+    revision_sweep::RevisionSweep,
     tried::{SourceResolution, refreshed_revision, tried},
 };
 pub(crate) use self::{operations::has_automated_sync, repeats::repeats};

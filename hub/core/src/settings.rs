@@ -6,6 +6,7 @@
 //! Warnings are computed when an object is written, read, rendered or linted. `State::apply` never computes one, so the lists and the
 //! messages may change without a new state version. A warning never contains a value of a Secret or a ConfigMap.
 
+mod cascade;
 mod config_maps;
 mod metadata;
 mod secrets;
@@ -29,6 +30,7 @@ use crate::{
     gating::{Policy, Rolling, misconfiguration},
 };
 
+pub use self::cascade::{CASCADE_SETTING, cascades_by_default, enable_cascade_by_default};
 pub use self::secrets::is_unset;
 pub use windlass_protocol::suggest::{closest, shorten};
 

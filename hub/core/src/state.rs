@@ -14,6 +14,7 @@ mod parsed_fields;
 mod plans;
 mod quarantine;
 mod rerendering;
+mod revision_advance;
 mod sessions;
 mod sets;
 mod sites;
@@ -47,6 +48,7 @@ pub use self::{
     plans::{Members, PlanRecord},
     quarantine::QuarantineRecord,
     rerendering::{RenderingRecord, Rerendered},
+    revision_advance::RevisionAdvance,
     sets::{SetRecord, WITHDRAWAL_MEMORY, WithdrawnRecord},
     sites::{BetweenConnections, schedule_error},
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},

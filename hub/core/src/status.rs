@@ -1,5 +1,6 @@
 //! Computes the `status` of Applications, ApplicationSets and Rollouts, in Argo CD's format.
 
+pub mod derived;
 pub(crate) mod operation;
 mod rolling;
 pub(crate) mod sources;

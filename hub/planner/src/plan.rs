@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_generate::GenerateLimits;
 use windlass_hub_core::{
     Command, Effect, ObjectKey,
-    planner::{ApplicationIndex, ClusterCache, Renders, tracker::Tracker},
+    planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker},
 };
 use windlass_hub_state::{replica::Replica, repositories::Repositories, sealing::Sealer};
 use windlass_protocol::{
@@ -78,6 +78,7 @@ pub struct Planner {
     period: Duration,
     watches: Watches,
     tracker: Tracker<Polled>,
+    revision_sweep: RevisionSweep,
     /// The trees of widely used references. They stay open, so that comparing them with the next commit is fast.
     open_trees: BTreeMap<RefKey, Option<Arc<dyn Tree>>>,
     waiting: WaitingRequests,
@@ -125,6 +126,7 @@ impl Planner {
             period,
             watches,
             tracker: Tracker::new(COMPARED_MIN),
+            revision_sweep: RevisionSweep::default(),
             open_trees: BTreeMap::new(),
             waiting: WaitingRequests::new(git_wait),
             sets: BTreeMap::new(),
@@ -233,6 +235,7 @@ impl Planner {
 
     fn forget(&mut self) {
         self.tracker = Tracker::new(COMPARED_MIN);
+        self.revision_sweep = RevisionSweep::default();
         self.open_trees.clear();
         self.sets.clear();
         self.cluster_secrets.clear();
@@ -272,7 +275,24 @@ impl Planner {
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());
         self.catch_up(changed, &repositories).await;
         self.handle_requests(&repositories).await;
+        self.advance_revisions().await;
         self.watches.end();
+    }
+
+    /// Shows the head of the branch in the status of the next Applications that it does not change.
+    async fn advance_revisions(&mut self) {
+        let (state, tracker) = (self.replica.state(), &self.tracker);
+        let command = self
+            .revision_sweep
+            .step(&state, tracker.renders.changes(), |name, record| tracker.newest_revision(&state, name, record));
+        if let Some(command) = command
+            && !self.propose("plan", command).await
+        {
+            return;
+        }
+        if !self.revision_sweep.is_idle() {
+            self.watches.schedule_pass();
+        }
     }
 
     /// Returns the state of a reference from a poll that started at or after `since`, or `None` while that poll is

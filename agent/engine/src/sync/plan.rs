@@ -75,6 +75,8 @@ pub(super) struct Task {
     pub(super) needs_confirmation: bool,
     /// The reason why this prune is skipped.
     skip_reason: Option<PruneSkipReason>,
+    /// The container images in the manifest, for the sync result.
+    images: Vec<String>,
 }
 
 /// A sync wave within a phase. Its tasks are ordered only by kind, and do not wait for each other's health.
@@ -125,7 +127,16 @@ pub(super) enum TaskState {
 
 impl Task {
     fn new(key: ResourceKey, version: &str, phase: Phase, wave: i64, work: TaskWork) -> Self {
+        // Parsing every manifest would be slow, and the common kinds with a Pod spec are in these groups.
+        let is_workload = matches!(key.group.as_str(), "apps" | "batch" | "argoproj.io") || key.kind == "Pod";
+        let images = match &work {
+            TaskWork::Apply { manifest: packed, .. } | TaskWork::Hook { manifest: packed, .. } if is_workload => {
+                manifest::images([&packed.parse()])
+            }
+            _ => Vec::new(),
+        };
         Self {
+            images,
             rank: order::kind_rank(&key.kind),
             key,
             version: version.to_owned(),
@@ -214,6 +225,7 @@ impl Task {
             sync_phase: phase.as_str().to_owned(),
             hook_phase: hook_phase.to_owned(),
             skip_reason: self.skip_reason,
+            images: self.images.clone(),
         }
     }
 }

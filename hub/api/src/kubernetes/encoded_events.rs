@@ -84,6 +84,9 @@ fn text_key(presentation: &Presentation, info: &'static KindInfo, record: &Objec
 
 /// Returns whether objects can be sent exactly as they are stored, without encoding them again.
 pub(crate) fn is_stored_text(presentation: &Presentation) -> bool {
-    let plain = !matches!(presentation.kind, Kind::Secret | Kind::Application | Kind::Namespace | Kind::Rollout);
+    let plain = !matches!(
+        presentation.kind,
+        Kind::Secret | Kind::Application | Kind::ApplicationSet | Kind::Namespace | Kind::Rollout
+    );
     presentation.form == Representation::Full && plain
 }

@@ -15,9 +15,7 @@ use windlass_hub_core::{
     access::{Authorizer, Permission, Rights, without_password},
     legacy::{BlockedCommit, GatesRecord},
     rollouts::RolloutView,
-    rules::{
-        access::masked_annotations, is_skipped, observe::ObservedCluster, pause::PausedCluster, redaction::Corrections,
-    },
+    rules::{access::masked_annotations, observe::ObservedCluster, pause::PausedCluster, redaction::Corrections},
     settings, status, wording,
 };
 use windlass_hub_state::{replica::wall_clock, sealing::Sealer};
@@ -103,23 +101,13 @@ impl View {
     pub(crate) fn text<'a>(&self, key: &ObjectKey, record: &'a ObjectRecord) -> Result<Cow<'a, str>, ApiError> {
         let plain = match key.kind {
             Kind::Secret => record.sealed.is_none(),
-            Kind::Application => {
-                let standing = self.state.status_inputs(&key.name, &record.uid);
-                detail_of(&self.state, key, record).is_none()
-                    && !standing.has_no_report()
-                    && standing.conditions(wall_clock()).is_empty()
-                    && !is_skipped(record)
-                    && PausedCluster::of_application(&self.state, &key.name).is_none()
-                    && ObservedCluster::of_application(&self.state, &key.name).is_none()
-                    && !settings::has_conditions(key, &record.body)
-            }
             Kind::AppProject => !settings::has_conditions(key, &record.body),
             Kind::Rollout => {
                 let is_at_rest = self.state.gates(&key.name).is_some_and(GatesRecord::is_at_rest);
                 !is_at_rest && self.held(&key.name).is_none() && self.state.ledger().find(&key.name).is_none()
             }
             Kind::Cluster if self.is_stale => false,
-            Kind::Namespace | Kind::ApplicationSet => false,
+            Kind::Namespace | Kind::Application | Kind::ApplicationSet => false,
             _ => true,
         };
         if plain {
@@ -159,7 +147,10 @@ impl View {
                 }
             }
             Kind::Application => complete_status(&mut value, &self.state, key, record, detail, corrections),
-            Kind::ApplicationSet => status::application_set(&mut value, &self.state, key, record),
+            Kind::ApplicationSet => {
+                status::application_set(&mut value, &self.state, key, record);
+                status::derived::add_set_health(&mut value);
+            }
             Kind::Rollout => {
                 status::rollout(&mut value, &self.state, &key.name, self.held(&key.name));
                 // A watch event can describe an earlier moment, to which the current reason does not apply.
@@ -241,6 +232,7 @@ fn complete_status(
     }
     detail.merge(value);
     status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), wall_clock());
+    status::derived::complete_application(value, state.control_namespace());
 }
 
 /// Returns an Application with the status that clients see, including its resources. It may read a file, so call it on

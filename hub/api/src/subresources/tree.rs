@@ -93,6 +93,12 @@ fn add_live_fields(node: &mut Value, seen: &TreeNode) {
     if !seen.images.is_empty() {
         response::put(node, "images", json!(seen.images));
     }
+    if !seen.info.is_empty() {
+        response::put(node, "info", json!(seen.info));
+    }
+    if let Some(networking) = &seen.networking_info {
+        response::put(node, "networkingInfo", networking.clone());
+    }
     // This health is up to ten seconds newer than the one in the status report.
     if let Some(health) = &seen.health {
         response::put(node, "health", json!(health));

@@ -60,6 +60,7 @@ impl State {
             | Command::Activate { .. }
             | Command::Proceed { .. }
             | Command::Tried { .. }
+            | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }

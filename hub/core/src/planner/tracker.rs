@@ -15,13 +15,16 @@ use std::{
 use windlass_protocol::{
     ids::{Digest, NamespacedName, StateRevision},
     resource::Kind,
+    sources,
 };
+use windlass_rollout::Render;
 
 use self::outcomes::PlannedInputs;
 pub use self::outcomes::{PlanOutcome, PlannedSource, RenderAttempt};
 use super::{
     ApplicationRender, Applications, Renders,
     references::{RefSnapshot, SourceTypes},
+    requests,
 };
 use crate::{
     rules,
@@ -217,6 +220,20 @@ impl<S: SourceTypes> Tracker<S> {
     ) -> bool {
         let is_at = |seen: &PlannedInputs<S>| seen.sources.iter().map(|source| source.state.as_ref()).eq(states);
         self.planned.get(name).is_some_and(|seen| seen.is_of(record) && is_at(seen))
+    }
+
+    /// Returns the newest revision that is known to render an Application's target.
+    #[must_use]
+    pub fn newest_revision(&self, state: &State, name: &NamespacedName, record: &ObjectRecord) -> Option<String> {
+        let seen = self.planned.get(name).filter(|seen| seen.is_of(record))?;
+        let Render::Done(version) = self.renders.render(name, record) else { return None };
+        let is_target = state.assignment(name)?.target.as_ref()?.digest == version.bundle.digest;
+        if !is_target || !requests::refresh_polls(state, name, record) {
+            return None;
+        }
+        let commits = seen.sources.iter().map(|source| source.state.polled_commit().map(ToString::to_string));
+        let commits: Vec<String> = commits.collect::<Option<_>>()?;
+        Some(sources::join(commits.iter().map(String::as_str)))
     }
 
     fn is_planned(&self, name: &NamespacedName, record: &ObjectRecord) -> bool {

@@ -40,6 +40,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("statusbadge.enabled", BOOLEANS),
     ("url", &[]),
     ("users.session.duration", &[]),
+    (super::CASCADE_SETTING, BOOLEANS),
     (DELETION_BUDGET_SETTING, &[]),
     (MIRROR_SETTING, &[]),
     (RETENTION_SETTING, &[]),

@@ -1,0 +1,121 @@
+//! The fields `info` and `networkingInfo` of a node in Argo CD's resource tree.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use windlass_protocol::{
+    json,
+    manifest::{self, ResourceKey},
+};
+
+/// Returns the revision of a workload, and the state of a Pod, as a list of names and values.
+pub(super) fn info(object: &Value) -> Vec<Value> {
+    let mut items = Vec::new();
+    let mut add = |name: &str, value: String| items.push(json!({"name": name, "value": value}));
+    let annotation = |name: &str| json::text(object, &["metadata", "annotations", name]).parse::<u64>().ok();
+    let revision = match manifest::kind(object) {
+        "Deployment" | "ReplicaSet" => annotation("deployment.kubernetes.io/revision"),
+        "DaemonSet" => annotation("deprecated.daemonset.template.generation"),
+        "ControllerRevision" => object.get("revision").and_then(Value::as_u64),
+        _ => None,
+    };
+    if let Some(revision) = revision {
+        add("Revision", format!("Rev:{revision}"));
+    }
+    if manifest::kind(object) == "Pod" {
+        let statuses = list(object, &["status", "containerStatuses"]);
+        let ready = statuses.iter().filter(|status| status.get("ready") == Some(&Value::Bool(true))).count();
+        let restarts = statuses.iter().filter_map(|it| it.get("restartCount")?.as_u64()).fold(0, u64::saturating_add);
+        if let Some(reason) = pod_reason(object, statuses) {
+            add("Status Reason", reason.to_owned());
+        }
+        add("Node", json::text(object, &["spec", "nodeName"]).to_owned());
+        add("Containers", format!("{ready}/{}", list(object, &["spec", "containers"]).len()));
+        if restarts > 0 {
+            add("Restart Count", restarts.to_string());
+        }
+    }
+    items
+}
+
+/// Returns the most specific description of a Pod's state, such as `CrashLoopBackOff` or `Running`.
+fn pod_reason<'a>(pod: &'a Value, statuses: &'a [Value]) -> Option<&'a str> {
+    if json::at(pod, &["metadata", "deletionTimestamp"]).is_some() {
+        return Some("Terminating");
+    }
+    let of_containers = statuses
+        .iter()
+        .flat_map(|it| ["waiting", "terminated"].map(|state| json::text(it, &["state", state, "reason"])));
+    let of_pod = ["reason", "phase"].map(|field| json::text(pod, &["status", field]));
+    of_containers.chain(of_pod).find(|reason| !reason.is_empty())
+}
+
+/// Returns the labels of a Pod, or the targets and addresses of a Service or an Ingress.
+pub(super) fn networking(object: &Value) -> Option<Value> {
+    let key = ResourceKey::of(object);
+    let addresses = list(object, &["status", "loadBalancer", "ingress"]);
+    let mut info = match (key.group.as_str(), key.kind.as_str()) {
+        ("", "Pod") => json!({"labels": json::at(object, &["metadata", "labels"])}),
+        ("", "Service") => json!({"targetLabels": json::at(object, &["spec", "selector"]), "ingress": addresses}),
+        ("networking.k8s.io", "Ingress") => {
+            let (services, urls) = ingress_routes(object);
+            let target = |name: &str| json!({"kind": "Service", "namespace": key.namespace, "name": name});
+            let targets: Vec<Value> = services.into_iter().map(target).collect();
+            json!({"targetRefs": targets, "externalURLs": urls, "ingress": addresses})
+        }
+        _ => return None,
+    };
+    info.as_object_mut()?.retain(|_, value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty));
+    Some(info)
+}
+
+/// Returns the names of an Ingress's Services, and its URLs.
+fn ingress_routes(ingress: &Value) -> (BTreeSet<&str>, BTreeSet<String>) {
+    let mut services = BTreeSet::from([json::text(ingress, &["spec", "defaultBackend", "service", "name"])]);
+    let mut urls = BTreeSet::new();
+    for rule in list(ingress, &["spec", "rules"]) {
+        let host = json::text(rule, &["host"]);
+        let covers = |tls: &Value| {
+            let hosts = list(tls, &["hosts"]);
+            let is_match = |name: &str| name == host || name.strip_prefix('*').is_some_and(|end| host.ends_with(end));
+            hosts.is_empty() || hosts.iter().filter_map(Value::as_str).any(is_match)
+        };
+        let scheme = if list(ingress, &["spec", "tls"]).iter().any(covers) { "https" } else { "http" };
+        for path in list(rule, &["http", "paths"]) {
+            services.insert(json::text(path, &["backend", "service", "name"]));
+            if !host.is_empty() {
+                urls.insert(format!("{scheme}://{host}{}", json::text(path, &["path"]).trim_end_matches('*')));
+            }
+        }
+    }
+    services.remove("");
+    (services, urls)
+}
+
+fn list<'a>(object: &'a Value, path: &[&str]) -> &'a [Value] {
+    json::at(object, path).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crashing_pod_shows_its_reason_and_restarts() {
+        let status = json!({"restartCount": 3, "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": {"nodeName": "n1", "containers": [{}, {}]},
+            "status": {"phase": "Running", "containerStatuses": [{"ready": true}, status]}});
+        let values: Vec<Value> = info(&pod).iter().map(|item| item["value"].clone()).collect();
+        assert_eq!(values, ["CrashLoopBackOff", "n1", "1/2", "3"]);
+    }
+
+    #[test]
+    fn an_ingress_lists_its_services_and_urls() {
+        let rule = |host: &str| json!({"host": host, "http": {"paths": [{"path": "/", "backend": {"service": {"name": "web"}}}]}});
+        let ingress = json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"namespace": "shop"},
+            "spec": {"tls": [{"hosts": ["*.example.com"]}], "rules": [rule("a.example.com"), rule("b.example")]}});
+        let expected = json!({"targetRefs": [{"kind": "Service", "namespace": "shop", "name": "web"}],
+            "externalURLs": ["http://b.example/", "https://a.example.com/"]});
+        assert_eq!(networking(&ingress), Some(expected));
+    }
+}
