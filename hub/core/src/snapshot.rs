@@ -397,6 +397,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::PendingTransition(..)
         | Record::Notification(_)
         | Record::Meta(_)
+        | Record::ControlNamespace(_)
         | Record::Object(..)
         | Record::Cluster(..)
         | Record::Token(..)
