@@ -21,6 +21,7 @@ mod charts;
 mod checks;
 mod clients;
 mod cluster;
+mod cutover;
 mod deletion_safeguard;
 mod delivery;
 mod disasters;

@@ -86,6 +86,12 @@ fn the_chart_and_the_manifests_install_the_same_objects() -> Result<()> {
             assert_eq!(&rendered[key], object, "the chart and deploy/agent differ in {key}");
         }
     }
+    let mut permissions = Command::new(Binaries::locate()?.path("windlass")?);
+    let role = comparable(parse(&permissions.args(["migrate", "permissions", "--read-only"]).output()?.stdout)?);
+    let (key, role) = role.first_key_value().context("no read-only role")?;
+    assert_eq!(&comparable(chart(&json!({"rbac": {"readOnly": true}}))?)[key], role);
+    let reading = chart(&json!({"rbac": {"readOnly": true, "restricted": true, "namespaces": ["default"]}}))?;
+    assert!(reading.keys().all(|key| !key.name.ends_with("-write")));
     let monitored = comparable(chart(&json!({"metrics": {"enabled": true, "serviceMonitor": {"enabled": true}}}))?);
     for (key, object) in comparable(shipped("monitoring/agent.yaml")?) {
         assert_eq!(monitored.get(&key), Some(&object), "the chart and deploy/monitoring differ in {key}");

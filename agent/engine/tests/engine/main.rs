@@ -14,6 +14,7 @@ mod hub_restore;
 mod lifecycle;
 mod local_hold;
 mod min_ready;
+mod observe_mode;
 mod operations;
 mod options;
 mod placement;

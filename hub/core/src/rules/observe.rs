@@ -67,7 +67,7 @@ pub(super) fn is_toggled_by(change: &Change) -> bool {
 }
 
 /// Makes agents that lack observe mode skip every Application of an observed cluster.
-pub(super) fn stop_older_agents(state: &State, cluster: &str, rules: &mut BTreeMap<String, ApplicationRules>) {
+pub(crate) fn stop_older_agents(state: &State, cluster: &str, rules: &mut BTreeMap<String, ApplicationRules>) {
     if ObservedCluster::with_uid(state, cluster).is_none() {
         return;
     }

@@ -134,3 +134,24 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn observe_mode_stops_an_older_agent_and_lets_a_current_one_compare() {
+    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
+    hub.application("shop", "shop", &[]);
+    hub.target("shop", "shop", "v1", true).unwrap();
+    let key = ObjectKey::new(Kind::Cluster, "", "east");
+    let mut body = hub.state.object(&key).unwrap().value();
+    body["spec"]["mode"] = json!("Observe");
+    let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    assert_eq!(agent.pull(&hub, &[AgentFeature::ObserveMode]), [""; 0]);
+    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
+
+    let mut applications = BTreeMap::new();
+    crate::rules::observe::stop_older_agents(&hub.state, CLUSTER, &mut applications);
+    assert!(applications["argocd/shop"].skip_reconcile, "an older agent reads only this field");
+    let rules = windlass_protocol::rules::ClusterRules { applications, observes: true, ..Default::default() };
+    let current = rules.of(&NamespacedName::new("argocd", "shop"), "shop");
+    assert!(current.observes && !current.skip_reconcile);
+}
