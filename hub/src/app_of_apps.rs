@@ -209,7 +209,8 @@ impl Syncer {
             let key = (tombstone.application.clone(), tombstone.uid.clone());
             let known = self.slots.remove(&key);
             let mut slot = known.unwrap_or_else(|| {
-                let assignment = tombstone.assignment();
+                let mut assignment = tombstone.assignment();
+                assignment.tracking_name = windlass_protocol::message::tracking_name(&key.0, state.control_namespace());
                 ParentSync::new(assignment, resume(&key.0, &key.1), Arc::clone(&self.environment), now)
             });
             slot.set_rules(rules::of_application(state, &key.0, calendar::moment(state)));

@@ -133,6 +133,7 @@ struct File {
     client_ca_file: Option<PathBuf>,
     log_format: Option<LogFormat>,
     trust_domain: Option<String>,
+    control_namespace: Option<String>,
     agent_certificate_seconds: Option<u64>,
     agent_silence_seconds: Option<u64>,
     git: GitFile,
@@ -202,6 +203,8 @@ pub struct Config {
     pub log_format: LogFormat,
     /// The trust domain name that appears in all certificates. `init` generates one if it is unset.
     pub trust_domain: Option<String>,
+    /// The control namespace that `init` gives to a new hub cluster, and the namespace of the admin kubeconfig.
+    pub control_namespace: String,
     /// The Raft heartbeat interval (default 100 ms). An election starts after three to six missed heartbeats.
     ///
     /// It must exceed the longest round trip between hubs and the longest fsync, so raise it if the hubs span regions.
@@ -323,6 +326,7 @@ impl Config {
             client_ca_file: file.client_ca_file,
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             trust_domain: file.trust_domain,
+            control_namespace: control_namespace(file.control_namespace)?,
             heartbeat,
             git_poll: file.git.poll_seconds.map_or(POLL_PERIOD, |seconds| Duration::from_secs(seconds.max(1))),
             git_jitter: file.git.jitter_seconds.map_or(POLL_JITTER, Duration::from_secs),
@@ -339,6 +343,14 @@ impl Config {
             data,
         })
     }
+}
+
+fn control_namespace(name: Option<String>) -> Result<String, ConfigError> {
+    use windlass_hub_core::validate::{CLUSTER_NAME_RULE, is_cluster_name};
+
+    let name = name.unwrap_or_else(|| windlass_protocol::resource::CONTROL_NAMESPACE.to_owned());
+    let message = format!("{name:?} is not a valid namespace: {CLUSTER_NAME_RULE}");
+    is_cluster_name(&name).then_some(name).ok_or(ConfigError::Value { name: "control_namespace", message })
 }
 
 fn heartbeat(file: &RaftFile) -> Result<Duration, ConfigError> {

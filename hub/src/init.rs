@@ -110,6 +110,14 @@ async fn bootstrap_raft(
     let (cluster_id, trust_domain) = (identity.cluster.to_string(), trust_domain.to_owned());
     let bootstrap = Command::Bootstrap { cluster_id, trust_domain, uids };
     replica.propose("hub", "init", Vec::new(), bootstrap).await?;
+    let namespace = config.control_namespace.as_str();
+    if namespace != windlass_protocol::resource::CONTROL_NAMESPACE {
+        let uids = [replica.new_uid()?, replica.new_uid()?];
+        let raise = Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION };
+        for command in [raise, Command::SetControlNamespace { name: namespace.to_owned(), uids }] {
+            replica.propose("hub", "init", Vec::new(), command).await?;
+        }
+    }
     let record = Trust::founding_record(&config.trust())?;
     replica.propose("hub", "init", Vec::new(), Command::SetTrust { trust: record }).await?;
     let announce = Command::AnnounceHub {
@@ -119,9 +127,10 @@ async fn bootstrap_raft(
         hub: announcement(config, Some(FIRST_NODE), config.agent_addresses()),
     };
     replica.propose("hub", "init", Vec::new(), announce).await?;
-    let mut writes = vec![new_accounts(sealer, replica.new_uid()?, &[(ADMIN_ACCOUNT, admin_token.expose())])?];
+    let mut writes =
+        vec![new_accounts(sealer, namespace, replica.new_uid()?, &[(ADMIN_ACCOUNT, admin_token.expose())])?];
     if let Some(password) = password {
-        writes.push(password.to_write(sealer, replica.new_uid()?)?);
+        writes.push(password.to_write(sealer, namespace, replica.new_uid()?)?);
     }
     writes.push(windlass_hub_core::settings::enable_cascade_by_default());
     replica.propose("hub", "init", Vec::new(), Command::Write { writes }).await?;
@@ -137,7 +146,10 @@ async fn bootstrap_raft(
 pub(crate) fn write_kubeconfig(config: &Config, roots: &str, token: &AdminToken) -> Result<PathBuf, TrustError> {
     let server = config.api.advertise.first().cloned().unwrap_or_else(|| reachable(config.listen_api).to_string());
     let path = config.data.join(ADMIN_KUBECONFIG);
-    write_private(&path, kubeconfig(&format!("https://{server}"), roots, token.expose()).as_bytes())?;
+    write_private(
+        &path,
+        kubeconfig(&format!("https://{server}"), roots, token.expose(), &config.control_namespace).as_bytes(),
+    )?;
     request_own_certificate(config)?;
     Ok(path)
 }

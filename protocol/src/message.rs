@@ -364,7 +364,7 @@ pub struct Tombstone {
 
 impl Tombstone {
     /// Returns a placeholder assignment for finishing the deletion. It permits every kind and namespace, because the
-    /// project allowed these resources when they were applied.
+    /// project allowed these resources when they were applied. Its tracking name assumes the default control namespace.
     #[must_use]
     pub fn assignment(&self) -> Assignment {
         let everything = KindPattern { group: "*".to_owned(), kind: "*".to_owned() };
@@ -373,7 +373,7 @@ impl Tombstone {
         Assignment {
             application: self.application.clone(),
             uid: self.uid.clone(),
-            tracking_name: tracking_name(&self.application),
+            tracking_name: tracking_name(&self.application, CONTROL_NAMESPACE),
             namespace: String::new(),
             target: None,
             released: None,
@@ -387,8 +387,8 @@ impl Tombstone {
 
 /// Returns an Application's name in tracking annotations: `<name>`, or `<ns>_<name>` outside the control namespace.
 #[must_use]
-pub fn tracking_name(application: &NamespacedName) -> String {
-    if application.namespace == CONTROL_NAMESPACE {
+pub fn tracking_name(application: &NamespacedName, control_namespace: &str) -> String {
+    if application.namespace == control_namespace {
         application.name.clone()
     } else {
         format!("{}_{}", application.namespace, application.name)

@@ -23,7 +23,9 @@ pub use self::{
 
 /// The name of the `operation.info` entry that contains the ID of the history entry to roll back to.
 pub const HISTORY_ID_INFO: &str = "windlass.io/history-id";
-/// The namespace that contains the hub's configuration and, by default, Applications, as in Argo CD.
+/// The default control namespace, which contains the hub's configuration and, by default, Applications, as in Argo CD.
+///
+/// A hub cluster can have another one, so use this constant only where no hub state is available.
 pub const CONTROL_NAMESPACE: &str = "argocd";
 /// Argo CD's finalizer that makes deleting an Application also delete its resources.
 pub const RESOURCES_FINALIZER: &str = "resources-finalizer.argocd.argoproj.io";

@@ -109,7 +109,10 @@ fn select(args: &RollbackArgs, views: &Views) -> anyhow::Result<(BTreeSet<Namesp
     );
     let mut selected = BTreeSet::new();
     for text in &args.applications {
-        let (namespace, name) = text.split_once('/').unwrap_or((CONTROL_NAMESPACE, text.as_str()));
+        // The agent does not know the hub's control namespace, so a unique name is enough.
+        let namesakes: Vec<_> = views.keys().filter(|known| known.name == *text).collect();
+        let default = if let [only] = namesakes.as_slice() { only.namespace.as_str() } else { CONTROL_NAMESPACE };
+        let (namespace, name) = text.split_once('/').unwrap_or((default, text.as_str()));
         let name = NamespacedName::new(namespace, name);
         let Some(view) = views.get(&name) else {
             let known: Vec<String> = views.keys().map(ToString::to_string).collect();

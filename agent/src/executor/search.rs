@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use windlass_engine::{Metadata as _, ResumePoint, prepare::owner_label, resume::InventoryItem, tracking};
 use windlass_protocol::{
     manifest::OWNER_LABEL,
-    message::{Assignment, Tombstone, tracking_name},
+    message::{Assignment, Tombstone},
 };
 
 use super::{DISCOVERY_RETRY, Executor, TaskResult, slot::Slot};
@@ -28,6 +28,15 @@ pub(super) struct UntrackedDeletion {
     /// The hub's copy of the assignment, with its deletion policy and the manifests of its deletion hooks. Older hubs
     /// do not send it.
     pub(super) assignment: Option<Assignment>,
+}
+
+impl UntrackedDeletion {
+    /// Returns the name in the tracking annotations. Only the hub's assignment reflects its control namespace.
+    fn tracking_name(&self) -> String {
+        self.assignment
+            .as_ref()
+            .map_or_else(|| self.tombstone.assignment().tracking_name, |it| it.tracking_name.clone())
+    }
 }
 
 impl Executor {
@@ -80,8 +89,9 @@ impl Executor {
             }
         };
         self.forgotten.retain(|known| !forgotten.contains(known));
-        for UntrackedDeletion { tombstone, assignment } in forgotten {
-            let items = found.remove(&tracking_name(&tombstone.application)).unwrap_or_default();
+        for deletion in forgotten {
+            let items = found.remove(&deletion.tracking_name()).unwrap_or_default();
+            let UntrackedDeletion { tombstone, assignment } = deletion;
             // If a newer assignment has the same name, it has taken over the objects.
             if items.is_empty() || !self.uids(&tombstone.application).is_empty() {
                 self.forget((tombstone.application, tombstone.uid));
@@ -119,7 +129,7 @@ async fn find(
     discovery: &Discovery,
     forgotten: &[UntrackedDeletion],
 ) -> Result<FoundObjects, ClusterError> {
-    let names: Vec<String> = forgotten.iter().map(|it| tracking_name(&it.tombstone.application)).collect();
+    let names: Vec<String> = forgotten.iter().map(UntrackedDeletion::tracking_name).collect();
     let labels: Vec<String> = names.iter().map(|name| owner_label(name)).collect();
     let selector = format!("{OWNER_LABEL} in ({})", labels.join(","));
     let mut found = FoundObjects::new();

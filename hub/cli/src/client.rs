@@ -61,8 +61,8 @@ pub(crate) struct Query {
 }
 
 impl Client {
-    /// Creates a client for the hub that the flags, the environment and the kubeconfig select. Sends no API request
-    /// yet.
+    /// Creates a client for the hub that the flags, the environment and the kubeconfig select. If they specify no
+    /// namespace, the hub is queried for its control namespace.
     pub(crate) async fn new(global: &Global) -> Result<Self> {
         connect::connect(global).await
     }
@@ -393,7 +393,7 @@ const PAGE: usize = 500;
 /// smaller.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// The default namespace if neither a flag nor the context specifies one.
+/// The default namespace until the hub has reported its control namespace.
 const NAMESPACE: &str = CONTROL_NAMESPACE;
 
 #[cfg(test)]

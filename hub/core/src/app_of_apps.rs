@@ -4,16 +4,23 @@
 //! The hub syncs these objects with the same engine that agents use. Its assignments belong to the pseudo-cluster
 //! [`CLUSTER`], which has a record in the state but no Cluster object.
 
+mod installation;
+mod trust;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_protocol::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
     manifest::{self, TRACKING_ANNOTATION},
-    resource::{ApplicationSpec, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL, parse},
+    resource::{ApplicationSpec, Kind, SECRET_TYPE_LABEL, parse},
     status::{Health, HealthStatus, OperationPhase},
 };
 
+pub use self::{
+    installation::installs_argo_cd,
+    trust::{TRUSTED_PROJECTS, is_trusted, trusted_in},
+};
 use crate::{
     planner,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
@@ -59,18 +66,18 @@ pub struct ApplyTargets {
 impl ApplyTargets {
     /// Classifies `manifests`. `namespace` is the default for those without a namespace.
     #[must_use]
-    pub fn of(manifests: &[Value], namespace: &str) -> Self {
-        let hub = manifests.iter().filter(|manifest| is_hub_object(manifest, namespace)).count();
+    pub fn of(manifests: &[Value], namespace: &str, control_namespace: &str) -> Self {
+        let hub = manifests.iter().filter(|manifest| is_hub_object(manifest, namespace, control_namespace)).count();
         Self { hub: hub > 0, agent: hub < manifests.len() }
     }
 }
 
 /// Returns whether a manifest for `in-cluster` is applied to the hub's own API instead of by the agent.
 #[must_use]
-pub fn is_hub_object(object: &Value, namespace: &str) -> bool {
+pub fn is_hub_object(object: &Value, namespace: &str, control_namespace: &str) -> bool {
     let control = || match manifest::namespace(object) {
-        "" => namespace == CONTROL_NAMESPACE,
-        own => own == CONTROL_NAMESPACE,
+        "" => namespace == control_namespace,
+        own => own == control_namespace,
     };
     match Kind::of(manifest::api_version(object), manifest::kind(object)) {
         Some(Kind::Application | Kind::ApplicationSet | Kind::AppProject | Kind::RolloutPolicy) => true,
@@ -87,7 +94,7 @@ pub fn ancestors(state: &State, application: &NamespacedName) -> Vec<NamespacedN
     let mut at = ObjectKey::application(application);
     for _ in 0..STEPS_MAX {
         let Some(record) = state.object(&at) else { break };
-        at = match tracker(&record.value()) {
+        at = match tracker(state.control_namespace(), &record.value()) {
             Some(parent) => {
                 if parent == *application || above.contains(&parent) {
                     break;
@@ -115,12 +122,12 @@ fn owner(state: &State, application: &ObjectKey) -> ObjectKey {
 }
 
 /// Returns the Application in an object's tracking annotation, where it is written as `<name>` or `<namespace>_<name>`.
-pub(crate) fn tracker(object: &Value) -> Option<NamespacedName> {
+pub(crate) fn tracker(control_namespace: &str, object: &Value) -> Option<NamespacedName> {
     let tracking = manifest::annotation(object, TRACKING_ANNOTATION)?;
     let name = tracking.split(':').next().filter(|name| !name.is_empty())?;
     Some(match name.split_once('_') {
         Some((namespace, name)) => NamespacedName::new(namespace, name),
-        None => NamespacedName::new(CONTROL_NAMESPACE, name),
+        None => NamespacedName::new(control_namespace, name),
     })
 }
 
@@ -142,7 +149,7 @@ pub fn is_planned(state: &State, set: &ObjectKey) -> bool {
 pub(crate) fn awaits_children(state: &State, parent: &NamespacedName) -> bool {
     let is_child = |name: &NamespacedName| {
         let record = state.object(&ObjectKey::application(name)).filter(|record| record.body.contains(&parent.name));
-        record.is_some_and(|record| tracker(&record.value()).as_ref() == Some(parent))
+        record.is_some_and(|record| tracker(state.control_namespace(), &record.value()).as_ref() == Some(parent))
     };
     let members = state.gated().flat_map(|(_, _, rollout)| rollout.spec.steps.iter().flat_map(|step| &step.members));
     let tracks =
@@ -206,16 +213,21 @@ pub fn child_projects(state: &State, project: &str) -> Vec<String> {
     annotation_patterns(state, project, CHILD_PROJECTS)
 }
 
-/// Returns the comma-separated glob patterns in an annotation of a project.
+/// Returns the comma-separated glob patterns in an annotation of a project. A trusted project has the pattern `*`.
 pub(crate) fn annotation_patterns(state: &State, project: &str, annotation: &str) -> Vec<String> {
-    let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project);
+    if is_trusted(state, project) {
+        return vec!["*".to_owned()];
+    }
+    let key = state.control_key(Kind::AppProject, project);
     let Some(record) = state.object(&key).filter(|record| record.body.contains(annotation)) else {
         return Vec::new();
     };
     patterns(&record.value(), annotation)
 }
 
-pub(crate) fn patterns(project: &Value, annotation: &str) -> Vec<String> {
+/// Returns the comma-separated glob patterns in an annotation of an AppProject manifest.
+#[must_use]
+pub fn patterns(project: &Value, annotation: &str) -> Vec<String> {
     let list = manifest::annotation(project, annotation).unwrap_or_default();
     list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty()).map(str::to_owned).collect()
 }
@@ -223,7 +235,7 @@ pub(crate) fn patterns(project: &Value, annotation: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use windlass_protocol::json;
+    use windlass_protocol::{json, resource::CONTROL_NAMESPACE};
 
     use super::*;
     use crate::access::hub_objects::{HubObjectDenied, authorize, managed_settings};
@@ -291,7 +303,7 @@ mod tests {
             (object("v1", "Secret", json!({"name": "s"})), "argocd", false),
             (object("v1", "Namespace", json!({"name": "argocd"})), "argocd", false),
         ] {
-            assert_eq!(is_hub_object(&manifest, namespace), own, "{manifest} in {namespace}");
+            assert_eq!(is_hub_object(&manifest, namespace, CONTROL_NAMESPACE), own, "{manifest} in {namespace}");
         }
     }
 
@@ -309,7 +321,7 @@ mod tests {
             follows(application("theirs", "other", ""), "foreign"),
             policy("existing"),
         ]);
-        assert!(is_hub_object(&policy("own"), "argocd"));
+        assert!(is_hub_object(&policy("own"), "argocd", CONTROL_NAMESPACE));
         for (name, is_allowed) in
             [("own", true), ("unused", true), ("foreign", false), ("of-project", false), ("existing", false)]
         {

@@ -8,7 +8,7 @@ use windlass_protocol::{
     audit::Decision,
     ids::NamespacedName,
     json, manifest,
-    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+    resource::{Kind, SETTINGS_CONFIG_MAP},
     time::Millis,
 };
 
@@ -115,7 +115,7 @@ pub(crate) fn retention_in(settings: &Value) -> Result<usize, String> {
 /// Returns the number of audit records to keep. An invalid setting selects the maximum, so that a typo discards no
 /// records.
 pub(crate) fn retention(state: &State) -> usize {
-    let settings = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP));
+    let settings = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP));
     let settings = settings.filter(|record| record.body.contains(RETENTION_SETTING));
     settings.map_or(RECORDS, |record| retention_in(&record.value()).unwrap_or(RECORDS_MAX))
 }

@@ -14,7 +14,7 @@ use windlass_protocol::{
     ids::{Digest, NamespacedName},
     json,
     resource::{
-        CONTROL_NAMESPACE, DELETION_BUDGET_ANNOTATION, DELETION_BUDGET_SETTING, FieldError, Kind, SETTINGS_CONFIG_MAP,
+        DELETION_BUDGET_ANNOTATION, DELETION_BUDGET_SETTING, FieldError, Kind, SETTINGS_CONFIG_MAP,
         UNDELETE_HOLD_ANNOTATION, UNDELETE_HOLD_SETTING, UNDELETED_ANNOTATION,
     },
     time::Millis,
@@ -79,7 +79,7 @@ impl SafeguardSettings {
     /// minutes.
     #[must_use]
     pub fn of(state: &State, set: &Value) -> Self {
-        let settings = ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP);
+        let settings = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP);
         let settings = state.object(&settings).map(|record| record.value()).unwrap_or_default();
         let texts = |annotation: &str, setting: &str| {
             let own = json::text(set, &["metadata", "annotations", annotation]).to_owned();

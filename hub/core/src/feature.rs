@@ -95,6 +95,8 @@ pub enum Feature {
     AirGaps,
     /// `status.sync.revision` follows commits that do not change the manifests.
     FollowedRevisions,
+    /// Trusted projects, global projects and the keys of `argocd-cmd-params-cm` take effect.
+    ArgoSettings,
     /// A Cluster can be in observe mode.
     ObserveMode,
 }
@@ -150,6 +152,7 @@ impl Feature {
             | Self::VersionLabels
             | Self::AirGaps
             | Self::FollowedRevisions
+            | Self::ArgoSettings
             | Self::ObserveMode
             | Self::RemovedClusterNames => 7,
         }

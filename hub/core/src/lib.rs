@@ -27,6 +27,7 @@ pub mod fleet_tokens;
 pub mod gating;
 pub mod legacy;
 pub mod notifications;
+pub mod parameters;
 pub mod planner;
 pub mod projects;
 pub mod rollouts;

@@ -7,6 +7,7 @@
 
 mod cluster_limit;
 mod destination;
+mod global;
 mod integrity;
 mod multi_source;
 mod repository;
@@ -23,6 +24,8 @@ use windlass_protocol::{
 
 pub use self::cluster_limit::ClusterLimit;
 pub use self::destination::{ClusterEntry, DestinationError, Destinations, ResolvedDestination};
+pub(crate) use self::global::GLOBAL_PROJECTS;
+pub use self::global::{GlobalProjects, effective_spec};
 pub use self::integrity::{IntegrityError, SignatureRequirement, SourceRules, key_id};
 pub use self::repository::is_source_permitted;
 pub(crate) use self::repository::normalize_url;

@@ -24,8 +24,8 @@ use windlass_protocol::{
     json, manifest,
     message::Permitted,
     resource::{
-        CONTROL_NAMESPACE, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind,
-        SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION,
+        DELETION_APPROVED_ANNOTATION, HELD_FINALIZER, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP,
+        SKIP_RECONCILE_ANNOTATION,
     },
     rules::{ApplicationRules, ClusterRules, LastReportedStatus, RulesDocument, RulesTooLarge, SyncWindowSchedule},
     time::Millis,
@@ -89,7 +89,7 @@ pub enum AffectedClusters {
 impl CommonRules {
     #[must_use]
     pub fn new(state: &State) -> Self {
-        let map = state.object(&settings_key());
+        let map = state.object(&settings_key(state));
         let data = map.map(|record| record.value()).and_then(|map| map.get("data").cloned()).unwrap_or_default();
         // The API has validated that a ConfigMap contains only strings.
         let data: BTreeMap<String, String> = serde_json::from_value(data).unwrap_or_default();
@@ -104,7 +104,7 @@ impl CommonRules {
     /// Returns whether `argocd-cm` is unchanged since these rules were read.
     #[must_use]
     pub fn is_current(&self, state: &State) -> bool {
-        self.revision == state.object(&settings_key()).map(|record| record.revision)
+        self.revision == state.object(&settings_key(state)).map(|record| record.revision)
     }
 
     /// Returns the rules document for the cluster with this UID.
@@ -169,10 +169,12 @@ impl CommonRules {
 #[must_use]
 pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     match change.kind() {
-        Kind::ConfigMap if change.key == settings_key() => AffectedClusters::All,
+        Kind::ConfigMap if change.key == settings_key(state) => AffectedClusters::All,
         Kind::AppProject if std::iter::once(&change.object).chain(&change.previous).any(|it| concerns_agents(it)) => {
             AffectedClusters::All
         }
+        // The labels of a project select the global projects whose sync windows it inherits.
+        Kind::AppProject if !crate::projects::GlobalProjects::of(state).is_empty() => AffectedClusters::All,
         // The project may now forbid resources that are being deleted.
         Kind::AppProject => AffectedClusters::These(ending_clusters(state)),
         Kind::Cluster if pause::is_toggled_by(change) || observe::is_toggled_by(change) => {
@@ -402,6 +404,6 @@ fn clusters_of(state: &State, application: &NamespacedName) -> BTreeSet<String> 
     assigned.into_iter().chain(part).chain(ends.map(|(uid, _)| uid)).cloned().collect()
 }
 
-fn settings_key() -> ObjectKey {
-    ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP)
+fn settings_key(state: &State) -> ObjectKey {
+    ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP)
 }

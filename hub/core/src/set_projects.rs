@@ -2,14 +2,11 @@
 
 use serde_json::Value;
 use windlass_generate::ClusterView;
-use windlass_protocol::{
-    json,
-    resource::{AppProjectSpec, CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, resource::AppProjectSpec};
 
 use crate::{
     projects::{self, ResolvedDestination},
-    state::{ObjectKey, State},
+    state::State,
 };
 
 /// The path of the annotation that limits an ApplicationSet's generators to the clusters that its project may deploy
@@ -36,8 +33,8 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
         return None;
     }
     let spec = |name: String| {
-        let project = state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, name.as_str()))?.value();
-        Some((name, serde_json::from_value::<AppProjectSpec>(project.get("spec")?.clone()).ok()?))
+        let project = projects::effective_spec(state, &name)?;
+        Some((name, serde_json::from_value::<AppProjectSpec>(project).ok()?))
     };
     let own: Vec<_> = projects(set).into_iter().filter_map(spec).collect();
     let is_own = |cluster: &&ClusterView| {

@@ -20,7 +20,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use windlass_protocol::{
     json, manifest,
-    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+    resource::{Kind, SETTINGS_CONFIG_MAP},
     status::{Condition, conditions},
 };
 
@@ -31,7 +31,7 @@ use crate::{
 };
 
 pub use self::cascade::{CASCADE_SETTING, cascades_by_default, enable_cascade_by_default};
-pub use self::secrets::is_unset;
+pub use self::{config_maps::newly_effective, secrets::is_unset};
 pub use windlass_protocol::suggest::{closest, shorten};
 
 /// The maximum number of warnings that become conditions of one object. They are included in every read of the object.
@@ -112,8 +112,9 @@ pub fn check(kind: Option<Kind>, object: &Value) -> Vec<SettingWarning> {
 
 /// Returns every warning about an object of the hub. A Secret must include its data.
 #[must_use]
-pub fn warnings(key: &ObjectKey, object: &Value) -> Vec<String> {
-    let mut all = check_hub_object(key, object);
+pub fn warnings(control_namespace: &str, key: &ObjectKey, object: &Value) -> Vec<String> {
+    let misplaced = check_namespace(control_namespace, key, object);
+    let mut all = misplaced.map_or_else(|| check_hub_object(key, object), |warning| vec![warning]);
     all.extend(check(Some(key.kind), object).iter().map(ToString::to_string));
     all
 }
@@ -204,17 +205,21 @@ fn limited(mut messages: Vec<String>) -> Vec<String> {
     messages
 }
 
-/// Returns the warnings that only the hub reports. `windlass lint` has its own rules for policies, and does not know the namespace in
-/// which a manifest ends up or whether it is complete.
-fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
+/// Returns a warning about an object that is read only from the control namespace, but is in another one.
+fn check_namespace(control_namespace: &str, key: &ObjectKey, object: &Value) -> Option<String> {
     let is_configuration = match key.kind {
         Kind::ConfigMap => config_maps::is_read(&key.name.name),
         Kind::Secret => secrets::address_field(object).is_some(),
+        Kind::AppProject => true,
         _ => false,
     };
-    if is_configuration && key.name.namespace != CONTROL_NAMESPACE {
-        return vec![format!("{key} has no effect: the hub reads it only from the namespace {CONTROL_NAMESPACE}")];
-    }
+    (is_configuration && key.name.namespace != control_namespace)
+        .then(|| format!("{key} has no effect: the hub reads it only from the namespace {control_namespace}"))
+}
+
+/// Returns the warnings that only the hub reports. `windlass lint` has its own rules for policies, and does not know the namespace in
+/// which a manifest ends up or whether it is complete.
+fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
     match key.kind {
         Kind::AppProject | Kind::Application => misconfiguration::misconfiguration_warnings(object),
         Kind::ApplicationSet => {

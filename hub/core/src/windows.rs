@@ -3,19 +3,25 @@
 pub use windlass_protocol::windows::{CHANGES_MAX, Calendar, HORIZON, InvalidWindow, Moment, Windows, is_open, read};
 use windlass_protocol::{
     application, json,
-    resource::{AppProjectSpec, CONTROL_NAMESPACE, Kind},
+    resource::{AppProjectSpec, Kind},
 };
 
-use crate::state::{ObjectKey, ObjectRecord, State};
+use crate::{
+    projects::GlobalProjects,
+    state::{ObjectRecord, State},
+};
 
 /// Returns the sync windows that apply to an Application, based on its project and destination.
 #[must_use]
 pub fn of_application(state: &State, application: &ObjectRecord, name: &str) -> Windows {
     let value = application.value();
     let project = application::project(&value);
-    let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project);
-    let Some(project) = state.object(&key).filter(|project| has_any(project)) else { return Windows::default() };
-    let spec = project.value().get("spec").cloned().unwrap_or_default();
+    let globals = GlobalProjects::of(state);
+    let project = state.object(&state.control_key(Kind::AppProject, project));
+    let Some(project) = project.filter(|project| has_any(project) || !globals.is_empty()) else {
+        return Windows::default();
+    };
+    let spec = globals.stored_spec(state, project);
     let Ok(spec) = serde_json::from_value::<AppProjectSpec>(spec) else { return Windows::default() };
     let destination = json::at(&value, &["spec", "destination"]).cloned().unwrap_or_default();
     Windows::of(&spec, name, &serde_json::from_value(destination).unwrap_or_default())

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 use windlass_protocol::{
     json,
-    resource::{CONTROL_NAMESPACE, DecisionGenerator, KINDS, Kind, KindInfo},
+    resource::{DecisionGenerator, KINDS, Kind, KindInfo},
     yaml,
 };
 use windlass_template::{Params, flatten};
@@ -29,11 +29,11 @@ pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Re
         return Err(decision("exactly one of `name` and `labelSelector` is required"));
     }
     let reference = generator.config_map_ref.as_str();
-    let maps = inputs.sources.objects(Kind::ConfigMap, Some(CONTROL_NAMESPACE));
+    let namespace = inputs.sources.control_namespace();
+    let maps = inputs.sources.objects(Kind::ConfigMap, Some(namespace));
     let described = maps.iter().find(|map| json::text(map, &["metadata", "name"]) == reference);
-    let described = described.ok_or_else(|| {
-        decision(format!("configMapRef: ConfigMap {reference:?} not found in namespace {CONTROL_NAMESPACE}"))
-    })?;
+    let described = described
+        .ok_or_else(|| decision(format!("configMapRef: ConfigMap {reference:?} not found in namespace {namespace}")))?;
     let field = |name: &str| json::text(described, &["data", name]);
     let (api_version, plural) = (field("apiVersion"), field("kind"));
     let (list, key) = (field("statusListKey"), field("matchKey"));
@@ -42,11 +42,11 @@ pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Re
         return Err(decision(format!("ConfigMap {reference:?}: data.matchKey is missing")));
     }
 
-    let (kind, mut objects) = match inputs.sources.foreign_objects(api_version, plural, CONTROL_NAMESPACE) {
+    let (kind, mut objects) = match inputs.sources.foreign_objects(api_version, plural, namespace) {
         Some(objects) => (None, objects),
         None => {
             let info = own_kind(reference, api_version, plural)?;
-            (Some(info.kind), inputs.sources.objects(info.kind, info.namespaced.then_some(CONTROL_NAMESPACE)))
+            (Some(info.kind), inputs.sources.objects(info.kind, info.namespaced.then_some(namespace)))
         }
     };
     objects.retain(|object| match selector {
@@ -54,7 +54,7 @@ pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Re
         None => json::text(object, &["metadata", "name"]) == generator.name,
     });
     if objects.is_empty() {
-        return Err(decision(format!("no {plural} found in the namespace {CONTROL_NAMESPACE}")));
+        return Err(decision(format!("no {plural} found in the namespace {namespace}")));
     }
     // As in Argo CD, the first of several clusters with the same name wins.
     let clusters: BTreeMap<&str, &ClusterView> =

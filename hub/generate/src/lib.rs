@@ -69,6 +69,11 @@ pub use self::{
 /// `files` and `directories` may return extra paths, because the generator filters them again. [`Selection`] can narrow
 /// them in advance.
 pub trait Sources {
+    /// Returns the namespace in which generators look up the hub's objects.
+    fn control_namespace(&self) -> &str {
+        windlass_protocol::resource::CONTROL_NAMESPACE
+    }
+
     /// Returns the files that match `items`, with paths relative to the repository root.
     ///
     /// # Errors

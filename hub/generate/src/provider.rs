@@ -31,7 +31,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use windlass_protocol::resource::{
-    CONTROL_NAMESPACE, ConfigMapKeyRef, PluginGenerator, PullRequestGenerator, ScmProviderGenerator, SecretRef,
+    ConfigMapKeyRef, PluginGenerator, PullRequestGenerator, ScmProviderGenerator, SecretRef,
 };
 
 use self::{app::Login, plugin::Plugin, pulls::Pulls, repositories::Repositories};
@@ -76,6 +76,11 @@ pub enum ProviderQuery {
 
 /// Looks up the Secrets and ConfigMaps that a generator refers to.
 pub trait Objects {
+    /// Returns the namespace of the Secrets and ConfigMaps that an administrator chooses.
+    fn control_namespace(&self) -> &str {
+        windlass_protocol::resource::CONTROL_NAMESPACE
+    }
+
     /// Returns the value of a key in a Secret, or `None` if the Secret lacks that key.
     ///
     /// # Errors
@@ -231,8 +236,10 @@ fn certificates(namespace: &str, from: &ConfigMapKeyRef, objects: &dyn Objects) 
 
 fn plugin_access(spec: &PluginGenerator, objects: &dyn Objects) -> Result<(Access, Connection), ProviderError> {
     let name = &spec.config_map_ref.name;
-    let settings = plugin::Settings::read(name, &objects.config_map(CONTROL_NAMESPACE, name)?)?;
-    let token = secret(SecretChooser::ByAdministrator, CONTROL_NAMESPACE, &settings.token, objects)?.trim().to_owned();
+    let settings = plugin::Settings::read(name, &objects.config_map(objects.control_namespace(), name)?)?;
+    let token = secret(SecretChooser::ByAdministrator, objects.control_namespace(), &settings.token, objects)?
+        .trim()
+        .to_owned();
     // Leave `api` empty, because the URL comes from an administrator's ConfigMap and not from the ApplicationSet's
     // author.
     let connection = Connection { timeout_seconds: settings.timeout_seconds, ..Connection::default() };

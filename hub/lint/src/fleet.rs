@@ -198,7 +198,7 @@ impl<'r> Application<'r> {
             let source = ApplicationSource { path: path.clone(), ..source.clone() };
             let environment = BuildEnvironment {
                 app_name: self.name.name.clone(),
-                tracking_name: tracking_name(&self.name),
+                tracking_name: tracking_name(&self.name, CONTROL_NAMESPACE),
                 app_namespace: self.spec.destination.namespace.clone(),
                 project_name: self.spec.project_name().to_owned(),
                 kustomize_build_options: build_options.to_owned(),

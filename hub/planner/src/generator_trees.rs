@@ -125,6 +125,10 @@ impl Trees {
 }
 
 impl GeneratorSources for Trees {
+    fn control_namespace(&self) -> &str {
+        self.state.control_namespace()
+    }
+
     fn now(&self) -> Option<Millis> {
         Some(self.state.meta().wall)
     }

@@ -38,7 +38,7 @@ pub(crate) async fn compare(
     let Some(record) = record else { return Ok(Vec::new()) };
     let Some(target) = &record.target else { return Ok(Vec::new()) };
     let mut manifests = bundles.manifests(&target.digest).await?;
-    manifests.retain(|manifest| app_of_apps::is_hub_object(manifest, &record.namespace));
+    manifests.retain(|manifest| app_of_apps::is_hub_object(manifest, &record.namespace, state.control_namespace()));
     let assignment = record.assignment(application);
     let label = owner_label(&assignment.tracking_name);
     let resume = state.parent(application).filter(|parent| parent.uid == record.uid);

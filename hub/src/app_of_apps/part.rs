@@ -123,8 +123,9 @@ impl AgentWaves {
         shared: bool,
     ) -> Result<Vec<Value>, BundleError> {
         let is_empty = manifests.is_empty();
+        let control = port.replica.state().control_namespace().to_owned();
         let (mut own, rest): (Vec<Value>, Vec<Value>) =
-            manifests.into_iter().partition(|manifest| app_of_apps::is_hub_object(manifest, namespace));
+            manifests.into_iter().partition(|manifest| app_of_apps::is_hub_object(manifest, namespace, &control));
         if is_empty || (rest.is_empty() && !shared) {
             return Ok(own);
         }

@@ -27,7 +27,7 @@ use windlass_protocol::{
     backup::Header,
     ids::{Digest, Epoch, RequestId, StateRevision},
     json,
-    resource::{CONTROL_NAMESPACE, Kind},
+    resource::Kind,
     time::Millis,
 };
 use windlass_raft::{Peer, write_initial_snapshot};
@@ -317,10 +317,10 @@ pub(crate) fn take_over(
 
 /// Returns the write that replaces the admin token and leaves other accounts unchanged.
 fn replace_admin_token(state: &State, sealer: &Sealer, token: &AdminToken) -> Result<Write, BackupError> {
-    let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, ACCOUNTS_SECRET);
+    let key = ObjectKey::new(Kind::Secret, state.control_namespace(), ACCOUNTS_SECRET);
     let Some(record) = state.object(&key) else {
         let uid = Digest(sealer.random()?).to_string();
-        return Ok(new_accounts(sealer, uid, &[(ADMIN_ACCOUNT, token.expose())])?);
+        return Ok(new_accounts(sealer, state.control_namespace(), uid, &[(ADMIN_ACCOUNT, token.expose())])?);
     };
     let mut secret: Value = record.value();
     if let Some(sealed) = &record.sealed {

@@ -11,11 +11,7 @@ use windlass_hub_core::{
     command::{Part, Write},
 };
 use windlass_hub_state::replica::Replica;
-use windlass_protocol::{
-    json,
-    resource::{CONTROL_NAMESPACE, Kind},
-    time::Millis,
-};
+use windlass_protocol::{json, resource::Kind, time::Millis};
 
 use super::{
     Summary,
@@ -58,7 +54,7 @@ pub(super) struct ScheduleStatus {
 impl ScheduleStatus {
     /// Reads the status ConfigMap. Missing or invalid values get their defaults, which at worst causes an extra backup.
     pub(super) fn of(state: &State) -> Self {
-        let Some(record) = state.object(&object_key()) else { return Self::default() };
+        let Some(record) = state.object(&object_key(state)) else { return Self::default() };
         let value = record.value();
         let text = |name: &str| json::at(&value, &["data", name]).and_then(Value::as_str).unwrap_or_default();
         Self {
@@ -138,13 +134,13 @@ impl StatusUpdate {
 
     /// Merges the changes into the status ConfigMap, which is created if necessary.
     pub(super) async fn propose(self, replica: &Replica) -> anyhow::Result<()> {
-        let key = object_key();
+        let key = object_key(&replica.state());
         let record = replica.state().object(&key).cloned();
         let mut object = record.as_ref().map_or_else(
             || {
                 json!({
                     "apiVersion": "v1", "kind": "ConfigMap",
-                    "metadata": {"name": BACKUP_OBJECT, "namespace": CONTROL_NAMESPACE},
+                    "metadata": {"name": BACKUP_OBJECT, "namespace": key.name.namespace},
                 })
             },
             |record| record.value(),
@@ -170,6 +166,6 @@ fn shorten(error: &str) -> String {
     error.chars().take(ERROR_CHARS_MAX).collect()
 }
 
-fn object_key() -> ObjectKey {
-    ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, BACKUP_OBJECT)
+fn object_key(state: &State) -> ObjectKey {
+    ObjectKey::new(Kind::ConfigMap, state.control_namespace(), BACKUP_OBJECT)
 }

@@ -4,16 +4,12 @@ use std::fmt;
 
 use windlass_hub_core::{ObjectKey, State};
 use windlass_metrics::Exposition;
-use windlass_protocol::{
-    json,
-    resource::{CONTROL_NAMESPACE, Kind},
-    time::Millis,
-};
+use windlass_protocol::{json, resource::Kind, time::Millis};
 
 use crate::backup::BACKUP_OBJECT;
 
 pub(super) fn write(out: &mut Exposition<'_>, state: &State, is_scheduled: bool) -> fmt::Result {
-    let key = ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, BACKUP_OBJECT);
+    let key = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), BACKUP_OBJECT);
     let status = state.object(&key).map(|record| record.value()).unwrap_or_default();
     let time = |name| Millis::parse_rfc3339(json::text(&status, &["data", name])).unwrap_or_default().as_secs();
     let number = |name| json::text(&status, &["data", name]).parse::<u64>().unwrap_or(0);

@@ -7,7 +7,7 @@ use windlass_delivery::Sender;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::replica::{millis, wall_clock};
 use windlass_notify::{Notification, PrepareError, Prepared, Repository, Settings, services::Outcome};
-use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
+use windlass_protocol::resource::Kind;
 use windlass_source::TLS_CERTS_CONFIG_MAP;
 
 use super::{
@@ -39,7 +39,7 @@ impl Courier {
         attempt: Attempt,
     ) -> AttemptResult {
         let (to, records) = (&attempt.destination, state.notifications().clone());
-        let certificates = ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, TLS_CERTS_CONFIG_MAP);
+        let certificates = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), TLS_CERTS_CONFIG_MAP);
         let certificates = data(state.object(&certificates).map(|record| &**record));
         // A slow service must not keep the old versions of all objects in memory.
         drop(state);

@@ -191,7 +191,7 @@ impl Evaluator {
             Kind::AppProject if std::iter::once(&change.object).chain(&change.previous).any(|it| is_annotated(it)) => {
                 (self.are_subscriptions_new, self.has_project_subscriptions) = (true, true);
             }
-            Kind::ConfigMap if change.key == fleet::backup_key() && self.is_subscribed() => {
+            Kind::ConfigMap if change.key == fleet::backup_key(&inputs.state) && self.is_subscribed() => {
                 self.due.insert(Subject::Backup);
             }
             Kind::AppProject | Kind::ConfigMap => {}

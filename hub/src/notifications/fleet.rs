@@ -17,7 +17,7 @@ use windlass_notify::{EventSubject, FleetEvent, RolloutInfo};
 use windlass_protocol::{
     ids::NamespacedName,
     json,
-    resource::{CONTROL_NAMESPACE, Kind, RolloutPhase, WITHHELD_ANNOTATION},
+    resource::{Kind, RolloutPhase, WITHHELD_ANNOTATION},
 };
 
 use super::settings::strings;
@@ -122,12 +122,12 @@ pub(super) fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {
     }
 }
 
-pub(super) fn backup_key() -> ObjectKey {
-    ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, BACKUP_OBJECT)
+pub(super) fn backup_key(state: &State) -> ObjectKey {
+    ObjectKey::new(Kind::ConfigMap, state.control_namespace(), BACKUP_OBJECT)
 }
 
 pub(super) fn backup(state: &State) -> Signal {
-    let Some(status) = state.object(&backup_key()).map(|record| record.value()) else { return Signal::Unchanged };
+    let Some(status) = state.object(&backup_key(state)).map(|record| record.value()) else { return Signal::Unchanged };
     let error = json::text(&status, &["data", "lastError"]).to_owned();
     Signal::incident(!error.is_empty(), FleetEvent::BackupFailed { error }, FleetEvent::BackupRecovered)
 }
@@ -139,7 +139,8 @@ pub(super) fn event_subject(state: &State, key: &ObjectKey, object: &Value) -> E
     let object = owner.as_ref().unwrap_or(object);
     let paths = ["/spec/project", "/spec/template/spec/project"];
     let project = paths.into_iter().find_map(|path| object.pointer(path)?.as_str());
-    let project = project.and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, name)));
+    let project =
+        project.and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), name)));
     let annotations = |object: &Value| strings(object, &["metadata", "annotations"]);
     EventSubject {
         labels: strings(object, &["metadata", "labels"]),

@@ -12,7 +12,7 @@ use windlass_notify::{
 use windlass_protocol::{
     ids::StateRevision,
     json,
-    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+    resource::{Kind, SETTINGS_CONFIG_MAP},
 };
 
 use super::pacing::Audience;
@@ -55,7 +55,7 @@ impl SettingsCache {
     /// Brings the settings up to date, and returns whether they have changed.
     pub(super) fn refresh(&mut self, state: &State, sealer: &Sealer) -> bool {
         let general = [PARAMETERS_CONFIG_MAP, SETTINGS_CONFIG_MAP]
-            .map(|name| state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, name)));
+            .map(|name| state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), name)));
         let general_versions = general.map(|record| record.map(|record| record.revision));
         let mut is_all_new = false;
         if std::mem::replace(&mut self.general_versions, general_versions) != general_versions {
@@ -64,16 +64,16 @@ impl SettingsCache {
             is_all_new = (new.0, &new.1) != (self.is_self_service, &self.url);
             (self.is_self_service, self.url) = new;
         }
-        let mut has_changed = is_all_new || self.central.versions != versions(state, CONTROL_NAMESPACE);
+        let mut has_changed = is_all_new || self.central.versions != versions(state, state.control_namespace());
         if has_changed {
-            self.central = self.parse(state, sealer, CONTROL_NAMESPACE);
+            self.central = self.parse(state, sealer, state.control_namespace());
         }
         let mut known = std::mem::take(&mut self.tenants);
         let is_self_service = self.is_self_service;
         let config_maps = state.objects(Kind::ConfigMap, None).take_while(|_| is_self_service);
         for (key, _) in config_maps.filter(|(key, _)| key.name.name == CONFIG_MAP) {
             let namespace = &key.name.namespace;
-            if namespace != CONTROL_NAMESPACE {
+            if namespace != state.control_namespace() {
                 let current =
                     known.remove(namespace).filter(|it| !is_all_new && it.versions == versions(state, namespace));
                 has_changed |= current.is_none();
@@ -86,7 +86,7 @@ impl SettingsCache {
 
     fn parse(&self, state: &State, sealer: &Sealer, namespace: &str) -> Parsed {
         let scope = match namespace {
-            CONTROL_NAMESPACE => Scope::Central { self_service: self.is_self_service },
+            _ if namespace == state.control_namespace() => Scope::Central { self_service: self.is_self_service },
             _ => Scope::Tenant { namespace: namespace.to_owned() },
         };
         let [config_map, secret] = objects(state, namespace);

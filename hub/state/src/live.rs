@@ -128,7 +128,7 @@ impl LiveState {
             for effect in &effects {
                 if let Effect::Object(change) = effect {
                     changed.insert(change.kind());
-                    concerns_all |= Policy::is_read_from(&change.key);
+                    concerns_all |= Policy::is_read_from(&state, &change.key);
                     events.push(change.clone());
                 }
             }

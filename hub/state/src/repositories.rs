@@ -18,7 +18,7 @@ use windlass_hub_core::{State, projects::SourceRules};
 use windlass_protocol::{
     ids::Digest,
     json,
-    resource::{ApplicationSource, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+    resource::{ApplicationSource, Kind, SECRET_TYPE_LABEL},
 };
 use windlass_source::{
     Access, Chart, Credentials, Installation, Origin, Repository, Scope, TlsOptions, with_ssh_colon,
@@ -59,7 +59,7 @@ impl Repositories {
     #[must_use]
     pub fn new(state: &State, sealer: &Sealer) -> Self {
         let (mut exact, mut templates, mut revisions) = (Vec::<Arc<RepositorySecret>>::new(), Vec::new(), Vec::new());
-        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+        for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             let kind = record.labels.get(SECRET_TYPE_LABEL).map(String::as_str);
             let (Some(kind @ ("repository" | "repo-creds")), Some(sealed)) = (kind, &record.sealed) else { continue };
             let mut secret = record.value();

@@ -31,7 +31,7 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use windlass_hub_core::state::{KeyId, TrustRecord};
-use windlass_protocol::{hex, ids::Digest, resource::CONTROL_NAMESPACE, time::Millis};
+use windlass_protocol::{hex, ids::Digest, time::Millis};
 use windlass_store::disk;
 use windlass_transport::{
     identity::{
@@ -418,7 +418,7 @@ fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Trust
 
 /// Returns a kubeconfig (YAML) that connects to `server` with a bearer token and trusts `roots`.
 #[must_use]
-pub fn kubeconfig(server: &str, roots: &str, token: &str) -> String {
+pub fn kubeconfig(server: &str, roots: &str, token: &str, namespace: &str) -> String {
     let config = json!({
         "apiVersion": "v1",
         "kind": "Config",
@@ -428,7 +428,7 @@ pub fn kubeconfig(server: &str, roots: &str, token: &str) -> String {
         }}],
         "users": [{"name": "windlass", "user": {"token": token}}],
         "contexts": [{"name": "windlass", "context": {
-            "cluster": "windlass", "user": "windlass", "namespace": CONTROL_NAMESPACE,
+            "cluster": "windlass", "user": "windlass", "namespace": namespace,
         }}],
     });
     windlass_protocol::yaml::to_yaml(&config)

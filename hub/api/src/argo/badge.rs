@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use windlass_hub_core::{ObjectKey, access::Rights};
 use windlass_protocol::{
     json,
-    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+    resource::{Kind, SETTINGS_CONFIG_MAP},
 };
 
 use crate::{
@@ -28,7 +28,7 @@ const SHORT: usize = 7;
 const UNKNOWN: &str = "Unknown";
 
 pub(crate) fn is_enabled(state: &windlass_hub_core::State) -> bool {
-    let settings = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP));
+    let settings = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP));
     settings.is_some_and(|it| json::text(&it.value(), &["data", "statusbadge.enabled"]) == "true")
 }
 
@@ -58,7 +58,7 @@ fn status<'a>(cells: &'a Value, column: &str) -> &'a str {
 }
 
 fn of_application(view: &View, name: &str, query: &Query) -> Vec<String> {
-    let key = ObjectKey::new(Kind::Application, query.get("namespace").unwrap_or(CONTROL_NAMESPACE), name);
+    let key = ObjectKey::new(Kind::Application, query.get("namespace").unwrap_or(view.state.control_namespace()), name);
     let Some(record) = view.state.object(&key) else { return vec!["Not Found".to_owned()] };
     let found = cells_of(record);
     let revision = found.pointer("/Revisions/0").or_else(|| found.get("Revision"));

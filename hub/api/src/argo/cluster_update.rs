@@ -8,7 +8,7 @@ use windlass_hub_core::{
 };
 use windlass_protocol::{
     json,
-    resource::{CLUSTER_ALIAS_ANNOTATION, CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+    resource::{CLUSTER_ALIAS_ANNOTATION, Kind, SECRET_TYPE_LABEL},
 };
 
 use super::{
@@ -109,5 +109,5 @@ async fn update_secret(gate: &ArgoRequest<'_>, current: &Value, changes: &Map<St
     if let Some(project) = changes.get("project").filter(|project| current.get("project") != Some(*project)) {
         json::set(&mut patch, &["stringData", "project"], project.clone());
     }
-    gate.merge(&object(Kind::Secret, CONTROL_NAMESPACE, &secret.name.name), &patch).await.map(drop)
+    gate.merge(&object(Kind::Secret, gate.control_namespace(), &secret.name.name), &patch).await.map(drop)
 }

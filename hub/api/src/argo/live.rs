@@ -232,9 +232,8 @@ async fn sync_windows(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let application = applications::fetch(gate, name).await?;
     let project = windlass_protocol::application::project(&application);
     // A caller who may read an Application may see its sync windows, even without read access to the project.
-    let key = windlass_hub_core::ObjectKey::new(Kind::AppProject, request::or_control(""), project);
-    let project = gate.api.context.replica.state().object(&key).map(|record| record.value());
-    let spec = project.and_then(|project| project.get("spec").cloned()).unwrap_or_default();
+    let state = gate.api.context.replica.state();
+    let spec = windlass_hub_core::projects::effective_spec(&state, project).unwrap_or_default();
     let spec: AppProjectSpec = serde_json::from_value(spec).unwrap_or_default();
     let destination = json::at(&application, &["spec", "destination"]).cloned().unwrap_or_default();
     let windows = Windows::of(&spec, name, &serde_json::from_value(destination).unwrap_or_default());

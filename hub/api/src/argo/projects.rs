@@ -4,10 +4,7 @@ use axum::body::Body;
 use serde_json::{Value, json};
 use windlass_hub_core::windows;
 use windlass_hub_state::calendar;
-use windlass_protocol::{
-    json,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, resource::Kind};
 
 use super::{
     ArgoResult, clusters,
@@ -19,7 +16,7 @@ use super::{
 
 /// Dispatches requests under `/api/v1/projects`.
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
-    let address = |name: &str| object(Kind::AppProject, CONTROL_NAMESPACE, name);
+    let address = |name: &str| object(Kind::AppProject, gate.control_namespace(), name);
     match (gate.method.as_str(), path) {
         ("GET", []) => list(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
@@ -28,8 +25,12 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         ("DELETE", [name]) => delete(gate, name).await,
         ("GET", [name, "detailed"]) => detailed(gate, name).await,
         ("GET", [name, "events"]) => events(gate, name).await,
-        ("GET", [name, "links" | "globalprojects"]) => {
-            // Windlass supports neither global projects nor deep links, so the list is always empty.
+        ("GET", [name, "globalprojects"]) => {
+            let project = gate.get(&address(name)).await?;
+            Ok(request::json(&json!({"items": global_projects(gate, &project)})))
+        }
+        ("GET", [name, "links"]) => {
+            // Windlass does not support deep links, so the list is always empty.
             gate.get(&address(name)).await?;
             Ok(request::json(&json!({"items": []})))
         }
@@ -54,7 +55,7 @@ fn shown(gate: &ArgoRequest<'_>, mut project: Value) -> http::Response<Body> {
 }
 
 async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
-    let mut list = gate.get(&collection(Kind::AppProject, CONTROL_NAMESPACE)).await?;
+    let mut list = gate.get(&collection(Kind::AppProject, gate.control_namespace())).await?;
     let name = gate.query("name");
     let mut items: Vec<Value> =
         request::items(&mut list).into_iter().filter(|one| name.is_empty() || request::name(one) == name).collect();
@@ -66,10 +67,10 @@ async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
 /// Creates a project, or updates it if `upsert` is set. The body is `{"project": {...}, "upsert": true}`.
 async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     let project = &payload(input)?;
-    match gate.post(&collection(Kind::AppProject, CONTROL_NAMESPACE), project).await {
+    match gate.post(&collection(Kind::AppProject, gate.control_namespace()), project).await {
         Err(error) if error.reason == "AlreadyExists" => {
             let name = request::name(project);
-            let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
+            let path = object(Kind::AppProject, gate.control_namespace(), name);
             let mut existing = gate.get(&path).await?;
             role_tokens::strip(&mut existing);
             if existing.get("spec") == project.get("spec") {
@@ -87,7 +88,7 @@ async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
 
 async fn update(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
     let project = &payload(input)?;
-    let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
+    let path = object(Kind::AppProject, gate.control_namespace(), name);
     let named = json::text(project, &["metadata", "resourceVersion"]);
     let existing = gate.get(&path).await?;
     if !named.is_empty() && named != json::text(&existing, &["metadata", "resourceVersion"]) {
@@ -120,7 +121,7 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     if name == "default" {
         return Err(ArgoError::invalid("name 'default' is reserved and cannot be deleted"));
     }
-    let path = object(Kind::AppProject, CONTROL_NAMESPACE, name);
+    let path = object(Kind::AppProject, gate.control_namespace(), name);
     gate.get(&path).await?;
     // Read the state directly, to include Applications that the caller may not read.
     let state = gate.api.context.replica.state();
@@ -134,20 +135,29 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
 
 /// Returns a project together with its project-scoped clusters and repositories.
 async fn detailed(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
-    let mut project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
+    let mut project = gate.get(&object(Kind::AppProject, gate.control_namespace(), name)).await?;
     role_tokens::show(gate, &mut project);
     let own = |one: &Value| json::text(one, &["project"]) == name;
     let clusters: Vec<Value> = clusters::all(gate).await?.into_iter().filter(own).collect();
     let repositories: Vec<Value> = repositories::all(gate, "repository").await?.into_iter().filter(own).collect();
     Ok(request::json(&json!({
-        "project": project, "globalProjects": [], "clusters": clusters, "repositories": repositories,
+        "project": project, "globalProjects": global_projects(gate, &project), "clusters": clusters, "repositories": repositories,
     })))
 }
 
+/// Returns the projects that a project inherits from. As in Argo CD, read access to the inheriting project is enough.
+fn global_projects(gate: &ArgoRequest<'_>, project: &Value) -> Vec<Value> {
+    let state = gate.api.context.replica.state();
+    let globals = windlass_hub_core::projects::GlobalProjects::of(&state);
+    let records =
+        globals.names_for(project).filter_map(|name| state.object(&state.control_key(Kind::AppProject, name)));
+    records.map(|record| record.value()).collect()
+}
+
 async fn events(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
-    let project = gate.get(&object(Kind::AppProject, CONTROL_NAMESPACE, name)).await?;
+    let project = gate.get(&object(Kind::AppProject, gate.control_namespace(), name)).await?;
     let uid = json::text(&project, &["metadata", "uid"]);
-    let mut list = gate.get(&collection(Kind::Event, CONTROL_NAMESPACE)).await?;
+    let mut list = gate.get(&collection(Kind::Event, gate.control_namespace())).await?;
     let about = |event: &Value| {
         json::text(event, &["involvedObject", "kind"]) == "AppProject"
             && json::text(event, &["involvedObject", "name"]) == name

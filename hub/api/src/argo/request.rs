@@ -12,10 +12,7 @@ use http_body_util::BodyExt as _;
 use serde_json::Value;
 use tokio::sync::OnceCell;
 use windlass_hub_core::access::Identity;
-use windlass_protocol::{
-    json, percent,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, percent, resource::Kind};
 
 use super::error::ArgoError;
 use crate::{
@@ -218,11 +215,6 @@ impl<'a> ArgoRequest<'a> {
 
 pub(super) fn json(value: &Value) -> Response<Body> {
     response::json(StatusCode::OK, value)
-}
-
-/// Returns `namespace`, or the control namespace if it is empty.
-pub(super) fn or_control(namespace: &str) -> &str {
-    if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace }
 }
 
 /// Returns the Kubernetes API path of a collection. An empty `namespace` selects all namespaces, and cluster-scoped

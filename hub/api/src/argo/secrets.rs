@@ -5,7 +5,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 use windlass_protocol::{
     json, percent,
-    resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+    resource::{Kind, SECRET_TYPE_LABEL},
 };
 
 use super::{
@@ -49,7 +49,7 @@ pub(super) struct StoredRepository {
 
 pub(super) async fn list(gate: &ArgoRequest<'_>, kind: &'static str) -> Result<Vec<StoredRepository>, ArgoError> {
     let selector = percent::encode(&format!("{SECRET_TYPE_LABEL}={kind}"));
-    let path = format!("{}?labelSelector={selector}", collection(Kind::Secret, CONTROL_NAMESPACE));
+    let path = format!("{}?labelSelector={selector}", collection(Kind::Secret, gate.control_namespace()));
     let mut list = gate.get(&path).await?;
     Ok(request::items(&mut list).iter().map(|secret| stored(kind, secret)).collect())
 }
@@ -65,11 +65,11 @@ pub(super) async fn create(
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "stringData": data,
         "metadata": {
-            "name": name(kind, url, json::text(wanted, &["project"])), "namespace": CONTROL_NAMESPACE,
+            "name": name(kind, url, json::text(wanted, &["project"])), "namespace": gate.control_namespace(),
             "labels": {SECRET_TYPE_LABEL: kind}, "annotations": {"managed-by": "argocd.argoproj.io"},
         },
     });
-    let created = gate.post(&collection(Kind::Secret, CONTROL_NAMESPACE), &secret).await?;
+    let created = gate.post(&collection(Kind::Secret, gate.control_namespace()), &secret).await?;
     Ok(stored(kind, &created).shown)
 }
 
@@ -81,14 +81,14 @@ pub(super) async fn update(
     wanted: &Value,
 ) -> Result<Value, ArgoError> {
     let content = content(wanted);
-    let path = object(Kind::Secret, CONTROL_NAMESPACE, &known.name);
+    let path = object(Kind::Secret, gate.control_namespace(), &known.name);
     let patch = json!({"stringData": content});
     let updated = gate.merge(&path, &patch).await?;
     Ok(stored(kind, &updated).shown)
 }
 
 pub(super) async fn delete(gate: &ArgoRequest<'_>, known: &StoredRepository) -> Result<(), ArgoError> {
-    gate.delete(&object(Kind::Secret, CONTROL_NAMESPACE, &known.name), &json!({})).await.map(drop)
+    gate.delete(&object(Kind::Secret, gate.control_namespace(), &known.name), &json!({})).await.map(drop)
 }
 
 /// Returns whether `wanted` has the same non-secret strings and booleans as the stored entry, and sets no secret field.

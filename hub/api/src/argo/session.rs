@@ -4,11 +4,7 @@ use axum::body::Body;
 use http::{HeaderValue, Response, header};
 use serde_json::{Value, json};
 use windlass_hub_core::{access::Origin, rules::access::is_impersonation_enabled};
-use windlass_protocol::{
-    json, percent,
-    resource::{CONTROL_NAMESPACE, Kind},
-    schema::ARGO_VERSION,
-};
+use windlass_protocol::{json, percent, resource::Kind, schema::ARGO_VERSION};
 
 use super::{
     ArgoResult,
@@ -108,7 +104,7 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
     }
     if gate.has_token() {
         gate.identity().await?;
-        let path = object(Kind::ConfigMap, CONTROL_NAMESPACE, "argocd-cm");
+        let path = object(Kind::ConfigMap, gate.control_namespace(), "argocd-cm");
         let config = match gate.get(&path).await {
             Ok(config) => config.get("data").cloned().unwrap_or_default(),
             // An account that may not read `argocd-cm` gets the default values.
@@ -124,7 +120,7 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
             ("appLabelKey", text("application.instanceLabelKey", "app.kubernetes.io/instance")),
             ("trackingMethod", text("application.resourceTrackingMethod", "annotation")),
             ("installationID", text("installationID", "")),
-            ("controllerNamespace", json!(CONTROL_NAMESPACE)),
+            ("controllerNamespace", json!(gate.control_namespace())),
             ("appsInAnyNamespaceEnabled", json!(true)),
             ("impersonationEnabled", json!(is_impersonation_enabled(&gate.api.context.replica.state()))),
             ("hydratorEnabled", json!(false)),
@@ -179,7 +175,7 @@ pub(super) async fn role_tokens(
     path: &[&str],
     body: Body,
 ) -> ArgoResult {
-    let project = object(Kind::AppProject, CONTROL_NAMESPACE, project);
+    let project = object(Kind::AppProject, gate.control_namespace(), project);
     let tokens = format!("{project}/roles/{}/tokens", percent::encode(role));
     let answer = match (gate.method.as_str(), path) {
         ("POST", []) => gate.post(&tokens, &gate.body(body).await?).await?,

@@ -14,12 +14,12 @@ use super::{
     ArgoResult,
     applications::{copy_spec_and_metadata, labels},
     error::{ArgoError, Code},
-    request::{self, ArgoRequest, collection, object, or_control},
+    request::{self, ArgoRequest, collection, object},
 };
 
 /// Dispatches requests under `/api/v1/applicationsets`.
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
-    let namespace = or_control(gate.query("appsetNamespace"));
+    let namespace = gate.or_control(gate.query("appsetNamespace"));
     match (gate.method.as_str(), path) {
         ("GET", []) => list(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
@@ -51,7 +51,7 @@ async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
 
 async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
     let mut set = set.clone();
-    let namespace = or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
+    let namespace = gate.or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
     json::set(&mut set, &["metadata", "namespace"], json!(namespace));
     let dry = if gate.flag("dryRun") == Some(true) { "?dryRun=All" } else { "" };
     match gate.post(&format!("{}{dry}", collection(Kind::ApplicationSet, &namespace)), &set).await {
@@ -85,7 +85,7 @@ async fn generate(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
     if !set.is_object() {
         return Err(ArgoError::invalid("applicationSet: required"));
     }
-    let namespace = or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
+    let namespace = gate.or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
     let info = Kind::ApplicationSet.info();
     json::set(&mut set, &["kind"], json!(info.name));
     json::set(&mut set, &["apiVersion"], json!(info.api_version()));

@@ -37,7 +37,11 @@ fn collect(view: &View) -> Value {
         let Ok(object) = view.stored(key, record) else { continue };
         let link = cluster_secrets::secret_warning(&view.state, key, &object);
         let notifications = notification_settings::warnings(&view.state, &view.sealer, key, &object);
-        for message in settings::warnings(key, &object).into_iter().chain(link).chain(notifications) {
+        for message in settings::warnings(view.state.control_namespace(), key, &object)
+            .into_iter()
+            .chain(link)
+            .chain(notifications)
+        {
             if by_message.len() >= WARNINGS_MAX && !by_message.contains_key(&message) {
                 is_truncated = true;
                 continue;

@@ -18,10 +18,7 @@ use serde_json::{Map, Value, json};
 pub use windlass_hub_core::access::ADMIN_ACCOUNT;
 use windlass_hub_core::{ObjectKey, command::Write};
 use windlass_hub_state::sealing::{SealError, Sealer};
-use windlass_protocol::{
-    ids::Digest,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{ids::Digest, resource::Kind};
 
 pub use self::{password::PasswordError, sweep::sweep};
 use self::{
@@ -73,9 +70,9 @@ impl AdminPassword {
     ///
     /// # Errors
     /// Returns [`SealError`] if the Secret cannot be encrypted.
-    pub fn to_write(&self, sealer: &Sealer, uid: String) -> Result<Write, SealError> {
+    pub fn to_write(&self, sealer: &Sealer, namespace: &str, uid: String) -> Result<Write, SealError> {
         let entry = (account_key(ADMIN_ACCOUNT, "password"), json!(STANDARD.encode(self.0.expose())));
-        create_secret(sealer, uid, SETTINGS_SECRET, &Map::from_iter([entry]))
+        create_secret(sealer, namespace, uid, SETTINGS_SECRET, &Map::from_iter([entry]))
     }
 }
 
@@ -96,19 +93,30 @@ pub fn token_hash(token: &str) -> String {
 ///
 /// # Errors
 /// Returns [`SealError`] if the Secret cannot be encrypted.
-pub fn new_accounts(sealer: &Sealer, uid: String, accounts: &[(&str, &str)]) -> Result<Write, SealError> {
+pub fn new_accounts(
+    sealer: &Sealer,
+    namespace: &str,
+    uid: String,
+    accounts: &[(&str, &str)],
+) -> Result<Write, SealError> {
     let data: Map<_, _> =
         accounts.iter().map(|(account, token)| ((*account).to_owned(), json!(token_hash(token)))).collect();
-    create_secret(sealer, uid, ACCOUNTS_SECRET, &data)
+    create_secret(sealer, namespace, uid, ACCOUNTS_SECRET, &data)
 }
 
-fn create_secret(sealer: &Sealer, uid: String, name: &str, data: &Map<String, Value>) -> Result<Write, SealError> {
+fn create_secret(
+    sealer: &Sealer,
+    namespace: &str,
+    uid: String,
+    name: &str,
+    data: &Map<String, Value>,
+) -> Result<Write, SealError> {
     let mut secret = json!({
         "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
-        "metadata": {"name": name, "namespace": CONTROL_NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace},
         "data": data,
     });
     let sealed = Some(sealer.split_secret(&mut secret)?);
-    let key = ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, name);
+    let key = ObjectKey::new(Kind::Secret, namespace, name);
     Ok(Write::Create { key, uid, body: secret.to_string(), sealed })
 }

@@ -7,7 +7,7 @@ use windlass_hub_core::{
     State,
     access::{Identity, Need, Origin, Resource},
 };
-use windlass_protocol::{json, percent, resource::CONTROL_NAMESPACE};
+use windlass_protocol::{json, percent};
 
 use super::accounts::{
     ACCOUNTS_SECRET, ADMIN_ACCOUNT,
@@ -61,7 +61,8 @@ impl CredentialRoute {
                 [name, "password"] => return Some(Self::Password(percent::decode(name))),
                 [name, rest @ ..] => (TokenHolderPath::Account(percent::decode(name)), rest),
             },
-            ["apis", "argoproj.io", "v1alpha1", "namespaces", CONTROL_NAMESPACE, "appprojects", rest @ ..] => {
+            // Only the control namespace has projects, and a route is parsed without the state.
+            ["apis", "argoproj.io", "v1alpha1", "namespaces", _, "appprojects", rest @ ..] => {
                 let [project, "roles", role, rest @ ..] = rest else { return None };
                 (TokenHolderPath::Role { project: percent::decode(project), role: percent::decode(role) }, rest)
             }

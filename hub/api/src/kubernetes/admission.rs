@@ -190,7 +190,11 @@ fn ineffective_settings(
     old: Option<&Value>,
 ) -> Vec<String> {
     let all = |object| {
-        [settings::warnings(key, object), super::notification_settings::warnings(state, sealer, key, object)].concat()
+        [
+            settings::warnings(state.control_namespace(), key, object),
+            super::notification_settings::warnings(state, sealer, key, object),
+        ]
+        .concat()
     };
     let mut warnings = all(new);
     if let Some(old) = old.filter(|_| !warnings.is_empty() && !matches!(key.kind, Kind::ConfigMap | Kind::Secret)) {

@@ -12,7 +12,7 @@ use windlass_hub_state::replica::{CommandError, wall_clock};
 use windlass_protocol::{
     ids::RequestId,
     json,
-    resource::{CONTROL_NAMESPACE, FieldError, Kind},
+    resource::{FieldError, Kind},
 };
 
 use super::{
@@ -66,7 +66,8 @@ impl ApiServer {
                 return Err(ApiError::invalid(key, &[FieldError::new(format!("data.{field}"), why)]));
             }
             // Removing the admin token could lock all users out.
-            let accounts = key.name.name == ACCOUNTS_SECRET && key.name.namespace == CONTROL_NAMESPACE;
+            let accounts = key.name.name == ACCOUNTS_SECRET
+                && key.name.namespace == self.context.replica.state().control_namespace();
             if accounts && json::text(&joined, &["data", ADMIN_ACCOUNT]).is_empty() {
                 let field = format!("data.{ADMIN_ACCOUNT}");
                 return Err(ApiError::invalid(

@@ -19,7 +19,7 @@ use windlass_protocol::{
     },
     ids::NamespacedName,
     json, message,
-    resource::{CONTROL_NAMESPACE, KINDS, Kind},
+    resource::{KINDS, Kind},
     status::{ResourceStatus, SyncStatus},
 };
 
@@ -110,7 +110,7 @@ pub(crate) fn filter_report(state: &State, application: &NamespacedName, text: S
         // A ConfigMap or Secret may belong to the cluster instead of the hub. Only those in the control namespace are
         // the hub's.
         let is_of_hub = matches!(info.kind, Kind::Application | Kind::ApplicationSet | Kind::AppProject)
-            || (matches!(info.kind, Kind::ConfigMap | Kind::Secret) && line.namespace == CONTROL_NAMESPACE);
+            || (matches!(info.kind, Kind::ConfigMap | Kind::Secret) && line.namespace == state.control_namespace());
         let key = (is_candidate && is_of_hub).then(|| ObjectKey::new(info.kind, &*line.namespace, &*line.name))?;
         Some(check_hub_object(state, application, &key).err()?.to_string())
     };

@@ -8,10 +8,7 @@ use windlass_hub_state::sealing::Sealer;
 use windlass_notify::{
     CONFIG_MAP, SECRET, Scope, Secrets, Settings, StringMap, check_annotations, is_self_service_enabled,
 };
-use windlass_protocol::{
-    json,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, resource::Kind};
 
 use crate::authentication::accounts::vault;
 
@@ -22,7 +19,7 @@ const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
 pub(crate) fn warnings(state: &State, sealer: &Sealer, key: &ObjectKey, object: &Value) -> Vec<String> {
     let problems = match key.kind {
         Kind::ConfigMap if key.name.name == CONFIG_MAP => {
-            if key.name.namespace != CONTROL_NAMESPACE && !allows_self_service(state) {
+            if key.name.namespace != state.control_namespace() && !allows_self_service(state) {
                 return vec![format!(
                     "{key} has no effect until an administrator sets notificationscontroller.selfservice.enabled: \
                      \"true\" in {PARAMETERS_CONFIG_MAP}"
@@ -57,14 +54,14 @@ fn parse(state: &State, sealer: &Sealer, namespace: &str, config_map: &Value) ->
 }
 
 fn central(state: &State, sealer: &Sealer) -> Option<Settings> {
-    let config_map = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, CONFIG_MAP))?.value();
+    let config_map = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), CONFIG_MAP))?.value();
     let without_secret =
         || Settings::parse(Scope::Central { self_service: false }, &strings(&config_map, &["data"]), &Secrets::new());
-    Some(parse(state, sealer, CONTROL_NAMESPACE, &config_map).unwrap_or_else(without_secret))
+    Some(parse(state, sealer, state.control_namespace(), &config_map).unwrap_or_else(without_secret))
 }
 
 fn allows_self_service(state: &State) -> bool {
-    let parameters = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, PARAMETERS_CONFIG_MAP));
+    let parameters = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), PARAMETERS_CONFIG_MAP));
     parameters.is_some_and(|record| is_self_service_enabled(&strings(&record.value(), &["data"])))
 }
 

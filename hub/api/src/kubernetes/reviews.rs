@@ -13,7 +13,7 @@ use windlass_hub_core::{
 use windlass_protocol::{
     ids::NamespacedName,
     json,
-    resource::{CONTROL_NAMESPACE, KINDS, Kind},
+    resource::{KINDS, Kind},
 };
 
 use super::query::Query;
@@ -129,7 +129,8 @@ impl ReviewSubject<'_> {
                 if group.ends_with(".k8s.io") { format!("{group}/v1") } else { "windlass.io/v1alpha1".to_owned() };
             return self.on_path(verb, &format!("/apis/{version}/{resource}/{name}/{part}"));
         };
-        let namespace = if namespace.is_empty() && !name.is_empty() { CONTROL_NAMESPACE } else { namespace };
+        let namespace =
+            if namespace.is_empty() && !name.is_empty() { self.objects.state.control_namespace() } else { namespace };
         let place = Some(namespace).filter(|namespace| info.namespaced && !namespace.is_empty());
         if let Some(action) = OPERATIONS.into_iter().find(|known| *known == verb) {
             let named = NamespacedName::new(namespace, name);

@@ -99,9 +99,11 @@ fn may_see(view: &View, row: &Row<'_>) -> bool {
     let permission = match &row.header.subject {
         // A summary can cover the Applications of any project.
         _ if row.messages > 1 => Authorizer::on_all(Kind::Application),
-        Subject::Object(key) if key.kind == Kind::Application => {
-            Permission::to(Resource::Applications, "get", qualified(&row.header.project, &key.name))
-        }
+        Subject::Object(key) if key.kind == Kind::Application => Permission::to(
+            Resource::Applications,
+            "get",
+            qualified(view.state.control_namespace(), &row.header.project, &key.name),
+        ),
         Subject::Object(key) => match view.state.object(key).filter(|record| record.uid == row.header.uid) {
             Some(record) => return view.may_read(key, record),
             None => Authorizer::on_all(key.kind),

@@ -174,7 +174,7 @@ async fn initialize(replica: &Replica, sealer: &Sealer) {
     let bootstrap = Command::Bootstrap { cluster_id, trust_domain, uids };
     replica.propose("init", "", Vec::new(), bootstrap).await.unwrap();
     let accounts = [(ADMIN_ACCOUNT, "admin-token"), ("guest", "guest-token")];
-    let write = new_accounts(sealer, replica.new_uid().unwrap(), &accounts).unwrap();
+    let write = new_accounts(sealer, "argocd", replica.new_uid().unwrap(), &accounts).unwrap();
     replica.propose("init", "", Vec::new(), Command::Write { writes: vec![write] }).await.unwrap();
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use windlass_protocol::json;
 
 use super::{
-    Client, NAMESPACE, SessionFile,
+    ApiError, Client, NAMESPACE, SessionFile,
     failover::{FailoverOutcome, HubFailover},
     members::{MemberCache, ReportedMembers},
 };
@@ -43,7 +43,19 @@ pub(super) async fn connect(global: &Global) -> Result<Client> {
         Box::pin(session.credential(global.request_timeout)).await?;
     }
     let cache = MemberCache::of(&chosen.cluster).filter(|_| global.server.is_none());
-    client_from_entries(&chosen.cluster, &chosen.user, &namespace, &chosen.others, cache, global.request_timeout).await
+    let timeout = global.request_timeout;
+    let mut client =
+        client_from_entries(&chosen.cluster, &chosen.user, &namespace, &chosen.others, cache, timeout).await?;
+    if namespace.is_empty() {
+        let control = match client.control_namespace().await {
+            Ok(name) => name.to_owned(),
+            Err(error @ ApiError::Timeout { .. }) => return Err(error.into()),
+            // The command's own request reports the failure, or retries.
+            Err(_) => NAMESPACE.to_owned(),
+        };
+        client.namespace = control;
+    }
+    Ok(client)
 }
 
 /// Returns the kubeconfig cluster entry of the selected hub, and the URLs of its failover hubs.
@@ -153,7 +165,7 @@ fn choose(global: &Global, known: &Value) -> Result<ConnectionSettings> {
         Some(token) => json!({"token": token.trim()}),
         None => part("users", "user"),
     };
-    let namespace = Some(json::text(&context, &["namespace"])).filter(|name| !name.is_empty()).unwrap_or(NAMESPACE);
+    let namespace = json::text(&context, &["namespace"]);
     let others = if global.server.is_none() { kubeconfig::hubs(&context) } else { Vec::new() };
     Ok(ConnectionSettings { cluster, user, namespace: namespace.to_owned(), others })
 }

@@ -14,15 +14,11 @@ use clap::{Args, Subcommand};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 use windlass_hub_core::audit::TOKEN_IDS_ANNOTATION;
-use windlass_protocol::{
-    ids::Digest,
-    json, percent,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{ids::Digest, json, percent, resource::Kind};
 
 pub(crate) use self::password::hash;
 use crate::{
-    client::{ApiError, Client, path},
+    client::{ApiError, Client},
     command::{
         list::{self, Columns},
         tokens::{self, NewToken},
@@ -263,7 +259,12 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
 async fn store_primary_token_hash(client: &Client, account: &str, hash: Option<&str>) -> Result<Value, ApiError> {
     let what = hash.map_or_else(|| "deleted".to_owned(), |hash| format!("is {}", Digest::of(hash.as_bytes()).short()));
     let annotations = json!({TOKEN_IDS_ANNOTATION: format!("primary token of {account} {what}")});
-    client.patch(&address(), &json!({"metadata": {"annotations": annotations}, "data": {account: hash}})).await
+    client
+        .patch(
+            &client.control_path(Kind::Secret, Some(ACCOUNTS)).await?,
+            &json!({"metadata": {"annotations": annotations}, "data": {account: hash}}),
+        )
+        .await
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Value>> {
@@ -277,7 +278,7 @@ async fn find(client: &Client, name: &str) -> Result<Option<Value>> {
 
 /// Lists the accounts of an older hub that has no accounts API. Such a hub has only primary tokens.
 async fn list_legacy_accounts(client: &Client) -> Result<Vec<Value>> {
-    let secret = client.get(&address()).await?;
+    let secret = client.get(&client.control_path(Kind::Secret, Some(ACCOUNTS)).await?).await?;
     let names = json::at(&secret, &["data"]).and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name);
     Ok(names
         .map(|name| json!({"name": name, "enabled": true, "capabilities": ["apiKey"], "tokens": [{"id": name}]}))
@@ -323,10 +324,6 @@ fn new_token() -> Result<String> {
         .map_err(|_| anyhow::anyhow!("the system's random number generator failed"))
         .context("cannot generate a token")?;
     Ok(format!("wla_{}", URL_SAFE_NO_PAD.encode(random)))
-}
-
-fn address() -> String {
-    path(Kind::Secret, Some(CONTROL_NAMESPACE), Some(ACCOUNTS))
 }
 
 const ACCOUNTS_PATH: &str = "/apis/windlass.io/v1alpha1/accounts";

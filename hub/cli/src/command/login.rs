@@ -117,6 +117,9 @@ pub(crate) async fn relogin(global: &Global, Relogin { mut way }: Relogin, outpu
     }
     let (cluster, others) = selected_hub(&Global { context: Some(name.clone()), ..global.clone() })?;
     let entered = Box::pin(authenticate(global, &way, &cluster, &others, output)).await?;
+    if global.namespace.is_none() {
+        entered.client.control_namespace().await?.clone_into(&mut session.namespace);
+    }
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let config = kubeconfig::read(&target)?.unwrap_or_default();
     let hubs = kubeconfig::entry(&config, "contexts", &name).map(kubeconfig::hubs).unwrap_or_default();
@@ -142,7 +145,7 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
         Some(name) => name,
         None => kubeconfig::context_name(&config, &server),
     };
-    let session = Session {
+    let mut session = Session {
         server: server.clone(),
         authority,
         tls_server_name: tls_server_name.map(str::to_owned),

@@ -11,6 +11,7 @@ mod options;
 mod role;
 mod show;
 mod signature;
+mod trust;
 mod window;
 
 use anyhow::Result;
@@ -94,6 +95,14 @@ pub(crate) enum Proj {
     ///
     /// The setting is stored for Argo CD compatibility and has no effect.
     RemoveOrphanedIgnore(lists::Orphaned),
+    /// Allow a project's Applications to create projects, Applications of any project and hub settings
+    ///
+    /// Every user who can commit to the repositories of these Applications can then administer the hub.
+    Trust(trust::TrustedProject),
+    /// Remove a project from the trusted projects
+    ///
+    /// Its Applications can still change the ConfigMaps and Secrets that they already manage.
+    Untrust(trust::TrustedProject),
     /// Check projects for Applications that they deny and for invalid role policies
     ///
     /// Exits with 1 if it finds a problem.
@@ -121,6 +130,8 @@ pub(crate) async fn run(client: &Client, command: Proj, output: &mut Output) -> 
         Proj::List(options) => list_projects(client, options, output).await,
         Proj::Get(options) => get(client, options, output).await,
         Proj::Create(options) => create::create(client, *options, output).await,
+        Proj::Trust(project) => project.trust(client, output).await,
+        Proj::Untrust(project) => project.untrust(client, output).await,
         Proj::Lint(options) => lint::run(client, options, output).await,
         Proj::Edit(options) => edit::run(client, options, output).await,
         Proj::Set(options) => create::set(client, *options, output).await,

@@ -10,7 +10,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 use windlass_protocol::{
     json,
-    resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+    resource::{Kind, SECRET_TYPE_LABEL},
 };
 
 use crate::{
@@ -200,7 +200,7 @@ impl Entry {
 /// Lists the Secrets whose Argo CD secret type is `of`, decoded and sorted by URL and project.
 pub(super) async fn entries(client: &Client, of: &str) -> Result<Vec<Entry>> {
     let query = Query { selector: Some(format!("{SECRET_TYPE_LABEL}={of}")) };
-    let secrets = client.list(Kind::Secret, Some(CONTROL_NAMESPACE), &query).await?;
+    let secrets = client.list(Kind::Secret, Some(client.control_namespace().await?), &query).await?;
     let is = |secret: &&Value| json::text(secret, &["metadata", "labels", SECRET_TYPE_LABEL]) == of;
     let mut entries: Vec<Entry> = secrets.iter().filter(is).map(Entry::of).collect();
     entries.sort_by(|left, right| {
@@ -220,19 +220,20 @@ pub(super) async fn write(
     let encode = |value: &Value| json!(STANDARD.encode(value.as_str().unwrap_or_default()));
     let data: Map<String, Value> = fields.iter().map(|(key, value)| (key.clone(), encode(value))).collect();
     let name = known.map_or(name, |known| known.secret.as_str());
+    let namespace = client.control_namespace().await?;
     let mut secret = json!({
         "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
         "metadata": {
-            "name": name, "namespace": CONTROL_NAMESPACE, "labels": {SECRET_TYPE_LABEL: of},
+            "name": name, "namespace": namespace, "labels": {SECRET_TYPE_LABEL: of},
             "annotations": {"managed-by": "argocd.argoproj.io"},
         },
         "data": data,
     });
     match known {
-        None => client.create(&path(Kind::Secret, Some(CONTROL_NAMESPACE), None), &secret).await?,
+        None => client.create(&path(Kind::Secret, Some(namespace), None), &secret).await?,
         Some(known) => {
             json::set(&mut secret, &["metadata", "resourceVersion"], json!(known.version));
-            client.replace(&path(Kind::Secret, Some(CONTROL_NAMESPACE), Some(name)), &secret).await?
+            client.replace(&path(Kind::Secret, Some(namespace), Some(name)), &secret).await?
         }
     };
     Ok(())
@@ -241,7 +242,7 @@ pub(super) async fn write(
 /// Deletes the Secret of an entry.
 pub(super) async fn delete(client: &Client, entry: &Entry) -> Result<()> {
     let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-    client.delete(&path(Kind::Secret, Some(CONTROL_NAMESPACE), Some(&entry.secret)), &body).await?;
+    client.delete(&path(Kind::Secret, Some(client.control_namespace().await?), Some(&entry.secret)), &body).await?;
     Ok(())
 }
 

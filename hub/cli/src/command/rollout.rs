@@ -16,7 +16,7 @@ use windlass_protocol::{
     application,
     application_status::{ApplicationStatus, ConditionView},
     json,
-    resource::{CONTROL_NAMESPACE, Decision, Kind},
+    resource::{Decision, Kind},
     status::conditions,
 };
 
@@ -212,7 +212,7 @@ async fn owner_and_applications(
     }
     let Some(set) = set? else {
         let application = client.find(&path(Kind::Application, Some(namespace), Some(name))).await?;
-        if application.is_some() || namespace != CONTROL_NAMESPACE {
+        if application.is_some() || namespace != client.control_namespace().await? {
             return Ok((None, application.into_iter().collect()));
         }
         let Some(project) =
@@ -259,7 +259,7 @@ async fn of_name(client: &Client, namespace: &str, name: &str) -> Result<Vec<Val
     let sets = sets.filter(|owner| json::text(owner, &["kind"]) == Kind::ApplicationSet.info().name);
     let mut owners: Vec<(String, String)> =
         sets.map(|set| (namespace.to_owned(), json::text(set, &["name"]).to_owned())).collect();
-    owners.push((CONTROL_NAMESPACE.to_owned(), application::project(&application).to_owned()));
+    owners.push((client.control_namespace().await?.to_owned(), application::project(&application).to_owned()));
     for (namespace, name) in owners {
         let shared = of_owner(client, &namespace, &name).await?.into_iter();
         found.extend(shared.filter(|rollout| includes_application(rollout, &application)));

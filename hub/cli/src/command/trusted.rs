@@ -1,15 +1,12 @@
-//! Reads and edits the ConfigMaps in which `cert` and `gpg` store trusted keys and certificates.
+//! Reads and edits the ConfigMaps in which `cert`, `gpg` and `proj trust` store trusted keys, certificates and projects.
 
 use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
-use windlass_protocol::{
-    json,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, resource::Kind};
 
-use crate::client::{Client, path};
+use crate::client::Client;
 
 /// The maximum number of attempts to update a ConfigMap that is being changed concurrently.
 const ATTEMPTS: usize = 10;
@@ -28,7 +25,8 @@ pub(super) async fn read(client: &Client, name: &str) -> Result<Data> {
 pub(super) async fn edit<T>(client: &Client, name: &str, change: impl Fn(&mut Data) -> Result<T>) -> Result<T> {
     for _ in 0..ATTEMPTS {
         let known = find(client, name).await?;
-        let metadata = json!({"name": name, "namespace": CONTROL_NAMESPACE});
+        let namespace = client.control_namespace().await?;
+        let metadata = json!({"name": name, "namespace": namespace});
         let mut object =
             known.clone().unwrap_or_else(|| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}));
         let mut wanted = data(&object);
@@ -38,8 +36,8 @@ pub(super) async fn edit<T>(client: &Client, name: &str, change: impl Fn(&mut Da
         }
         json::set(&mut object, &["data"], json!(wanted));
         let written = match known {
-            Some(_) => client.replace(&place(Some(name)), &object).await,
-            None => client.create(&place(None), &object).await,
+            Some(_) => client.replace(&client.control_path(Kind::ConfigMap, Some(name)).await?, &object).await,
+            None => client.create(&client.control_path(Kind::ConfigMap, None).await?, &object).await,
         };
         match written {
             Ok(_) => return Ok(outcome),
@@ -65,14 +63,10 @@ pub(super) fn input(from: Option<&Path>) -> Result<(Vec<u8>, String)> {
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Value>> {
-    match client.get(&place(Some(name))).await {
+    match client.get(&client.control_path(Kind::ConfigMap, Some(name)).await?).await {
         Err(error) if error.is_not_found() => Ok(None),
         found => Ok(Some(found?)),
     }
-}
-
-fn place(name: Option<&str>) -> String {
-    path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), name)
 }
 
 fn data(object: &Value) -> Data {

@@ -102,7 +102,12 @@ impl Hubs {
                 ]);
             }
             let address = flags.listen_api.context("the demo hub has no API address")?;
-            let text = kubeconfig(&format!("https://{address}"), &roots, made.admin_token.expose());
+            let text = kubeconfig(
+                &format!("https://{address}"),
+                &roots,
+                made.admin_token.expose(),
+                windlass_protocol::resource::CONTROL_NAMESPACE,
+            );
             let parsed = Kubeconfig::from_yaml(&text)?;
             let mut config = Config::from_custom_kubeconfig(parsed, &KubeConfigOptions::default()).await?;
             config.proxy_url = None;

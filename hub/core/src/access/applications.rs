@@ -12,7 +12,7 @@ use windlass_protocol::{
 
 use super::{
     need::{Need, Permission, Resource},
-    objects::{Authorizer, Verb, items, qualified},
+    objects::{Authorizer, Verb, items},
 };
 use crate::{
     ObjectKey, ObjectRecord,
@@ -52,7 +52,7 @@ impl Authorizer<'_> {
     pub fn on_rollback(&self, application: Option<&NamespacedName>, namespace: Option<&str>) -> Permission {
         let some = |action| Permission::Somewhere(Resource::Applications, action, namespace.map(str::to_owned));
         match application.and_then(|name| Some((name, self.state.object(&ObjectKey::application(name))?))) {
-            Some((name, record)) => self.policy.on_rollback(&qualified(record.project(), name)),
+            Some((name, record)) => self.policy.on_rollback(&self.qualified(record.project(), name)),
             None if self.policy.switches.rollback_is_apart => some("rollback"),
             None => some("rollback").or(some("sync")),
         }
@@ -91,7 +91,7 @@ impl Authorizer<'_> {
         // The operation runs in the project that the Application has after the write.
         let after = if new.is_null() { old } else { new };
         let need =
-            |action| Need::new(Resource::Applications, action, qualified(application::project(after), &key.name));
+            |action| Need::new(Resource::Applications, action, self.qualified(application::project(after), &key.name));
         let to = |action| Permission::Need(need(action));
         let Some(operation) = new.get("operation").filter(|operation| operation.is_object()) else { return to("sync") };
         let sync = operation.get("sync").unwrap_or(&Value::Null);

@@ -5,7 +5,7 @@ use windlass_protocol::{
     application,
     glob::{self, Dialect},
     ids::NamespacedName,
-    resource::{CONTROL_NAMESPACE, Kind},
+    resource::Kind,
 };
 
 use super::sets;
@@ -19,8 +19,9 @@ use crate::{
 };
 
 /// The ConfigMaps and Secrets with hub-wide settings, such as accounts, RBAC and trusted keys.
-const HUB_SETTINGS: [&str; 7] = [
+const HUB_SETTINGS: [&str; 8] = [
     "argocd-cm",
+    "argocd-cmd-params-cm",
     "argocd-gpg-keys-cm",
     "argocd-rbac-cm",
     "argocd-secret",
@@ -49,8 +50,8 @@ pub enum HubObjectDenied {
     },
     /// The parent's project does not list the child's project as permitted.
     #[error(
-        "{object} belongs to project '{theirs}', but its parent Application belongs to '{ours}': add the child's \
-         project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
+        "{object} belongs to project '{theirs}', but its parent Application belongs to '{ours}': run `windlass proj trust \
+         {ours}`, or add the child's project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
     )]
     Project {
         /// The object that the parent tried to write.
@@ -61,7 +62,7 @@ pub enum HubObjectDenied {
     },
     /// The object is a hub setting, or was not created by the parent's project.
     #[error(
-        "{object} {why}: an administrator can allow it by listing '{name}' in the annotation {HUB_OBJECTS} of AppProject '{project}'",
+        "{object} {why}: an administrator can allow it with `windlass proj trust {project}`, or by listing '{name}' in the annotation {HUB_OBJECTS} of AppProject '{project}'",
         name = object.name.name
     )]
     Setting {
@@ -86,7 +87,7 @@ pub enum HubObjectDenied {
         ours: String,
     },
     /// A tenant's ApplicationSet would read data outside its project and namespace.
-    #[error("{0} cannot be created by an Application outside the namespace argocd: {1}")]
+    #[error("{0} cannot be created by an Application outside the control namespace: {1}")]
     Reach(ObjectKey, String),
     /// An ApplicationSet would pass as one that an administrator wrote.
     #[error("{0} has the annotation {ADMINISTRATOR_SPEC}, which only the hub sets: remove it from the manifest")]
@@ -129,13 +130,14 @@ pub fn authorize(
         let why = match &live {
             // An object that the parent or its project already manages stays writable, even a hub setting.
             Some(live)
-                if tracker(live).is_some_and(|by| by == *parent || project_named(state, &by) == Some(ours.clone())) =>
+                if tracker(state.control_namespace(), live)
+                    .is_some_and(|by| by == *parent || project_named(state, &by) == Some(ours.clone())) =>
             {
                 return Ok(());
             }
             Some(_) => "already exists and is not managed by this project",
             None if key.kind == Kind::RolloutPolicy => return check_followers(state, ours, key),
-            None if HUB_SETTINGS.contains(&key.name.name.as_str()) => "contains hub settings",
+            None if is_hub_setting(&key.name.name) => "contains hub settings",
             None if CREDENTIALS.iter().any(|start| key.name.name.starts_with(start)) => {
                 "is reserved for the hub's sessions and tokens"
             }
@@ -155,7 +157,7 @@ pub fn authorize(
             }
         }
     }
-    if key.kind == Kind::ApplicationSet && parent.namespace != CONTROL_NAMESPACE {
+    if key.kind == Kind::ApplicationSet && parent.namespace != state.control_namespace() {
         let lack = sets::beyond_tenant(state, &parent.namespace, &key.name, (&live.unwrap_or_default(), wanted));
         return lack.map_or(Ok(()), |lack| Err(HubObjectDenied::Reach(key.clone(), lack)));
     }
@@ -195,14 +197,20 @@ fn check_no_escalation(state: &State, ours: String, key: &ObjectKey, wanted: &Va
     Ok(())
 }
 
+/// Returns whether a ConfigMap or Secret of this name has hub-wide settings, which a parent may write only with permission.
+#[must_use]
+pub fn is_hub_setting(name: &str) -> bool {
+    HUB_SETTINGS.contains(&name)
+}
+
 /// Returns the hub settings that an Application manages although its project does not list them, each with that
 /// Application. Such existing access is kept.
 #[must_use]
 pub fn managed_settings(state: &State) -> Vec<(ObjectKey, NamespacedName)> {
     let kinds = [Kind::ConfigMap, Kind::Secret].into_iter();
-    let keys = kinds.flat_map(|kind| HUB_SETTINGS.map(|name| ObjectKey::new(kind, CONTROL_NAMESPACE, name)));
+    let keys = kinds.flat_map(|kind| HUB_SETTINGS.map(|name| ObjectKey::new(kind, state.control_namespace(), name)));
     let managed = keys.filter_map(|key| {
-        let by = tracker(&state.object(&key)?.value())?;
+        let by = tracker(state.control_namespace(), &state.object(&key)?.value())?;
         let listed = annotation_patterns(state, &project_named(state, &by)?, HUB_OBJECTS);
         let is_listed = listed.iter().any(|pattern| glob::matches(pattern, &key.name.name, Dialect::Text));
         (!is_listed).then_some((key, by))

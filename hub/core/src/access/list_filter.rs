@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use windlass_protocol::{ids::NamespacedName, resource::CONTROL_NAMESPACE};
+use windlass_protocol::ids::NamespacedName;
 
 use super::{
     lines::{Effect, PolicyRule},
@@ -61,15 +61,18 @@ impl ApplicationFilter {
         Self(narrowed.filter(|grant| !grant.allows.is_empty()).collect())
     }
 
-    pub(super) fn passes(&self, project: &str, application: &NamespacedName) -> bool {
+    pub(super) fn passes(&self, control_namespace: &str, project: &str, application: &NamespacedName) -> bool {
         let NamespacedName { namespace, name } = application;
-        let first = if namespace == CONTROL_NAMESPACE { name } else { namespace };
+        let first = if namespace == control_namespace { name } else { namespace };
         let mut object = None;
         let mut is_among = |names: &Names| match names {
             Names::All => true,
             Names::Some { start, rule } => {
                 let may_match = start.bytes().zip(first.bytes()).all(|(wanted, found)| wanted == found);
-                may_match && rule.object.matches(object.get_or_insert_with(|| qualified(project, application)))
+                may_match
+                    && rule
+                        .object
+                        .matches(object.get_or_insert_with(|| qualified(control_namespace, project, application)))
             }
         };
         self.0.iter().any(|grant| grant.allows.iter().any(&mut is_among) && !grant.denies.iter().any(&mut is_among))

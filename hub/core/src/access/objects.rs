@@ -5,7 +5,7 @@ use windlass_protocol::{
     application,
     ids::NamespacedName,
     json, manifest,
-    resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL, own_server},
+    resource::{Kind, SECRET_TYPE_LABEL, own_server},
 };
 
 use super::{
@@ -103,7 +103,9 @@ impl Authorizer<'_> {
         let some = |resource| Permission::Somewhere(resource, verb.action(), None);
         let here = |resource| Permission::Somewhere(resource, verb.action(), namespace.map(str::to_owned));
         let shared = |resources: &[Resource]| match namespace {
-            Some(CONTROL_NAMESPACE) => Permission::Any(resources.iter().copied().map(some).collect()),
+            Some(namespace) if namespace == self.state.control_namespace() => {
+                Permission::Any(resources.iter().copied().map(some).collect())
+            }
             Some(namespace) => Permission::to(Resource::Namespaces, verb.action(), namespace),
             None => Permission::Any(resources.iter().copied().chain([Resource::Namespaces]).map(some).collect()),
         };
@@ -146,7 +148,7 @@ impl Authorizer<'_> {
     #[must_use]
     pub fn on_application(&self, resource: Resource, action: &str, name: &NamespacedName) -> Permission {
         match self.state.object(&ObjectKey::application(name)) {
-            Some(record) => Permission::to(resource, action, qualified(record.project(), name)),
+            Some(record) => Permission::to(resource, action, self.qualified(record.project(), name)),
             None => self.on_some(Verb::Get, Kind::Application, Some(&name.namespace)),
         }
     }
@@ -156,7 +158,7 @@ impl Authorizer<'_> {
     pub fn on_rollout(&self, action: &'static str, name: &NamespacedName) -> Permission {
         let record = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
         let label = record.and_then(|record| record.labels.get(PROJECTS_LABEL));
-        on_members(action, label.map(String::as_str), self.members(name))
+        on_members(self.state.control_namespace(), action, label.map(String::as_str), self.members(name))
     }
 
     /// Returns the permission to undo all later rollouts, which can affect every Application of the Rollout's scope.
@@ -165,7 +167,12 @@ impl Authorizer<'_> {
         let Some(view) = RolloutView::find(self.state, name) else { return self.on_rollout("rollback", name) };
         let record = self.state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
         let label = record.and_then(|record| record.labels.get(PROJECTS_LABEL));
-        on_members("rollback", label.map(String::as_str), view.scope.tracks().filter_map(|(name, _)| self.member(name)))
+        on_members(
+            self.state.control_namespace(),
+            "rollback",
+            label.map(String::as_str),
+            view.scope.tracks().filter_map(|(name, _)| self.member(name)),
+        )
     }
 
     /// Returns the permission to create a join token. `create` on the cluster suffices for the first agent; a later
@@ -207,7 +214,16 @@ impl Authorizer<'_> {
     /// may edit a repository could send its password anywhere.
     #[must_use]
     pub fn on_values(&self, key: &ObjectKey, record: &ObjectRecord) -> Permission {
-        self.on_record(if key.name.namespace == CONTROL_NAMESPACE { Verb::Update } else { Verb::Get }, key, record)
+        self.on_record(
+            if key.name.namespace == self.state.control_namespace() { Verb::Update } else { Verb::Get },
+            key,
+            record,
+        )
+    }
+
+    /// Returns the RBAC object name of an Application or ApplicationSet.
+    pub(super) fn qualified(&self, project: &str, name: &NamespacedName) -> String {
+        qualified(self.state.control_namespace(), project, name)
     }
 
     pub(super) fn content(&self, key: &ObjectKey, record: &ObjectRecord) -> Value {
@@ -218,14 +234,20 @@ impl Authorizer<'_> {
         let NamespacedName { namespace, name } = &key.name;
         let to = |resource, object: String| Permission::to(resource, verb.action(), object);
         match (key.kind, verb) {
-            (Kind::Application, _) => to(Resource::Applications, qualified(application::project(object), &key.name)),
+            (Kind::Application, _) => {
+                to(Resource::Applications, self.qualified(application::project(object), &key.name))
+            }
             (Kind::ApplicationSet, _) => {
                 let projects = sets::projects(object).into_iter();
                 Permission::All(
-                    projects.map(|project| to(Resource::ApplicationSets, qualified(&project, &key.name))).collect(),
+                    projects
+                        .map(|project| to(Resource::ApplicationSets, self.qualified(&project, &key.name)))
+                        .collect(),
                 )
             }
-            (Kind::AppProject, _) if namespace == CONTROL_NAMESPACE => to(Resource::Projects, name.clone()),
+            (Kind::AppProject, _) if namespace == self.state.control_namespace() => {
+                to(Resource::Projects, name.clone())
+            }
             (Kind::Cluster, _) => {
                 let project = json::text(object, &["spec", "project"]);
                 let server = servers(object).next().map_or_else(|| own_server(name), str::to_owned);
@@ -238,7 +260,7 @@ impl Authorizer<'_> {
                     members.filter_map(|member| serde_json::from_value(member.get("application")?.clone()).ok());
                 let names: Vec<NamespacedName> = names.collect();
                 let members = self.members(&key.name).chain(names.iter().filter_map(|name| self.member(name)));
-                on_members("get", manifest::label(object, PROJECTS_LABEL), members)
+                on_members(self.state.control_namespace(), "get", manifest::label(object, PROJECTS_LABEL), members)
             }
             (Kind::RolloutPolicy, _) => self.on_policies(verb, Some(namespace)),
             (Kind::PlacementDecision, _) => on_decisions(verb),
@@ -246,8 +268,8 @@ impl Authorizer<'_> {
             (Kind::Namespace, Verb::Get) => {
                 to(Resource::Namespaces, name.clone()).or(self.on_some(verb, Kind::Application, Some(name)))
             }
-            (Kind::Secret, _) if namespace == CONTROL_NAMESPACE => on_secret(verb, name, object),
-            (Kind::ConfigMap, _) if namespace == CONTROL_NAMESPACE => on_config_map(verb, name),
+            (Kind::Secret, _) if namespace == self.state.control_namespace() => on_secret(verb, name, object),
+            (Kind::ConfigMap, _) if namespace == self.state.control_namespace() => on_config_map(verb, name),
             (Kind::Secret | Kind::ConfigMap, _) => to(Resource::Namespaces, namespace.clone()),
             (Kind::AppProject | Kind::Event | Kind::Namespace | Kind::Rollout, _) => Permission::administrators(),
         }
@@ -258,7 +280,7 @@ impl Authorizer<'_> {
     fn on_policies(&self, verb: Verb, namespace: Option<&str>) -> Permission {
         let all = Permission::Everywhere(Resource::Projects, verb.action());
         let mut any = Vec::new();
-        if let Some(namespace) = namespace.filter(|namespace| *namespace != CONTROL_NAMESPACE) {
+        if let Some(namespace) = namespace.filter(|namespace| *namespace != self.state.control_namespace()) {
             any.push(Permission::to(Resource::Namespaces, verb.action(), namespace));
             let projects =
                 self.policy.projects_in(namespace).map(|project| Permission::to(Resource::Projects, "update", project));
@@ -302,8 +324,12 @@ impl Authorizer<'_> {
 
 /// Returns the RBAC object name of an Application or ApplicationSet: `PROJECT/NAME` or `PROJECT/NAMESPACE/NAME`.
 #[must_use]
-pub fn qualified(project: &str, NamespacedName { namespace, name }: &NamespacedName) -> String {
-    if namespace == CONTROL_NAMESPACE { [project, name].join("/") } else { [project, namespace, name].join("/") }
+pub fn qualified(
+    control_namespace: &str,
+    project: &str,
+    NamespacedName { namespace, name }: &NamespacedName,
+) -> String {
+    if namespace == control_namespace { [project, name].join("/") } else { [project, namespace, name].join("/") }
 }
 
 /// Returns the RBAC object name of a repository or cluster: its URL, prefixed with its project if it has one.
@@ -322,6 +348,7 @@ pub(super) fn servers(cluster: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn on_members<'a>(
+    control_namespace: &str,
     action: &'static str,
     label: Option<&str>,
     members: impl Iterator<Item = (&'a str, &'a NamespacedName)>,
@@ -331,8 +358,9 @@ fn on_members<'a>(
     if members.is_empty() || are_others {
         return Permission::Everywhere(Resource::Applications, action);
     }
-    let each =
-        members.iter().map(|(project, name)| Permission::to(Resource::Applications, action, qualified(project, name)));
+    let each = members.iter().map(|(project, name)| {
+        Permission::to(Resource::Applications, action, qualified(control_namespace, project, name))
+    });
     Permission::All(each.collect())
 }
 

@@ -25,6 +25,7 @@ pub struct Policy {
     pub(super) default_role: String,
     pub(super) projects: BTreeMap<String, Project>,
     pub(super) switches: Switches,
+    pub(super) control_namespace: String,
     mode: MatchMode,
     problems: Vec<(ObjectKey, String)>,
 }
@@ -47,8 +48,11 @@ pub(super) struct Switches {
 impl Policy {
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let config = |name| state.object(&config_map(name)).map(|record| record.value()).unwrap_or_default();
-        let projects = state.objects(Kind::AppProject, Some(CONTROL_NAMESPACE)).map(|(_, record)| record.value());
+        let config = |name| {
+            state.object(&state.control_key(Kind::ConfigMap, name)).map(|record| record.value()).unwrap_or_default()
+        };
+        let projects =
+            state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(_, record)| record.value());
         let settings = config(SETTINGS_CONFIG_MAP);
         let setting = |key| json::text(&settings, &["data", key]).trim();
         let switches = Switches {
@@ -56,32 +60,41 @@ impl Policy {
             revisions_override: setting("application.sync.requireOverridePrivilegeForRevisionSync") == "true",
             objects_inherit: setting("server.rbac.disableApplicationFineGrainedRBACInheritance") == "false",
         };
-        Self { switches, ..Self::new(&config(POLICY_CONFIG_MAP), projects) }
+        Self { switches, ..Self::in_namespace(state.control_namespace(), &config(POLICY_CONFIG_MAP), projects) }
     }
 
     /// Returns a cache key that changes whenever an object that the policy is built from changes.
     #[must_use]
     pub fn version(state: &State) -> (usize, StateRevision) {
-        let configs = [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].map(|name| state.object(&config_map(name)));
-        let projects = state.objects(Kind::AppProject, Some(CONTROL_NAMESPACE)).map(|(_, record)| record);
+        let configs = [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP]
+            .map(|name| state.object(&state.control_key(Kind::ConfigMap, name)));
+        let projects = state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(_, record)| record);
         let records = configs.into_iter().flatten().chain(projects);
         records.fold((0, StateRevision::ZERO), |(count, newest), record| (count + 1, newest.max(record.revision)))
     }
 
     /// Returns whether the policy is built from this object, so that a change to it may change the policy.
     #[must_use]
-    pub fn is_read_from(key: &ObjectKey) -> bool {
+    pub fn is_read_from(state: &State, key: &ObjectKey) -> bool {
         let is_config = || [POLICY_CONFIG_MAP, SETTINGS_CONFIG_MAP].contains(&key.name.name.as_str());
-        key.name.namespace == CONTROL_NAMESPACE
+        key.name.namespace == state.control_namespace()
             && (key.kind == Kind::AppProject || key.kind == Kind::ConfigMap && is_config())
     }
 
-    /// Builds the policy from the ConfigMap `argocd-rbac-cm` and the AppProjects.
+    /// Builds the policy from the ConfigMap `argocd-rbac-cm` and the AppProjects, for the default control namespace.
     #[must_use]
     pub fn new(config: &Value, projects: impl IntoIterator<Item = Value>) -> Self {
+        Self::in_namespace(CONTROL_NAMESPACE, config, projects)
+    }
+
+    /// Builds the policy like [`Self::new`], for any control namespace.
+    #[must_use]
+    pub fn in_namespace(control_namespace: &str, config: &Value, projects: impl IntoIterator<Item = Value>) -> Self {
+        let config_map = ObjectKey::new(Kind::ConfigMap, control_namespace, POLICY_CONFIG_MAP);
+        let control_namespace = control_namespace.to_owned();
         let setting = |key| json::text(config, &["data", key]).trim();
         let default_role = setting("policy.default").to_owned();
-        let mut policy = Self { common: built_in(), default_role, ..Self::default() };
+        let mut policy = Self { common: built_in(), default_role, control_namespace, ..Self::default() };
         let mut problems = Vec::new();
         let mode = match setting("policy.matchMode") {
             "regex" => MatchMode::Regex,
@@ -110,7 +123,7 @@ impl Policy {
         if !setting("scopes").is_empty() && !yaml::value(setting("scopes")).is_ok_and(|scopes| scopes.is_array()) {
             problems.push("scopes: must be a list, such as [groups, email]".to_owned());
         }
-        policy.problems.extend(problems.into_iter().map(|problem| (config_map(POLICY_CONFIG_MAP), problem)));
+        policy.problems.extend(problems.into_iter().map(|problem| (config_map.clone(), problem)));
         projects.into_iter().for_each(|project| policy.add_project(&project, mode));
         Self { mode, ..policy }
     }
@@ -124,7 +137,9 @@ impl Policy {
     /// Returns the RBAC warnings that `object` would cause if it were stored.
     #[must_use]
     pub fn problems_of(&self, key: &ObjectKey, object: &Value) -> Vec<String> {
-        let mut read = if *key == config_map(POLICY_CONFIG_MAP) { Self::new(object, []) } else { Self::default() };
+        let is_policy = *key == ObjectKey::new(Kind::ConfigMap, &self.control_namespace, POLICY_CONFIG_MAP);
+        let mut read =
+            if is_policy { Self::in_namespace(&self.control_namespace, object, []) } else { Self::default() };
         if key.kind == Kind::AppProject {
             read.add_project(object, self.mode);
         }
@@ -133,8 +148,8 @@ impl Policy {
 
     /// Returns whether Applications in a namespace may belong to a project.
     pub(super) fn admits(&self, project: &str, namespace: &str) -> bool {
-        let admits = |project: &Project| is_app_namespace_permitted(&project.spec, namespace, CONTROL_NAMESPACE);
-        namespace == CONTROL_NAMESPACE || self.projects.get(project).is_some_and(admits)
+        let admits = |project: &Project| is_app_namespace_permitted(&project.spec, namespace, &self.control_namespace);
+        namespace == self.control_namespace || self.projects.get(project).is_some_and(admits)
     }
 
     /// Returns the projects that Applications in a namespace may belong to.
@@ -156,17 +171,13 @@ impl Policy {
             texts("groups").for_each(|group| lines.join(group.trim().trim_matches('"'), &subject));
             for (index, line) in texts("policies").enumerate() {
                 if let Some(problem) = lines.read(line, mode, Some(&subject)) {
-                    let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, name);
+                    let key = ObjectKey::new(Kind::AppProject, &self.control_namespace, name);
                     self.problems.push((key, format!("spec.roles[{place}].policies[{index}]: {problem}")));
                 }
             }
         }
         self.projects.insert(name.to_owned(), Project { spec, lines });
     }
-}
-
-fn config_map(name: &str) -> ObjectKey {
-    ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, name)
 }
 
 fn allow(resources: Vec<Resource>, action: Pattern) -> PolicyRule {

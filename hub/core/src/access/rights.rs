@@ -165,8 +165,12 @@ impl Rights {
         let from = sieves.partition_point(|(known, ..)| *known < key);
         let mut alike = sieves.iter().skip(from).take_while(|(known, ..)| *known == key);
         match alike.find(|(_, known, _)| **known == *project) {
-            Some((.., sieve)) => sieve.passes(project, name),
-            None => self.allow(&Need::new(Resource::Applications, "get", qualified(project, name))),
+            Some((.., sieve)) => sieve.passes(&self.policy.control_namespace, project, name),
+            None => self.allow(&Need::new(
+                Resource::Applications,
+                "get",
+                qualified(&self.policy.control_namespace, project, name),
+            )),
         }
     }
 
@@ -186,7 +190,12 @@ impl Rights {
             // The empty name represents projects that do not exist yet.
             let mut projects = self.policy.projects_in(namespace).chain([""]);
             return projects.any(|project| {
-                self.extent(Some(project), resource, action, &qualified(project, &start)) != MatchExtent::None
+                self.extent(
+                    Some(project),
+                    resource,
+                    action,
+                    &qualified(&self.policy.control_namespace, project, &start),
+                ) != MatchExtent::None
             });
         }
         self.extent(None, resource, action, "") != MatchExtent::None

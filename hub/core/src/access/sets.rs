@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_protocol::{
     ids::NamespacedName,
     json,
-    resource::{CONTROL_NAMESPACE, Kind, SECRET_TYPE_LABEL},
+    resource::{Kind, SECRET_TYPE_LABEL},
 };
 
 use super::{
@@ -46,7 +46,7 @@ pub(crate) fn beyond_tenant(
     (old, new): (&Value, &Value),
 ) -> Option<String> {
     let config = json!({"data": {"policy.csv": format!("p, tenant, namespaces, get, {namespace}, allow")}});
-    let policy = Policy::new(&config, []);
+    let policy = Policy::in_namespace(state.control_namespace(), &config, []);
     let permission = Authorizer { state, policy: &policy, unseal: &ObjectRecord::value }.on_generators(name, old, new);
     Rights::new(policy.into(), &Identity::account("tenant")).missing_permission(&permission)
 }
@@ -80,7 +80,7 @@ impl Authorizer<'_> {
     }
 
     pub(super) fn is_registered_for(&self, project: &str, url: &str) -> bool {
-        let secrets = self.state.objects(Kind::Secret, Some(CONTROL_NAMESPACE));
+        let secrets = self.state.objects(Kind::Secret, Some(self.state.control_namespace()));
         let repositories =
             secrets.filter(|(_, record)| record.labels.get(SECRET_TYPE_LABEL).is_some_and(|kind| kind == "repository"));
         repositories.map(|(_, record)| (self.unseal)(record)).any(|secret| {
@@ -107,7 +107,7 @@ impl Authorizer<'_> {
                 match (field.as_str(), value.as_str().filter(|name| !name.is_empty())) {
                     ("template" | "values", _) => {}
                     ("secretName", Some(name)) => all.push(secret(namespace, name)),
-                    ("appSecretName", Some(name)) => all.push(secret(CONTROL_NAMESPACE, name)),
+                    ("appSecretName", Some(name)) => all.push(secret(self.state.control_namespace(), name)),
                     ("configMapName", Some(name)) => {
                         all.push(self.on_name(Verb::Get, &ObjectKey::new(Kind::ConfigMap, namespace, name)))
                     }

@@ -94,7 +94,7 @@ proptest! {
         let lines: Vec<String> = rules.iter().map(|(object, effect)| format!("p, ann, applications, get, {object}, {effect}")).collect();
         let rights = Rights::new(policy(&lines.join("\n")), &Identity::account("ann"));
         let name = NamespacedName::new(namespace, name);
-        let is_allowed = rights.allow(&Need::new(Resource::Applications, "get", qualified(&project, &name)));
+        let is_allowed = rights.allow(&Need::new(Resource::Applications, "get", qualified("argocd", &project, &name)));
         prop_assert_eq!(rights.show_application(&project, &name), is_allowed);
         prop_assert!(is_allowed || !rights.have(&Permission::Everywhere(Resource::Applications, "get")));
         prop_assert!(!is_allowed || rights.have(&Permission::Somewhere(Resource::Applications, "get", None)));

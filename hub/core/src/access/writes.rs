@@ -7,8 +7,8 @@ use windlass_generate::normalize;
 use windlass_protocol::{
     application, application_status, json, manifest,
     resource::{
-        AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, CONTROL_NAMESPACE, DECISION_ANNOTATION,
-        Decision, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, OWN_SCHEME, SECRET_TYPE_LABEL,
+        AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision,
+        IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, OWN_SCHEME, SECRET_TYPE_LABEL,
     },
 };
 
@@ -205,7 +205,7 @@ impl Authorizer<'_> {
                 Permission::All(each.chain(old.is_null().then(|| on_claim(&key.name.name))).collect())
             }
             Kind::Secret
-                if key.name.namespace == CONTROL_NAMESPACE
+                if key.name.namespace == self.state.control_namespace()
                     && manifest::label(new, SECRET_TYPE_LABEL) == Some("cluster") =>
             {
                 let text = |key| json::text(new, &["stringData", key]).trim();

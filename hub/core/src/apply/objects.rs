@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::{Value, json};
 use windlass_protocol::{
     json, manifest,
-    resource::{CONTROL_NAMESPACE, ClusterSpec, DELETION_APPROVED_ANNOTATION, Kind, RESOURCES_FINALIZER},
+    resource::{ClusterSpec, DELETION_APPROVED_ANNOTATION, Kind, RESOURCES_FINALIZER},
 };
 
 use super::{Transaction, not_found, plural};
@@ -171,13 +171,15 @@ impl Transaction {
     fn may_delete(&self, key: &ObjectKey) -> Result<(), Rejection> {
         let name = key.name.name.as_str();
         match key.kind {
-            Kind::Namespace if name == "default" || name == CONTROL_NAMESPACE => Err(Rejection::Forbidden(format!(
-                "namespaces {name:?} is forbidden: this namespace may not be deleted"
-            ))),
-            Kind::Secret if name == ACCOUNTS && key.name.namespace == CONTROL_NAMESPACE => Err(Rejection::Forbidden(
-                format!("secrets {name:?} is forbidden: it holds the accounts; without it nobody gets in again"),
-            )),
-            Kind::AppProject if name == "default" && key.name.namespace == CONTROL_NAMESPACE => {
+            Kind::Namespace if name == "default" || name == self.state.control_namespace() => Err(
+                Rejection::Forbidden(format!("namespaces {name:?} is forbidden: this namespace may not be deleted")),
+            ),
+            Kind::Secret if name == ACCOUNTS && key.name.namespace == self.state.control_namespace() => {
+                Err(Rejection::Forbidden(format!(
+                    "secrets {name:?} is forbidden: it holds the accounts; without it nobody gets in again"
+                )))
+            }
+            Kind::AppProject if name == "default" && key.name.namespace == self.state.control_namespace() => {
                 Err(Rejection::Forbidden("the project \"default\" cannot be deleted".to_owned()))
             }
             _ => Ok(()),

@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_protocol::{
     ids::NamespacedName,
     json,
-    resource::{CONTROL_NAMESPACE, FieldError, Kind, ROLLOUT_POLICY_ANNOTATION},
+    resource::{FieldError, Kind, ROLLOUT_POLICY_ANNOTATION},
 };
 
 use super::{Policy, Rolling, rolling::STEPS};
@@ -16,6 +16,7 @@ use crate::state::{ObjectKey, ObjectRecord, Origin, Owner, State, Wait, is_share
 /// Applications.
 #[derive(Clone, Debug, Default)]
 pub struct PolicyIndex {
+    control_namespace: String,
     /// The ApplicationSets, keyed by UID.
     sets: BTreeMap<String, Set>,
     /// The RolloutPolicy of each project that refers to one.
@@ -33,7 +34,7 @@ struct Set {
 impl PolicyIndex {
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let projects = state.objects(Kind::AppProject, Some(CONTROL_NAMESPACE));
+        let projects = state.objects(Kind::AppProject, Some(state.control_namespace()));
         let projects: BTreeMap<_, _> =
             projects.filter_map(|(key, record)| Some((key.name.name.clone(), named_by(key, record)?))).collect();
         let set = |key: &ObjectKey, record: &ObjectRecord| Set {
@@ -43,7 +44,7 @@ impl PolicyIndex {
         };
         let sets = state.objects(Kind::ApplicationSet, None);
         let sets = sets.map(|(key, record)| (record.uid.clone(), set(key, record)));
-        Self { sets: sets.collect(), projects }
+        Self { control_namespace: state.control_namespace().to_owned(), sets: sets.collect(), projects }
     }
 
     /// Returns the owner whose Rollouts deploy an Application, and the RolloutPolicy that they follow, if any. Returns
@@ -65,7 +66,7 @@ impl PolicyIndex {
         {
             let owner = match set {
                 Some(set) => set.key.clone().into(),
-                None if is_shared(record, cluster) => origin.owner(),
+                None if is_shared(record, cluster) => origin.owner(&self.control_namespace),
                 None => key.clone().into(),
             };
             return Some((owner, Some(policy)));
@@ -121,7 +122,7 @@ impl PolicyIndex {
     fn named_in(&self, state: &State, application: &NamespacedName, owner: &Owner) -> ObjectKey {
         let project = state.origin(application).map(|origin| origin.project).unwrap_or_default();
         if self.projects.contains_key(&project) {
-            ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project)
+            ObjectKey::new(Kind::AppProject, state.control_namespace(), project)
         } else {
             owner.key.clone()
         }

@@ -16,8 +16,8 @@ use windlass_protocol::{
     message::{AssignmentPolicy, Automated, BundleRef, RetryPolicy, tracking_name},
     resource::{
         self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSource, ApplicationSpec,
-        CLUSTER_ALIAS_ANNOTATION, CONTROL_NAMESPACE, ClusterSpec, Destination, Kind, RetryStrategy,
-        SETTINGS_CONFIG_MAP, SyncOperation, parse,
+        CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, Kind, RetryStrategy, SETTINGS_CONFIG_MAP, SyncOperation,
+        parse,
     },
     status::{Condition, conditions},
     time::Millis,
@@ -28,6 +28,7 @@ use crate::{
     command::{PlannedChange, TargetChange},
     feature::Feature,
     gating::Rolling,
+    parameters::Parameters,
     projects::{self, ClusterEntry, ClusterLimit, DestinationError, Destinations, ResolvedDestination, SourceRules},
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -53,6 +54,8 @@ pub struct Applications {
     build_options: Arc<str>,
     /// The state version.
     version: u32,
+    control_namespace: String,
+    parameters: Parameters,
 }
 
 /// The result of checking an Application before it is rendered.
@@ -130,13 +133,14 @@ impl Applications {
             let alias = json::text(&value, &["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION]).to_owned();
             entries.push(ClusterEntry { name, servers: spec.servers, project: spec.project, alias });
         }
-        let projects = state.objects(Kind::AppProject, Some(CONTROL_NAMESPACE)).map(|(key, record)| {
-            let spec = record.value().get("spec").cloned().unwrap_or_default();
+        let globals = projects::GlobalProjects::of(state);
+        let projects = state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(key, record)| {
+            let spec = globals.stored_spec(state, record);
             let spec = parse::<AppProjectSpec>("spec", &spec).map(|parsed| parsed.value);
             (key.name.name.clone(), spec.map_err(|error| error.to_string()))
         });
         let projects: BTreeMap<_, _> = projects.collect();
-        let rules = state.objects(Kind::AppProject, Some(CONTROL_NAMESPACE));
+        let rules = state.objects(Kind::AppProject, Some(state.control_namespace()));
         let rules =
             rules.map(|(key, record)| (key.name.name.clone(), Arc::new(SourceRules::of(&record.value())))).collect();
         let children = projects.keys().map(|name| (name.clone(), app_of_apps::child_projects(state, name)));
@@ -156,6 +160,8 @@ impl Applications {
             rolling,
             build_options,
             version: state.meta().version,
+            control_namespace: state.control_namespace().to_owned(),
+            parameters: Parameters::of(state),
         }
     }
 
@@ -171,7 +177,7 @@ impl Applications {
     #[must_use]
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {
         let value = record.value();
-        let mut change = unplanned(name, record, &value);
+        let mut change = unplanned(&self.control_namespace, name, record, &value);
         let spec = value.get("spec").cloned().unwrap_or_default();
         let mut spec = match parse::<ApplicationSpec>("spec", &spec) {
             Ok(parsed) => parsed.value,
@@ -180,7 +186,7 @@ impl Applications {
         if record.owners.iter().any(|owner| self.rolling.contains(owner)) {
             enable_automation_for_steps(&mut spec);
         }
-        let mut problems = Vec::new();
+        let mut problems = Vec::from_iter(self.parameters.application_denial(&name.namespace).map(invalid));
         let (destination, unresolved, no_agent) = self.resolve_destination(&spec.destination);
         let shares = destination.is_in_cluster();
         let project_name = spec.project_name();
@@ -194,7 +200,7 @@ impl Applications {
         };
         if project.is_some() || problems.is_empty() {
             let denials =
-                projects::check_application(project_name, project, name, CONTROL_NAMESPACE, &spec, &destination);
+                projects::check_application(project_name, project, name, &self.control_namespace, &spec, &destination);
             problems.extend(denials.iter().map(projects::Denial::condition));
         }
         problems.extend(unresolved.map(|error| invalid(error.to_string())));
@@ -363,7 +369,7 @@ pub fn allows_unresolved_secrets(record: &ObjectRecord) -> bool {
 #[must_use]
 pub fn build_options(state: &State) -> String {
     const KEY: &str = "kustomize.buildOptions";
-    let settings = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP));
+    let settings = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP));
     // Avoid parsing the ConfigMap, which can be large and usually lacks this key.
     let settings = settings.filter(|record| record.body.contains(KEY)).map(|record| record.value());
     settings.map(|settings| json::text(&settings, &["data", KEY]).to_owned()).unwrap_or_default()
@@ -372,21 +378,21 @@ pub fn build_options(state: &State) -> String {
 /// Returns a change that initializes the status of an Application with `skip-reconcile`, or `None` if it already has a
 /// status.
 #[must_use]
-pub fn initial_skipped_status(name: &NamespacedName, record: &ObjectRecord) -> Option<TargetChange> {
+pub fn initial_skipped_status(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Option<TargetChange> {
     let value = record.value();
-    has_no_status(value.get("status")).then(|| unplanned(name, record, &value))
+    has_no_status(value.get("status")).then(|| unplanned(state.control_namespace(), name, record, &value))
 }
 
 fn has_no_status(status: Option<&Value>) -> bool {
     status.is_none_or(|status| ApplicationStatus::new(status).sync().status_text().is_empty())
 }
 
-fn unplanned(name: &NamespacedName, record: &ObjectRecord, value: &Value) -> TargetChange {
+fn unplanned(control_namespace: &str, name: &NamespacedName, record: &ObjectRecord, value: &Value) -> TargetChange {
     TargetChange {
         application: name.clone(),
         uid: record.uid.clone(),
         cluster: None,
-        tracking_name: tracking_name(name),
+        tracking_name: tracking_name(name, control_namespace),
         namespace: json::text(value, &["spec", "destination", "namespace"]).to_owned(),
         target: None,
         policy: AssignmentPolicy::default(),

@@ -13,7 +13,8 @@ use super::{Applications, build_options};
 use crate::{
     app_of_apps,
     gating::Rolling,
-    projects::ClusterLimit,
+    parameters::Parameters,
+    projects::{ClusterLimit, GlobalProjects},
     rules::pause,
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -109,8 +110,11 @@ impl ClusterCache {
     ) -> (Arc<Applications>, Digest) {
         let mut text = format!("{} {}\n{}\n", self.destinations_version, state.meta().version, build_options(state));
         for (key, record) in state.objects(Kind::AppProject, None) {
-            text.push_str(&format!("{key} {} {}\n", record.uid, record.generation));
+            // Labels select global projects, and do not change the generation.
+            text.push_str(&format!("{key} {} {} {:?}\n", record.uid, record.generation, record.labels));
         }
+        let trusted = state.argo_setting(app_of_apps::TRUSTED_PROJECTS);
+        text.push_str(&format!("{trusted:?} {:?} {:?}\n", GlobalProjects::of(state), Parameters::of(state)));
         let sets = state.objects(Kind::ApplicationSet, None);
         sets.filter(|(_, set)| Rolling::governs(state, set)).for_each(|(_, set)| text.push_str(&set.uid));
         text.push_str(&credentials.to_string());

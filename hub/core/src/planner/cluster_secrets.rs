@@ -12,8 +12,8 @@ use windlass_generate::normalize;
 use windlass_protocol::{
     json, manifest,
     resource::{
-        AUTO_LABEL_CLUSTER_INFO_LABEL, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, CONTROL_NAMESPACE,
-        ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KUBERNETES_VERSION_LABEL, Kind, SECRET_TYPE_LABEL,
+        AUTO_LABEL_CLUSTER_INFO_LABEL, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, ClusterSecret,
+        IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KUBERNETES_VERSION_LABEL, Kind, SECRET_TYPE_LABEL,
     },
 };
 
@@ -125,7 +125,7 @@ pub fn secret_of<'a>(state: &'a State, cluster: &ObjectRecord) -> Option<&'a Obj
     if !is_from_secret(cluster) {
         return None;
     }
-    let mut secrets = state.objects(Kind::Secret, Some(CONTROL_NAMESPACE));
+    let mut secrets = state.objects(Kind::Secret, Some(state.control_namespace()));
     let found = secrets.find(|(_, secret)| {
         is_from_secret(secret)
             && secret.body.contains(&cluster.uid)
@@ -137,7 +137,7 @@ pub fn secret_of<'a>(state: &'a State, cluster: &ObjectRecord) -> Option<&'a Obj
 /// Returns a warning if a cluster Secret, given with its data, will not be fully reflected in a Cluster.
 #[must_use]
 pub fn secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<String> {
-    let secret = ClusterSecret::read(value).filter(|_| key.name.namespace == CONTROL_NAMESPACE)?;
+    let secret = ClusterSecret::read(value).filter(|_| key.name.namespace == state.control_namespace())?;
     let own = match Link::find(state, json::text(value, &LINK), &secret) {
         Link::Inactive(reason) => return Some(format!("the cluster Secret has no effect: {reason}")),
         Link::Linked(name, _) if name != object_name(&secret) => {

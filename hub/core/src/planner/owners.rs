@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use windlass_protocol::{
     json, manifest,
-    resource::{KINDS, Kind, RESOURCES_FINALIZER},
+    resource::{ApplicationsSync, KINDS, Kind, RESOURCES_FINALIZER},
 };
 
 use crate::{
     command::{ENVELOPE_OBJECTS_MAX, Part, Precondition, Write},
     effect::{Change, ChangeType},
     gating::Rolling,
+    parameters::{Parameters, parse_policy},
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -77,7 +78,14 @@ pub fn concerns(change: &Change) -> bool {
         _ if change.kind() == Kind::Event => false,
         ChangeType::Deleted => true,
         ChangeType::Added => !object.owners.is_empty(),
-        ChangeType::Modified => object.deleting || previous.is_none_or(|previous| previous.owners != object.owners),
+        ChangeType::Modified => {
+            object.deleting
+                || previous.is_none_or(|previous| {
+                    // The previous project of an Application may be waiting for its deletion.
+                    let is_edited = change.kind() == Kind::Application && previous.generation != object.generation;
+                    previous.owners != object.owners || is_edited && previous.project() != object.project()
+                })
+        }
     }
 }
 
@@ -202,7 +210,10 @@ impl<'a> Graph<'a> {
             return dependents.iter().map(let_go).collect();
         }
         if key.kind == Kind::ApplicationSet && has_finalizer(&value, RESOURCES_FINALIZER) {
-            return set_with_finalizer((key, record), &value, dependents);
+            return set_with_finalizer(state, (key, record), &value, dependents);
+        }
+        if key.kind == Kind::AppProject && has_finalizer(&value, RESOURCES_FINALIZER) && !is_project_used(state, key) {
+            return vec![step(key, record, vec![without_finalizer(key, &value, RESOURCES_FINALIZER)])];
         }
         let blocked = || dependents.iter().any(|(_, dependent)| blocks(dependent, &record.uid));
         if has_finalizer(&value, FOREGROUND_FINALIZER) && !blocked() {
@@ -210,6 +221,12 @@ impl<'a> Graph<'a> {
         }
         Vec::new()
     }
+}
+
+/// Returns whether an Application refers to a project. An AppProject outside the control namespace has no effect.
+fn is_project_used(state: &State, project: &ObjectKey) -> bool {
+    project.name.namespace == state.control_namespace()
+        && state.objects(Kind::Application, None).any(|(_, application)| application.project() == project.name.name)
 }
 
 /// Returns the rollout steps of an ApplicationSet that has reverse deletion order and still has its finalizer.
@@ -228,9 +245,15 @@ fn last_step<'a>(rolling: &Rolling, dependents: &[Object<'a>]) -> Vec<Object<'a>
 
 /// Returns the deletion steps for an ApplicationSet with Argo CD's finalizer. Its Applications are orphaned if its
 /// policy forbids deletion, or deleted step by step with reverse deletion order.
-fn set_with_finalizer((key, record): Object<'_>, value: &Value, dependents: &[Object<'_>]) -> Vec<CollectionStep> {
-    let policy = json::text(value, &["spec", "syncPolicy", "applicationsSync"]);
-    if matches!(policy, "create-only" | "create-update") && !dependents.is_empty() {
+fn set_with_finalizer(
+    state: &State,
+    (key, record): Object<'_>,
+    value: &Value,
+    dependents: &[Object<'_>],
+) -> Vec<CollectionStep> {
+    let own = parse_policy(json::text(value, &["spec", "syncPolicy", "applicationsSync"]));
+    let policy = Parameters::of(state).applications_sync(own);
+    if matches!(policy, ApplicationsSync::CreateOnly | ApplicationsSync::CreateUpdate) && !dependents.is_empty() {
         let let_go =
             |(key, dependent): &Object<'_>| step(key, dependent, vec![without_owner(key, dependent, &record.uid)]);
         return dependents.iter().map(let_go).collect();

@@ -14,6 +14,8 @@ use windlass_protocol::{
 use crate::{
     command::{ENVELOPE_BYTES_MAX, Write},
     deletion_safeguard::SafeguardSettings,
+    parameters::Parameters,
+    projects::GlobalProjects,
     set_projects,
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -44,10 +46,11 @@ impl<'a> SharedInputs<'a> {
     /// determine which submodules a generator can read.
     #[must_use]
     pub fn new(state: &'a State, (clusters, clusters_version): (&'a [ClusterView], u64), credentials: Digest) -> Self {
+        let settings = (Parameters::of(state), GlobalProjects::of(state));
         Self {
             state,
             clusters,
-            text: format!("{clusters_version} {credentials} {}", versions(state, Kind::AppProject)),
+            text: format!("{clusters_version} {credentials} {settings:?} {}", versions(state, Kind::AppProject)),
         }
     }
 

@@ -29,6 +29,7 @@ use crate::{
     command::{Command, Part, Undeletion, Withdrawal, Write},
     deletion_safeguard,
     feature::Feature,
+    parameters::Parameters,
     state::{ObjectKey, ObjectRecord, State},
 };
 
@@ -72,6 +73,10 @@ pub fn plan(
     let GeneratorRun { result, counts, .. } = run;
     let mut report = SetReport::new(key, set, wall);
     let Ok(generated) = result else { return SetPlan { report: report.writes(run), ..SetPlan::default() } };
+    if let Some(denial) = Parameters::of(state).set_denial(&key.name.namespace) {
+        report.problems.push(denial);
+        return SetPlan { report: report.writes(run), ..SetPlan::default() };
+    }
     let difference = Difference::of(state, (key, set), spec, (generated, run), new_uid);
     let withdrawals = Withdrawals::new(state, key, set, difference.withdrawn, report.emptied(counts));
     report.problems = difference.problems;
@@ -127,7 +132,8 @@ impl Difference {
         (generated, run): (&[GeneratedApplication], &GeneratorRun),
         mut new_uid: impl FnMut() -> String,
     ) -> Self {
-        let sync = spec.sync_policy.as_ref().and_then(|policy| policy.applications_sync).unwrap_or_default();
+        let sync =
+            Parameters::of(state).applications_sync(spec.sync_policy.as_ref().and_then(|it| it.applications_sync));
         let content = ApplicationBuilder::new(state, key, set, spec);
         let set_value = set.value();
         let mut difference = Self { settled: run.unchanged.clone(), ..Self::default() };
@@ -163,7 +169,8 @@ impl Difference {
                         difference.settled.insert(one.made_of, one.name.clone());
                     }
                 }
-                Some(_) => drop(difference.settled.insert(one.made_of, one.name.clone())),
+                // It is not recorded as up to date, because the hub-wide policy can permit the update later.
+                Some(_) => {}
             }
         }
         if may_delete(sync) {

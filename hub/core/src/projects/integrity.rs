@@ -7,7 +7,7 @@ use serde_json::Value;
 use windlass_protocol::{
     glob::{Dialect, Glob},
     json, percent,
-    resource::{CONTROL_NAMESPACE, Kind, parse},
+    resource::{Kind, parse},
 };
 
 use super::{is_source_permitted, normalize_url};
@@ -101,7 +101,8 @@ impl SourceRules {
     /// Reads the rules of the project with this name. An empty name means `default`.
     #[must_use]
     pub fn named(state: &State, name: &str) -> Self {
-        let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, if name.is_empty() { "default" } else { name });
+        let key =
+            ObjectKey::new(Kind::AppProject, state.control_namespace(), if name.is_empty() { "default" } else { name });
         Self::of(&state.object(&key).map(|project| project.value()).unwrap_or_default())
     }
 

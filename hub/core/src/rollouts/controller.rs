@@ -201,6 +201,6 @@ impl Controller {
 /// changes that their policy holds back.
 fn orphaned_scope(state: &State, key: &ObjectKey, object: &ObjectRecord) -> Option<ScopeId> {
     let (scope, ..) = state.ledger().track(&key.name)?;
-    let project = ObjectKey::new(Kind::AppProject, windlass_protocol::resource::CONTROL_NAMESPACE, object.project());
+    let project = ObjectKey::new(Kind::AppProject, state.control_namespace(), object.project());
     (state.object(&project).is_none() || state.goes_with_its_set(key, object)).then(|| scope.clone())
 }

@@ -10,7 +10,7 @@ use windlass_protocol::{
     manifest::{self, ResourceKey, Scope},
     message::Permitted,
     permitted::NotPermitted,
-    resource::{AppProjectSpec, CONTROL_NAMESPACE, ClusterSpec, Destination, IN_CLUSTER_NAME, Kind},
+    resource::{AppProjectSpec, ClusterSpec, Destination, IN_CLUSTER_NAME, Kind},
     rules::SyncIdentity,
     secrets,
 };
@@ -52,7 +52,8 @@ impl ProjectAccess {
     #[must_use]
     pub fn of(state: &State, application: &Value, cluster: &str) -> Self {
         let name = application::project(application);
-        let project: AppProjectSpec = spec(state, &ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, name));
+        let project = projects::effective_spec(state, name).and_then(|spec| serde_json::from_value(spec).ok());
+        let project: AppProjectSpec = project.unwrap_or_default();
         let destination = destination(state, application, cluster);
         let limit = projects::ClusterLimit::of(state, &destination.name);
         let mut permitted = limit.restrict(projects::permitted(name, &project, &destination));
@@ -60,7 +61,8 @@ impl ProjectAccess {
             permitted.cluster_allow.clear();
         }
         let acts_as = accounts::is_on(state).then(|| accounts::of(state, application, &names(state, cluster)));
-        let has_custom_actions = state.object(&settings_key()).is_some_and(|record| record.body.contains("action.lua"));
+        let has_custom_actions =
+            state.object(&settings_key(state)).is_some_and(|record| record.body.contains("action.lua"));
         let observe_mode = ObservedCluster::with_uid(state, cluster).map(|cluster| cluster.message());
         Self { permitted, acts_as, has_custom_actions, observe_mode }
     }
@@ -159,7 +161,8 @@ pub fn is_impersonation_enabled(state: &State) -> bool {
 /// Returns the annotations of Secrets whose values are masked.
 #[must_use]
 pub fn masked_annotations(state: &State) -> Vec<String> {
-    let record = state.object(&settings_key()).filter(|record| record.body.contains(secrets::MASKED_ANNOTATIONS_KEY));
+    let record =
+        state.object(&settings_key(state)).filter(|record| record.body.contains(secrets::MASKED_ANNOTATIONS_KEY));
     let settings = record.map(|record| record.value()).unwrap_or_default();
     secrets::annotation_names(json::text(&settings, &["data", secrets::MASKED_ANNOTATIONS_KEY]))
 }

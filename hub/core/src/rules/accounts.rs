@@ -5,7 +5,7 @@ use serde_json::Value;
 use windlass_protocol::{
     glob::{self, Dialect},
     json,
-    resource::{CONTROL_NAMESPACE, Kind},
+    resource::Kind,
     rules::SyncIdentity,
 };
 
@@ -20,7 +20,7 @@ pub(super) fn has_any(body: &str) -> bool {
 
 /// Returns whether `argocd-cm` enables impersonation for syncs.
 pub(super) fn is_on(state: &State) -> bool {
-    let settings = state.object(&super::settings_key()).map(|record| record.value()).unwrap_or_default();
+    let settings = state.object(&super::settings_key(state)).map(|record| record.value()).unwrap_or_default();
     json::text(&settings, &["data", SWITCH]).trim() == "true"
 }
 
@@ -33,7 +33,7 @@ pub(super) fn of(state: &State, application: &Value, names: &[String]) -> SyncId
         "" => json::text(application, &["metadata", "namespace"]).to_owned(),
         namespace => namespace.to_owned(),
     };
-    let key = ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project.as_str());
+    let key = ObjectKey::new(Kind::AppProject, state.control_namespace(), project.as_str());
     let project = state.object(&key).map(|record| record.value()).unwrap_or_default();
     let entries = json::at(&project, &["spec", "destinationServiceAccounts"]).and_then(Value::as_array);
     let written = spec(&["destination", "server"]);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use windlass_protocol::{
     application, json,
     message::Permitted,
-    resource::{AppProjectSpec, CONTROL_NAMESPACE, ClusterSpec, Kind},
+    resource::{AppProjectSpec, ClusterSpec, Kind},
 };
 
 use super::names;
@@ -53,7 +53,7 @@ fn project_and_destination(
         let object = state.object(&ObjectKey::new(kind, namespace, name))?.value();
         object.get("spec").cloned()
     };
-    let project = spec(Kind::AppProject, CONTROL_NAMESPACE, name);
+    let project = projects::effective_spec(state, name);
     let project: AppProjectSpec = project.and_then(|spec| serde_json::from_value(spec).ok()).unwrap_or_default();
     let cluster = spec(Kind::Cluster, "", &record.name);
     let cluster: ClusterSpec = cluster.and_then(|spec| serde_json::from_value(spec).ok()).unwrap_or_default();

@@ -2,21 +2,43 @@
 
 use serde_json::Value;
 use windlass_protocol::{
-    manifest,
+    json, manifest,
     resource::{DELETION_BUDGET_SETTING, SETTINGS_CONFIG_MAP, UNDELETE_HOLD_SETTING},
     yaml,
 };
 
 use super::{BOOLEANS, GO_BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, shorten};
 use crate::{
+    app_of_apps::TRUSTED_PROJECTS,
     audit::{POLICY_CONFIG_MAP, RETENTION_SETTING},
+    parameters::{self, PARAMETERS_CONFIG_MAP},
+    projects::{GLOBAL_PROJECTS, GlobalProjects},
     secret_mirror::{MIRROR_SETTING, MirrorSource},
 };
 
-/// The ConfigMap with the flags of Argo CD's own components.
-const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
-/// The only key of that ConfigMap that has an effect.
 const SELF_SERVICE_KEY: &str = "notificationscontroller.selfservice.enabled";
+/// The other keys of `argocd-cmd-params-cm` that have an effect, each with its valid values and its effect. Without a list of values,
+/// every value is valid.
+const PARAMETERS: [(&str, &[&str], &str); 6] = [
+    (
+        parameters::APPLICATION_NAMESPACES,
+        &[],
+        "Applications outside these namespaces and the control namespace are not updated",
+    ),
+    (
+        parameters::SET_NAMESPACES,
+        &[],
+        "ApplicationSets outside these namespaces and the control namespace change no Application",
+    ),
+    (
+        parameters::POLICY,
+        &["sync", "create-only", "create-update", "create-delete"],
+        "it limits the changes of every ApplicationSet",
+    ),
+    (parameters::POLICY_OVERRIDE, BOOLEANS, "it decides whether the applicationsSync of an ApplicationSet applies"),
+    (parameters::PRESERVED_ANNOTATIONS, &[], "ApplicationSets keep these annotations on their Applications"),
+    (parameters::PRESERVED_LABELS, &[], "ApplicationSets keep these labels on their Applications"),
+];
 const OIDC_KEY: &str = "oidc.config";
 
 /// The fixed keys of `argocd-cm`, each with the values that have an effect. An empty list means that the reader checks the value.
@@ -28,6 +50,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("application.sync.impersonation.enabled", BOOLEANS),
     ("application.sync.requireOverridePrivilegeForRevisionSync", BOOLEANS),
     ("dex.config", &[]),
+    (GLOBAL_PROJECTS, &[]),
     ("kustomize.buildOptions", &[]),
     (OIDC_KEY, &[]),
     ("passwordPattern", &[]),
@@ -44,6 +67,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     (DELETION_BUDGET_SETTING, &[]),
     (MIRROR_SETTING, &[]),
     (RETENTION_SETTING, &[]),
+    (TRUSTED_PROJECTS, &[]),
     (UNDELETE_HOLD_SETTING, &[]),
 ];
 /// The implemented prefixes of the keys that end in `.GROUP_KIND`.
@@ -71,17 +95,16 @@ const OIDC_FIELDS: [&str; 16] = [
 const UNNECESSARY: [&str; 2] =
     ["resource.customizations.ignoreResourceUpdates.", "resource.ignoreResourceUpdatesEnabled"];
 /// Prefixes of unsupported keys, and what to do instead. This list only adds advice to a warning.
-const ADVICE: [(&str, &str); 5] = [
+const ADVICE: [(&str, &str); 4] = [
     ("accounts.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
     ("admin.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
-    ("globalProjects", "copy the global project's rules into each AppProject"),
     ("repositor", "register each repository as a Secret, for example with `windlass repo add`"),
     ("timeout.reconciliation", "set git.poll_seconds in the hub's configuration file"),
 ];
 
 /// Returns whether the hub reads a ConfigMap of this name from the control namespace.
 pub(super) fn is_read(name: &str) -> bool {
-    [SETTINGS_CONFIG_MAP, POLICY_CONFIG_MAP].contains(&name)
+    [SETTINGS_CONFIG_MAP, POLICY_CONFIG_MAP, PARAMETERS_CONFIG_MAP].contains(&name)
 }
 
 /// Returns the warnings about the keys of a ConfigMap. The access policy checks `argocd-rbac-cm` itself.
@@ -98,6 +121,8 @@ pub(super) fn check(config_map: &Value) -> Vec<SettingWarning> {
             let is_valid = value.as_str().is_some_and(|value| GO_BOOLEANS.contains(&value.trim()));
             let message = || format!("{name}: key {key} has no effect: the value must be {}", alternatives(BOOLEANS));
             (!is_valid).then(|| SettingWarning::unsupported(&[], message())).into_iter().collect()
+        } else if let Some((_, values, _)) = PARAMETERS.iter().find(|(known, ..)| *known == key.as_str()) {
+            check_parameter(key, values, value.as_str().unwrap_or_default().trim()).into_iter().collect()
         } else {
             vec![unsupported_parameter(key)]
         };
@@ -108,6 +133,33 @@ pub(super) fn check(config_map: &Value) -> Vec<SettingWarning> {
         SettingWarning::unsupported(&["binaryData", key], message)
     }));
     warnings
+}
+
+/// Returns a message for each key of a ConfigMap that Windlass versions before state version 7 stored without effect.
+#[must_use]
+pub fn newly_effective(config_map: &Value) -> Vec<String> {
+    let name = if manifest::kind(config_map) == "ConfigMap" { manifest::name(config_map) } else { "" };
+    let keys = match name {
+        PARAMETERS_CONFIG_MAP => PARAMETERS.iter().map(|(key, _, effect)| (*key, *effect)).collect(),
+        SETTINGS_CONFIG_MAP => {
+            vec![(GLOBAL_PROJECTS, "the selected projects inherit the rules of the global projects")]
+        }
+        _ => Vec::new(),
+    };
+    let present = keys.into_iter().filter(|&(key, _)| json::at(config_map, &["data", key]).is_some());
+    present.map(|(key, effect)| format!("key {key} takes effect: {effect}")).collect()
+}
+
+fn check_parameter(key: &str, values: &[&str], value: &str) -> Option<SettingWarning> {
+    let is_policy = key == parameters::POLICY;
+    let is_listed =
+        values.iter().any(|valid| if is_policy { *valid == value } else { valid.eq_ignore_ascii_case(value) });
+    if values.is_empty() || value.is_empty() || is_listed {
+        return None;
+    }
+    let result = if is_policy { "is treated as create-only" } else { "has no effect" };
+    let message = format!("{PARAMETERS_CONFIG_MAP}: key {key} {result}: the value must be {}", alternatives(values));
+    Some(SettingWarning::unsupported(&[], message))
 }
 
 fn unsupported_parameter(key: &str) -> SettingWarning {
@@ -127,6 +179,10 @@ fn check_setting(key: &str, value: &str) -> Vec<SettingWarning> {
     }
     if key == MIRROR_SETTING && !value.trim().is_empty() && MirrorSource::parse(value).is_none() {
         let message = format!("{subject} has no effect: the value must be CLUSTER/NAMESPACE");
+        return vec![SettingWarning::unsupported(&[], message)];
+    }
+    if key == GLOBAL_PROJECTS && GlobalProjects::parse(value).is_none() {
+        let message = format!("{subject} has no effect: the value must be a list of projectName and labelSelector");
         return vec![SettingWarning::unsupported(&[], message)];
     }
     if let Some((_, values)) = KEYS.iter().find(|(known, _)| *known == key) {

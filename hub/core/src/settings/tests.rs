@@ -10,7 +10,7 @@ use super::*;
 #[track_caller]
 fn expect(kind: Kind, object: &Value, expected: &[&str]) {
     let key = ObjectKey::new(kind, "argocd", manifest::name(object));
-    let found = warnings(&key, object);
+    let found = warnings("argocd", &key, object);
     assert_eq!(found.len(), expected.len(), "{found:?}");
     for fragment in expected {
         assert!(found.iter().any(|warning| warning.contains(fragment)), "{fragment}: {found:?}");
@@ -58,7 +58,7 @@ fn keys_of_argocd_cm_are_implemented_or_reported() {
         ("resource.customizations.ignoreResourceUpdates.all", "", &["is not needed"]),
         ("resource.compareoptions", "", &["resource.compareoptions is not supported"]),
         ("installationID", "one", &["installationID is not supported"]),
-        ("globalProjects", "", &["copy the global project's rules into each AppProject"]),
+        ("globalProjects", "projectName: a", &["must be a list of projectName and labelSelector"]),
         ("application.sync.impersonation.enabled", "True", &["must be true or false"]),
         ("windlass.audit-records", "90d", &["windlass.audit-records: must be a number"]),
     ] {
@@ -67,7 +67,10 @@ fn keys_of_argocd_cm_are_implemented_or_reported() {
     expect(Kind::ConfigMap, &config_map("argocd-cmd-params-cm", "server.insecure", "true"), &["key server.insecure"]);
     expect(Kind::ConfigMap, &config_map("other", "server.insecure", "true"), &[]);
     let elsewhere = ObjectKey::new(Kind::ConfigMap, "default", "argocd-cm");
-    assert!(warnings(&elsewhere, &config_map("argocd-cm", "url", "u"))[0].contains("only from the namespace argocd"));
+    assert!(
+        warnings("argocd", &elsewhere, &config_map("argocd-cm", "url", "u"))[0]
+            .contains("only from the namespace argocd")
+    );
 }
 
 #[test]
@@ -128,7 +131,7 @@ fn annotations_and_labels_are_checked_by_name_value_and_kind() {
     expect(Kind::Application, &with("annotations", "notifications.argoproj.io/subscribe.slack"), &[]);
 
     let (key, tuned) = (ObjectKey::new(Kind::Application, "argocd", "a"), annotated("manifest-generate-paths", "."));
-    assert_eq!((warnings(&key, &tuned).len(), conditions(&key, &tuned).len()), (1, 0));
+    assert_eq!((warnings("argocd", &key, &tuned).len(), conditions(&key, &tuned).len()), (1, 0));
 }
 
 #[test]
@@ -243,7 +246,7 @@ proptest! {
         for (section, written) in [("stringData", &value), ("data", &encoded)] {
             let mut object = secret("repository", &json!({}));
             json::set(&mut object, &[section, &field], json!(written));
-            let found = warnings(&ObjectKey::new(Kind::Secret, "argocd", "s"), &object).join("\n");
+            let found = warnings("argocd", &ObjectKey::new(Kind::Secret, "argocd", "s"), &object).join("\n");
             prop_assert_eq!(found.contains(&field), is_typo || !values.is_empty(), "{}", found);
             prop_assert!(!found.contains(&value) && !found.contains(&encoded), "{}", found);
         }

@@ -2,11 +2,7 @@
 //! Applications of one project that use the same repository.
 
 use serde::{Deserialize, Serialize};
-use windlass_protocol::{
-    application,
-    ids::NamespacedName,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{application, ids::NamespacedName, resource::Kind};
 
 use super::{ObjectKey, ObjectRecord, State};
 use crate::{app_of_apps, projects};
@@ -86,8 +82,8 @@ impl Origin {
     }
 
     /// Returns the owner that the standalone Applications of this project and repository share.
-    pub(crate) fn owner(self) -> Owner {
-        Owner { key: ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, self.project), repository: self.repository }
+    pub(crate) fn owner(self, control_namespace: &str) -> Owner {
+        Owner { key: ObjectKey::new(Kind::AppProject, control_namespace, self.project), repository: self.repository }
     }
 }
 
@@ -99,7 +95,8 @@ impl State {
             let all = self.objects(Kind::Application, None);
             let own = all.filter(|(key, record)| {
                 let cluster = self.assignment(&key.name).map(|record| record.cluster.as_str());
-                is_shared(record, cluster.unwrap_or_default()) && Origin::of(record).owner() == *owner
+                is_shared(record, cluster.unwrap_or_default())
+                    && Origin::of(record).owner(self.control_namespace()) == *owner
             });
             return own.map(|(key, _)| key.name.clone()).collect();
         }

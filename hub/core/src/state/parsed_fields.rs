@@ -37,8 +37,10 @@ impl ObjectRecord {
     }
 
     /// Returns the app-of-apps parent that the object's tracking annotation names.
-    pub(crate) fn parent(&self) -> Option<&NamespacedName> {
-        let parse = || self.body.contains(TRACKING_ANNOTATION).then(|| app_of_apps::tracker(&self.value()))?;
+    pub(crate) fn parent(&self, control_namespace: &str) -> Option<&NamespacedName> {
+        let parse = || {
+            self.body.contains(TRACKING_ANNOTATION).then(|| app_of_apps::tracker(control_namespace, &self.value()))?
+        };
         self.known.parent.get_or_init(|| parse().map(Box::new)).as_deref()
     }
 

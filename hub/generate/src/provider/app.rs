@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::Deserialize;
-use windlass_protocol::resource::{CONTROL_NAMESPACE, SecretRef};
+use windlass_protocol::resource::SecretRef;
 
 use super::{
     Objects, ProviderError, ProviderQuery, SecretChooser,
@@ -58,7 +58,7 @@ impl Login {
     pub(super) fn new(mut question: ProviderQuery, secret: &str, objects: &dyn Objects) -> Result<Self, ProviderError> {
         let entry = |key: &str| {
             let reference = SecretRef { secret_name: secret.to_owned(), key: key.to_owned() };
-            let value = objects.secret(SecretChooser::ByAdministrator, CONTROL_NAMESPACE, &reference)?;
+            let value = objects.secret(SecretChooser::ByAdministrator, objects.control_namespace(), &reference)?;
             Ok(value.map(|value| value.trim().to_owned()).filter(|value| !value.is_empty()))
         };
         let required = |key: &str| {

@@ -161,7 +161,7 @@ impl Planner {
                 tokio::task::consume_budget().await;
                 let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
                 if self.tracker.skip(state, applications, name, record) {
-                    if let Some(change) = planner::initial_skipped_status(name, record) {
+                    if let Some(change) = planner::initial_skipped_status(state, name, record) {
                         proposals.add(record, change, &SourceResolution::Nothing, None).await;
                     }
                     continue;

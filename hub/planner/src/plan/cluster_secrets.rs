@@ -3,7 +3,7 @@
 
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, command::Write, planner::cluster_secrets};
 use windlass_hub_state::replica::CommandError;
-use windlass_protocol::resource::{CONTROL_NAMESPACE, ClusterSecret, Kind, SECRET_TYPE_LABEL};
+use windlass_protocol::resource::{ClusterSecret, Kind, SECRET_TYPE_LABEL};
 
 use super::Planner;
 
@@ -11,7 +11,7 @@ impl Planner {
     pub(super) async fn plan_cluster_secrets(&mut self) {
         let state = self.replica.state();
         let mut seen = std::mem::take(&mut self.cluster_secrets);
-        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+        for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             let is_cluster = record.labels.get(SECRET_TYPE_LABEL).is_some_and(|kind| kind == "cluster");
             let (true, Some(sealed)) = (is_cluster && !record.deleting, &record.sealed) else { continue };
             if seen.remove(key) == Some(record.revision) {

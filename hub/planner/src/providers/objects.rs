@@ -63,6 +63,10 @@ impl ObjectReader<'_> {
 }
 
 impl Lookup for ObjectReader<'_> {
+    fn control_namespace(&self) -> &str {
+        self.state.control_namespace()
+    }
+
     fn secret(
         &self,
         chosen: SecretChooser,

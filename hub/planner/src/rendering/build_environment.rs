@@ -44,7 +44,7 @@ impl EnvironmentBuilder {
         };
         BuildEnvironment {
             app_name: name.name.clone(),
-            tracking_name: tracking_name(name),
+            tracking_name: tracking_name(name, state.control_namespace()),
             app_namespace: application.namespace().to_owned(),
             project_name: application.project.clone(),
             kustomize_build_options: application.build_options.to_string(),

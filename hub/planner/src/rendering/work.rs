@@ -83,6 +83,7 @@ impl Work {
             unreadable.push(files);
         }
         warnings.extend(settings::manifest_warnings(&manifests));
+        warnings.extend(windlass_hub_core::app_of_apps::installs_argo_cd(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
         let bundle = encoded.map_err(|error| AttemptError::Problems(vec![error.to_string()]))?;
         metrics.peaks.observe_bundle(bundle.sizes);
@@ -91,7 +92,11 @@ impl Work {
             source_type: sources::join(types),
             images: manifest::images(&manifests),
             kinds: manifests.iter().map(kind).collect(),
-            shares: ApplyTargets::of(&manifests, self.parts.first().map_or("", |part| &part.environment.app_namespace)),
+            shares: ApplyTargets::of(
+                &manifests,
+                self.parts.first().map_or("", |part| &part.environment.app_namespace),
+                (self.renderer.surroundings.now.0)().control_namespace(),
+            ),
             warnings,
         };
         let told = if has_charts { self.chart_inputs() } else { None };

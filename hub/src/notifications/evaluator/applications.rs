@@ -5,12 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, notifications::Subject, wording};
 use windlass_notify::{ApplicationInput, Mode, NOTIFIED_ANNOTATION, Problem, ProblemKind, StringMap};
-use windlass_protocol::{
-    application_status::ApplicationStatus,
-    json, manifest,
-    resource::{CONTROL_NAMESPACE, Kind},
-    time::Millis,
-};
+use windlass_protocol::{application_status::ApplicationStatus, json, manifest, resource::Kind, time::Millis};
 
 use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX};
 use crate::notifications::{
@@ -79,7 +74,8 @@ impl Evaluator {
         let Snapshot { key, record, adjust, mode, clears_failures } = snapshot;
         let (subject, namespace) = (Subject::Object(key.clone()), key.name.namespace.as_str());
         let mut stored = outbox.subject(&subject, &record.uid);
-        let project = inputs.state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, record.project()));
+        let project =
+            inputs.state.object(&ObjectKey::new(Kind::AppProject, inputs.state.control_namespace(), record.project()));
         let (plain, project) = (record.value(), project.map(|project| project.value()));
         let (rules, annotations) =
             (self.settings.rules(namespace), |it: &Value| strings(it, &["metadata", "annotations"]));

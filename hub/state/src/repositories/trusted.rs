@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_hub_core::{ObjectKey, State};
-use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
+use windlass_protocol::resource::Kind;
 use windlass_source::{GPG_KEYS_CONFIG_MAP, KNOWN_HOSTS_CONFIG_MAP, KNOWN_HOSTS_KEY, Keyring, TLS_CERTS_CONFIG_MAP};
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ impl RepositoryTrust {
     /// Reads the trust settings from `state`, and appends the revision of each ConfigMap to `revisions`.
     pub(super) fn new(state: &State, revisions: &mut Vec<u64>) -> Self {
         let mut data = |name: &str| -> BTreeMap<String, String> {
-            let record = state.object(&ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, name));
+            let record = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), name));
             revisions.push(record.map_or(0, |record| record.revision.0));
             record
                 .and_then(|record| serde_json::from_value(record.value().get_mut("data")?.take()).ok())

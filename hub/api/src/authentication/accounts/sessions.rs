@@ -11,7 +11,7 @@ use windlass_hub_core::{
     access::{Identity, Origin},
 };
 use windlass_hub_state::sealing::SealError;
-use windlass_protocol::resource::{CONTROL_NAMESPACE, Kind};
+use windlass_protocol::resource::Kind;
 
 use super::{
     jwt::{Claims, Jwt},
@@ -96,7 +96,7 @@ impl Session {
     pub(crate) fn find(vault: &Vault, state: &State, id: &str) -> Option<Self> {
         let name = secret_name(id);
         // A session that is being deleted is invalid, so that a finalizer cannot keep a user signed in.
-        state.object(&secret_key(&name)).filter(|record| !record.deleting)?;
+        state.object(&secret_key(state, &name)).filter(|record| !record.deleting)?;
         vault.get(state, &name).filter(|session: &Self| vault.now() < session.ends_at)
     }
 
@@ -112,7 +112,8 @@ impl Session {
     }
 
     pub(crate) async fn end(vault: &Vault, id: &str) -> Result<(), VaultError> {
-        vault.remove(secret_key(&secret_name(id)), Vec::new()).await
+        let key = secret_key(&vault.replica.state(), &secret_name(id));
+        vault.remove(key, Vec::new()).await
     }
 
     /// Returns a short-lived ticket for this session, which the client has to renew.
@@ -223,7 +224,7 @@ impl Ticket {
 
 /// Returns the expiry time, Secret key and owner label of every session.
 pub(super) fn all(state: &State) -> impl Iterator<Item = (u64, &ObjectKey, &str)> {
-    let secrets = state.objects(Kind::Secret, Some(CONTROL_NAMESPACE));
+    let secrets = state.objects(Kind::Secret, Some(state.control_namespace()));
     // A Secret with additional labels is a user's repository or cluster Secret, not a session.
     let ours = secrets.filter(|(key, record)| key.name.name.starts_with(SECRET_PREFIX) && record.labels.len() == 2);
     ours.filter(|(_, record)| !record.deleting).filter_map(|(key, record)| {

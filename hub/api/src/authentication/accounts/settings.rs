@@ -7,12 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_hub_state::sealing::{SealError, Sealer};
-use windlass_protocol::{
-    ids::StateRevision,
-    resource::{CONTROL_NAMESPACE, Kind},
-    time::Millis,
-    yaml,
-};
+use windlass_protocol::{ids::StateRevision, resource::Kind, time::Millis, yaml};
 use windlass_source::Addresses;
 
 use super::{
@@ -130,7 +125,7 @@ struct SettingsReader<'a> {
 
 impl<'a> SettingsReader<'a> {
     fn object(&mut self, kind: Kind, name: &str) -> Option<&'a Arc<ObjectRecord>> {
-        let key = ObjectKey::new(kind, CONTROL_NAMESPACE, name);
+        let key = ObjectKey::new(kind, self.state.control_namespace(), name);
         let record = self.state.object(&key);
         self.read.push((key, record.map(|record| record.revision)));
         record

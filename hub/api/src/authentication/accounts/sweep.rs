@@ -10,7 +10,7 @@ use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::{replica::Replica, sealing::Sealer};
 use windlass_protocol::{
     ids::StateRevision,
-    resource::{CONTROL_NAMESPACE, Kind, SETTINGS_CONFIG_MAP},
+    resource::{Kind, SETTINGS_CONFIG_MAP},
 };
 use windlass_source::Addresses;
 
@@ -56,7 +56,7 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
     let revisions = holders(&state);
     if revisions != swept.holders {
         let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
-        for (key, record) in state.objects(Kind::Secret, Some(CONTROL_NAMESPACE)) {
+        for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             if key.name.name.starts_with(SECRET_PREFIX)
                 && let Some(Tokens { holder, .. }) = vault.get(&state, &key.name.name)
                 && !holder.exists(&state, &settings)
@@ -65,8 +65,10 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
             }
         }
     }
-    let passwords =
-        [secret_key(SETTINGS_SECRET), ObjectKey::new(Kind::ConfigMap, CONTROL_NAMESPACE, SETTINGS_CONFIG_MAP)];
+    let passwords = [
+        secret_key(&state, SETTINGS_SECRET),
+        ObjectKey::new(Kind::ConfigMap, state.control_namespace(), SETTINGS_CONFIG_MAP),
+    ];
     let passwords = passwords.map(|key| state.object(&key).map(|record| record.revision));
     if passwords != swept.passwords {
         let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
@@ -89,6 +91,6 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
 /// Returns the revisions of all objects that can define an account or a project role.
 fn holders(state: &State) -> Vec<StateRevision> {
     let kinds = [Kind::AppProject, Kind::ConfigMap].into_iter();
-    let records = kinds.flat_map(|kind| state.objects(kind, Some(CONTROL_NAMESPACE))).map(|(_, record)| record);
-    records.chain(state.object(&secret_key(ACCOUNTS_SECRET))).map(|record| record.revision).collect()
+    let records = kinds.flat_map(|kind| state.objects(kind, Some(state.control_namespace()))).map(|(_, record)| record);
+    records.chain(state.object(&secret_key(state, ACCOUNTS_SECRET))).map(|record| record.revision).collect()
 }

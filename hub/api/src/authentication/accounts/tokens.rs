@@ -16,10 +16,7 @@ use windlass_hub_core::{
     access::{Identity, Origin},
     audit::{TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION},
 };
-use windlass_protocol::{
-    json,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, resource::Kind};
 
 use super::{
     jwt::{self, Claims, Jwt},
@@ -49,7 +46,7 @@ impl Holder {
     /// Returns the holder for a project role, or `None` if the role does not exist. Role names with colons are
     /// rejected, because two roles could then share one RBAC subject.
     pub(crate) fn role(state: &State, project: &str, role: &str) -> Option<Self> {
-        let record = state.object(&ObjectKey::new(Kind::AppProject, CONTROL_NAMESPACE, project))?;
+        let record = state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), project))?;
         let object = record.value();
         let roles = json::at(&object, &["spec", "roles"]).and_then(Value::as_array)?;
         let is_there = !role.contains(':') && roles.iter().any(|one| json::text(one, &["name"]) == role);

@@ -16,10 +16,7 @@ use windlass_hub_state::{
     replica::{CommandError, Replica},
     sealing::{SealError, Sealer},
 };
-use windlass_protocol::{
-    json,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, resource::Kind};
 
 /// The `type` of the Secrets that store tokens and sessions.
 const TYPE: &str = "windlass.io/credentials";
@@ -87,7 +84,7 @@ impl Vault {
 
     /// Returns the value that [`Self::put`] stored under `name`, or `None` if it is missing or its MAC is invalid.
     pub(crate) fn get<T: DeserializeOwned>(&self, state: &State, name: &str) -> Option<T> {
-        let data = texts(&self.sealer, state.object(&secret_key(name))?).ok()?;
+        let data = texts(&self.sealer, state.object(&secret_key(state, name))?).ok()?;
         let content = data.get("content")?;
         self.verify_mac(name, content, data.get("proof")?).then(|| serde_json::from_str(content).ok())?
     }
@@ -114,7 +111,7 @@ impl Vault {
         name: &str,
         changes: &[(String, Option<String>)],
     ) -> Result<(), VaultError> {
-        let mut secret = match state.object(&secret_key(name)) {
+        let mut secret = match state.object(&secret_key(state, name)) {
             Some(record) => opened(&self.sealer, record)?,
             None => json!({"type": "Opaque"}),
         };
@@ -131,9 +128,9 @@ impl Vault {
         json::set(&mut secret, &["apiVersion"], json!("v1"));
         json::set(&mut secret, &["kind"], json!("Secret"));
         json::set(&mut secret, &["metadata", "name"], json!(name));
-        json::set(&mut secret, &["metadata", "namespace"], json!(CONTROL_NAMESPACE));
+        json::set(&mut secret, &["metadata", "namespace"], json!(state.control_namespace()));
         let sealed = Some(self.sealer.split_secret(&mut secret)?);
-        let (key, body) = (secret_key(name), secret.to_string());
+        let (key, body) = (secret_key(state, name), secret.to_string());
         let (preconditions, write) = match state.object(&key) {
             Some(record) => (vec![unchanged(&key, record)], Write::Replace { key, part: Part::Main, body, sealed }),
             None => (Vec::new(), Write::Create { key, uid: self.replica.new_uid()?, body, sealed }),
@@ -153,8 +150,8 @@ impl Vault {
     }
 }
 
-pub(super) fn secret_key(name: &str) -> ObjectKey {
-    ObjectKey::new(Kind::Secret, CONTROL_NAMESPACE, name)
+pub(super) fn secret_key(state: &State, name: &str) -> ObjectKey {
+    ObjectKey::new(Kind::Secret, state.control_namespace(), name)
 }
 
 pub(super) fn unchanged(key: &ObjectKey, record: &ObjectRecord) -> Precondition {

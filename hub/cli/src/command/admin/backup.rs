@@ -14,7 +14,7 @@ use serde_json::Value;
 use windlass_protocol::{
     backup::{BackupError, BackupFileInfo, Header, INCOMPLETE_SUFFIX, PREFIX_BYTES, check, file_name},
     json,
-    resource::{CONTROL_NAMESPACE, Kind},
+    resource::Kind,
 };
 
 use super::hub_binary;
@@ -244,7 +244,9 @@ fn print(header: &Header, output: &mut Output) -> Result<()> {
 }
 
 async fn list(client: &Client, options: &ListBackups, output: &mut Output) -> Result<()> {
-    let Some(object) = client.find(&path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), Some(STATUS))).await? else {
+    let Some(object) =
+        client.find(&path(Kind::ConfigMap, Some(client.control_namespace().await?), Some(STATUS))).await?
+    else {
         let message = "no scheduled backup has run yet: to enable scheduled backups, set `schedule` and either `directory` \
              or `s3` in the [backup] section of the hub's configuration";
         return Err(Failure::new(message).into());

@@ -9,10 +9,7 @@ use anyhow::{Context as _, Result};
 use clap::{ArgAction, Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_hub_core::access::{Identity, Need, POLICY_CONFIG_MAP, Policy, Rights};
-use windlass_protocol::{
-    json, manifest,
-    resource::{CONTROL_NAMESPACE, Kind},
-};
+use windlass_protocol::{json, manifest, resource::Kind};
 
 use crate::{
     args::Global,
@@ -103,10 +100,11 @@ pub(super) async fn run(global: &Global, command: &Rbac, output: &mut Output) ->
 }
 
 async fn of_hub(client: &Client) -> Result<(Value, Vec<Value>)> {
-    let config = client.find(&path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), Some(POLICY_CONFIG_MAP))).await?;
+    let config =
+        client.find(&path(Kind::ConfigMap, Some(client.control_namespace().await?), Some(POLICY_CONFIG_MAP))).await?;
     Ok((
         config.unwrap_or_else(|| json!({})),
-        client.list(Kind::AppProject, Some(CONTROL_NAMESPACE), &Query::default()).await?,
+        client.list(Kind::AppProject, Some(client.control_namespace().await?), &Query::default()).await?,
     ))
 }
 

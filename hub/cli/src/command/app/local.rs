@@ -102,7 +102,8 @@ async fn rendered(app: &Value, root: &Path, path: &str, environment: &BuildEnvir
 /// Returns the build environment that the hub would use for the Application. Settings and cluster details that the user
 /// may not read are left out.
 async fn hub_environment(client: &Client, app: &Value) -> BuildEnvironment {
-    let settings = client::path(Kind::ConfigMap, Some(CONTROL_NAMESPACE), Some(SETTINGS_CONFIG_MAP));
+    let namespace = client.control_namespace().await.unwrap_or(CONTROL_NAMESPACE);
+    let settings = client::path(Kind::ConfigMap, Some(namespace), Some(SETTINGS_CONFIG_MAP));
     let settings = client.find(&settings).await.ok().flatten().unwrap_or_default();
     let options = json::text(&settings, &["data", "kustomize.buildOptions"]).to_owned();
     let cluster = cluster(client, app.get("spec").unwrap_or(&Value::Null)).await.unwrap_or_default();

@@ -6,11 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_hub_core::fleet_tokens::{FleetGrant, TOKEN_USES_MAX};
-use windlass_protocol::{
-    json, percent,
-    resource::{CONTROL_NAMESPACE, Kind},
-    time::Millis,
-};
+use windlass_protocol::{json, percent, resource::Kind, time::Millis};
 
 use super::{
     add::{hub_address, pair},
@@ -172,7 +168,10 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
     let mut token = client.create(TOKENS_PATH, &request).await?;
     let project = Some(grant.project.as_str()).filter(|project| !project.is_empty());
     if project.is_some()
-        && matches!(client.find(&path(Kind::AppProject, Some(CONTROL_NAMESPACE), project)).await, Ok(None))
+        && matches!(
+            client.find(&path(Kind::AppProject, Some(client.control_namespace().await?), project)).await,
+            Ok(None)
+        )
     {
         output.print_message(format!("Warning: the project {} does not exist", grant.project));
     }

@@ -19,7 +19,7 @@ use windlass_protocol::{
     json,
     manifest::{self, Scope},
     percent,
-    resource::{AppProjectSpec, ApplicationSpec, CLUSTER_ALIAS_ANNOTATION, CONTROL_NAMESPACE, ClusterSpec, Kind},
+    resource::{AppProjectSpec, ApplicationSpec, CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Kind},
 };
 
 use crate::{
@@ -47,10 +47,24 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
     let projects = selected_projects(client, &options, output).await?;
     let applications = client.list(Kind::Application, None, &Query::default()).await?;
     let clusters = destinations(client).await?;
+    let control = client.control_namespace().await?;
+    let settings = client.control_path(Kind::ConfigMap, Some(windlass_protocol::resource::SETTINGS_CONFIG_MAP)).await?;
+    // A user who may not read the settings gets the result for the project's own rules.
+    let settings = client.find(&settings).await.ok().flatten().unwrap_or_default();
+    let globals =
+        projects::GlobalProjects::parse(json::text(&settings, &["data", "globalProjects"])).unwrap_or_default();
+    let stored = if globals.is_empty() {
+        Vec::new()
+    } else {
+        client.list(Kind::AppProject, Some(control), &Query::default()).await?
+    };
+    let find = |name: &str| stored.iter().find(|project| manifest::name(project) == name).cloned();
     let mut found: Vec<[String; 3]> = Vec::new();
     for project in &projects {
         let name = manifest::name(project);
-        let mut spec: AppProjectSpec = spec_of(project)?;
+        let mut spec: AppProjectSpec = spec_of(&serde_json::json!({
+            "metadata": project.get("metadata"), "spec": globals.merged_spec(project, find),
+        }))?;
         let own = client.get(&format!("/api/v1/repositories?appProject={}", percent::encode(name))).await?;
         spec.source_repos
             .extend(view::items(&own, &["items"]).map(|repository| json::text(repository, &["repo"]).to_owned()));
@@ -58,7 +72,7 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
             found.push([name.to_owned(), String::new(), problem.clone()]);
         }
         for app in applications.iter().filter(|app| application::project(app) == name) {
-            let denials = denials((name, &spec), app, clusters.as_ref())?;
+            let denials = denials((name, &spec), app, clusters.as_ref(), control)?;
             found.extend(denials.into_iter().map(|denial| [name.to_owned(), view::qualified(app), denial]));
         }
         let at_hub = projects::permitted(name, &spec, &ResolvedDestination::in_cluster());
@@ -71,9 +85,9 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
                  Application {app} will fail unless the namespace already exists"
             ));
         }
-        if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, CONTROL_NAMESPACE).is_ok() {
+        if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, control).is_ok() {
             output.print_message(format!(
-                "warning: project {name} can deploy to the hub's own namespace {CONTROL_NAMESPACE}; grant access \
+                "warning: project {name} can deploy to the hub's own namespace {control}; grant access \
                  to this project only to administrators"
             ));
         }
@@ -110,10 +124,10 @@ async fn selected_projects(client: &Client, options: &Lint, output: &mut Output)
             return Err(Failure::usage(read.problems.join("\n")).into());
         }
     } else if options.names.is_empty() {
-        projects = client.list(Kind::AppProject, Some(CONTROL_NAMESPACE), &Query::default()).await?;
+        projects = client.list(Kind::AppProject, Some(client.control_namespace().await?), &Query::default()).await?;
     }
     for name in &options.names {
-        projects.push(client.get(&path(Kind::AppProject, Some(CONTROL_NAMESPACE), Some(name))).await?);
+        projects.push(client.get(&path(Kind::AppProject, Some(client.control_namespace().await?), Some(name))).await?);
     }
     Ok(projects)
 }
@@ -136,6 +150,7 @@ fn denials(
     (name, project): (&str, &AppProjectSpec),
     app: &Value,
     clusters: Option<&Destinations>,
+    control: &str,
 ) -> Result<BTreeSet<String>> {
     let spec: ApplicationSpec = spec_of(app)?;
     let key = NamespacedName::new(manifest::namespace(app), manifest::name(app));
@@ -143,7 +158,7 @@ fn denials(
     let resolved =
         resolved.or_else(|| Some(ResolvedDestination::in_cluster()).filter(|hub| hub.name == spec.destination.name));
     let destination = resolved.unwrap_or_else(|| ResolvedDestination::as_written(&spec.destination));
-    let mut denials = projects::check_application(name, Some(project), &key, CONTROL_NAMESPACE, &spec, &destination);
+    let mut denials = projects::check_application(name, Some(project), &key, control, &spec, &destination);
     let permitted = projects::permitted(name, project, &destination);
     // Two violations show only in a sync's error message: a missing namespace with `CreateNamespace=true`, and a
     // forbidden write to the hub.

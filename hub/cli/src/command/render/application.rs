@@ -114,7 +114,7 @@ pub(crate) fn environment(app: &Value) -> BuildEnvironment {
     let namespace = namespace.unwrap_or(CONTROL_NAMESPACE);
     BuildEnvironment {
         app_name: text(&["metadata", "name"]),
-        tracking_name: tracking_name(&NamespacedName::new(namespace, text(&["metadata", "name"]))),
+        tracking_name: tracking_name(&NamespacedName::new(namespace, text(&["metadata", "name"])), CONTROL_NAMESPACE),
         app_namespace: text(&["spec", "destination", "namespace"]),
         project_name: view::project(app.get("spec").unwrap_or(&Value::Null)).to_owned(),
         revision: ApplicationStatus::of(app).sync().revision().to_owned(),

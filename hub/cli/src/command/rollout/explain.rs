@@ -9,7 +9,7 @@ use windlass_protocol::{
     application,
     application_status::ApplicationStatus,
     json,
-    resource::{CONTROL_NAMESPACE, Kind, ROLLOUT_POLICY_ANNOTATION},
+    resource::{Kind, ROLLOUT_POLICY_ANNOTATION},
     status::conditions,
 };
 
@@ -261,9 +261,9 @@ async fn without_rollout(client: &Client, options: &Explain, output: &mut Output
         return output.document(format, &json!(items));
     }
     if waiting.is_empty() {
-        let project = applications
-            .first()
-            .map(|app| path(Kind::AppProject, Some(CONTROL_NAMESPACE), Some(application::project(app))));
+        let control = client.control_namespace().await?;
+        let project =
+            applications.first().map(|app| path(Kind::AppProject, Some(control), Some(application::project(app))));
         let project = match project {
             Some(project) => super::empty_if_forbidden(client.find(&project).await)?,
             None => None,

@@ -276,7 +276,8 @@ impl Transaction {
         if let Some((owner, _)) = self.governed().of_application(&self.state, application) {
             return owner;
         }
-        let project = self.state.origin(application).map(Origin::owner);
+        let project =
+            self.state.origin(application).map(|origin| Origin::owner(origin, self.state.control_namespace()));
         let gone = project.filter(|project| self.state.object(&project.key).is_none());
         gone.unwrap_or_else(|| ObjectKey::application(application).into())
     }

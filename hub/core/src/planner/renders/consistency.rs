@@ -58,7 +58,7 @@ impl Renders {
             if !self.generated_at(state, set).is_some_and(|revisions| commits.add(revisions)) {
                 return false;
             }
-            parents.extend(set.parent().map(|parent| (parent, Kind::ApplicationSet)));
+            parents.extend(set.parent(state.control_namespace()).map(|parent| (parent, Kind::ApplicationSet)));
         }
         // One key is reused, because a scope can have 10,000 Applications.
         let mut key = ObjectKey::new(Kind::Application, "", "");
@@ -69,7 +69,7 @@ impl Renders {
             if !self.current(name, record).is_some_and(|known| !known.is_waiting && commits.add(&known.revisions)) {
                 return false;
             }
-            parents.extend(record.parent().map(|parent| (parent, Kind::Application)));
+            parents.extend(record.parent(state.control_namespace()).map(|parent| (parent, Kind::Application)));
         }
         parents.into_iter().all(|parent| !self.has_ancestor_behind(state, parent, &commits))
     }
@@ -95,8 +95,12 @@ impl Renders {
             if (is_set_behind || self.is_parent_behind(state, parent, record, commits)) && is_followed(state, name) {
                 return true;
             }
-            let of_set = || Some((set?.parent()?, Kind::ApplicationSet));
-            let Some(next) = record.parent().map(|next| (next, Kind::Application)).or_else(of_set) else { break };
+            let of_set = || Some((set?.parent(state.control_namespace())?, Kind::ApplicationSet));
+            let Some(next) =
+                record.parent(state.control_namespace()).map(|next| (next, Kind::Application)).or_else(of_set)
+            else {
+                break;
+            };
             parent = next;
         }
         false

@@ -16,6 +16,7 @@ use windlass_protocol::{
 use crate::{
     command::{Part, Write},
     gating::Rolling,
+    parameters::Parameters,
     planner::owners,
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -35,6 +36,7 @@ pub(in crate::planner) struct ApplicationBuilder<'a> {
     spec: &'a ApplicationSetSpec,
     owner: Value,
     ignored: IgnoredFields,
+    parameters: Parameters,
     /// Whether the ApplicationSet uses RollingSync, which replaces the Applications' automated sync.
     is_rolling: bool,
 }
@@ -49,7 +51,7 @@ impl<'a> ApplicationBuilder<'a> {
         let owner = owners::by_set(key, &set.uid);
         // An ApplicationSet with invalid rules fails during generation, before this point.
         let ignored = IgnoredFields::new(&spec.ignore_application_differences).unwrap_or_default();
-        Self { spec, owner, ignored, is_rolling: Rolling::governs(state, set) }
+        Self { spec, owner, ignored, parameters: Parameters::of(state), is_rolling: Rolling::governs(state, set) }
     }
 
     /// Returns the write that makes the ApplicationSet the controller of an existing Application.
@@ -65,10 +67,11 @@ impl<'a> ApplicationBuilder<'a> {
     pub(in crate::planner) fn application(&self, generated: &GeneratedApplication, existing: Option<&Value>) -> Value {
         let mut value = existing.cloned().unwrap_or_else(|| json!({}));
         let preserved = self.spec.preserved_fields.as_ref();
-        let own = KEPT_ANNOTATIONS.into_iter();
+        let own = KEPT_ANNOTATIONS.into_iter().chain(self.parameters.preserved_annotations.iter().map(String::as_str));
         let annotations = preserved.into_iter().flat_map(|kept| &kept.annotations).map(String::as_str).chain(own);
         set_map(&mut value, "annotations", &generated.annotations, annotations);
-        let labels = preserved.into_iter().flat_map(|kept| &kept.labels).map(String::as_str);
+        let labels = preserved.into_iter().flat_map(|kept| &kept.labels).chain(&self.parameters.preserved_labels);
+        let labels = labels.map(String::as_str);
         set_map(&mut value, "labels", &generated.labels, labels);
         set_finalizers(&mut value, &generated.finalizers);
         json::set(&mut value, &["spec"], generated.spec.clone());

@@ -98,7 +98,7 @@ fn a_rotation_updates_the_admin_kubeconfig() {
     let trust = Trust::create(&config, &sealer, "fleet.example", 1, NOW, serials()).unwrap();
     let founding = Trust::founding_record(&config).unwrap();
     let path = folder.path().join(ADMIN_KUBECONFIG);
-    let written = |roots: &str| format!("# ours\n{}", kubeconfig("https://hub:7444", roots, "wla_1"));
+    let written = |roots: &str| format!("# ours\n{}", kubeconfig("https://hub:7444", roots, "wla_1", "argocd"));
     fs::write(&path, written(&founding.roots)).unwrap();
 
     let begun = begin(&founding, &sealer, NOW, serials()).unwrap();

@@ -9,11 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use windlass_notify::{CONFIG_MAP, SECRET, Scope, Secrets, Settings, StringMap, is_self_service_enabled};
-use windlass_protocol::{
-    json, manifest,
-    resource::{CONTROL_NAMESPACE, Kind},
-    secrets::MASK,
-};
+use windlass_protocol::{json, manifest, resource::Kind, secrets::MASK};
 
 use super::Files;
 use crate::{
@@ -107,8 +103,12 @@ impl<'a> Inputs<'a> {
     /// command `renders` a message. A failure matters only when a value is used, and is reported then.
     pub(super) async fn settings(&mut self, renders: bool) -> Result<Settings> {
         let data = self.config_map(CONFIG_MAP).await?;
-        let tenant =
-            self.client.as_ref().map(|client| client.namespace().to_owned()).filter(|name| name != CONTROL_NAMESPACE);
+        let tenant = match &self.client {
+            Some(client) if client.namespace() != client.control_namespace().await? => {
+                Some(client.namespace().to_owned())
+            }
+            _ => None,
+        };
         let needs_secret = |(key, text): (&String, &String)| match key.split_once('.') {
             Some(("service", _)) => renders && text.contains('$'),
             Some(("template", _)) => renders && text.contains("secrets"),
@@ -170,7 +170,8 @@ impl<'a> Inputs<'a> {
     }
 
     async fn project_on_hub(&mut self, name: &str) -> Result<Value> {
-        Ok(self.client().await?.get(&path(Kind::AppProject, Some(CONTROL_NAMESPACE), Some(name))).await?)
+        let client = self.client().await?;
+        Ok(client.get(&client.control_path(Kind::AppProject, Some(name)).await?).await?)
     }
 }
 
