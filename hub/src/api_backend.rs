@@ -342,12 +342,18 @@ impl Backend for NodeBackend {
 
     fn deliver_webhook(&self, headers: HeaderMap, body: Bytes) -> BoxFuture<'_, Result<String, BackendError>> {
         Box::pin(async move {
-            let Some(secret) = &self.webhook_secret else {
-                return Err(BackendError::NotFound(
-                    "webhooks are disabled: set webhook_secret_file in the hub's configuration".to_owned(),
-                ));
+            let received = {
+                let state = self.replica.state();
+                let stored = |key: &str| crate::webhook_secrets::stored_secret(&state, &self.sealer, key);
+                if self.webhook_secret.is_none() && webhook::SECRET_KEYS.into_iter().all(|key| stored(key).is_none()) {
+                    return Err(BackendError::NotFound(
+                        "webhooks are disabled: set webhook_secret_file in the hub's configuration, or a key such as \
+                         webhook.github.secret in the Secret argocd-secret"
+                            .to_owned(),
+                    ));
+                }
+                webhook::receive_any(self.webhook_secret.as_deref().unwrap_or_default(), &stored, &headers, &body)
             };
-            let received = webhook::receive(secret, &headers, &body);
             if let Err(ignored @ WebhookError::Event(_)) = &received {
                 return Ok(ignored.to_string());
             }

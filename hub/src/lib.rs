@@ -41,3 +41,4 @@ pub mod telemetry;
 #[cfg(test)]
 mod testing;
 mod token;
+mod webhook_secrets;

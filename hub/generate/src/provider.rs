@@ -18,6 +18,7 @@ mod call;
 mod error;
 mod event;
 mod filter;
+mod hosted;
 mod plugin;
 mod pulls;
 mod repositories;
@@ -34,7 +35,13 @@ use windlass_protocol::resource::{
     ConfigMapKeyRef, PluginGenerator, PullRequestGenerator, ScmProviderGenerator, SecretRef,
 };
 
-use self::{app::Login, plugin::Plugin, pulls::Pulls, repositories::Repositories};
+use self::{
+    app::Login,
+    hosted::{HostedQuery, HostedSpec},
+    plugin::Plugin,
+    pulls::Pulls,
+    repositories::Repositories,
+};
 use super::{GenerateCause, Inputs, ParameterSets, Size};
 
 pub use self::{
@@ -194,13 +201,16 @@ impl Request {
                 (Some(one), _, _) => (connection(&one.api, false), &one.token_ref, &None),
                 (_, Some(one), _) => (connection(&one.api, one.insecure), &one.token_ref, &one.ca_ref),
                 (_, _, Some(one)) => (connection(&one.api, one.insecure), &one.token_ref, &None),
-                (None, None, None) => return Err(missing(&scm_others(spec))),
+                (None, None, None) if spec.aws_code_commit.is_some() => {
+                    return Err(ProviderError::Unsupported { provider: "awsCodeCommit" });
+                }
+                (None, None, None) => return Err(ProviderError::NoProvider),
             },
             ProviderQuery::PullRequests(spec) => match (&spec.github, &spec.gitlab, &spec.gitea) {
                 (Some(one), _, _) => (connection(&one.api, false), &one.token_ref, &None),
                 (_, Some(one), _) => (connection(&one.api, one.insecure), &one.token_ref, &one.ca_ref),
                 (_, _, Some(one)) => (connection(&one.api, one.insecure), &one.token_ref, &None),
-                (None, None, None) => return Err(missing(&pull_others(spec))),
+                (None, None, None) => return Err(ProviderError::NoProvider),
             },
         };
         let token = token.as_ref().filter(|_| self.app().is_none());
@@ -246,28 +256,6 @@ fn plugin_access(spec: &PluginGenerator, objects: &dyn Objects) -> Result<(Acces
     Ok((Access { token: Some(token), base_url: settings.base_url }, connection))
 }
 
-fn scm_others(spec: &ScmProviderGenerator) -> [(&'static str, bool); 4] {
-    [
-        ("bitbucketServer", spec.bitbucket_server.is_some()),
-        ("azureDevOps", spec.azure_dev_ops.is_some()),
-        ("bitbucket", spec.bitbucket.is_some()),
-        ("awsCodeCommit", spec.aws_code_commit.is_some()),
-    ]
-}
-
-fn pull_others(spec: &PullRequestGenerator) -> [(&'static str, bool); 3] {
-    [
-        ("bitbucketServer", spec.bitbucket_server.is_some()),
-        ("bitbucket", spec.bitbucket.is_some()),
-        ("azuredevops", spec.azure_dev_ops.is_some()),
-    ]
-}
-
-fn missing(others: &[(&'static str, bool)]) -> ProviderError {
-    let known = others.iter().find(|(_, is_set)| *is_set);
-    known.map_or(ProviderError::NoProvider, |(provider, _)| ProviderError::Unsupported { provider })
-}
-
 /// A state machine that runs one provider query as a series of HTTP requests.
 ///
 /// Call [`Self::next_call`] until it returns `None`, send those requests in any order, and pass each response to
@@ -286,6 +274,7 @@ enum QueryState {
     Repositories(Box<Repositories>),
     Pulls(Box<Pulls>),
     Plugin(Box<Plugin>),
+    Hosted(Box<HostedQuery>),
 }
 
 impl QueryState {
@@ -304,6 +293,11 @@ impl QueryRun {
     /// # Errors
     /// Fails if the provider is unsupported, or if a field, Secret or ConfigMap is invalid.
     pub fn new(request: &Request, objects: &dyn Objects) -> Result<Self, ProviderError> {
+        if let Some(spec) = HostedSpec::of(&request.question)? {
+            let query = HostedQuery::new(&request.question, &spec, spec.authorization(&request.namespace, objects)?)?;
+            let connection = spec.connection(&request.namespace, objects)?;
+            return Ok(Self { dialogue: QueryState::Hosted(Box::new(query)), connection, received: 0 });
+        }
         let (access, connection) = request.look_up(objects)?;
         let dialogue = match request.app() {
             Some(secret) => QueryState::Login(Box::new(Login::new(request.question.clone(), secret, objects)?)),
@@ -325,6 +319,7 @@ impl QueryRun {
             QueryState::Repositories(one) => one.next_call(),
             QueryState::Pulls(one) => one.next_call(),
             QueryState::Plugin(one) => one.next_call(),
+            QueryState::Hosted(one) => one.next_call(),
         }
     }
 
@@ -347,6 +342,7 @@ impl QueryRun {
             QueryState::Repositories(one) => one.handle(id, response),
             QueryState::Pulls(one) => one.handle(id, response),
             QueryState::Plugin(one) => one.handle(id, response),
+            QueryState::Hosted(one) => one.handle(id, response),
         }
     }
 
@@ -358,6 +354,7 @@ impl QueryRun {
             QueryState::Repositories(one) => one.is_done(),
             QueryState::Pulls(one) => one.is_done(),
             QueryState::Plugin(one) => one.is_done(),
+            QueryState::Hosted(one) => one.is_done(),
         }
     }
 
@@ -374,6 +371,7 @@ impl QueryRun {
             QueryState::Repositories(one) => one.parameters(),
             QueryState::Pulls(one) => one.parameters(),
             QueryState::Plugin(one) => one.parameters(),
+            QueryState::Hosted(one) => one.parameters(),
         }))
     }
 }

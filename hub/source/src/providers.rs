@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use reqwest::{
     Url,
@@ -162,6 +163,9 @@ async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result
         if let Some(authorization) = &call.authorization {
             let (name, value) = match authorization {
                 Authorization::Header(name, value) => (*name, value.clone()),
+                Authorization::Basic { username, password } => {
+                    ("authorization", format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))))
+                }
                 Authorization::App(app) => (
                     "authorization",
                     github_app::bearer(&app.id, &app.private_key, github_app::now())

@@ -1,12 +1,17 @@
-//! Authenticates and parses webhooks from GitHub, GitLab and Gitea. These are pure functions; the HTTP route is in the
-//! API.
+//! Authenticates and parses webhooks from GitHub, GitLab, Gitea, Bitbucket and Azure DevOps. These are pure functions;
+//! the HTTP route is in the API.
 //!
 //! A webhook only triggers an immediate poll. Its content is not trusted for anything else.
+
+mod hosted;
+mod senders;
 
 use http::HeaderMap;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use windlass_protocol::percent;
+
+pub use self::senders::{SECRET_KEYS, receive_any};
 
 /// The maximum size of a webhook body. GitHub sends at most 25 MiB.
 pub const MAX_BODY_BYTES: usize = 25 << 20;
@@ -15,7 +20,7 @@ pub const MAX_BODY_BYTES: usize = 25 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WebhookError {
     /// No secret is configured. Accepting the webhook would let anyone trigger polls.
-    #[error("no webhook secret is configured")]
+    #[error("no webhook secret is configured for this provider")]
     NoSecret,
     #[error("the {0} header is missing or malformed")]
     MalformedSignature(&'static str),
@@ -61,8 +66,8 @@ pub struct PullRequestHint {
     pub project: Option<u64>,
 }
 
-/// Authenticates a webhook request and parses its event. GitHub is checked last, because Gitea also sends GitHub's
-/// headers.
+/// Authenticates a webhook of GitHub, GitLab or Gitea with one secret, and parses its event. GitHub is checked last,
+/// because Gitea also sends GitHub's headers.
 pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event, WebhookError> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     if secret.is_empty() {
@@ -167,8 +172,11 @@ fn parse_push(body: &[u8]) -> Result<Event, WebhookError> {
 fn push(repository: RepositoryBody, project: ProjectBody, reference: String) -> Result<Event, WebhookError> {
     let github = [repository.clone_url, repository.html_url, repository.ssh_url, repository.git_url];
     let gitlab = [project.git_http_url, project.git_ssh_url, project.web_url];
-    let urls: Vec<String> =
-        github.into_iter().chain(gitlab).flatten().filter(|url| !url.is_empty() && url.len() <= 4096).take(4).collect();
+    push_to(github.into_iter().chain(gitlab).flatten(), reference)
+}
+
+fn push_to(urls: impl IntoIterator<Item = String>, reference: String) -> Result<Event, WebhookError> {
+    let urls: Vec<String> = urls.into_iter().filter(|url| !url.is_empty() && url.len() <= 4096).take(4).collect();
     if urls.is_empty() {
         return Err(WebhookError::Body("the repository has no URL".to_owned()));
     }

@@ -253,8 +253,8 @@ pub(super) fn secret_name(prefix: &str, url: &str, project: &str) -> String {
     format!("{prefix}-{hash}")
 }
 
-/// Returns whether two URLs refer to the same repository. Surrounding spaces, a trailing slash, `.git` and the case of
-/// the host are ignored.
+/// Returns whether two URLs refer to the same repository. Surrounding spaces, a trailing slash, `.git` and case
+/// are ignored.
 pub(super) fn same_url(left: &str, right: &str) -> bool {
     let plain = |url: &str| {
         let url = url.trim().trim_end_matches('/');
@@ -331,7 +331,8 @@ mod tests {
     #[test]
     fn spellings_of_one_repository_are_equal() {
         assert!(same_url("https://Git.example/a/b.git", "https://git.example/a/b/"));
-        assert!(!same_url("https://git.example/a/b", "https://git.example/a/B"));
+        assert!(same_url("https://git.example/a/b", "https://git.example/a/B"));
+        assert!(!same_url("/srv/a/b", "/srv/a/B"));
         assert!(is_ssh("git@github.com:a/b") && is_ssh("ssh://git@x/y") && !is_ssh("https://x/y") && !is_ssh("/a:b"));
     }
 }

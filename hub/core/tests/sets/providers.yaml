@@ -62,9 +62,9 @@ name: x
 expect: 'generators[0] (scmProvider): GET https://api.github.com/orgs/gone/repos?per_page=100&page=1: not found (404)'
 ---
 spec:
-  generators: [{pullRequest: {bitbucketServer: {project: p, repo: r, api: 'https://b'}}}]
+  generators: [{scmProvider: {awsCodeCommit: {region: eu-west-1}}}]
 name: x
-expect: 'generators[0] (pullRequest): provider bitbucketServer is not supported yet'
+expect: 'generators[0] (scmProvider): provider awsCodeCommit is not supported yet'
 ---
 # Go templates see lists and maps unflattened.
 spec:

@@ -53,6 +53,8 @@ pub enum Authorization {
     /// A GitHub App, for which the caller sends an RS256 JWT as a bearer token. `iss` is the app ID, and `iat` and
     /// `exp` are at most ten minutes apart.
     App(GithubApp),
+    /// HTTP basic authentication.
+    Basic { username: String, password: String },
 }
 
 /// The HTTP method of a [`Call`].
@@ -86,6 +88,7 @@ impl std::fmt::Debug for Authorization {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Header(name, _) => f.debug_tuple("Header").field(name).finish_non_exhaustive(),
+            Self::Basic { username, .. } => f.debug_tuple("Basic").field(username).finish_non_exhaustive(),
             Self::App(app) => f.debug_tuple("App").field(app).finish(),
         }
     }

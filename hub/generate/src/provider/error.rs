@@ -15,15 +15,15 @@ pub enum ProviderError {
     NoNetwork,
     /// The provider exists in Argo CD, but Windlass does not support it.
     #[error(
-        "provider {provider} is not supported yet (use github, gitlab or gitea); existing Applications are left \
-         unchanged"
+        "provider {provider} is not supported yet (use GitHub, GitLab, Gitea, Bitbucket or Azure DevOps); existing \
+         Applications are left unchanged"
     )]
     Unsupported {
-        /// The provider's field name, such as `bitbucketServer`.
+        /// The provider's field name, such as `awsCodeCommit`.
         provider: &'static str,
     },
     /// The generator specifies no provider.
-    #[error("no provider is configured: set one of github, gitlab and gitea")]
+    #[error("no provider is configured: set the field for GitHub, GitLab, Gitea, Bitbucket or Azure DevOps")]
     NoProvider,
     /// A field of the generator, or a Secret or ConfigMap that it refers to, is invalid.
     #[error("{field}: {message}")]

@@ -1,6 +1,6 @@
 //! Determines which provider queries a webhook event affects.
 
-use super::ProviderQuery;
+use super::{ProviderQuery, hosted::HostedSpec};
 
 impl ProviderQuery {
     /// Returns whether a pull request event for `repository` (`owner/name`) or the GitLab project ID `project` may
@@ -21,7 +21,10 @@ impl ProviderQuery {
                         || project.is_some_and(|id| gitlab.project == id.to_string())
                 }
                 (_, _, Some(gitea)) => named(&gitea.owner, &gitea.repo),
-                (None, None, None) => false,
+                (None, None, None) => HostedSpec::of(self)
+                    .ok()
+                    .flatten()
+                    .is_some_and(|spec| repository.eq_ignore_ascii_case(&spec.full_name())),
             },
         }
     }

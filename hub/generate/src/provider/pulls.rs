@@ -16,7 +16,7 @@ use super::{
 };
 
 /// The maximum number of pull requests that one generator can produce.
-const PULLS_MAX: usize = 100_000;
+pub(super) const PULLS_MAX: usize = 100_000;
 
 /// The state machine that lists a repository's pull requests, page by page.
 #[derive(Debug)]
@@ -85,15 +85,36 @@ struct Author {
     username: String,
 }
 
-/// The fields of a pull request that GitHub, GitLab and Gitea have in common.
-struct Pull {
-    number: u64,
-    title: String,
-    branch: String,
-    target: String,
-    sha: String,
-    labels: Vec<String>,
-    author: String,
+/// The fields of a pull request that all providers have in common.
+#[derive(Debug)]
+pub(super) struct Pull {
+    pub(super) number: u64,
+    pub(super) title: String,
+    pub(super) branch: String,
+    pub(super) target: String,
+    pub(super) sha: String,
+    pub(super) labels: Vec<String>,
+    pub(super) author: String,
+}
+
+impl Pull {
+    /// Returns Argo CD's parameters for this pull request.
+    pub(super) fn parameters(&self) -> Map<String, Value> {
+        let parameters = json!({
+            "number": self.number.to_string(),
+            "title": self.title,
+            "branch": self.branch,
+            "branch_slug": slug(&self.branch),
+            "target_branch": self.target,
+            "target_branch_slug": slug(&self.target),
+            "head_sha": self.sha,
+            "head_short_sha": short(&self.sha, 8),
+            "head_short_sha_7": short(&self.sha, 7),
+            "labels": self.labels,
+            "author": self.author,
+        });
+        if let Value::Object(map) = parameters { map } else { Map::new() }
+    }
 }
 
 impl From<PullBody> for Pull {
@@ -204,22 +225,7 @@ impl Pulls {
         if !self.numbers.insert(pull.number) {
             return Ok(());
         }
-        let parameters = json!({
-            "number": pull.number.to_string(),
-            "title": pull.title,
-            "branch": pull.branch,
-            "branch_slug": slug(&pull.branch),
-            "target_branch": pull.target,
-            "target_branch_slug": slug(&pull.target),
-            "head_sha": pull.sha,
-            "head_short_sha": short(&pull.sha, 8),
-            "head_short_sha_7": short(&pull.sha, 7),
-            "labels": pull.labels,
-            "author": pull.author,
-        });
-        if let Value::Object(map) = parameters {
-            self.parameters.push(map);
-        }
+        self.parameters.push(pull.parameters());
         Ok(())
     }
 }

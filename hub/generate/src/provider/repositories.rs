@@ -17,7 +17,7 @@ use super::{
 use crate::normalize;
 
 /// The maximum total number of branches across all repositories.
-const BRANCHES_MAX: usize = 100_000;
+pub(super) const BRANCHES_MAX: usize = 100_000;
 
 /// The state machine that lists repositories and branches from one SCM provider.
 #[derive(Debug)]
@@ -117,19 +117,43 @@ struct CommitBody {
     sha: String,
 }
 
+/// Returns whether the generator's `cloneProtocol` selects HTTPS instead of SSH.
+pub(super) fn is_over_https(spec: &ScmProviderGenerator) -> Result<bool, ProviderError> {
+    match spec.clone_protocol.as_str() {
+        "" | "ssh" => Ok(false),
+        "https" => Ok(true),
+        other => {
+            Err(ProviderError::field("cloneProtocol", format!("the clone protocol {other:?} is neither ssh nor https")))
+        }
+    }
+}
+
+/// Returns Argo CD's parameters for one branch of a repository.
+pub(super) fn branch_parameters(
+    [organization, repository, url]: [&str; 3],
+    id: &Value,
+    labels: &[String],
+    (branch, sha): (&str, &str),
+) -> Map<String, Value> {
+    let parameters = json!({
+        "organization": organization,
+        "repository": repository,
+        "repository_id": id,
+        "url": url,
+        "branch": branch,
+        "branchNormalized": normalize(branch),
+        "sha": sha,
+        "short_sha": short(sha, 8),
+        "short_sha_7": short(sha, 7),
+        "labels": labels.join(","),
+    });
+    if let Value::Object(map) = parameters { map } else { Map::new() }
+}
+
 impl Repositories {
     pub(super) fn new(spec: &ScmProviderGenerator, access: &Access) -> Result<Self, ProviderError> {
         let filters = ScmFilters::new(&spec.filters)?;
-        let over_https = match spec.clone_protocol.as_str() {
-            "" | "ssh" => false,
-            "https" => true,
-            other => {
-                return Err(ProviderError::field(
-                    "cloneProtocol",
-                    format!("the clone protocol {other:?} is neither ssh nor https"),
-                ));
-            }
-        };
+        let over_https = is_over_https(spec)?;
         let token = access.token.clone();
         let flag = |value: bool| if value { "true" } else { "false" };
         let scope = |all_branches, skip_archived| Scope { all_branches, skip_archived, over_https };
@@ -231,19 +255,8 @@ impl Repositories {
         let kept = self.branches.iter().filter(|branch| branch.kept && seen.insert((branch.repository, &branch.name)));
         let parameters = kept.filter_map(|branch| {
             let found = self.found.get(branch.repository)?;
-            let parameters = json!({
-                "organization": found.organization,
-                "repository": found.name,
-                "repository_id": found.id,
-                "url": found.url,
-                "branch": branch.name,
-                "branchNormalized": normalize(&branch.name),
-                "sha": branch.sha,
-                "short_sha": short(&branch.sha, 8),
-                "short_sha_7": short(&branch.sha, 7),
-                "labels": found.labels.join(","),
-            });
-            if let Value::Object(map) = parameters { Some(map) } else { None }
+            let names = [found.organization.as_str(), found.name.as_str(), found.url.as_str()];
+            Some(branch_parameters(names, &json!(found.id), &found.labels, (&branch.name, &branch.sha)))
         });
         parameters.collect()
     }

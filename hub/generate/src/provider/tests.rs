@@ -416,7 +416,7 @@ fn an_invalid_spec_names_its_field() {
         let error = QueryRun::new(&request, &stored()).unwrap_err().to_string();
         assert!(error.contains(expect), "{error}");
     };
-    check(scm(json!({"bitbucketServer": {"project": "x"}})), "bitbucketServer is not supported yet");
+    check(scm(json!({"bitbucketServer": {"project": "x"}})), "bitbucketServer.api");
     check(scm(json!({"azureDevOps": {}})), "azureDevOps");
     check(scm(json!({"awsCodeCommit": {}})), "awsCodeCommit");
     check(pulls(json!({"azuredevops": {}})), "azuredevops");
