@@ -118,6 +118,7 @@ pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backen
         backend,
         limits,
         addresses: config.addresses.clone(),
+        dex_server: config.dex_server.clone(),
     })
 }
 

@@ -127,6 +127,7 @@ struct File {
     name: Option<String>,
     operator_key_file: Option<PathBuf>,
     webhook_secret_file: Option<PathBuf>,
+    dex_server: Option<String>,
     initial_admin_password_file: Option<PathBuf>,
     tls_certificate_file: Option<PathBuf>,
     tls_key_file: Option<PathBuf>,
@@ -196,6 +197,8 @@ pub struct Config {
     pub operator_key_file: PathBuf,
     /// The file with the shared secret for GitHub, GitLab and Gitea webhooks. `None` disables webhooks.
     pub webhook_secret_file: Option<PathBuf>,
+    /// The URL of the Dex server that the hub serves at `/api/dex`, and uses if `argocd-cm` has no `oidc.config`.
+    pub dex_server: Option<String>,
     /// The file with the password that the `admin` account gets when the hub cluster is created.
     pub initial_admin_password_file: Option<PathBuf>,
     /// The file with the CA certificates and revocation lists for authenticating API clients by certificate.
@@ -323,6 +326,7 @@ impl Config {
             operator_key_file,
             webhook_secret_file: flags.webhook_secret_file.clone().or(file.webhook_secret_file),
             initial_admin_password_file: flags.initial_admin_password_file.clone().or(file.initial_admin_password_file),
+            dex_server: file.dex_server,
             client_ca_file: file.client_ca_file,
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             trust_domain: file.trust_domain,

@@ -70,6 +70,25 @@ ingress:
   tlsSecret: ""
   annotations: {}
 
+# Runs Dex, which the hubs serve at /api/dex and use for single sign-on unless argocd-cm has oidc.config.
+dex:
+  enabled: false
+  # The text of dex.config in Argo CD's argocd-cm.
+  config: ""
+  # The value of `url` in argocd-cm. Default: https://INGRESS_HOST.
+  url: ""
+  additionalUrls: []
+  # The Secret with the keys that the configuration refers to as $KEY.
+  existingSecret: ""
+  image: ghcr.io/dexidp/dex:v2.45.0
+  resources:
+    requests:
+      cpu: 10m
+      memory: 64Mi
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
 # IP families of the Services. By default, the Services for users and agents use all families of the cluster.
 ipFamilies: []
 

@@ -7,6 +7,7 @@
 pub mod accounts;
 mod browser;
 mod credentials;
+mod dex;
 mod imported_tokens;
 mod passwords;
 mod sign_in;
@@ -42,6 +43,7 @@ use crate::server::{context::ApiContext, entry::ApiServer, error::ApiError, serv
 pub(super) use self::{
     browser::{is_cross_site, require_same_site},
     credentials::CredentialRoute,
+    dex::is_dex_path,
     sign_in::{NOT_REVOCABLE, SignInRoute},
 };
 
@@ -51,6 +53,7 @@ pub(super) struct Authenticator {
     settings: Mutex<Option<Arc<Settings>>>,
     failures: Throttle<IpAddr>,
     guesses: PasswordLimits,
+    dex_requests: tokio::sync::Semaphore,
 }
 
 impl Authenticator {
@@ -60,6 +63,7 @@ impl Authenticator {
             settings: Mutex::default(),
             failures: Throttle::new(context.limits.failures_per_minute, Duration::from_secs(60)),
             guesses: PasswordLimits::default(),
+            dex_requests: tokio::sync::Semaphore::new(dex::REQUESTS_MAX),
         }
     }
 
@@ -138,7 +142,8 @@ impl ApiServer {
         if let Some(settings) = known.as_ref().filter(|settings| settings.is_current(state)) {
             return Ok(Arc::clone(settings));
         }
-        let settings = Settings::read(state, &self.context.sealer, &self.context.addresses)?;
+        let settings =
+            Settings::read(state, &self.context.sealer, &self.context.addresses, self.context.dex_server.as_deref())?;
         for problem in &settings.problems {
             tracing::warn!(problem, "invalid sign-in setting");
         }

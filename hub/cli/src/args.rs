@@ -25,7 +25,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, env = "WINDLASS_KUBECONFIG", value_name = "FILE", help_heading = HUB)]
     pub(crate) kubeconfig: Option<PathBuf>,
     /// Kubeconfig context to use [default: the context that `windlass login` wrote, or the current context]
-    #[arg(long, global = true, env = "WINDLASS_CONTEXT", value_name = "NAME", help_heading = HUB)]
+    #[arg(long, global = true, env = "WINDLASS_CONTEXT", value_name = "NAME", alias = "argocd-context", help_heading = HUB)]
     pub(crate) context: Option<String>,
     /// Address of the hub (HOST:PORT or URL); overrides the server of the context
     #[arg(long, global = true, env = "WINDLASS_SERVER", value_name = "SERVER", help_heading = HUB)]

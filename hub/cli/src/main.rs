@@ -34,8 +34,14 @@ fn main() -> ExitCode {
         return code;
     }
     windlass_transport::install_crypto_provider();
-    let given =
-        args::command().get_matches_from(switches::normalize_boolean_flags(args::command(), std::env::args_os()));
+    let words = switches::normalize_boolean_flags(args::command(), std::env::args_os());
+    let given = match args::command().try_get_matches_from(&words) {
+        Ok(given) => given,
+        Err(error) => match argocd::explain(&error, &args::command(), &words) {
+            Some(advice) => return failure::report(&failure::Failure::usage(advice).into()),
+            None => error.exit(),
+        },
+    };
     let mut arguments = args::Arguments::from_arg_matches(&given).unwrap_or_else(|error| error.exit());
     if args::is_namespace_flag_misused(&given) {
         let words = "--namespace is the namespace of the Application: use --resource-namespace to select a resource by \
@@ -45,6 +51,12 @@ fn main() -> ExitCode {
     // Also accept the name that matches `ARGOCD_AUTH_TOKEN`, which argocd users expect.
     if arguments.global.token.is_none() {
         arguments.global.token = std::env::var("WINDLASS_AUTH_TOKEN").ok().filter(|token| !token.is_empty());
+    }
+    if argocd::is_called_as_argocd()
+        && let Ok(text) = std::env::var("ARGOCD_OPTS")
+        && let Err(error) = argocd::apply_default_flags(&mut arguments.global, &text)
+    {
+        return failure::report(&error);
     }
     argocd::apply_argocd_variables(&mut arguments.global, |name| std::env::var(name).ok());
     // A hub creates its own async runtime.

@@ -59,6 +59,8 @@ pub(crate) struct Output {
     err: Box<dyn Write + Send>,
     colour: bool,
     questions: bool,
+    /// Whether the deletions that `argocd` has need no confirmation when there is no terminal.
+    deletes_like_argocd: bool,
     /// Whether stdout is a terminal on which printed lines can be redrawn.
     live: bool,
 }
@@ -71,6 +73,7 @@ impl Output {
             out: Box::new(io::BufWriter::new(io::stdout())),
             err: Box::new(io::stderr()),
             colour: io::stdout().is_terminal() && !no_colour,
+            deletes_like_argocd: crate::argocd::is_called_as_argocd(),
             questions: io::stdin().is_terminal() && io::stderr().is_terminal(),
             live: io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb"),
         }
@@ -79,7 +82,7 @@ impl Output {
     /// Creates an output for tests that writes to the given writers, without colours or prompts.
     #[cfg(test)]
     pub(crate) fn to(out: Box<dyn Write + Send>, err: Box<dyn Write + Send>) -> Self {
-        Self { out, err, colour: false, questions: false, live: false }
+        Self { out, err, colour: false, questions: false, deletes_like_argocd: false, live: false }
     }
 
     pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<()> {
@@ -195,6 +198,12 @@ impl Output {
         let mut answer = String::new();
         io::stdin().lock().read_line(&mut answer).context("cannot read the confirmation from standard input")?;
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    }
+
+    /// Like [`Self::confirm`], for a deletion that `argocd` carries out unasked in a script. Under that name, so does
+    /// this binary.
+    pub(crate) fn confirm_deletion(&mut self, question: &str) -> Result<bool> {
+        if self.deletes_like_argocd && !self.questions { Ok(true) } else { self.confirm(question) }
     }
 
     /// Returns whether the user can be prompted, which requires stdin and stderr to be terminals.

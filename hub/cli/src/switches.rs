@@ -32,7 +32,8 @@ pub(crate) fn normalize_boolean_flags(command: Command, arguments: impl Iterator
 
 fn is_switch(command: &Command, name: &str) -> bool {
     command.get_arguments().any(|argument| {
-        let names = argument.get_long_and_visible_aliases().unwrap_or_default();
+        let mut names = argument.get_all_aliases().unwrap_or_default();
+        names.extend(argument.get_long());
         matches!(argument.get_action(), ArgAction::SetTrue) && names.contains(&name)
     })
 }

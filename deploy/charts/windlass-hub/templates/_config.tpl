@@ -44,6 +44,9 @@ the hub refuses.
 {{- if $values.webhook.existingSecret }}
 {{- $_ := set $config "webhook_secret_file" "/etc/windlass/webhook/secret" }}
 {{- end }}
+{{- if $values.dex.enabled }}
+{{- $_ := set $config "dex_server" (printf "http://%s-dex.%s.svc:5556" $name .Release.Namespace) }}
+{{- end }}
 {{- if $values.api.tls.existingSecret }}
 {{- $_ := set $config "tls_certificate_file" "/etc/windlass/tls/tls.crt" }}
 {{- $_ := set $config "tls_key_file" "/etc/windlass/tls/tls.key" }}

@@ -43,6 +43,14 @@ spec:
     - ports:
         - {protocol: UDP, port: 53}
         - {protocol: TCP, port: 53}
+    {{- if $.Values.dex.enabled }}
+    - ports:
+        - {protocol: TCP, port: 5556}
+      to:
+        - podSelector:
+            matchLabels:
+              {{- include "windlass-hub.dexSelector" $ | nindent 14 }}
+    {{- end }}
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}

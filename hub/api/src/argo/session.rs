@@ -98,7 +98,7 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
         let config = &provider.config;
         let shown = json!({
             "name": config.name, "issuer": config.issuer, "clientID": config.client_id,
-            "cliClientID": config.cli_client_id, "scopes": config.scopes,
+            "cliClientID": config.cli_client_id, "scopes": config.scopes, "idTokenClaims": config.claims,
         });
         json::set(&mut settings, &["oidcConfig"], shown);
     }

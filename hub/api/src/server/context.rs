@@ -22,6 +22,8 @@ pub struct ApiContext {
     pub limits: ApiLimits,
     /// The network addresses that the hub may connect to when it contacts the identity provider.
     pub addresses: Addresses,
+    /// The URL of the Dex server that the hub serves at `/api/dex`.
+    pub dex_server: Option<String>,
 }
 
 impl fmt::Debug for ApiContext {

@@ -357,6 +357,9 @@ async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> R
     let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
     let (credentials, remote) = (argo::credentials(&parts), parts.extensions.get().cloned());
     let (result, account) = match argo::path(&path) {
+        _ if crate::authentication::is_dex_path(&path) => {
+            (Box::pin(api.forward_to_dex(parts, body)).await, String::new())
+        }
         Some(segments) => {
             let (response, account) = api.argo(segments, parts, body).await;
             (Ok(response), account)

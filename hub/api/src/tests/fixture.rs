@@ -92,6 +92,7 @@ impl Hub {
         let operator_key_file = directory.path().join("operator.key");
         windlass_hub_state::trust::write_private(&operator_key_file, "09".repeat(32).as_bytes()).unwrap();
         let context = ApiContext {
+            dex_server: None,
             replica: replica.clone(),
             sealer,
             operator_key_file: operator_key_file.clone(),

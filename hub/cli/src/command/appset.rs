@@ -332,7 +332,7 @@ async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result
     for name in &options.names {
         let (namespace, name) = client.qualified(name);
         let shown = format!("{namespace}/{name}");
-        if !options.yes && !output.confirm(&format!("Are you sure you want to delete {shown} {what}?"))? {
+        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete {shown} {what}?"))? {
             output.print_message(format!("cancelled: {shown} was not deleted"));
             continue;
         }

@@ -173,7 +173,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
     for name in &options.names {
         let question = format!("Are you sure you want to remove cluster {name} and revoke its agent's access?");
-        if !options.yes && !output.confirm(&question)? {
+        if !options.yes && !output.confirm_deletion(&question)? {
             output.print_message(format!("cancelled: cluster {name} was not removed"));
             continue;
         }

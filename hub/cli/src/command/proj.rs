@@ -176,7 +176,7 @@ async fn get(client: &Client, options: GetOptions, output: &mut Output) -> Resul
 async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
     for name in &options.names {
         let (namespace, name) = client.qualified(name);
-        if !options.yes && !output.confirm(&format!("Are you sure you want to delete project '{name}'?"))? {
+        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete project '{name}'?"))? {
             output.print_message(format!("cancelled: project {name} was not deleted"));
             continue;
         }

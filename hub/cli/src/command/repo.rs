@@ -211,7 +211,7 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
     let entries = repository::entries(client, TYPE).await?;
     for url in &options.urls {
         let entry = find(&entries, url, options.project.as_deref())?;
-        if !options.yes && !output.confirm(&format!("Are you sure you want to remove repository '{url}'?"))? {
+        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to remove repository '{url}'?"))? {
             output.print_message(format!("cancelled: repository {url} was not removed"));
             continue;
         }

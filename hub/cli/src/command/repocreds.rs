@@ -110,7 +110,9 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
                 Failure::new(format!("there are no credentials for {url}: see `windlass repocreds list`")).into()
             );
         };
-        if !options.yes && !output.confirm(&format!("Are you sure you want to remove the credentials for '{url}'?"))? {
+        if !options.yes
+            && !output.confirm_deletion(&format!("Are you sure you want to remove the credentials for '{url}'?"))?
+        {
             output.print_message(format!("cancelled: the credentials for {url} were not removed"));
             continue;
         }

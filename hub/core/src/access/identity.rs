@@ -10,6 +10,8 @@ pub struct Identity {
     /// The name that RBAC policies use: an account, `proj:PROJECT:ROLE`, a certificate's common name, or an SSO `sub`
     /// claim.
     pub subject: String,
+    /// A second name that RBAC policies can use: the `federated_claims.user_id` claim of Dex.
+    pub alias: Option<String>,
     /// The display name, such as an email address.
     pub name: String,
     pub groups: Vec<String>,
@@ -29,7 +31,13 @@ impl Identity {
     /// Returns the identity of a local account.
     #[must_use]
     pub fn account(name: &str) -> Self {
-        Self { origin: Origin::Account, subject: name.to_owned(), name: name.to_owned(), groups: Vec::new() }
+        Self {
+            origin: Origin::Account,
+            subject: name.to_owned(),
+            alias: None,
+            name: name.to_owned(),
+            groups: Vec::new(),
+        }
     }
 
     /// Returns the name for audit records. External identities get a prefix, so that they cannot pass for a local

@@ -243,22 +243,22 @@ impl IdentityGrants {
         // SSO providers and CAs choose names freely, so a name that looks like a role must not grant that role.
         let is_role = |name: &str| name.starts_with("role:") || name.starts_with("proj:");
         let is_ours = matches!(who.origin, Origin::Account | Origin::ProjectRole);
-        let subject = Some(who.subject.as_str()).filter(|subject| is_ours || !is_role(subject));
+        let subjects = || {
+            std::iter::once(who.subject.as_str())
+                .chain(who.alias.as_deref())
+                .filter(|subject| is_ours || !is_role(subject))
+        };
         let groups = || who.groups.iter().map(String::as_str).filter(|group| !is_role(group));
         let default_role = policy.default_role.as_str();
         let grants = |lines: &[&PolicyLines], more: Option<&str>| -> Vec<Grant> {
             // Argo CD considers only groups that appear in a `g` line.
             let groups = groups().filter(|group| lines.iter().any(|lines| lines.roles.contains_key(*group)));
-            let grants = subject.into_iter().chain(groups).map(|name| Grant::of(name, lines));
+            let grants = subjects().chain(groups).map(|name| Grant::of(name, lines));
             grants.chain(more.map(|name| Grant::of(name, lines))).filter(|grant| !grant.0.is_empty()).collect()
         };
         let common = [&policy.common];
-        let names: BTreeSet<&str> = subject
-            .into_iter()
-            .chain(groups())
-            .chain([default_role])
-            .flat_map(|name| with_roles(name, &common))
-            .collect();
+        let names: BTreeSet<&str> =
+            subjects().chain(groups()).chain([default_role]).flat_map(|name| with_roles(name, &common)).collect();
         let concerned = policy.projects.iter().filter(|(_, project)| {
             project.lines.rules.keys().chain(project.lines.roles.keys()).any(|name| names.contains(name.as_str()))
         });

@@ -49,7 +49,6 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("application.resourceTrackingMethod", &["annotation", "label", "annotation+label"]),
     ("application.sync.impersonation.enabled", BOOLEANS),
     ("application.sync.requireOverridePrivilegeForRevisionSync", BOOLEANS),
-    ("dex.config", &[]),
     (GLOBAL_PROJECTS, &[]),
     ("kustomize.buildOptions", &[]),
     (OIDC_KEY, &[]),
@@ -73,7 +72,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
 /// The implemented prefixes of the keys that end in `.GROUP_KIND`.
 const CUSTOMIZATIONS: [&str; 3] =
     ["resource.customizations.health", "resource.customizations.actions", "resource.customizations.ignoreDifferences"];
-const OIDC_FIELDS: [&str; 16] = [
+const OIDC_FIELDS: [&str; 15] = [
     "allowedAudiences",
     "azure",
     "cliClientID",
@@ -88,16 +87,16 @@ const OIDC_FIELDS: [&str; 16] = [
     "requestedIDTokenClaims",
     "requestedScopes",
     "rootCA",
-    "userInfoCacheExpiration",
     "userInfoPath",
 ];
 /// Prefixes of keys that tune work which Windlass does not do.
 const UNNECESSARY: [&str; 2] =
     ["resource.customizations.ignoreResourceUpdates.", "resource.ignoreResourceUpdatesEnabled"];
 /// Prefixes of unsupported keys, and what to do instead. This list only adds advice to a warning.
-const ADVICE: [(&str, &str); 4] = [
+const ADVICE: [(&str, &str); 5] = [
     ("accounts.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
     ("admin.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
+    ("dex.config", "pass it to the hub's Helm chart as the value dex.config, or use oidc.config"),
     ("repositor", "register each repository as a Secret, for example with `windlass repo add`"),
     ("timeout.reconciliation", "set git.poll_seconds in the hub's configuration file"),
 ];

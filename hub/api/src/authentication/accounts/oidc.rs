@@ -5,23 +5,19 @@
 //! provider's refresh tokens. Times are Unix seconds.
 
 mod config;
+mod exchange;
+mod groups;
 mod http;
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use openidconnect::{
-    AuthType, AuthorizationCode, ClaimsVerificationError, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet,
-    EndpointNotSet, EndpointSet, IssuerUrl, Nonce, OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier,
-    ProviderMetadataWithLogout, RedirectUrl, RefreshToken, RequestTokenError, Scope, StandardErrorResponse,
-    TokenResponse as _,
-    core::{
-        CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreErrorResponseType, CoreIdToken,
-        CoreIdTokenVerifier, CoreJwsSigningAlgorithm as Algorithm,
-    },
+    ClientId, CsrfToken, HttpRequest, HttpResponse, IssuerUrl, JsonWebKey as _, Nonce, PkceCodeChallenge,
+    ProviderMetadataWithLogout, RedirectUrl, RefreshToken, Scope,
+    core::{CoreAuthenticationFlow, CoreClient, CoreJwsSigningAlgorithm as Algorithm},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -29,9 +25,10 @@ use windlass_hub_core::access::{Identity, Origin};
 use windlass_protocol::{json, percent};
 use windlass_source::Addresses;
 
-use self::http::{Http, HttpError, unavailable};
+use self::http::{Http, unavailable};
+use super::jwt::Jwt;
 
-pub(crate) use self::config::OidcConfig;
+pub(crate) use self::config::{DEX_PATH, OidcConfig};
 
 /// How long the provider's metadata and signing keys are cached. A withdrawn key is still accepted for this long.
 const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(600);
@@ -69,6 +66,8 @@ pub(crate) struct Provider {
     /// The time and error of the last failed discovery. The lock is held during discovery, so that concurrent requests
     /// share one attempt.
     asking: tokio::sync::Mutex<Option<(Instant, OidcError)>>,
+    /// The HTTP client for the requests that are forwarded to Dex.
+    dex_client: OnceLock<Result<Http, OidcError>>,
 }
 
 struct ProviderDiscovery {
@@ -132,7 +131,14 @@ impl Grant {
 
 impl Provider {
     pub(super) fn new(config: OidcConfig, group_claims: Vec<String>, addresses: Addresses) -> Self {
-        Self { config, group_claims, addresses, known: Mutex::default(), asking: tokio::sync::Mutex::default() }
+        Self {
+            config,
+            group_claims,
+            addresses,
+            known: Mutex::default(),
+            asking: tokio::sync::Mutex::default(),
+            dex_client: OnceLock::new(),
+        }
     }
 
     /// Returns the user identity in a grant, or `None` if the grant is from another issuer or has no subject.
@@ -146,10 +152,13 @@ impl Provider {
         let believed = |claim: &str| claims.get(claim).filter(|_| claim != "email" || !is_unverified);
         let email = believed("email").and_then(Value::as_str).filter(|email| email.contains('@'));
         let groups = self.group_claims.iter().filter_map(|claim| believed(claim)).flat_map(texts);
+        // Dex encodes the connector and the user in `sub`, and Argo CD's policies name the plain user ID.
+        let alias = Some(json::text(claims, &["federated_claims", "user_id"])).filter(|id| !id.is_empty());
         Some(Identity {
             origin: Origin::Provider,
             subject: subject.to_owned(),
-            name: email.unwrap_or(subject).to_owned(),
+            alias: alias.map(str::to_owned),
+            name: email.or(alias).unwrap_or(subject).to_owned(),
             groups: groups.map(str::to_owned).collect(),
         })
     }
@@ -161,10 +170,12 @@ impl Provider {
             |_| OidcError::Settings("argocd-cm: url must be the hub's address, starting with https://".to_owned());
         let redirect = RedirectUrl::new(redirect).map_err(wrong)?;
         let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
-        let client = self.client(&discovered, frontend).set_redirect_uri(redirect.clone());
+        let client_id = ClientId::new(self.config.client_of(frontend).to_owned());
+        let client = CoreClient::from_provider_metadata(discovered.metadata.clone(), client_id, None)
+            .set_redirect_uri(redirect.clone());
         let mut scopes: Vec<&str> = self.config.scopes.iter().map(String::as_str).collect();
         let mut offered = discovered.metadata.scopes_supported().into_iter().flatten();
-        if !scopes.contains(&OFFLINE) && offered.any(|scope| scope.as_str() == OFFLINE) {
+        if self.config.adds_offline_access && offered.any(|scope| scope.as_str() == OFFLINE) {
             scopes.push(OFFLINE);
         }
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
@@ -175,6 +186,9 @@ impl Provider {
             .set_pkce_challenge(challenge);
         if let Some(claims) = &self.config.claims {
             request = request.add_extra_param("claims", json!({"id_token": claims}).to_string());
+        }
+        if let Some(hint) = &self.config.domain_hint {
+            request = request.add_extra_param("domain_hint", hint.as_str());
         }
         let (url, state, nonce) = request.url();
         if !http::is_protected(&url) {
@@ -187,38 +201,55 @@ impl Provider {
     /// Exchanges an authorization code for tokens and verifies the ID token.
     pub(crate) async fn finish(&self, flow: Flow, code: &str, now: u64) -> Result<Grant, OidcError> {
         let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
-        let client = self.client(&discovered, flow.frontend).set_redirect_uri(flow.redirect);
-        let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
-        let request = request.map_err(|error| unavailable(&error))?;
-        let request = request.set_pkce_verifier(PkceCodeVerifier::new(flow.verifier));
-        let answer = request.request_async(&discovered.http).await.map_err(of_token_request)?;
-        let id_token =
-            answer.id_token().ok_or_else(|| refused("the identity provider returned no ID token"))?.to_string();
-        let claims = self.verify(&id_token, &[client.client_id().to_string()], now).await?;
+        let parameters = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", flow.redirect.as_str()),
+            ("code_verifier", flow.verifier.as_str()),
+        ];
+        let tokens = exchange::request_tokens(&self.config, &discovered, flow.frontend, &parameters).await?;
+        let id_token = tokens.id.ok_or_else(|| refused("the identity provider returned no ID token"))?;
+        let mut claims = self.verify(&id_token, &[self.config.client_of(flow.frontend).to_owned()], now).await?;
         if json::text(&claims, &["nonce"]) != flow.nonce {
             return Err(refused("the nonce of the ID token does not match this sign-in attempt"));
         }
-        let refresh_token = answer.refresh_token().cloned();
+        groups::complete(&self.config, &discovered, tokens.access.as_deref(), &mut claims).await?;
+        let refresh_token = tokens.refresh.map(RefreshToken::new);
         Ok(Grant { id_token: Some(id_token), refresh_token, ..Grant::new(claims, flow.frontend, now) })
     }
 
     pub(super) async fn refresh(&self, old: &Grant, now: u64) -> Result<Grant, OidcError> {
         let token = old.refresh_token.as_ref().ok_or_else(|| refused("there is no refresh token for this session"))?;
         let discovered = self.cached_discovery(DISCOVERY_AGE_MAX).await?;
-        let client = self.client(&discovered, old.frontend);
-        let request = client.exchange_refresh_token(token).map_err(|error| unavailable(&error))?;
-        let answer = request.request_async(&discovered.http).await.map_err(of_token_request)?;
-        let new = match answer.id_token().map(ToString::to_string) {
+        let parameters = [("grant_type", "refresh_token"), ("refresh_token", token.secret().as_str())];
+        let tokens = exchange::request_tokens(&self.config, &discovered, old.frontend, &parameters).await?;
+        let mut new = match &tokens.id {
             Some(token) => {
-                Grant::new(self.verify(&token, &[client.client_id().to_string()], now).await?, old.frontend, now)
+                let audiences = [self.config.client_of(old.frontend).to_owned()];
+                Grant::new(self.verify(token, &audiences, now).await?, old.frontend, now)
             }
             None => Grant { confirmed_at: now, refresh_at: now + REFRESH_SECONDS, ..old.clone() },
         };
         if new.claims.get("sub") != old.claims.get("sub") {
             return Err(refused("the refreshed ID token belongs to a different user"));
         }
-        let refresh_token = Some(answer.refresh_token().unwrap_or(token).clone());
+        match groups::complete(&self.config, &discovered, tokens.access.as_deref(), &mut new.claims).await {
+            Ok(()) => {}
+            Err(error @ OidcError::Refused(_)) => return Err(error),
+            // The provider may have used up the old refresh token, so keep the new one without confirming the user.
+            Err(error) => {
+                tracing::warn!(%error, "failed to refresh the groups of a session");
+                new = old.clone();
+            }
+        }
+        let refresh_token = Some(tokens.refresh.map_or_else(|| token.clone(), RefreshToken::new));
         Ok(Grant { id_token: old.id_token.clone(), refresh_token, ..new })
+    }
+
+    /// Sends a client's request to the Dex server.
+    pub(crate) async fn send_to_dex(&self, request: HttpRequest) -> Result<HttpResponse, OidcError> {
+        let client = self.dex_client.get_or_init(|| Http::new(&self.config, self.addresses.clone()));
+        client.as_ref().map_err(Clone::clone)?.send(request).await.map_err(|error| unavailable(&error))
     }
 
     /// Verifies an ID token that a client obtained directly from the provider and uses as a bearer token.
@@ -252,25 +283,26 @@ impl Provider {
     /// Verifies that an ID token is signed by the provider, currently valid and issued for one of `audiences`. Returns
     /// its claims.
     async fn verify(&self, text: &str, audiences: &[String], now: u64) -> Result<Value, OidcError> {
-        let payload = text.split('.').nth(1).and_then(|payload| URL_SAFE_NO_PAD.decode(payload).ok());
-        let claims: Option<Value> = payload.and_then(|payload| serde_json::from_slice(&payload).ok());
-        let (claims, token) = claims
-            .zip(text.parse::<CoreIdToken>().ok())
-            .ok_or_else(|| refused("the token is not a well-formed ID token"))?;
+        let token = Jwt::parse(text).ok_or_else(|| refused("the token is not a well-formed ID token"))?;
+        let claims = &token.claims;
         if !claims.get("aud").into_iter().flat_map(texts).any(|one| audiences.iter().any(|ours| ours == one)) {
             return Err(refused("the audience (aud) of the ID token is not an allowed audience"));
         }
-        if time(&claims, "nbf") > now + SKEW_SECONDS {
+        if json::text(claims, &["iss"]) != self.config.issuer {
+            return Err(refused("the issuer (iss) of the ID token is not the configured issuer"));
+        }
+        if time(claims, "nbf") > now + SKEW_SECONDS || time(claims, "exp") <= now {
             return Err(refused(
-                "the ID token is not valid yet: check the clocks of the hub and the identity provider",
+                "the ID token has expired or is not valid yet: check the clocks of the hub and the identity provider",
             ));
         }
-        let mut checked = self.cached_discovery(DISCOVERY_AGE_MAX).await?.check(&token);
-        if matches!(checked, Err(ClaimsVerificationError::SignatureVerification(_))) {
-            // The provider may have rotated its signing key.
-            checked = self.cached_discovery(DISCOVERY_PAUSE).await?.check(&token);
+        // The second attempt is for a provider that has rotated its signing key.
+        for age_max in [DISCOVERY_AGE_MAX, DISCOVERY_PAUSE] {
+            if self.cached_discovery(age_max).await?.has_signed(&token) {
+                return Ok(token.claims);
+            }
         }
-        checked.map(|()| claims).map_err(|error| OidcError::Refused(error.to_string()))
+        Err(refused("the token is not an ID token that is signed with a key of the identity provider"))
     }
 
     /// Returns the provider's endpoints and keys, and fetches them again if they are older than `age_max`. If the
@@ -299,62 +331,32 @@ impl Provider {
     }
 
     async fn discover(&self) -> Result<ProviderDiscovery, OidcError> {
-        let http = Http::new(self.config.root_ca.as_deref(), self.addresses.clone())?;
+        let http = Http::new(&self.config, self.addresses.clone())?;
         let issuer = IssuerUrl::new(self.config.issuer.clone()).map_err(|error| unavailable(&error))?;
         let metadata = ProviderMetadataWithLogout::discover_async(issuer, &http).await;
         Ok(ProviderDiscovery { at: Instant::now(), metadata: metadata.map_err(|error| unavailable(&error))?, http })
     }
-
-    fn client(
-        &self,
-        ProviderDiscovery { metadata, .. }: &ProviderDiscovery,
-        frontend: Frontend,
-    ) -> CoreClient<EndpointSet, EndpointNotSet, EndpointNotSet, EndpointNotSet, EndpointMaybeSet, EndpointMaybeSet>
-    {
-        let (id, secret) = match (&self.config.cli_client_id, frontend) {
-            (Some(id), Frontend::CommandLine) if *id != self.config.client_id => (id, None),
-            _ => (&self.config.client_id, self.config.client_secret.clone().map(ClientSecret::new)),
-        };
-        let methods = metadata.token_endpoint_auth_methods_supported();
-        let is_basic = methods.is_none_or(|methods| methods.contains(&CoreClientAuthMethod::ClientSecretBasic));
-        CoreClient::from_provider_metadata(metadata.clone(), ClientId::new(id.clone()), secret)
-            .set_auth_type(if is_basic { AuthType::BasicAuth } else { AuthType::RequestBody })
-    }
 }
 
 impl ProviderDiscovery {
-    /// Verifies an ID token's signature, issuer and expiry. The caller must check the audience and the nonce, which
-    /// depend on how the token was obtained.
-    fn check(&self, token: &CoreIdToken) -> Result<(), ClaimsVerificationError> {
-        let (issuer, keys) = (self.metadata.issuer().clone(), self.metadata.jwks().clone());
-        let verifier = CoreIdTokenVerifier::new_public_client(ClientId::new(String::new()), issuer, keys)
-            .require_audience_match(false)
-            .set_allowed_algs(ALGORITHMS);
-        token.claims(&verifier, |_: Option<&Nonce>| Ok(())).map(drop)
+    /// Returns whether a token is signed with one of the provider's keys. Claims are not parsed into types, because
+    /// providers deviate from the standard in claims that the hub does not use.
+    fn has_signed(&self, token: &Jwt<'_>) -> bool {
+        let algorithm = token.header.get("alg").and_then(|name| Algorithm::deserialize(name).ok());
+        let Some(algorithm) = algorithm.filter(|algorithm| ALGORITHMS.contains(algorithm)) else { return false };
+        // Access tokens and logout tokens have the same signer, and are marked by their type.
+        let kind = json::text(&token.header, &["typ"]).to_ascii_lowercase();
+        let is_plain = ["", "jwt", "jose"].contains(&kind.trim_start_matches("application/"));
+        let is_named = |id: Option<&str>| token.key_id().is_empty() || id == Some(token.key_id());
+        let mut keys = self.metadata.jwks().keys().iter().filter(|key| is_named(key.key_id().map(|id| id.as_str())));
+        is_plain
+            && token.header.get("crit").is_none()
+            && keys.any(|key| key.verify_signature(&algorithm, token.signed.as_bytes(), &token.signature).is_ok())
     }
 }
 
 fn refused(why: &str) -> OidcError {
     OidcError::Refused(why.to_owned())
-}
-
-/// Converts the error of a token request. Only the OAuth error code is kept, because descriptions and unparsed
-/// responses may contain tokens.
-fn of_token_request(error: RequestTokenError<HttpError, StandardErrorResponse<CoreErrorResponseType>>) -> OidcError {
-    match error {
-        RequestTokenError::ServerResponse(answer) => match answer.error().as_ref() {
-            code @ ("invalid_grant" | "access_denied") => {
-                OidcError::Refused(format!("the identity provider returned {code}"))
-            }
-            code => OidcError::Unavailable(format!(
-                "the provider's token endpoint returned {code}; check clientID and clientSecret in oidc.config"
-            )),
-        },
-        RequestTokenError::Request(error) => unavailable(&error),
-        RequestTokenError::Parse(..) | RequestTokenError::Other(_) => {
-            OidcError::Unavailable("failed to parse the response of the provider's token_endpoint".to_owned())
-        }
-    }
 }
 
 /// Returns the strings of a claim that is either one string or a list of strings.

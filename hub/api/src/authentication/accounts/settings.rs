@@ -52,7 +52,12 @@ pub(crate) struct Account {
 }
 
 impl Settings {
-    pub(crate) fn read(state: &State, sealer: &Sealer, addresses: &Addresses) -> Result<Self, SealError> {
+    pub(crate) fn read(
+        state: &State,
+        sealer: &Sealer,
+        addresses: &Addresses,
+        dex_server: Option<&str>,
+    ) -> Result<Self, SealError> {
         let mut reader = SettingsReader { state, sealer, read: Vec::new(), problems: Vec::new() };
         let config = reader.config_map("argocd-cm");
         let accounts = reader.accounts(&config)?;
@@ -71,7 +76,7 @@ impl Settings {
         };
         let more = config.get("additionalUrls").and_then(|text| list(text)).unwrap_or_default();
         let urls = config.get("url").into_iter().chain(&more).map(|url| url.trim().trim_end_matches('/').to_owned());
-        let provider = reader.provider(&config, addresses);
+        let provider = reader.provider(&config, addresses, dex_server);
         if let Err(error @ OidcError::Settings(_)) = &provider {
             reader.problems.push(error.to_string());
         }
@@ -198,12 +203,16 @@ impl<'a> SettingsReader<'a> {
         &mut self,
         config: &BTreeMap<String, String>,
         addresses: &Addresses,
+        dex_server: Option<&str>,
     ) -> Result<Arc<Provider>, OidcError> {
-        let text = config.get("oidc.config").filter(|text| !text.trim().is_empty()).ok_or(OidcError::NotSetUp)?;
-        let config = OidcConfig::parse(text, |reference| {
-            let (secret, key) = reference.split_once(':').unwrap_or((SETTINGS_SECRET, reference));
-            self.secret(secret).remove(key)
-        })?;
+        let config = match (config.get("oidc.config").filter(|text| !text.trim().is_empty()), dex_server) {
+            (Some(text), _) => OidcConfig::parse(text, |reference| {
+                let (secret, key) = reference.split_once(':').unwrap_or((SETTINGS_SECRET, reference));
+                self.secret(secret).remove(key)
+            })?,
+            (None, Some(server)) => OidcConfig::of_dex(server, config.get("url").map(String::as_str))?,
+            (None, None) => return Err(OidcError::NotSetUp),
+        };
         let wrong = || OidcError::Settings("argocd-rbac-cm: scopes must be a list, such as [groups, email]".to_owned());
         let group_claims = match self.config_map("argocd-rbac-cm").get("scopes").filter(|text| !text.trim().is_empty())
         {

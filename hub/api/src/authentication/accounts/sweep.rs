@@ -55,7 +55,7 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
     let mut ended = Vec::new();
     let revisions = holders(&state);
     if revisions != swept.holders {
-        let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
+        let settings = Settings::read(&state, &vault.sealer, &Addresses::default(), None)?;
         for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             if key.name.name.starts_with(SECRET_PREFIX)
                 && let Some(Tokens { holder, .. }) = vault.get(&state, &key.name.name)
@@ -71,7 +71,7 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
     ];
     let passwords = passwords.map(|key| state.object(&key).map(|record| record.revision));
     if passwords != swept.passwords {
-        let settings = Settings::read(&state, &vault.sealer, &Addresses::default())?;
+        let settings = Settings::read(&state, &vault.sealer, &Addresses::default(), None)?;
         let has_lost_password = |session: Session| {
             matches!(session.basis, SessionCredential::Password { .. })
                 && session.identity(vault, &state, &settings).is_none()

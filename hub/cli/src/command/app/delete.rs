@@ -83,7 +83,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
     let mut deleted: Vec<Key> = Vec::new();
     for app in &apps {
         let name = view::qualified(app);
-        if !options.yes && !output.confirm(&format!("Are you sure you want to delete {name} {what}?"))? {
+        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to delete {name} {what}?"))? {
             output.print_message(format!("{name} was not deleted"));
             continue;
         }

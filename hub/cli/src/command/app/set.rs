@@ -225,7 +225,7 @@ pub(super) async fn remove_source(client: &Client, options: RemoveSource, output
     };
     let key = client.qualified(&options.name);
     let question = format!("Are you sure you want to delete the source of {}/{}?", key.0, key.1);
-    if !options.yes && !output.confirm(&question)? {
+    if !options.yes && !output.confirm_deletion(&question)? {
         output.print_message("The command to delete the source was cancelled");
         return Ok(());
     }

@@ -244,7 +244,8 @@ fn of_settings(installation: &Installation, settings: &Value) -> Vec<Finding> {
     }
     if !json::text(settings, &["data", "dex.config"]).trim().is_empty() {
         findings.push(action(
-            "users sign in through Dex: install the hub with `--set dex.enabled=true` (how-to/sign-in.md#use-dex)",
+            "users sign in through Dex: install the hub with `--set dex.enabled=true --set-file dex.config=FILE` \
+             (how-to/sign-in.md#use-dex)",
         ));
     }
     let omitted = NEVER_EXPORTED.into_iter().filter(|(kind, name)| installation.find(*kind, name).is_none());

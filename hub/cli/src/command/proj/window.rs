@@ -259,7 +259,9 @@ async fn add(client: &Client, options: Add) -> Result<()> {
 
 async fn delete(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
     let WindowId { project: name, id } = &options.window;
-    if !options.yes && !output.confirm(&format!("Are you sure you want to delete sync window {id} of {name}?"))? {
+    if !options.yes
+        && !output.confirm_deletion(&format!("Are you sure you want to delete sync window {id} of {name}?"))?
+    {
         output.print_message("cancelled: the sync window was not deleted");
         return Ok(());
     }

@@ -1,12 +1,16 @@
 //! Parses `oidc.config` in `argocd-cm`. Error messages contain field names but never values.
 
+use reqwest::Url;
 use serde_json::Value;
-use windlass_protocol::yaml;
+use windlass_protocol::{json, yaml};
 
-use super::OidcError;
+use super::{Frontend, OidcError};
 
 /// The scopes that are requested by default, as in Argo CD.
 const SCOPES: [&str; 4] = ["openid", "profile", "email", "groups"];
+/// The path at which the hub serves Dex, as in Argo CD.
+pub(crate) const DEX_PATH: &str = "/api/dex";
+const GRAPH_URL: &str = "https://graph.microsoft.com/v1.0";
 
 pub(crate) struct OidcConfig {
     pub(crate) name: String,
@@ -16,11 +20,22 @@ pub(crate) struct OidcConfig {
     pub(crate) cli_client_id: Option<String>,
     pub(crate) scopes: Vec<String>,
     /// The value of `requestedIDTokenClaims`.
-    pub(super) claims: Option<Value>,
+    pub(crate) claims: Option<Value>,
     /// The audiences that are accepted in ID tokens used as bearer tokens.
     pub(super) audiences: Vec<String>,
     pub(super) root_ca: Option<String>,
     pub(super) logout_url: Option<String>,
+    pub(super) domain_hint: Option<String>,
+    /// Whether the scope `offline_access` is added to `scopes` if the provider lists it.
+    pub(super) adds_offline_access: bool,
+    pub(super) uses_workload_identity: bool,
+    pub(super) uses_user_info: bool,
+    /// The issuer followed by `userInfoPath`.
+    pub(super) user_info_url: Option<String>,
+    /// The URL of Microsoft Graph, if it is queried for the groups that do not fit into an ID token.
+    pub(super) graph_url: Option<String>,
+    /// The address of the chart's Dex server, if that is the provider.
+    pub(crate) dex_server: Option<Url>,
 }
 
 impl OidcConfig {
@@ -29,25 +44,31 @@ impl OidcConfig {
         let unreadable = || OidcError::Settings("argocd-cm: oidc.config must be a YAML map".to_owned());
         let map = yaml::value(text).ok().filter(Value::is_object).ok_or_else(unreadable)?;
         let mut fields = Fields { map: &map, secret };
-        // Reject this option instead of ignoring it: without those groups, a policy that denies one of them would not
-        // apply.
-        if map.get("enableUserInfoGroups") == Some(&Value::Bool(true)) {
-            return Err(wrong(
-                "enableUserInfoGroups",
-                "is not supported: configure the identity provider to include groups in its ID tokens",
-            ));
-        }
         let issuer = fields.text("issuer")?.ok_or_else(|| wrong("issuer", "is required"))?;
-        if !reqwest::Url::parse(&issuer).is_ok_and(|url| super::http::is_protected(&url)) {
+        if !Url::parse(&issuer).is_ok_and(|url| super::http::is_protected(&url)) {
             return Err(wrong("issuer", "must be an https:// URL"));
         }
         let client_id = fields.text("clientID")?.ok_or_else(|| wrong("clientID", "is required"))?;
         let cli_client_id = fields.text("cliClientID")?;
         let clients = || std::iter::once(&client_id).chain(&cli_client_id).cloned().collect();
+        let scopes = fields.list("requestedScopes")?;
+        let graph_url = fields.text("azure.graphApiEndpoint")?.unwrap_or_else(|| GRAPH_URL.to_owned());
+        let user_info_path = fields.text("userInfoPath")?;
         Ok(Self {
+            // Keycloak refuses the scope to users without a special role, and issues refresh tokens without it.
+            adds_offline_access: scopes.is_none() && !issuer.contains("/realms/"),
+            domain_hint: fields.text("domainHint")?,
+            uses_workload_identity: fields.flag("azure.useWorkloadIdentity")?,
+            uses_user_info: fields.flag("enableUserInfoGroups")?,
+            user_info_url: user_info_path
+                .map(|path| format!("{}/{}", issuer.trim_end_matches('/'), path.trim_start_matches('/'))),
+            graph_url: fields
+                .flag("azure.enableUserGroupOverageClaim")?
+                .then(|| graph_url.trim_end_matches('/').to_owned()),
+            dex_server: None,
             name: fields.text("name")?.unwrap_or_else(|| "SSO".to_owned()),
             client_secret: fields.text("clientSecret")?,
-            scopes: fields.list("requestedScopes")?.unwrap_or_else(|| SCOPES.map(str::to_owned).into()),
+            scopes: scopes.unwrap_or_else(|| SCOPES.map(str::to_owned).into()),
             claims: map.get("requestedIDTokenClaims").filter(|claims| claims.is_object()).cloned(),
             audiences: fields.list("allowedAudiences")?.unwrap_or_else(clients),
             root_ca: fields.text("rootCA")?,
@@ -57,6 +78,30 @@ impl OidcConfig {
             cli_client_id,
         })
     }
+
+    /// Returns the settings for the chart's Dex server at `server`. `url` is the hub's external URL. Both clients are
+    /// public, so the hubs and Dex share no secret.
+    pub(crate) fn of_dex(server: &str, url: Option<&str>) -> Result<Self, OidcError> {
+        let failed = |message: &str| OidcError::Settings(message.to_owned());
+        let server = Url::parse(server).ok().filter(|server| ["http", "https"].contains(&server.scheme()));
+        let server = server.ok_or_else(|| failed("dex_server in the hub's configuration must be an http(s):// URL"))?;
+        let url = url.map(|url| url.trim().trim_end_matches('/')).filter(|url| url.starts_with("https://"));
+        let url = url.ok_or_else(|| failed("argocd-cm: Dex needs url: set it to the hub's https:// address"))?;
+        let text = serde_json::json!({
+            "name": "Dex", "issuer": format!("{url}{DEX_PATH}"), "clientID": "argo-cd", "cliClientID": "argo-cd-cli",
+            "requestedScopes": ["openid", "profile", "email", "groups", "federated:id"],
+        });
+        Ok(Self { adds_offline_access: true, dex_server: Some(server), ..Self::parse(&text.to_string(), |_| None)? })
+    }
+
+    /// Returns the client ID with which `frontend` signs in.
+    pub(super) fn client_of(&self, frontend: Frontend) -> &str {
+        self.cli_client_id.as_ref().filter(|_| frontend == Frontend::CommandLine).unwrap_or(&self.client_id)
+    }
+
+    pub(super) fn is_entra_id(&self) -> bool {
+        ["https://login.microsoftonline.", "https://sts.windows.net/"].iter().any(|it| self.issuer.starts_with(it))
+    }
 }
 
 struct Fields<'a, F> {
@@ -65,8 +110,13 @@ struct Fields<'a, F> {
 }
 
 impl<F: FnMut(&str) -> Option<String>> Fields<'_, F> {
+    fn flag(&self, field: &str) -> Result<bool, OidcError> {
+        let value = given(self.map, field);
+        value.map_or(Some(false), Value::as_bool).ok_or_else(|| wrong(field, "must be true or false"))
+    }
+
     fn text(&mut self, field: &str) -> Result<Option<String>, OidcError> {
-        let value = self.map.get(field).filter(|value| !value.is_null());
+        let value = given(self.map, field);
         Ok(value.map(|value| self.resolve(field, value)).transpose()?.filter(|text| !text.is_empty()))
     }
 
@@ -84,6 +134,11 @@ impl<F: FnMut(&str) -> Option<String>> Fields<'_, F> {
              app.kubernetes.io/part-of: argocd";
         (self.secret)(reference).map(|text| text.trim().to_owned()).ok_or_else(|| wrong(field, absent))
     }
+}
+
+/// Returns the value of a field, whose name is a path with dots.
+fn given<'a>(map: &'a Value, field: &str) -> Option<&'a Value> {
+    json::at(map, &field.split('.').collect::<Vec<_>>()).filter(|value| !value.is_null())
 }
 
 pub(super) fn wrong(field: &str, why: &str) -> OidcError {

@@ -8,7 +8,7 @@ use reqwest::{Url, redirect::Policy};
 use windlass_source::Addresses;
 use windlass_transport::servers::{self, ExtraRoots};
 
-use super::{OidcError, config::wrong};
+use super::{DEX_PATH, OidcConfig, OidcError, config::wrong};
 
 /// The timeout of a request to the identity provider. It is short because a user is waiting.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -19,6 +19,8 @@ const ANSWER_BYTES_MAX: usize = 256 * 1024;
 pub(super) struct Http {
     client: reqwest::Client,
     addresses: Addresses,
+    /// The Dex server that receives all requests, whatever host their URLs name.
+    dex_server: Option<Url>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -32,23 +34,37 @@ pub(super) enum HttpError {
 }
 
 impl Http {
-    pub(super) fn new(root_ca: Option<&str>, addresses: Addresses) -> Result<Self, OidcError> {
+    pub(super) fn new(config: &OidcConfig, addresses: Addresses) -> Result<Self, OidcError> {
+        // The address of Dex comes from the configuration file, which the limits for user-supplied URLs do not cover.
+        let dex_server = config.dex_server.clone();
+        let addresses = if dex_server.is_some() { Addresses::default() } else { addresses };
         let mut builder = servers::http_client()
             .user_agent("windlass-hub")
             .timeout(REQUEST_TIME_MAX)
             .redirect(Policy::none())
             .dns_resolver(Arc::new(addresses.clone()));
-        if let Some(pem) = root_ca {
+        if dex_server.is_some() {
+            builder = builder.no_proxy();
+        }
+        if let Some(pem) = config.root_ca.as_deref() {
             let tls = servers::client(pem, ExtraRoots::Nobody, None);
             builder = builder
                 .tls_backend_preconfigured(tls.map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?);
         }
-        Ok(Self { client: builder.build().map_err(|error| unavailable(&error))?, addresses })
+        Ok(Self { client: builder.build().map_err(|error| unavailable(&error))?, addresses, dex_server })
     }
 
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let request = reqwest::Request::try_from(request)?;
-        if !is_protected(request.url()) {
+    pub(super) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let mut request = reqwest::Request::try_from(request)?;
+        if let Some(server) = &self.dex_server {
+            let (given, mut url) = (request.url(), server.clone());
+            if !given.path().starts_with(DEX_PATH) {
+                return Err(HttpError::Address(format!("{given} is not below {DEX_PATH}")));
+            }
+            url.set_path(given.path());
+            url.set_query(given.query());
+            *request.url_mut() = url;
+        } else if !is_protected(request.url()) {
             return Err(HttpError::Address(format!("{} does not use HTTPS", request.url())));
         }
         self.addresses.check_host(request.url()).map_err(HttpError::Address)?;
