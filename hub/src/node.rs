@@ -371,6 +371,14 @@ async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyho
     };
     let starting = RaftNode::start(raft_config, store, Arc::clone(&live) as _, peers.network());
     let raft = peers.runtime().spawn(starting).await.context("the task that starts Raft failed")??;
+    let state = live.state();
+    // `init` chooses the namespace before it adds the first hub, so a state with a hub has the final one.
+    if state.hubs().next().is_some() && state.control_namespace() != config.control_namespace {
+        tracing::warn!(
+            namespace = state.control_namespace(),
+            "the control namespace cannot be changed after init: set control_namespace to the namespace of this hub cluster"
+        );
+    }
     Ok((Replica::new(live, raft).with_peers(peers.clone()), peers))
 }
 

@@ -514,6 +514,7 @@ declare namespace Api {
     username: string;
     groups: string[];
     csrfToken: string;
+    controlNamespace?: string;
     sso: { name: string } | null;
     /** The reason why the last single sign-on attempt failed. */
     refusal?: string;

@@ -99,7 +99,7 @@ class Page extends View {
     const [first, ...rest] = location.pathname.split("/").filter(Boolean);
     const home = live.clusters.isForbidden ? SECTIONS[2] : SECTIONS[0];
     const section = SECTIONS.find(({ path }) => path === first) ?? home;
-    const [name, namespace = api.CONTROL_NAMESPACE] = rest.reverse();
+    const [name, namespace = api.controlNamespace()] = rest.reverse();
     const view = name && section.detailView ? section.detailView({ namespace, name }) : section.listView({});
     return [
       h("a.skip", { href: "#main" }, "Skip to content"),

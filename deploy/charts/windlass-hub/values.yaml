@@ -127,6 +127,9 @@ backup:
 # Makes new hubs wait for a restored backup instead of creating an empty installation.
 awaitRestore: false
 
+# The namespace of settings and AppProjects on the hub. It cannot be changed after the installation. The default is `argocd`.
+controlNamespace: ""
+
 # `json` or `text`.
 logFormat: json
 

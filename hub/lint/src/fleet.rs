@@ -11,7 +11,10 @@ use windlass_generate::{
     ClusterView, GenerateLimits, GeneratedApplication, GeneratorRun, Selection, SourceFile, SourceUnavailable, Sources,
     generate,
 };
-use windlass_hub_core::{planner::sets::capacity, projects::ResolvedDestination};
+use windlass_hub_core::{
+    planner::sets::capacity,
+    projects::{GlobalProjects, ResolvedDestination},
+};
 use windlass_protocol::{
     ids::NamespacedName,
     json,
@@ -36,6 +39,8 @@ use crate::{
 
 /// The Applications, AppProjects and rollout policies that the repository defines.
 pub(crate) struct Fleet<'r> {
+    /// The namespace of the repository's `argocd-cm` or AppProjects, which take effect only in the control namespace.
+    pub(crate) control_namespace: &'r str,
     pub(crate) projects: BTreeMap<&'r str, Project<'r>>,
     pub(crate) applications: Vec<Application<'r>>,
     /// The ApplicationSets that failed to generate, each with its error message.
@@ -81,18 +86,27 @@ impl<'r> Fleet<'r> {
         jsonnet: Option<&'static dyn Evaluator>,
         notes: &mut Vec<String>,
     ) -> Self {
-        let projects = repository.of_kind("argoproj.io", "AppProject").filter_map(|document| {
-            let spec = parse("spec", document.value.get("spec")?).ok()?.value;
+        let documents = || repository.of_kind("argoproj.io", "AppProject");
+        let settings = settings(repository);
+        let mut namespaces = settings.into_iter().chain(documents()).map(|it| it.text(&["metadata", "namespace"]));
+        let control_namespace = namespaces.find(|name| !name.is_empty()).unwrap_or(CONTROL_NAMESPACE);
+        let globals =
+            settings.and_then(|it| GlobalProjects::parse(it.text(&["data", "globalProjects"]))).unwrap_or_default();
+        let find = |name: &str| documents().find(|it| it.name() == name).map(|it| it.value.clone());
+        let projects = documents().filter(|document| document.value.get("spec").is_some()).filter_map(|document| {
+            let spec = parse("spec", &globals.merged_spec(document.value, find)).ok()?.value;
             Some((document.name(), Project { document, spec }))
         });
         let projects: BTreeMap<&str, Project<'r>> = projects.collect();
-        let mut applications: Vec<Application<'r>> =
-            repository.of_kind("argoproj.io", "Application").filter_map(parse_application).collect();
+        let mut applications: Vec<Application<'r>> = repository
+            .of_kind("argoproj.io", "Application")
+            .filter_map(|it| parse_application(it, control_namespace))
+            .collect();
         let mut failed_sets = Vec::new();
         let clusters = clusters(repository);
         let mut generated_bytes = 0;
         for set in repository.of_kind("argoproj.io", "ApplicationSet") {
-            match generate_applications(repository.tree, set, &clusters, &mut generated_bytes) {
+            match generate_applications(repository.tree, set, control_namespace, &clusters, &mut generated_bytes) {
                 Ok(made) => applications.extend(made),
                 Err(message) => failed_sets.push((set, message)),
             }
@@ -106,9 +120,9 @@ impl<'r> Fleet<'r> {
         }
         let build_options = build_options(repository);
         for application in &mut applications {
-            application.render(repository.tree, build_options, jsonnet);
+            application.render(repository.tree, control_namespace, build_options, jsonnet);
         }
-        Self { projects, applications, failed_sets, policies }
+        Self { control_namespace, projects, applications, failed_sets, policies }
     }
 }
 
@@ -190,7 +204,13 @@ impl<'r> Application<'r> {
         self.spec.sources.iter().map(place).collect()
     }
 
-    fn render(&mut self, tree: &dyn Tree, build_options: &str, jsonnet: Option<&'static dyn Evaluator>) {
+    fn render(
+        &mut self,
+        tree: &dyn Tree,
+        control_namespace: &str,
+        build_options: &str,
+        jsonnet: Option<&'static dyn Evaluator>,
+    ) {
         let mut sources = Vec::new();
         for (field, source) in self.declared_sources().filter(|(_, source)| !source.repo_url.starts_with("oci://")) {
             let Some(path) = locate(tree, &self.document.file.path, &source.path) else { continue };
@@ -198,7 +218,7 @@ impl<'r> Application<'r> {
             let source = ApplicationSource { path: path.clone(), ..source.clone() };
             let environment = BuildEnvironment {
                 app_name: self.name.name.clone(),
-                tracking_name: tracking_name(&self.name, CONTROL_NAMESPACE),
+                tracking_name: tracking_name(&self.name, control_namespace),
                 app_namespace: self.spec.destination.namespace.clone(),
                 project_name: self.spec.project_name().to_owned(),
                 kustomize_build_options: build_options.to_owned(),
@@ -221,14 +241,18 @@ impl<'r> Application<'r> {
 /// Returns `kustomize.buildOptions` from the repository's `argocd-cm`. Without that ConfigMap the options are unknown,
 /// so Helm charts are assumed to be enabled.
 fn build_options<'r>(repository: &'r Repository<'_>) -> &'r str {
-    let settings = repository.of_kind("", "ConfigMap").find(|map| map.name() == SETTINGS_CONFIG_MAP);
-    settings.map_or("--enable-helm", |settings| settings.text(&["data", "kustomize.buildOptions"]))
+    settings(repository).map_or("--enable-helm", |settings| settings.text(&["data", "kustomize.buildOptions"]))
 }
 
-fn parse_application(document: Document<'_>) -> Option<Application<'_>> {
+/// Returns the repository's `argocd-cm`, if it has one.
+pub(crate) fn settings<'r>(repository: &'r Repository<'_>) -> Option<Document<'r>> {
+    repository.of_kind("", "ConfigMap").find(|map| map.name() == SETTINGS_CONFIG_MAP)
+}
+
+fn parse_application<'r>(document: Document<'r>, control_namespace: &str) -> Option<Application<'r>> {
     let spec: ApplicationSpec = parse("spec", document.value.get("spec")?).ok()?.value;
     let namespace = document.text(&["metadata", "namespace"]);
-    let namespace = if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace };
+    let namespace = if namespace.is_empty() { control_namespace } else { namespace };
     let labels = json::at(document.value, &["metadata", "labels"]).and_then(Value::as_object).into_iter().flatten();
     let labels = labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
     let finalizers = json::at(document.value, &["metadata", "finalizers"]).and_then(Value::as_array);
@@ -251,6 +275,7 @@ fn parse_application(document: Document<'_>) -> Option<Application<'_>> {
 fn generate_applications<'r>(
     tree: &dyn Tree,
     set: Document<'r>,
+    control_namespace: &str,
     clusters: &[ClusterView],
     total: &mut usize,
 ) -> Result<Vec<Application<'r>>, String> {
@@ -260,7 +285,7 @@ fn generate_applications<'r>(
         return Ok(Vec::new());
     };
     let namespace = set.text(&["metadata", "namespace"]);
-    let namespace = if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace };
+    let namespace = if namespace.is_empty() { control_namespace } else { namespace };
     let name = NamespacedName::new(namespace, set.name());
     let mut result = Ok(Vec::new());
     for root in ancestor_directories(&set.file.path) {

@@ -1,5 +1,6 @@
 //! The lint rules, with one module per topic.
 
+mod app_of_apps;
 mod application;
 mod health;
 mod ignore;
@@ -28,7 +29,8 @@ use crate::{
 /// Returns every lint rule, sorted by ID.
 #[must_use]
 pub fn rules() -> Vec<&'static Rule> {
-    let topics: [&[&'static Rule]; 15] = [
+    let topics: [&[&'static Rule]; 16] = [
+        app_of_apps::RULES,
         application::RULES,
         health::RULES,
         ignore::RULES,
@@ -61,6 +63,7 @@ pub(crate) fn check(
     yaml::check(repository, findings);
     schema::check(repository, limits, findings);
     application::check(repository, fleet, findings);
+    app_of_apps::check(repository, fleet, findings);
     sync::check(repository, fleet, findings);
     settings::check(repository, fleet, findings);
     sets::check(repository, fleet, findings);

@@ -2,7 +2,8 @@
 
 import { redraw } from "./view.js";
 
-export const CONTROL_NAMESPACE = "argocd";
+/** Returns the namespace of the hub's settings and projects. */
+export const controlNamespace = () => session?.controlNamespace ?? "argocd";
 const WINDLASS_API = "/apis/windlass.io/v1alpha1";
 const TABLE = "application/json;as=Table;g=meta.k8s.io;v=v1";
 /** The request timeout. It is slightly longer than the hub's own timeout of one minute. */

@@ -127,7 +127,7 @@ export function newButton(label, kind, example) {
  */
 function namespaceOf(text) {
   const metadata = /^metadata:.*(\n( .*)?)*/m.exec(text)?.[0] ?? "";
-  return /(?:^ +|[{,] *)namespace: *["']?([\w-]+)/m.exec(metadata)?.[1] ?? api.CONTROL_NAMESPACE;
+  return /(?:^ +|[{,] *)namespace: *["']?([\w-]+)/m.exec(metadata)?.[1] ?? api.controlNamespace();
 }
 
 /** @param {Kind} kind @param {ObjectName} objectName @param {string} effect */

@@ -52,7 +52,7 @@ export function canI(...segments) {
 
 /** Returns whether Argo CD RBAC allows the user an action on an Application. @param {string} action @param {ApplicationRow} app */
 export function mayApp(action, { project, namespace = "", name }, resource = "applications") {
-  return canI(resource, action, project, ...(namespace === api.CONTROL_NAMESPACE ? [name] : [namespace, name]));
+  return canI(resource, action, project, ...(namespace === api.controlNamespace() ? [name] : [namespace, name]));
 }
 
 /**

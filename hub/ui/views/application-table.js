@@ -1,11 +1,11 @@
 // The table of Applications that several views share.
 
-import { CONTROL_NAMESPACE } from "../lib/api.js";
+import { controlNamespace } from "../lib/api.js";
 import * as live from "../lib/live.js";
 import { link, revisions, row, status, table, time } from "../lib/parts.js";
 
 /** @param {ApplicationRow} app */
-export const appLink = (app) => link("applications", app, app.namespace === CONTROL_NAMESPACE ? app.name : `${app.namespace}/${app.name}`);
+export const appLink = (app) => link("applications", app, app.namespace === controlNamespace() ? app.name : `${app.namespace}/${app.name}`);
 /** @param {ApplicationRow} app */
 export const clusterLink = ({ cluster: name }) => (live.clusters.find({ name }) ? link("clusters", { name }) : name);
 /** @param {ApplicationRow} app */

@@ -118,7 +118,7 @@ function overview(app, { spec, status: appStatus }) {
   const policy =
     automated && automated.enabled !== false ? ["automated", automated.selfHeal && "self-heal", automated.prune && "prune"] : ["manual"];
   const set = app.set && { namespace: app.namespace, name: app.set };
-  const ofProject = rolloutsOf("AppProject", { namespace: api.CONTROL_NAMESPACE, name: app.project }).filter(({ object }) =>
+  const ofProject = rolloutsOf("AppProject", { namespace: api.controlNamespace(), name: app.project }).filter(({ object }) =>
     app.revisions.includes(object.spec?.revision ?? ""),
   );
   const [rollout] = set ? rolloutsOf("ApplicationSet", set) : [...ofProject, ...rolloutsOf("Application", app)];

@@ -10,7 +10,7 @@ import { define, every, View } from "../lib/view.js";
 import { count, formatMessage, number } from "../lib/words.js";
 
 /** The ConfigMap in which the leader records the results of scheduled backups. */
-const BACKUP_STATUS = { namespace: api.CONTROL_NAMESPACE, name: "windlass-backup" };
+const backupStatus = () => ({ namespace: api.controlNamespace(), name: "windlass-backup" });
 const ROLES = { voter: "Follower", learner: "Learner", joining: "Joining" };
 
 /** @extends {View<{}>} */
@@ -20,14 +20,14 @@ class Hubs extends View {
     return [
       heading("Hubs", result.value && quorumStatus(result.value.status)),
       renderResult(result, (value) => members(value.status)),
-      may("get", "configmaps", BACKUP_STATUS) && section("Last scheduled backup", this.#backup()),
+      may("get", "configmaps", backupStatus()) && section("Last scheduled backup", this.#backup()),
     ];
   }
 
   #backup() {
     const result = this.request(
       "backup",
-      () => api.get("configmaps", BACKUP_STATUS).then(({ data }) => data ?? {}, ignoreNotFound),
+      () => api.get("configmaps", backupStatus()).then(({ data }) => data ?? {}, ignoreNotFound),
       every(5),
     );
     return renderResult(result, backup);

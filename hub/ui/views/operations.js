@@ -38,7 +38,7 @@ const truncate = (items) =>
 /** @param {ApplicationRow[]} apps */
 const namesOf = (apps) =>
   apps.length > 1 &&
-  tags(truncate(apps.map(({ namespace, name }) => (namespace === api.CONTROL_NAMESPACE ? name : `${namespace}/${name}`))));
+  tags(truncate(apps.map(({ namespace, name }) => (namespace === api.controlNamespace() ? name : `${namespace}/${name}`))));
 
 /**
  * Calls `work` for each Application, and throws one error that lists all failures. Successful Applications are removed from `remaining`, so
@@ -229,7 +229,7 @@ export function createApplication() {
         field("Revision", "targetRevision", { value: "HEAD" }),
         field("Cluster", "cluster", { required, list: "clusters" }),
         field("Namespace", "namespace", { required }),
-        field("Namespace on the hub", "home", { required, value: sharedValue("namespace") ?? api.CONTROL_NAMESPACE }),
+        field("Namespace on the hub", "home", { required, value: sharedValue("namespace") ?? api.controlNamespace() }),
         checkbox("The source is a Helm repository", "isChart"),
         checkbox("Create the namespace", "creates", true),
         checkbox("Automated sync and self-heal", "isAutomated"),

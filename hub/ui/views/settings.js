@@ -14,7 +14,7 @@ import { accounts } from "./accounts.js";
 import { repositories } from "./repositories.js";
 import { settingWarnings } from "./warnings.js";
 
-const CONTROL = { namespace: api.CONTROL_NAMESPACE };
+const control = () => ({ namespace: api.controlNamespace() });
 const PROJECT = {
   apiVersion: "argoproj.io/v1alpha1",
   kind: "AppProject",
@@ -45,7 +45,7 @@ class Settings extends View {
         Repositories: () => repositories({}),
         Policies: () => this.#policies(),
         Accounts: () => accounts({}),
-        Configuration: may("list", "configmaps", CONTROL) && (() => this.#configuration()),
+        Configuration: may("list", "configmaps", control()) && (() => this.#configuration()),
       }),
     ];
   }
@@ -74,7 +74,7 @@ class Settings extends View {
               "bare",
             ],
           ],
-          searchText ? undefined : may("create", kind, CONTROL) ? "None yet." : "None are visible to your account.",
+          searchText ? undefined : may("create", kind, control()) ? "None yet." : "None are visible to your account.",
         ),
     );
   }
@@ -139,7 +139,7 @@ class Settings extends View {
         "configmaps",
         [["Keys", ({ data }) => expandable(Object.keys(data ?? {}).join(", ") || "none", data), "prose"]],
         "All settings in this ConfigMap will return to their defaults.",
-        CONTROL,
+        control(),
       ),
     ];
   }

@@ -28,6 +28,9 @@ the hub refuses.
 {{- /* Not the port of the API, or the Service for agents would expose the API too. */}}
 {{- $_ := set $config "listen_agents_tcp" "[::]:7445" }}
 {{- $_ := set $config "listen_peers" "[::]:7444" }}
+{{- with $values.controlNamespace }}
+{{- $_ := set $config "control_namespace" . }}
+{{- end }}
 {{- if $values.metrics.enabled }}
 {{- $_ := set $config "listen_metrics" "[::]:8082" }}
 {{- end }}

@@ -263,6 +263,7 @@ impl ApiServer {
         };
         let shown = json!({
             "loggedIn": true, "username": identity.name, "groups": identity.groups, "sso": sso,
+            "controlNamespace": self.context.replica.state().control_namespace(),
             "expiresAt": Millis::from_secs(ticket.until).rfc3339(), "csrfToken": browser::csrf_token(vault, &ticket)?,
         });
         let mut response = response::json(StatusCode::OK, &shown);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_hub_core::projects::check_application;
-use windlass_protocol::resource::{ApplicationSource, CONTROL_NAMESPACE, KustomizeSource};
+use windlass_protocol::resource::{ApplicationSource, KustomizeSource};
 
 use crate::{
     edit,
@@ -76,7 +76,7 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
     let destination = application.destination();
     let fitting = fleet.projects.iter().filter(|(name, project)| {
         let (app, spec) = (&application.name, &application.spec);
-        check_application(name, Some(&project.spec), app, CONTROL_NAMESPACE, spec, &destination).is_empty()
+        check_application(name, Some(&project.spec), app, fleet.control_namespace, spec, &destination).is_empty()
     });
     let fitting = super::summarize_names(fitting.map(|(name, _)| *name));
     let finding = if fitting.is_empty() {

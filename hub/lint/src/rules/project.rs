@@ -8,7 +8,7 @@ use windlass_protocol::{
     json,
     manifest::{self, Scope},
     permitted::NotPermitted,
-    resource::{AppProjectSpec, CONTROL_NAMESPACE},
+    resource::AppProjectSpec,
 };
 
 use crate::{
@@ -76,14 +76,14 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
         // The constraints on sources apply in every project, so still check those.
         let anywhere = AppProjectSpec { source_namespaces: vec!["*".to_owned()], ..allow_all };
         for application in fleet.applications.iter().filter(|it| it.spec.sources.len() > 1 || is_complete(it)) {
-            denials(application, application.spec.project_name(), Some(&anywhere), None, findings);
+            denials(fleet, application, application.spec.project_name(), Some(&anywhere), None, findings);
         }
     } else {
         for application in &fleet.applications {
             let name = application.spec.project_name();
             let project = fleet.projects.get(name);
             let spec = project.map(|project| &project.spec).or_else(|| (name == "default").then_some(&allow_all));
-            denials(application, name, spec, project, findings);
+            denials(fleet, application, name, spec, project, findings);
             if let Some(spec) = spec {
                 kinds(application, name, spec, project, findings);
             }
@@ -113,6 +113,7 @@ fn undeployable(application: &Application<'_>, findings: &mut Findings) {
 
 /// Reports each reason why the project denies the Application.
 fn denials(
+    fleet: &Fleet<'_>,
     application: &Application<'_>,
     name: &str,
     spec: Option<&AppProjectSpec>,
@@ -120,7 +121,8 @@ fn denials(
     findings: &mut Findings,
 ) {
     let destination = application.destination();
-    let denials = check_application(name, spec, &application.name, CONTROL_NAMESPACE, &application.spec, &destination);
+    let denials =
+        check_application(name, spec, &application.name, fleet.control_namespace, &application.spec, &destination);
     for denial in denials {
         // The denial message identifies the source by index or by URL.
         let mut sources = application.declared_sources().enumerate();

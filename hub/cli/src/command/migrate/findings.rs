@@ -95,6 +95,7 @@ fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &V
         return vec![finding(Support::Unsupported, "the hub does not store objects of this kind")];
     };
     let mut findings = by_hub_rules(kind, object);
+    findings.extend(settings::newly_effective(object).into_iter().map(|message| finding(Support::Works, message)));
     if json::at(object, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
         findings.push(action("Argo CD is deleting this object, so it is not imported: let the deletion finish"));
     }

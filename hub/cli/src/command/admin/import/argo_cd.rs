@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use windlass_hub_core::settings::kind_of;
+use windlass_hub_core::{app_of_apps::TRUSTED_PROJECTS, settings::kind_of};
 use windlass_protocol::{
     json, manifest,
     resource::{IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
@@ -26,7 +26,6 @@ use crate::{
 };
 
 const CASCADE_SETTING: &str = "windlass.cascade-by-default";
-const TRUSTED_PROJECTS: &str = "windlass.trustedProjects";
 /// The time for which the import waits after the hub has last created a Cluster from a Secret.
 const CLUSTER_WAIT: Duration = Duration::from_secs(15);
 const CLUSTER_POLL: Duration = Duration::from_millis(200);
