@@ -458,6 +458,7 @@ fn source_config(config: &Config) -> SourceConfig {
     sources.poll_jitter = config.git_jitter;
     sources.max_file_bytes = config.limits.source_file_bytes;
     sources.max_tree_entries = config.limits.tree_files;
+    sources.identities = windlass_source::IdentityEnvironment::of_process();
     sources.addresses = config.addresses.clone();
     sources.local = if config.git_local { LocalAccess::Allowed } else { LocalAccess::Refused };
     sources

@@ -74,7 +74,10 @@ impl SecretMirror {
             stored.insert(key.name.name.clone(), secret);
         }
         for change in source.plan(state.control_namespace(), &stored, &found) {
-            let (MirrorChange::Store(name, _) | MirrorChange::Delete(name) | MirrorChange::Conflict(name)) = &change;
+            let (MirrorChange::Store(name, _)
+            | MirrorChange::Delete(name)
+            | MirrorChange::Conflict(name)
+            | MirrorChange::HubIdentity(name)) = &change;
             let key = ObjectKey::new(Kind::Secret, state.control_namespace(), name.as_str());
             if let Err(error) = self.carry_out(&state, source, key.clone(), change).await {
                 problems.insert(format!("{key}: {error:#}"));
@@ -124,6 +127,11 @@ impl SecretMirror {
                 "the name is reserved, or the hub has another Secret with it. To replace that Secret, give it the annotation \
                  windlass.io/mirrored-from={source}"
             ),
+            MirrorChange::HubIdentity(_) => {
+                anyhow::bail!(
+                    "the Secret would use the hub's cloud identity, so an administrator must create it on the hub"
+                )
+            }
             MirrorChange::Delete(_) => Write::Delete { key },
             MirrorChange::Store(_, mut secret) => {
                 let sealed = Some(self.sealer.split_secret(&mut secret)?);

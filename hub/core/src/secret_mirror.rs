@@ -56,6 +56,8 @@ pub enum MirrorChange {
     Delete(String),
     /// The Secret with this name is not mirrored, because the name is taken or reserved.
     Conflict(String),
+    /// The Secret with this name is not mirrored, because only administrators may use the hub's cloud identity.
+    HubIdentity(String),
 }
 
 impl MirrorSource {
@@ -98,6 +100,10 @@ impl MirrorSource {
             let is_reserved = RESERVED_NAMES.contains(&name) || name.starts_with(RESERVED_PREFIX);
             if old.map_or(is_reserved, |old| !self.owns(old)) {
                 changes.push(MirrorChange::Conflict(name.to_owned()));
+                continue;
+            }
+            if crate::settings::uses_hub_identity(secret) {
+                changes.push(MirrorChange::HubIdentity(name.to_owned()));
                 continue;
             }
             let copy = self.copy(namespace, secret, old);
@@ -178,7 +184,7 @@ mod tests {
                 match change {
                     MirrorChange::Store(name, copy) => drop(after.insert(name, copy)),
                     MirrorChange::Delete(name) => drop(after.remove(&name)),
-                    MirrorChange::Conflict(_) => {}
+                    MirrorChange::Conflict(_) | MirrorChange::HubIdentity(_) => {}
                 }
             }
             for (name, other) in stored.iter().filter(|(_, old)| !source().owns(old)) {

@@ -31,7 +31,10 @@ use crate::{
 };
 
 pub use self::cascade::{CASCADE_SETTING, cascades_by_default, enable_cascade_by_default};
-pub use self::{config_maps::newly_effective, secrets::is_unset};
+pub use self::{
+    config_maps::newly_effective,
+    secrets::{IDENTITY_FIELDS, is_unset, uses_hub_identity},
+};
 pub use windlass_protocol::suggest::{closest, shorten};
 
 /// The maximum number of warnings that become conditions of one object. They are included in every read of the object.

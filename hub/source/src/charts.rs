@@ -150,7 +150,11 @@ impl Backend {
         let limit = self.config().operation_timeout;
         let finding = Box::pin(self.find_chart(remote, chart, wanted, since));
         let late = |_| SourceError::TimedOut { repository: remote.label.clone(), seconds: limit.as_secs() };
-        tokio::time::timeout(limit, finding).await.map_err(late)?
+        let found = tokio::time::timeout(limit, finding).await.map_err(late)?;
+        if matches!(found, Err(SourceError::Unauthorized { .. })) {
+            self.client().identities.forget(remote);
+        }
+        found
     }
 
     async fn find_chart(
@@ -164,7 +168,7 @@ impl Backend {
         // waiting caller does not use up a permit.
         let exclusive = Arc::clone(&self.mirror(remote).exclusive);
         let _exclusive = exclusive.acquire_owned().await.map_err(|_| SourceError::Closed)?;
-        let source = self.source(remote, chart)?;
+        let source = self.source(remote, chart).await?;
         if chart.is_artifact() {
             return source.find_artifact(wanted).await;
         }
@@ -233,11 +237,11 @@ impl Backend {
 
     /// Checks that a Helm repository is reachable and accepts the credentials.
     pub(super) async fn check_charts(&self, remote: &Remote, chart: &Chart) -> Result<(), SourceError> {
-        let source = self.source(remote, chart)?;
+        let source = self.source(remote, chart).await?;
         if chart.is_oci { source.check_registry().await } else { source.releases(Instant::now()).await.map(drop) }
     }
 
-    fn source<'a>(&'a self, remote: &'a Remote, chart: &'a Chart) -> Result<ChartClient<'a>, SourceError> {
+    async fn source<'a>(&'a self, remote: &'a Remote, chart: &'a Chart) -> Result<ChartClient<'a>, SourceError> {
         let label = &remote.label;
         let RepositoryLocation::Http(place) = &remote.location else {
             let reason =
@@ -253,6 +257,7 @@ impl Backend {
             throttle: &self.charts().throttle,
             fingerprint: remote.fingerprint(),
         };
-        Ok(ChartClient { backend: self, remote, chart, base_url: place, transfer })
+        let credentials = self.client().credentials(remote).await?;
+        Ok(ChartClient { backend: self, remote, chart, credentials, base_url: place, transfer })
     }
 }

@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use windlass_outgoing::Addresses;
 
-use crate::metrics::SourceMetrics;
+use crate::{IdentityEnvironment, metrics::SourceMetrics};
 
 /// Whether repositories on the hub's own disk may be used (`file://` and absolute paths).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +63,8 @@ pub struct SourceConfig {
     pub local: LocalAccess,
     /// The IP addresses that the hub may connect to.
     pub addresses: Addresses,
+    /// The variables that describe the hub's cloud identities.
+    pub identities: IdentityEnvironment,
     /// The metrics that operations are recorded in.
     pub metrics: Arc<SourceMetrics>,
 }
@@ -96,6 +98,7 @@ impl SourceConfig {
             idle_mirror_age: Duration::from_secs(24 * 3600),
             local: LocalAccess::Allowed,
             addresses: Addresses::default(),
+            identities: IdentityEnvironment::default(),
             metrics: Arc::default(),
         }
     }

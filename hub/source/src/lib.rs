@@ -32,6 +32,7 @@ mod remote;
 pub mod webhook;
 
 pub use self::credentials::access::{Access, Installation};
+pub use self::credentials::identity::{CloudIdentity, IdentityEnvironment};
 pub use self::credentials::repository::{
     Chart, Credentials, Origin, Repository, Scope, TlsOptions, normalize_url, with_ssh_colon,
 };

@@ -21,7 +21,7 @@ use windlass_protocol::{
     resource::{ApplicationSource, Kind, SECRET_TYPE_LABEL},
 };
 use windlass_source::{
-    Access, Chart, Credentials, Installation, Origin, Repository, Scope, TlsOptions, with_ssh_colon,
+    Access, Chart, CloudIdentity, Credentials, Installation, Origin, Repository, Scope, TlsOptions, with_ssh_colon,
 };
 
 use self::{credential_url::CredentialUrl, trusted::RepositoryTrust};
@@ -202,7 +202,7 @@ impl Repositories {
             take_keys(&mut repository.access, &entry.access);
         }
         // A server that requires a client certificate may also require a password.
-        if repository.access.installation.is_none() {
+        if repository.access.installation.is_none() && repository.access.identity.is_none() {
             repository.credentials = exact().chain(templates()).find_map(|entry| entry.credentials.clone());
         }
         let own = exact().find(|entry| entry.has_credentials()).or_else(|| exact().next());
@@ -219,8 +219,12 @@ impl Repositories {
 
 impl RepositorySecret {
     fn has_credentials(&self) -> bool {
-        let Access { tls, ssh_key, installation, .. } = &self.access;
-        self.credentials.is_some() || tls.certificate.is_some() || !ssh_key.is_empty() || installation.is_some()
+        let Access { tls, ssh_key, installation, identity, .. } = &self.access;
+        self.credentials.is_some()
+            || tls.certificate.is_some()
+            || !ssh_key.is_empty()
+            || installation.is_some()
+            || identity.is_some()
     }
 
     fn of(secret: &Value) -> Option<Self> {
@@ -278,6 +282,7 @@ fn access(field: &dyn Fn(&str) -> String) -> Access {
         no_proxy: field("noProxy"),
         ssh_key: field("sshPrivateKey").into(),
         installation: installation.map(Arc::new),
+        identity: CloudIdentity::ALL.into_iter().find(|identity| is(identity.field())),
         has_lfs: is("enableLfs"),
         ..Access::default()
     }
@@ -285,6 +290,7 @@ fn access(field: &dyn Fn(&str) -> String) -> Access {
 
 fn take_keys(access: &mut Access, from: &Access) {
     access.tls.certificate.clone_from(&from.tls.certificate);
+    access.identity = from.identity;
     access.ssh_key.clone_from(&from.ssh_key);
     access.installation.clone_from(&from.installation);
 }

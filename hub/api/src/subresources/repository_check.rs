@@ -71,7 +71,7 @@ fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
 /// The fields of a repository Secret that are options rather than credentials.
 const OPTIONS: [&str; 8] =
     ["project", "type", "enableOCI", "insecure", "insecureOCIForceHttp", "passCredentials", "proxy", "noProxy"];
-const KNOWN: [&str; 10] = [
+const KNOWN: [&str; 13] = [
     "username",
     "password",
     "bearerToken",
@@ -82,4 +82,7 @@ const KNOWN: [&str; 10] = [
     "githubAppInstallationID",
     "githubAppPrivateKey",
     "githubAppEnterpriseBaseUrl",
+    "useAwsIdentity",
+    "useGcpIdentity",
+    "useAzureWorkloadIdentity",
 ];

@@ -56,6 +56,15 @@ pub(crate) struct CredentialOptions {
     /// API URL of GitHub Enterprise, such as https://github.example.com/api/v3
     #[arg(long, value_name = "URL", requires = "github_app_id")]
     github_app_enterprise_base_url: Option<String>,
+    /// Sign in to Amazon ECR with the hub's own identity (administrators only)
+    #[arg(long, group = "hub_identity", conflicts_with_all = ["username", "password", "password_stdin", "bearer_token", "github_app_id"])]
+    use_aws_identity: bool,
+    /// Sign in to Google Artifact Registry with the hub's own identity (administrators only)
+    #[arg(long, group = "hub_identity", conflicts_with_all = ["username", "password", "password_stdin", "bearer_token", "github_app_id"])]
+    use_gcp_identity: bool,
+    /// Sign in to Azure Container Registry or Azure Repos with the hub's own identity (administrators only)
+    #[arg(long, group = "hub_identity", conflicts_with_all = ["username", "password", "password_stdin", "bearer_token", "github_app_id"])]
+    use_azure_workload_identity: bool,
     /// HTTP proxy that the hub uses to connect to the repository
     #[arg(long, value_name = "URL", alias = "proxy-url")]
     proxy: Option<String>,
@@ -106,6 +115,9 @@ impl CredentialOptions {
         put("githubAppInstallationID", self.github_app_installation_id.map(|id| id.to_string()));
         put("githubAppPrivateKey", read(self.github_app_private_key_path.as_ref())?);
         put("githubAppEnterpriseBaseUrl", self.github_app_enterprise_base_url.clone());
+        put("useAwsIdentity", self.use_aws_identity.then(|| "true".to_owned()));
+        put("useGcpIdentity", self.use_gcp_identity.then(|| "true".to_owned()));
+        put("useAzureWorkloadIdentity", self.use_azure_workload_identity.then(|| "true".to_owned()));
         put("proxy", self.proxy.clone());
         put("noProxy", self.no_proxy.clone());
         put("forceHttpBasicAuth", self.force_http_basic_auth.then(|| "true".to_owned()));
@@ -304,7 +316,7 @@ const CHECKS: &str = "/apis/windlass.io/v1alpha1/repositorychecks";
 /// The Secret fields that are sent as connection options in a repository check.
 const OPTIONS: [&str; 6] = ["type", "enableOCI", "insecure", "insecureOCIForceHttp", "proxy", "noProxy"];
 
-const CREDENTIALS: [&str; 10] = [
+const CREDENTIALS: [&str; 13] = [
     "username",
     "password",
     "bearerToken",
@@ -315,6 +327,9 @@ const CREDENTIALS: [&str; 10] = [
     "githubAppInstallationID",
     "githubAppPrivateKey",
     "githubAppEnterpriseBaseUrl",
+    "useAwsIdentity",
+    "useGcpIdentity",
+    "useAzureWorkloadIdentity",
 ];
 
 #[cfg(test)]

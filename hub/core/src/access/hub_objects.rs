@@ -128,6 +128,9 @@ pub fn authorize(
     }
     if matches!(key.kind, Kind::ConfigMap | Kind::Secret | Kind::RolloutPolicy) {
         let why = match &live {
+            _ if key.kind == Kind::Secret && crate::settings::uses_hub_identity(wanted) => {
+                "would use the hub's own cloud identity"
+            }
             // An object that the parent or its project already manages stays writable, even a hub setting.
             Some(live)
                 if tracker(state.control_namespace(), live)

@@ -199,6 +199,9 @@ impl Authorizer<'_> {
     /// access, because a proxy, for example, could leak the credentials.
     #[must_use]
     pub fn on_repository_check(&self, spec: &Value) -> Permission {
+        if crate::settings::IDENTITY_FIELDS.into_iter().any(|field| json::at(spec, &["credentials", field]).is_some()) {
+            return on_hub_identity();
+        }
         let (project, url) = (json::text(spec, &["project"]).trim(), json::text(spec, &["url"]));
         let to = |action| Permission::to(Resource::Repositories, action, scoped(project, url));
         let is_plain = spec
@@ -383,11 +386,18 @@ fn on_secret(verb: Verb, name: &str, secret: &Value) -> Permission {
         }
         ("argocd-secret" | "argocd-notifications-secret", _) => Permission::administrators(),
         _ if name.starts_with("windlass-") => Permission::administrators(),
+        _ if matches!(verb, Verb::Create | Verb::Update) && crate::settings::uses_hub_identity(secret) => {
+            on_hub_identity()
+        }
         (_, Some("repository" | "repo-creds")) => to(Resource::Repositories, "url"),
         (_, Some("repository-write" | "repo-write-creds")) => to(Resource::WriteRepositories, "url"),
         (_, Some("cluster")) => to(Resource::Clusters, "server"),
         _ => Permission::administrators(),
     }
+}
+
+fn on_hub_identity() -> Permission {
+    Permission::administrators().because("the repository would use the hub's own cloud identity")
 }
 
 /// Returns the permission for a ConfigMap in the control namespace. One ConfigMap lists all certificates or GPG keys,

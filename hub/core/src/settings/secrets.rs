@@ -32,6 +32,9 @@ pub(super) const REPOSITORY_FIELDS: &[Field] = &[
     ("tlsClientCertKey", &[]),
     ("type", &["git", "helm", "oci"]),
     ("url", &[]),
+    ("useAwsIdentity", GO_BOOLEANS),
+    ("useAzureWorkloadIdentity", GO_BOOLEANS),
+    ("useGcpIdentity", GO_BOOLEANS),
     ("username", &[]),
 ];
 /// The fields that `ClusterSecret::read` reads.
@@ -39,6 +42,19 @@ const CLUSTER_FIELDS: &[Field] =
     &[("clusterResources", &["true", "false"]), ("name", &[]), ("namespaces", &[]), ("project", &[]), ("server", &[])];
 /// Unsupported fields of cluster Secrets, and what applies instead. This list only adds advice to a warning.
 const CLUSTER_ADVICE: [(&str, &str); 1] = [("config", "the agent connects to its cluster with its own credentials")];
+
+/// The fields of a repository Secret that select the hub's own identity at AWS, Google Cloud and Azure.
+pub const IDENTITY_FIELDS: [&str; 3] = ["useAwsIdentity", "useGcpIdentity", "useAzureWorkloadIdentity"];
+
+/// Returns whether a Secret sets one of [`IDENTITY_FIELDS`] to anything but false. Only administrators may write one.
+#[must_use]
+pub fn uses_hub_identity(secret: &Value) -> bool {
+    let is_set = |value: &str| !matches!(value.trim(), "" | "0" | "f" | "F" | "false" | "False" | "FALSE");
+    IDENTITY_FIELDS.into_iter().any(|field| {
+        is_set(json::text(secret, &["stringData", field]))
+            || json::at(secret, &["data", field]).is_some_and(|value| is_set(&decode(value)))
+    })
+}
 
 /// Returns the field that holds the URL of a repository or cluster Secret, or `None` for any other Secret.
 pub(super) fn address_field(secret: &Value) -> Option<&'static str> {

@@ -36,6 +36,8 @@ pub(super) struct ChartClient<'a> {
     pub(super) backend: &'a Backend,
     pub(super) remote: &'a Remote,
     pub(super) chart: &'a Chart,
+    /// The credentials for a registry: the repository's own, or those of the hub's cloud identity.
+    pub(super) credentials: Option<Credentials>,
     /// The repository's URL.
     pub(super) base_url: &'a Url,
     pub(super) transfer: Transfer<'a>,
@@ -43,7 +45,7 @@ pub(super) struct ChartClient<'a> {
 
 impl ChartClient<'_> {
     pub(super) fn registry(&self, place: Url) -> Registry<'_> {
-        Registry::new(&self.transfer, &self.backend.charts().manifests, self.remote.credentials.as_ref(), place)
+        Registry::new(&self.transfer, &self.backend.charts().manifests, self.credentials.as_ref(), place)
     }
 
     pub(super) async fn check_registry(&self) -> Result<(), SourceError> {

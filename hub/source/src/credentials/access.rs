@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use reqwest::Url;
 use windlass_generate::provider::GithubApp;
 
-use crate::TlsOptions;
+use crate::{CloudIdentity, TlsOptions};
 
 /// The connection settings of one repository, from its Secret and Argo CD's ConfigMaps. Unset strings are empty.
 /// `Debug` prints no fields, because some are secret.
@@ -21,6 +21,8 @@ pub struct Access {
     pub ssh_key: Arc<str>,
     pub known_hosts: Arc<str>,
     pub installation: Option<Arc<Installation>>,
+    /// The cloud identity of the hub that replaces the repository's own credentials.
+    pub identity: Option<CloudIdentity>,
     /// Whether Git LFS is enabled. If so, reading an LFS pointer file returns the content that it points to.
     pub has_lfs: bool,
 }
@@ -61,8 +63,9 @@ impl Access {
     /// Returns a hash of all settings. It is part of cache keys, so that access granted with one set of keys is never
     /// reused for another.
     pub(crate) fn digest(&self) -> [u8; 32] {
-        let Self { tls, roots, proxy, no_proxy, ssh_key, known_hosts, installation, has_lfs } = self;
+        let Self { tls, roots, proxy, no_proxy, ssh_key, known_hosts, installation, identity, has_lfs } = self;
         let mut parts: Vec<&str> = vec![roots, proxy, no_proxy, ssh_key, known_hosts];
+        parts.push(identity.map(CloudIdentity::field).unwrap_or_default());
         if let Some((certificate, key)) = &tls.certificate {
             parts.extend([certificate, key].map(String::as_str));
         }

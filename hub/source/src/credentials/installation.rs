@@ -35,9 +35,12 @@ impl TokenCache {
 }
 
 impl Server<'_> {
-    /// Returns the credentials for HTTP requests: the repository's own, or else a GitHub App installation token if an
-    /// app is configured.
+    /// Returns the credentials for HTTP requests: those of the hub's cloud identity, the repository's own, or a GitHub
+    /// App installation token.
     pub(crate) fn credentials(self) -> Result<Option<Credentials>, SourceError> {
+        if self.remote.access.identity.is_some() {
+            return self.guard.wait(self.client.credentials(self.remote))?;
+        }
         let (None, Some(installation)) = (&self.remote.credentials, &self.remote.access.installation) else {
             return Ok(self.remote.credentials.clone());
         };
@@ -66,6 +69,7 @@ impl Server<'_> {
 
     /// Removes the cached installation token after the server has rejected it.
     pub(crate) fn forget_token(self) {
+        self.client.identities.forget(self.remote);
         self.client.tokens.fresh().remove(&self.token_key());
     }
 

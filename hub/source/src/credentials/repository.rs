@@ -254,6 +254,8 @@ impl Remote {
         if let Some(chart) = remote.chart.as_ref().filter(|chart| chart.tls != TlsOptions::default()) {
             remote.access.tls = chart.tls.clone();
         }
+        // A user name in the URL must not replace the token of a cloud identity with an anonymous request.
+        remote.is_bare_user &= remote.access.identity.is_none();
         if repository.scope.is_unlisted && matches!(remote.location, RepositoryLocation::Local(_)) {
             let reason = "it is on the hub's own disk, and the project does not permit it in sourceRepos".to_owned();
             return Err(SourceError::Url { repository: remote.label, reason });

@@ -54,7 +54,7 @@ impl Backend {
     pub(crate) fn new(config: SourceConfig, shutdown: CancellationToken) -> Self {
         let permits = Permits::new(config.max_concurrent, config.stall_window);
         Self {
-            client: Arc::new(Client::new(config.addresses.clone())),
+            client: Arc::new(Client::new(config.addresses.clone(), config.identities.clone())),
             charts: Arc::new(Charts::new(&config)),
             config: Arc::new(config),
             mirrors: Mutex::default(),
@@ -92,9 +92,11 @@ impl Backend {
         &self.shutdown
     }
 
-    /// Parses a repository's URL. Rejects a local repository if the configuration does not allow those.
+    /// Parses a repository's URL. Rejects a local repository if the configuration does not allow those, and a
+    /// server that must not receive the token of a cloud identity.
     pub(crate) fn admit(&self, repository: &Repository) -> Result<Remote, SourceError> {
-        let remote = repository.parse()?;
+        let mut remote = repository.parse()?;
+        self.config.identities.confine(&mut remote)?;
         if self.config.local == LocalAccess::Refused && matches!(remote.location, RepositoryLocation::Local(_)) {
             return Err(SourceError::LocalRefused { repository: remote.label });
         }

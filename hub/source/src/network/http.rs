@@ -21,8 +21,9 @@ use windlass_transport::servers::{self, ExtraRoots};
 
 use super::guard::Guard;
 use crate::{
-    Access, SourceError,
+    Access, IdentityEnvironment, SourceError,
     credentials::{
+        identity::Identities,
         installation::TokenCache,
         repository::{Credentials, Remote},
     },
@@ -40,11 +41,17 @@ pub(crate) struct Client {
     clients: Mutex<BTreeMap<[u8; 32], reqwest::Client>>,
     pub(crate) addresses: Addresses,
     pub(crate) tokens: TokenCache,
+    pub(crate) identities: Identities,
 }
 
 impl Client {
-    pub(crate) fn new(addresses: Addresses) -> Self {
-        Self { clients: Mutex::default(), addresses, tokens: TokenCache::default() }
+    pub(crate) fn new(addresses: Addresses, environment: IdentityEnvironment) -> Self {
+        Self {
+            clients: Mutex::default(),
+            addresses,
+            tokens: TokenCache::default(),
+            identities: Identities::new(environment),
+        }
     }
 
     /// Returns the client for a request to `url` on behalf of `remote`. The repository's TLS settings apply only to its
