@@ -9,6 +9,7 @@ mod http;
 #[path = "../../../tests/harness/keys.rs"]
 mod keys;
 mod local;
+mod providers;
 mod pure;
 mod registry;
 mod remote;

@@ -7,6 +7,8 @@ mod credential_url;
 mod fields;
 mod reader;
 mod scope;
+#[cfg(test)]
+mod tests;
 mod trusted;
 
 use std::sync::Arc;

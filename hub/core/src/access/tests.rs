@@ -105,3 +105,25 @@ proptest! {
         prop_assert!(!may(&line, &Identity::account("ann"), "app get a/x"));
     }
 }
+
+#[test]
+fn only_administrators_may_let_a_repository_use_the_hubs_identity() {
+    let policy = policy("p, ann, repositories, *, *, allow");
+    let state = crate::State::default();
+    let authorizer = Authorizer { state: &state, policy: &policy, unseal: &crate::ObjectRecord::value };
+    let key = state.control_key(windlass_protocol::resource::Kind::Secret, "registry");
+    let rights = |name: &str| Rights::new(Arc::clone(&policy), &Identity::account(name));
+    for field in crate::settings::IDENTITY_FIELDS {
+        for (value, is_open) in [("false", true), ("true", false), (" T\n", false)] {
+            let labels = json!({"argocd.argoproj.io/secret-type": "repository"});
+            let secret = json!({"metadata": {"labels": labels}, "stringData": {"url": "oci://r.test", field: value}});
+            for verb in [Verb::Create, Verb::Update] {
+                let permission = authorizer.on(verb, &key, &secret);
+                assert_eq!(rights("ann").have(&permission), is_open, "{field}: {value}");
+                assert!(rights("admin").have(&permission));
+            }
+        }
+        let check = authorizer.on_repository_check(&json!({"url": "oci://r.test", "credentials": {field: true}}));
+        assert!(!rights("ann").have(&check) && rights("admin").have(&check));
+    }
+}

@@ -86,8 +86,13 @@ async fn lfs_pointers_are_replaced_by_their_content() {
         Redirect::temporary(&store)
     };
     let git = Server::start(work.dir.path()).await;
-    let forge =
-        serve(git.router().route("/repo/.git/info/lfs/objects/batch", post(batch)).route("/object", get(object))).await;
+    let forge = serve(
+        git.router()
+            .route("/repo/.git/info/lfs/objects/batch", post(async || Redirect::temporary("/renamed/batch")))
+            .route("/renamed/batch", post(batch))
+            .route("/object", get(object)),
+    )
+    .await;
     let mut repositories =
         vec![Repository::new(format!("{forge}/repo/.git")).with_credentials(Credentials::Token("t".to_owned()))];
     let ssh = over_ssh(&work, "").await;

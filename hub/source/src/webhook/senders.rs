@@ -37,8 +37,9 @@ pub fn receive_any(
     if headers.contains_key("X-Vss-ActivityId") {
         let (username, password) = basic_login(header("Authorization")).unwrap_or_default();
         let by_password = |secret: &[u8]| verify_token(secret, Some(&password));
-        let by_login =
-            |secret: &[u8]| verify_token(own(AZURE_USERNAME).as_bytes(), Some(&username)).and(by_password(secret));
+        let by_login = |secret: &[u8]| {
+            verify_token(own(AZURE_USERNAME).as_bytes(), Some(&username)).and_then(|()| by_password(secret))
+        };
         either(attempt(own(AZURE_PASSWORD).as_bytes(), by_login), attempt(shared, by_password))?;
         return hosted::parse_azure(body);
     }

@@ -1,0 +1,53 @@
+//! Tests of which Secret serves which repository.
+
+use serde_json::{Map, json};
+
+use super::*;
+
+fn registered(secrets: &[Value]) -> Repositories {
+    let parse = |fields: &Value| {
+        let encode = |(key, value): (&String, &Value)| (key.clone(), json!(STANDARD.encode(value.as_str().unwrap())));
+        let data: Map<String, Value> = fields.as_object().unwrap().iter().map(encode).collect();
+        Arc::new(RepositorySecret::of(&json!({"data": data})).unwrap())
+    };
+    Repositories {
+        exact: secrets.iter().map(parse).collect(),
+        templates: Vec::new().into(),
+        trusted: Arc::new(RepositoryTrust::new(&State::default(), &mut Vec::new())),
+        version: Digest::of(b""),
+    }
+}
+
+fn project(permitted: &str) -> SourceRules {
+    SourceRules::of(&json!({"metadata": {"name": "team"}, "spec": {"sourceRepos": [permitted]}}))
+}
+
+#[test]
+fn a_registered_registry_serves_only_permitted_dependencies_below_its_url() {
+    let all =
+        registered(&[json!({"url": "registry.test/private", "type": "helm", "enableOCI": "true", "password": "p"})]);
+    let has_login = |url: &str, permitted: &str| all.dependency(url, "shop", &project(permitted)).credentials.is_some();
+    assert!(has_login("oci://registry.test/private/team", "*"));
+    assert!(!has_login("oci://registry.test/private/team", "https://git.test/*"));
+    assert!(!has_login("oci://registry.test/private-too/team", "*"));
+    assert!(!has_login("https://registry.test/private/team", "*"));
+    let source = Origin { url: "oci://registry.test/private/team".to_owned(), ..Origin::default() };
+    assert_eq!(all.for_project(source, &project("*")).credentials, None);
+}
+
+#[test]
+fn an_ssh_url_without_a_colon_uses_the_registered_url_and_key() {
+    let url = "ssh://git@git.test/acme/gitops.git";
+    let found = registered(&[json!({"url": url, "sshPrivateKey": "key"})])
+        .repository("git@git.test/acme/gitops", &project("*"));
+    assert_eq!((found.registered_url.as_deref(), &*found.access.ssh_key), (Some(url), "key"));
+}
+
+#[test]
+fn a_cloud_identity_replaces_the_password_and_follows_source_repos() {
+    let url = "https://dev.azure.com/acme/ops/_git/shop";
+    let all = registered(&[json!({"url": url, "useAzureWorkloadIdentity": "true", "password": "p"})]);
+    let found = all.repository(url, &project("*"));
+    assert_eq!((found.access.identity, found.credentials), (Some(CloudIdentity::Azure), None));
+    assert_eq!(all.repository(url, &project("https://git.test/*")).access.identity, None);
+}
