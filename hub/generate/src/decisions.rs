@@ -24,7 +24,10 @@ use super::{ClusterView, Fingerprint, GenerateCause, Inputs, ParameterSets};
 const DEFAULT_LIST: &str = "clusters";
 
 pub(super) fn sets<'a>(generator: &DecisionGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
+    // Go writes `labelSelector: {}` for a generator that has none.
     let selector = generator.label_selector.as_ref();
+    let selector = selector
+        .filter(|it| generator.name.is_empty() || !it.match_labels.is_empty() || !it.match_expressions.is_empty());
     if generator.name.is_empty() == selector.is_none() {
         return Err(decision("exactly one of `name` and `labelSelector` is required"));
     }

@@ -16,6 +16,23 @@ objects:
 - {kind: Rollout, metadata: {name: b}, status: {decisions: [{clusterName: one, weight: 1}]}}
 expect: ['two-two-3 {{name}}']
 ---
+# The empty blocks that Go writes select and override nothing.
+spec:
+  generators:
+  - clusterDecisionResource:
+      configMapRef: placement
+      name: today
+      labelSelector: {}
+      template: {metadata: {}, spec: {destination: {}, project: ''}}
+name: '{{name}}'
+path: '{{server}}'
+clusters: [{metadata: {name: one}}, {metadata: {name: two}}]
+objects:
+- {kind: ConfigMap, metadata: {name: placement}, data: {apiVersion: v1, kind: configmaps, matchKey: cluster}}
+- {kind: ConfigMap, metadata: {name: today}, data: {clusters: "- cluster: two\n"}}
+- {kind: ConfigMap, metadata: {name: tomorrow}, data: {clusters: "- cluster: one\n"}}
+expect: ['two windlass://two']
+---
 # A ConfigMap may contain the decisions itself.
 spec:
   generators:
