@@ -63,7 +63,7 @@ impl Parameters {
     /// Returns the changes that an ApplicationSet may make. `own` is its `spec.syncPolicy.applicationsSync`.
     #[must_use]
     pub fn applications_sync(&self, own: Option<ApplicationsSync>) -> ApplicationsSync {
-        let allows_override = self.allows_override.unwrap_or(self.policy.is_none());
+        let allows_override = self.allows_override.unwrap_or_else(|| self.policy.is_none());
         own.filter(|_| allows_override).or(self.policy).unwrap_or_default()
     }
 

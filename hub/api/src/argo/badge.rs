@@ -58,7 +58,11 @@ fn status<'a>(cells: &'a Value, column: &str) -> &'a str {
 }
 
 fn of_application(view: &View, name: &str, query: &Query) -> Vec<String> {
-    let key = ObjectKey::new(Kind::Application, query.get("namespace").unwrap_or(view.state.control_namespace()), name);
+    let key = ObjectKey::new(
+        Kind::Application,
+        query.get("namespace").unwrap_or_else(|| view.state.control_namespace()),
+        name,
+    );
     let Some(record) = view.state.object(&key) else { return vec!["Not Found".to_owned()] };
     let found = cells_of(record);
     let revision = found.pointer("/Revisions/0").or_else(|| found.get("Revision"));

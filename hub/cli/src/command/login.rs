@@ -117,9 +117,6 @@ pub(crate) async fn relogin(global: &Global, Relogin { mut way }: Relogin, outpu
     }
     let (cluster, others) = selected_hub(&Global { context: Some(name.clone()), ..global.clone() })?;
     let entered = Box::pin(authenticate(global, &way, &cluster, &others, output)).await?;
-    if global.namespace.is_none() {
-        entered.client.control_namespace().await?.clone_into(&mut session.namespace);
-    }
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let config = kubeconfig::read(&target)?.unwrap_or_default();
     let hubs = kubeconfig::entry(&config, "contexts", &name).map(kubeconfig::hubs).unwrap_or_default();
@@ -160,6 +157,9 @@ pub(crate) async fn run(global: &Global, options: Login, output: &mut Output) ->
     kubeconfig::upsert(&mut config, &session, current);
     let cluster = kubeconfig::entry(&config, "clusters", &name).cloned().unwrap_or_default();
     let entered = Box::pin(authenticate(global, &options.way, &cluster, &[], output)).await?;
+    if global.namespace.is_none() {
+        entered.client.control_namespace().await?.clone_into(&mut session.namespace);
+    }
     let hubs = super::hub::other_hubs(&entered.client).await.unwrap_or_default();
     // Re-read the kubeconfig: an interactive login can take minutes, and the file may have changed.
     let mut config = kubeconfig::read(&target)?.unwrap_or_default();
