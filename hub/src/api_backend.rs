@@ -1,5 +1,7 @@
 //! Implements the API server's [`Backend`] trait with this hub's blobs, Git sources, agent sessions, keys and backups.
 
+mod requested_sources;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -12,12 +14,7 @@ use windlass_hub_api::{
     AgentResponseStream, ApiContext, ApiLimits, ApiServer, ApplicationSetPreview, Backend, BackendError, BackupStream,
     JoinToken, RepositoryFields, ScopedRequest,
 };
-use windlass_hub_core::{
-    Command, ObjectKey, ObjectRecord,
-    planner::{Applications, PreparedApplication},
-    projects::SourceRules,
-    validate::OBJECT_BYTES_MAX,
-};
+use windlass_hub_core::{Command, ObjectKey, planner::Applications, projects::SourceRules, validate::OBJECT_BYTES_MAX};
 use windlass_hub_planner::{
     generator_trees::{self, Trees},
     polls::Polls,
@@ -212,15 +209,7 @@ impl Backend for NodeBackend {
         revision: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
         Box::pin(async move {
-            let state = self.replica.state();
-            let repositories = Repositories::new(&state, &self.sealer);
-            let render = match repositories.applications(&state).prepare(name, &ObjectRecord::unstored(&application)) {
-                PreparedApplication::Render(render) => render,
-                PreparedApplication::Blocked(change) => {
-                    let reasons: Vec<&str> = change.conditions.iter().map(|it| it.message.as_str()).collect();
-                    return Err(BackendError::Invalid(reasons.join("; ")));
-                }
-            };
+            let (render, repositories) = self.prepare(name, &application)?;
             let asked = sources::requested_revisions(render.sources.len(), revision, &[]);
             let asked = asked.map_err(|error| BackendError::Invalid(error.to_string()))?;
             let git = |error: SourceError| BackendError::Invalid(error.to_string());
@@ -251,6 +240,25 @@ impl Backend for NodeBackend {
             let read = self.bundles.manifests(&rendering.observed.bundle.digest).await;
             read.map_err(|error| BackendError::Unavailable(error.to_string()))
         })
+    }
+
+    fn preview_files<'a>(
+        &'a self,
+        name: &'a NamespacedName,
+        application: Value,
+        archive: Vec<u8>,
+        checksum: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
+        Box::pin(async move { self.render_upload(name, &application, archive, checksum).await })
+    }
+
+    fn resolve<'a>(
+        &'a self,
+        name: &'a NamespacedName,
+        application: &'a Value,
+        revision: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, BackendError>> {
+        Box::pin(self.resolve_revisions(name, application, revision))
     }
 
     fn authorship<'a>(

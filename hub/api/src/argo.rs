@@ -10,13 +10,19 @@
 
 mod applications;
 pub(crate) mod badge;
+mod certificates;
 mod cluster_update;
 mod clusters;
+pub(crate) mod connection_states;
+mod diff;
 mod error;
 mod fields;
+mod gpg_keys;
 mod listing;
 mod live;
+mod notifications;
 mod operations;
+mod overrides;
 mod parameters;
 mod projects;
 mod repositories;
@@ -28,6 +34,8 @@ mod secrets;
 mod session;
 mod sets;
 mod stream;
+mod sync_checks;
+mod trust_store;
 mod warnings;
 pub(crate) mod webhook;
 
@@ -53,6 +61,7 @@ const ROOTS: &[&str] = &[
     "certificates",
     "clusters",
     "gpgkeys",
+    "notifications",
     "projects",
     "repocreds",
     "repositories",
@@ -69,6 +78,10 @@ pub(super) fn path(path: &str) -> Option<Vec<String>> {
         return Some(vec!["version".to_owned()]);
     }
     let rest = path.strip_prefix("/api/v1/")?;
+    if rest.starts_with("projects//") {
+        // The next segment must not be mistaken for the project's name.
+        return Some(vec!["projects".to_owned(), String::new()]);
+    }
     let segments: Vec<String> = rest.split('/').filter(|part| !part.is_empty()).map(percent::decode).collect();
     segments.first().filter(|root| ROOTS.contains(&root.as_str()))?;
     Some(segments)
@@ -136,6 +149,10 @@ async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Bo
             session::role_tokens(gate, project, role, rest, body).await
         }
         ["projects", rest @ ..] => projects::dispatch(gate, rest, body).await,
+        ["certificates"] => certificates::dispatch(gate, body).await,
+        ["gpgkeys", rest @ ..] => gpg_keys::dispatch(gate, rest, body).await,
+        ["notifications", kind] if gate.method == Method::GET => notifications::list(gate, kind),
+        ["stream", "applicationsets"] => stream::application_sets(gate).await,
         ["clusters", rest @ ..] => clusters::dispatch(gate, rest, body).await,
         ["repositories", rest @ ..] => repositories::dispatch(gate, rest, body).await,
         ["repocreds", rest @ ..] => repositories::credentials(gate, rest, body).await,

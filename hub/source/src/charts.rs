@@ -41,7 +41,7 @@ use crate::{
     git::{backend::Backend, reference::TargetRevision, resolve::ResolvedRevision},
 };
 
-pub(super) use self::archive::{Archive, ArchiveDigest};
+pub(super) use self::archive::{Archive, ArchiveDigest, unpack_upload};
 
 /// How long an unused `index.yaml` stays cached. This is longer than the interval between two polls.
 const INDEX_IDLE_TTL: Duration = Duration::from_secs(900);

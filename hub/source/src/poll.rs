@@ -121,6 +121,17 @@ impl Sources {
         Ok(tree)
     }
 
+    /// Unpacks a gzipped tar file that a user has uploaded. Returns its digest as a revision, and its files.
+    ///
+    /// # Errors
+    /// Returns a message if the archive does not have the SHA-256 `checksum`, is invalid or exceeds a limit.
+    pub async fn unpack_upload(&self, archive: Vec<u8>, checksum: &str) -> Result<(CommitId, Arc<dyn Tree>), String> {
+        let (backend, expected) = (Arc::clone(&self.backend), crate::charts::ArchiveDigest::parse(checksum));
+        let unpacking =
+            tokio::task::spawn_blocking(move || crate::charts::unpack_upload(archive, expected, &backend.config));
+        unpacking.await.map_err(|error| error.to_string())?
+    }
+
     /// Returns the ID of an immutable revision (a full commit ID, chart version or digest) if its files are cached and
     /// these credentials may read them. Never contacts the server.
     pub async fn cached_revision(&self, repository: &Repository, revision: &str) -> Option<CommitId> {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,
     planner::{self, PreparedApplication},
+    settings,
 };
 use windlass_hub_state::repositories::Repositories;
 use windlass_protocol::{
@@ -29,6 +30,9 @@ const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/backg
 
 /// Dispatches requests under `/api/v1/applications`.
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Body) -> ArgoResult {
+    if gate.method == http::Method::POST && path == ["manifestsWithFiles"] {
+        return super::diff::manifests_with_files(gate, body).await;
+    }
     // On every route of one Application, the `project` parameter must match the Application's project.
     if let Some(name) = path.first()
         && named_project(gate)?.is_some()
@@ -119,9 +123,14 @@ fn named_project<'a>(gate: &'a ArgoRequest<'_>) -> Result<Option<&'a str>, ArgoE
 /// Fails if the request specifies a project and the Application is in another one.
 fn require_project(gate: &ArgoRequest<'_>, application: &Value) -> Result<(), ArgoError> {
     if named_project(gate)?.is_some_and(|named| named != windlass_protocol::application::project(application)) {
-        return Err(ArgoError::new(Code::PermissionDenied, "permission denied"));
+        return Err(not_found(request::name(application)));
     }
     Ok(())
+}
+
+/// Returns Argo CD's error for an Application that is not in the project that a request specifies.
+pub(super) fn not_found(name: &str) -> ArgoError {
+    ArgoError::new(Code::NotFound, format!("applications.argoproj.io {name:?} not found"))
 }
 
 async fn get(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
@@ -298,19 +307,45 @@ async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoRe
 async fn patch(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
     let text = json::text(input, &["patch"]);
-    let patched = match json::text(input, &["patchType"]) {
-        "" | "json" => gate.json_patch(&path, text.to_owned()).await?,
-        "merge" => {
-            let patch: Value = serde_json::from_str(text)
-                .map_err(|error| ArgoError::invalid(format!("error decoding the patch: {error}")))?;
-            gate.merge(&path, &patch).await?
-        }
+    let merge: Option<Value> = match json::text(input, &["patchType"]) {
+        "" | "json" => None,
+        "merge" => Some(
+            serde_json::from_str(text)
+                .map_err(|error| ArgoError::invalid(format!("error decoding the patch: {error}")))?,
+        ),
         other => {
             let message = format!("Patch type '{other}' is not supported");
             return Err(ArgoError::invalid(message));
         }
     };
+    let tried = send_patch(gate, &format!("{path}?dryRun=All"), merge.as_ref(), text).await?;
+    if tried.get("spec") != fetch(gate, name).await?.get("spec") {
+        validate(gate, gate.namespace(), &tried).await?;
+    }
+    let patched = send_patch(gate, &path, merge.as_ref(), text).await?;
     Ok(request::json(&patched))
+}
+
+/// Sends a merge patch, or else `text` as a JSON patch.
+async fn send_patch(gate: &ArgoRequest<'_>, path: &str, merge: Option<&Value>, text: &str) -> Result<Value, ArgoError> {
+    match merge {
+        Some(patch) => gate.merge(path, patch).await,
+        None => gate.json_patch(path, text.to_owned()).await,
+    }
+}
+
+/// Returns whether a deletion without the parameter `cascade` deletes the Application's resources. `None` leaves that to
+/// the Application's finalizers.
+fn default_cascade(gate: &ArgoRequest<'_>) -> Option<bool> {
+    let setting = settings::cascades_by_default(&gate.api.context.replica.state());
+    if setting.is_none() {
+        gate.warn(format!(
+            "without the parameter `cascade`, this upgraded hub deletes resources only if the Application has a \
+             finalizer, but Argo CD always deletes them. Pass `cascade`, or set {} in argocd-cm",
+            settings::CASCADE_SETTING
+        ));
+    }
+    setting.filter(|cascades| *cascades)
 }
 
 async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
@@ -325,14 +360,21 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         "background" => FINALIZER_BACKGROUND,
         other => return Err(ArgoError::invalid(format!("invalid propagation policy: {other}"))),
     };
-    let cascade = gate.flag("cascade");
+    if !policy.is_empty() && gate.flag("cascade") == Some(false) {
+        return Err(ArgoError::invalid("cannot set propagation policy when cascading is disabled"));
+    }
+    let cascade = gate.flag("cascade").or_else(|| default_cascade(gate));
     if !policy.is_empty() && cascade != Some(true) {
         gate.warn("the query parameter `propagationPolicy` has no effect without `cascade=true`".to_owned());
     }
     match cascade {
         None => {}
+        // Kubernetes allows no new finalizer once a deletion has started.
+        Some(true) if json::at(&application, &["metadata", "deletionTimestamp"]).is_some() => {}
         Some(false) => json::set(&mut options, &["propagationPolicy"], json!("Orphan")),
         Some(true) => {
+            // A caller who may not delete the Application must not leave a finalizer on it.
+            gate.delete(&path, &json!({"dryRun": ["All"]})).await?;
             let changed = gate.change(&path, |application| {
                 let old = json::at(application, &["metadata", "finalizers"]).and_then(Value::as_array).cloned();
                 let theirs = |one: &Value| !one.as_str().is_some_and(|name| name.starts_with(RESOURCES_FINALIZER));

@@ -116,10 +116,23 @@ fn to_argo_cluster(cluster: &Value) -> Value {
         "config": {"tlsClientConfig": {"insecure": false}},
         "connectionState": connection, "serverVersion": version,
         "info": {
-            "connectionState": connection, "serverVersion": version, "cacheInfo": {},
+            "connectionState": connection, "serverVersion": version, "cacheInfo": {}, "apiVersions": api_versions(cluster),
             "applicationsCount": json::at(cluster, &["status", "assignments"]).and_then(Value::as_u64).unwrap_or_default(),
         },
     })
+}
+
+/// Returns the APIs that a cluster's agent has reported, each as `GROUP/VERSION` and as `GROUP/VERSION/KIND`.
+fn api_versions(cluster: &Value) -> Vec<String> {
+    let mut all = Vec::new();
+    let reported = json::at(cluster, &["status", "facts", "apiVersions"]).and_then(Value::as_object);
+    for (version, kinds) in reported.into_iter().flatten() {
+        all.push(version.clone());
+        all.extend(
+            kinds.as_array().into_iter().flatten().filter_map(Value::as_str).map(|kind| format!("{version}/{kind}")),
+        );
+    }
+    all
 }
 
 #[cfg(test)]

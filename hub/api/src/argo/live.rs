@@ -72,8 +72,9 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, name: &str, path: &[&str], 
             Ok(request::json(&json!({})))
         }
         ("POST", ["resource"]) => patch_resource(gate, name, body).await,
-        ("GET", ["revisions", _, "chartdetails" | "ocimetadata"] | ["server-side-diff"]) => {
-            Err(unimplemented("chart details, OCI metadata and server-side diff are not supported by this API"))
+        ("GET", ["server-side-diff"]) => super::diff::server_side(gate, name, &gate.body(body).await?).await,
+        ("GET", ["revisions", _, "chartdetails" | "ocimetadata"]) => {
+            Err(unimplemented("chart details and OCI metadata are not supported by this API"))
         }
         _ => Err(ArgoError::no_such_path()),
     }

@@ -15,6 +15,7 @@ use super::{
     ArgoResult, applications,
     error::ArgoError,
     request::{self, ArgoRequest, object},
+    sync_checks,
 };
 
 /// The minimum length of an abbreviated commit SHA, as in Git.
@@ -22,6 +23,12 @@ const REVISION_MIN: usize = 7;
 /// The maximum number of attempts to start or terminate an operation. Every status update causes a conflict, and a busy
 /// Application has several per second.
 const ATTEMPTS_MAX: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OperationKind {
+    Sync,
+    Rollback,
+}
 
 /// Starts a sync of an Application. Handles `POST {name}/sync`.
 pub(super) async fn sync(gate: &ArgoRequest<'_>, account: &str, name: &str, input: &Value) -> ArgoResult {
@@ -31,7 +38,7 @@ pub(super) async fn sync(gate: &ArgoRequest<'_>, account: &str, name: &str, inpu
             "syncing local manifests is not supported: commit them to the repository and sync that revision",
         ));
     }
-    operate(gate, account, name, input, |application| {
+    operate(gate, account, name, input, OperationKind::Sync, |application| {
         let (revision, own) = (json::text(input, &["revision"]), sources::of_application(application));
         let revisions = by_position(input, own.len())?;
         let requested = sources::requested_revisions(own.len().max(1), revision, &revisions)
@@ -106,7 +113,7 @@ pub(super) async fn rollback(gate: &ArgoRequest<'_>, account: &str, name: &str, 
     if let Some(id) = id.filter(|_| revision.is_empty()) {
         json::set(&mut request, &["infos"], json!([{"name": HISTORY_ID_INFO, "value": id.to_string()}]));
     }
-    operate(gate, account, name, &request, |application| {
+    operate(gate, account, name, &request, OperationKind::Rollback, |application| {
         let mut history = ApplicationStatus::of(application).history().iter();
         // Argo CD supports only `id`. Windlass also accepts a commit, and uses its latest deployment.
         let entry = if revision.is_empty() {
@@ -150,10 +157,11 @@ async fn operate(
     account: &str,
     name: &str,
     input: &Value,
+    kind: OperationKind,
     sync: impl Fn(&Value) -> Result<Value, ArgoError>,
 ) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
-    let mut attempt = 1;
+    let (mut attempt, mut commits) = (1, Vec::new());
     loop {
         let application = applications::fetch(gate, name).await?;
         if json::at(&application, &["metadata", "deletionTimestamp"]).is_some() {
@@ -172,11 +180,20 @@ async fn operate(
         if let Some(retry) = input.get("retryStrategy").filter(|retry| retry.is_object()).or(own) {
             json::set(&mut operation, &["retry"], retry.clone());
         }
+        if kind == OperationKind::Sync && attempt == 1 {
+            // The dry run authorizes the caller before the hub contacts a repository.
+            gate.merge(&format!("{path}?dryRun=All"), &json!({"operation": operation})).await?;
+            commits = sync_checks::check(gate, &application, &sync).await?;
+        }
         let revision = json::text(&application, &["metadata", "resourceVersion"]);
         let patch = json!({"metadata": {"resourceVersion": revision}, "operation": operation});
         match gate.merge(&path, &patch).await {
             Err(error) if error.is_conflict() && attempt < ATTEMPTS_MAX => attempt += 1,
-            done => return done.map(|application| request::json(&application)),
+            Err(error) => return Err(error),
+            Ok(mut started) => {
+                sync_checks::show_commits(&mut started, &commits);
+                return Ok(request::json(&started));
+            }
         }
     }
 }

@@ -18,13 +18,14 @@ use super::{
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     let address = |name: &str| object(Kind::AppProject, gate.control_namespace(), name);
     match (gate.method.as_str(), path) {
+        (_, ["", ..]) => Err(ArgoError::invalid("resource name may not be empty")),
         ("GET", []) => list(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
         ("GET", [name]) => gate.get(&address(name)).await.map(|project| shown(gate, project)),
         ("PUT", [name]) => update(gate, name, &gate.body(body).await?).await,
         ("DELETE", [name]) => delete(gate, name).await,
         ("GET", [name, "detailed"]) => detailed(gate, name).await,
-        ("GET", [name, "events"]) => events(gate, name).await,
+        ("GET", [name, "events"]) => events(gate, Kind::AppProject, gate.control_namespace(), name).await,
         ("GET", [name, "globalprojects"]) => {
             let project = gate.get(&address(name)).await?;
             Ok(request::json(&json!({"items": global_projects(gate, &project)})))
@@ -42,6 +43,11 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
                 let open =
                     windows::is_open(&windows::read(window), calendar::moment(&gate.api.context.replica.state()));
                 json::set(window, &["active"], open.map_or(Value::Null, Value::Bool));
+            }
+            // Argo CD returns only the open windows. The `windlass` CLI, which sends no User-Agent, numbers all windows
+            // from this response, and a wrong number would make a user delete the wrong window.
+            if let Some(list) = windows.as_array_mut().filter(|_| gate.headers.contains_key(http::header::USER_AGENT)) {
+                list.retain(|window| window.get("active") == Some(&Value::Bool(true)));
             }
             Ok(request::json(&json!({"windows": windows})))
         }
@@ -80,7 +86,7 @@ async fn create(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
                 let message = "existing project spec is different, use upsert flag to force update";
                 return Err(ArgoError::invalid(message));
             }
-            replace_spec(gate, &path, project).await
+            replace_spec(gate, &path, project, true).await
         }
         done => done.map(|project| request::json(&project)),
     }
@@ -99,7 +105,7 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult
         json::set(&mut stale, &["spec"], project.get("spec").cloned().unwrap_or_default());
         return gate.put(&path, &stale).await.map(|project| request::json(&project));
     }
-    replace_spec(gate, &path, project).await
+    replace_spec(gate, &path, project, false).await
 }
 
 fn payload(input: &Value) -> Result<Value, ArgoError> {
@@ -109,9 +115,9 @@ fn payload(input: &Value) -> Result<Value, ArgoError> {
     Ok(project)
 }
 
-async fn replace_spec(gate: &ArgoRequest<'_>, path: &str, project: &Value) -> ArgoResult {
+async fn replace_spec(gate: &ArgoRequest<'_>, path: &str, project: &Value, is_upsert: bool) -> ArgoResult {
     let updated = gate.change(path, |existing| {
-        super::applications::copy_spec_and_metadata(existing, project, true);
+        super::applications::copy_spec_and_metadata(existing, project, is_upsert);
         Ok(())
     });
     Ok(shown(gate, updated.await?))
@@ -154,12 +160,13 @@ fn global_projects(gate: &ArgoRequest<'_>, project: &Value) -> Vec<Value> {
     records.map(|record| record.value()).collect()
 }
 
-async fn events(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
-    let project = gate.get(&object(Kind::AppProject, gate.control_namespace(), name)).await?;
-    let uid = json::text(&project, &["metadata", "uid"]);
-    let mut list = gate.get(&collection(Kind::Event, gate.control_namespace())).await?;
+/// Returns the Events of an AppProject or an ApplicationSet.
+pub(super) async fn events(gate: &ArgoRequest<'_>, kind: Kind, namespace: &str, name: &str) -> ArgoResult {
+    let found = gate.get(&object(kind, namespace, name)).await?;
+    let uid = json::text(&found, &["metadata", "uid"]);
+    let mut list = gate.get(&collection(Kind::Event, namespace)).await?;
     let about = |event: &Value| {
-        json::text(event, &["involvedObject", "kind"]) == "AppProject"
+        json::text(event, &["involvedObject", "kind"]) == kind.info().name
             && json::text(event, &["involvedObject", "name"]) == name
             && matches!(json::text(event, &["involvedObject", "uid"]), own if own.is_empty() || own == uid)
     };

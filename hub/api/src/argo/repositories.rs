@@ -9,6 +9,7 @@ use windlass_protocol::{json, percent};
 use super::{
     ArgoResult,
     applications::normalize_repo_url,
+    connection_states::with_states,
     error::{ArgoError, Code},
     request::{self, ArgoRequest},
     secrets::{self, StoredRepository},
@@ -24,11 +25,16 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
                 (url.is_empty() || normalize_repo_url(json::text(one, &["repo"])) == url)
                     && (project.is_empty() || json::text(one, &["project"]) == project)
             };
-            let items: Vec<Value> = all(gate, "repository").await?.into_iter().filter(fits).collect();
+            let mut found = secrets::list(gate, "repository").await?;
+            found.retain(|stored| fits(&stored.shown));
+            let items = with_states(gate, found).await;
             Ok(request::json(&json!({"metadata": {}, "items": items})))
         }
         ("POST", []) => create(gate, "repository", "repo", &gate.body(body).await?).await,
-        ("GET", [url]) => find(gate, "repository", url, None).await.map(|found| request::json(&found.shown)),
+        ("GET", [url]) => {
+            let found = find(gate, "repository", url, None).await?;
+            Ok(request::json(&with_states(gate, vec![found]).await.pop().unwrap_or_default()))
+        }
         ("PUT", [url]) => update(gate, "repository", url, &gate.body(body).await?).await,
         ("DELETE", [url]) => delete(gate, "repository", url).await,
         ("POST", [url, "validate"]) => validate(gate, url, body).await,

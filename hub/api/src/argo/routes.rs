@@ -182,6 +182,8 @@ const CREDENTIALS: &[Parameter] = &[
     plain("username", Shape::Text),
     selecting("project"),
 ];
+const CERTIFICATE: &[Parameter] = &[selecting("hostNamePattern"), selecting("certType"), selecting("certSubType")];
+const FORCE_REFRESH: Parameter = plain("forceRefresh", Shape::Flag);
 const TOKEN: &[Parameter] = &[any("id"), limiting("expiresIn", Shape::Any)];
 
 /// All routes that write or that have parameters. A `GET` route that is not listed has no parameters.
@@ -232,12 +234,20 @@ const ROUTES: &[Route] = &[
     ),
     route("GET applications/*/resource/links", &[APPLICATION, RESOURCE]),
     route("GET applications/*/revisions/*/metadata", &[APPLICATION]),
+    route("GET applications/*/server-side-diff", &[APPLICATION]),
     route("GET applications/*/syncwindows", &[APPLICATION]),
     route("GET applicationsets", &[&[SET_NAMESPACE, any("projects"), any("selector")]]),
     with_object("POST applicationsets", &[&[UPSERT, DRY_RUN]]),
     route("GET applicationsets/*", &[&[SET_NAMESPACE]]),
     route("DELETE applicationsets/*", &[&[SET_NAMESPACE]]),
     route("GET applicationsets/*/resource-tree", &[&[SET_NAMESPACE]]),
+    route("GET applicationsets/*/events", &[&[SET_NAMESPACE]]),
+    route("GET certificates", &[CERTIFICATE]),
+    with_body("POST certificates", &[&[UPSERT]], &[&[plain("items", Shape::List), any("metadata")]]),
+    route("DELETE certificates", &[CERTIFICATE]),
+    route("GET gpgkeys", &[&[any("keyID")]]),
+    with_body("POST gpgkeys", &[&[UPSERT]], &[&[plain("keyData", Shape::Text)]]),
+    route("DELETE gpgkeys", &[&[selecting("keyID")]]),
     route("GET clusters", &[CLUSTER_ID, &[any("id.value")]]),
     route("GET clusters/*", &[CLUSTER_ID]),
     with_body("PUT clusters/*", &[CLUSTER_ID, &[limiting("updatedFields", Shape::List)]], &[CLUSTER]),
@@ -253,9 +263,9 @@ const ROUTES: &[Route] = &[
     with_body("POST repocreds", &[&[UPSERT]], &[CREDENTIALS, &[any("url")]]),
     with_body("PUT repocreds/*", &[&[APP_PROJECT]], &[CREDENTIALS, &[any("url")]]),
     route("DELETE repocreds/*", &[&[APP_PROJECT]]),
-    route("GET repositories", &[&[any("repo"), APP_PROJECT]]),
+    route("GET repositories", &[&[any("repo"), APP_PROJECT, FORCE_REFRESH]]),
     with_body("POST repositories", &[&[UPSERT]], &[CREDENTIALS, &[any("repo")]]),
-    route("GET repositories/*", &[&[APP_PROJECT]]),
+    route("GET repositories/*", &[&[APP_PROJECT, FORCE_REFRESH]]),
     with_body("PUT repositories/*", &[&[APP_PROJECT]], &[CREDENTIALS, &[any("repo")]]),
     route("DELETE repositories/*", &[&[APP_PROJECT]]),
     with_object(
@@ -263,6 +273,10 @@ const ROUTES: &[Route] = &[
         &[&[any("project"), any("username"), any("password"), any("bearerToken")]],
     ),
     route("GET stream/applications", &[APPLICATION, APPLICATION_LIST, &[any("resourceVersion")]]),
+    route(
+        "GET stream/applicationsets",
+        &[&[any("name"), any("projects"), any("selector"), any("appSetNamespace"), any("resourceVersion")]],
+    ),
     route("GET stream/applications/*/resource-tree", &[APPLICATION, RESOURCE_FILTER, &[any("version")]]),
 ];
 

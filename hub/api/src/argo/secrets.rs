@@ -42,6 +42,8 @@ const NUMBERS: &[(&str, &str)] =
 /// A stored repository or credential template.
 pub(super) struct StoredRepository {
     pub(super) name: String,
+    /// The Secret's resource version.
+    pub(super) version: String,
     pub(super) url: String,
     /// The entry in Argo CD's format, without its secret fields.
     pub(super) shown: Value,
@@ -73,7 +75,8 @@ pub(super) async fn create(
     Ok(stored(kind, &created).shown)
 }
 
-/// Updates the Secret of a repository or credential template. Fields that are missing from `wanted` keep their values.
+/// Updates the Secret of a repository or credential template. As in Argo CD, missing options are cleared.
+/// Missing credentials keep their values, because no client can read them back.
 pub(super) async fn update(
     gate: &ArgoRequest<'_>,
     kind: &'static str,
@@ -82,7 +85,10 @@ pub(super) async fn update(
 ) -> Result<Value, ArgoError> {
     let content = content(wanted);
     let path = object(Kind::Secret, gate.control_namespace(), &known.name);
-    let patch = json!({"stringData": content});
+    let options = ["proxy", "noProxy"].into_iter().chain(FLAGS.iter().map(|(_, key)| *key));
+    let missing = options.filter(|key| !content.contains_key(*key));
+    let cleared: Map<String, Value> = missing.map(|key| (key.to_owned(), Value::Null)).collect();
+    let patch = json!({"data": cleared, "stringData": content});
     let updated = gate.merge(&path, &patch).await?;
     Ok(stored(kind, &updated).shown)
 }
@@ -173,7 +179,12 @@ fn stored(kind: &str, secret: &Value) -> StoredRepository {
         let unknown = json!({"status": "Unknown", "message": "", "attemptedAt": null});
         json::set(&mut shown, &["connectionState"], unknown);
     }
-    StoredRepository { name: request::name(secret).to_owned(), url, shown }
+    StoredRepository {
+        name: request::name(secret).to_owned(),
+        version: json::text(secret, &["metadata", "resourceVersion"]).to_owned(),
+        url,
+        shown,
+    }
 }
 
 #[cfg(test)]

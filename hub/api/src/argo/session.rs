@@ -125,7 +125,7 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
             ("impersonationEnabled", json!(is_impersonation_enabled(&gate.api.context.replica.state()))),
             ("hydratorEnabled", json!(false)),
             ("kustomizeVersions", json!([])),
-            ("resourceOverrides", json!({})),
+            ("resourceOverrides", super::overrides::resource_overrides(&config)),
             ("configManagementPlugins", json!([])),
         ] {
             json::set(&mut settings, &[field], value);

@@ -28,6 +28,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
             gate.get(&object(Kind::ApplicationSet, namespace, name)).await.map(|set| request::json(&set))
         }
         ("GET", [name, "resource-tree"]) => resource_tree(gate, namespace, name).await,
+        ("GET", [name, "events"]) => super::projects::events(gate, Kind::ApplicationSet, namespace, name).await,
         ("DELETE", [name]) => {
             gate.delete(&object(Kind::ApplicationSet, namespace, name), &json!({})).await?;
             Ok(request::json(&json!({})))

@@ -47,6 +47,30 @@ pub(super) async fn applications(gate: &ArgoRequest<'_>) -> ArgoResult {
     }))
 }
 
+/// Streams changes to ApplicationSets. Handles `GET /api/v1/stream/applicationsets`.
+pub(super) async fn application_sets(gate: &ArgoRequest<'_>) -> ArgoResult {
+    let sets = collection(Kind::ApplicationSet, gate.query("appSetNamespace"));
+    let mut path = format!("{sets}?watch=1{}", labels(gate, '&'));
+    let name = gate.query("name").to_owned();
+    // A watch of one ApplicationSet always starts with its current state.
+    if name.is_empty() && !gate.query("resourceVersion").is_empty() {
+        path.push_str(&format!("&resourceVersion={}", percent::encode(gate.query("resourceVersion"))));
+    }
+    let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
+    let projects: Vec<String> = gate.all("projects").into_iter().map(str::to_owned).collect();
+    Ok(respond(gate, response.into_body(), move |event| {
+        let set = event.get("object").unwrap_or(&Value::Null);
+        let project = json::text(set, &["spec", "template", "spec", "project"]);
+        let is_selected = (name.is_empty() || name == super::request::name(set))
+            && (projects.is_empty() || projects.iter().any(|known| known == project));
+        match json::text(&event, &["type"]) {
+            "ERROR" => Some(failed(set)),
+            "BOOKMARK" => None,
+            kind => is_selected.then(|| json!({"result": {"type": kind, "applicationSet": set}})),
+        }
+    }))
+}
+
 /// Streams an Application's resource tree whenever the Application changes. Handles `GET
 /// /api/v1/stream/applications/NAME/resource-tree`.
 pub(super) async fn resource_tree(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {

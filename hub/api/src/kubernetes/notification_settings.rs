@@ -53,7 +53,8 @@ fn parse(state: &State, sealer: &Sealer, namespace: &str, config_map: &Value) ->
     Some(Settings::parse(scope, &strings(config_map, &["data"]), &secrets))
 }
 
-fn central(state: &State, sealer: &Sealer) -> Option<Settings> {
+/// Returns the settings of the control namespace, or `None` if it has no ConfigMap for them.
+pub(crate) fn central(state: &State, sealer: &Sealer) -> Option<Settings> {
     let config_map = state.object(&ObjectKey::new(Kind::ConfigMap, state.control_namespace(), CONFIG_MAP))?.value();
     let without_secret =
         || Settings::parse(Scope::Central { self_service: false }, &strings(&config_map, &["data"]), &Secrets::new());

@@ -54,6 +54,25 @@ pub trait Backend: Send + Sync {
         revision: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
 
+    /// Renders an Application's first source from a gzipped tar file with this SHA-256 checksum. Secret values are not
+    /// masked.
+    fn preview_files<'a>(
+        &'a self,
+        name: &'a NamespacedName,
+        application: Value,
+        archive: Vec<u8>,
+        checksum: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>>;
+
+    /// Returns the commit or chart version of each source of an Application at `revision`, or at its own target
+    /// revision if `revision` is empty. [`BackendError::Invalid`] means that the Application cannot be synced to it.
+    fn resolve<'a>(
+        &'a self,
+        name: &'a NamespacedName,
+        application: &'a Value,
+        revision: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, BackendError>>;
+
     /// Returns the author, date and message of a commit, read with the repository access of `project`. Returns `None`
     /// if the revision is not a Git commit.
     fn authorship<'a>(

@@ -46,6 +46,7 @@ pub struct ApiServer {
     pub(crate) snapshots: Arc<PinnedSnapshots>,
     /// A cache of encoded watch events, shared by all watches.
     pub(crate) encoded_events: Arc<EncodedEvents>,
+    pub(crate) connection_states: argo::connection_states::ConnectionStates,
     pub(crate) webhooks: Semaphore,
     pub(crate) directory: Mutex<HubDirectory>,
 }
@@ -93,6 +94,7 @@ impl ApiServer {
             recorder: AuditRecorder::new(context.replica.clone()),
             snapshots: Arc::default(),
             encoded_events: Arc::default(),
+            connection_states: argo::connection_states::ConnectionStates::default(),
             webhooks: Semaphore::new(permits(limits.webhooks)),
             context,
         }

@@ -231,6 +231,31 @@ impl Backend for Stub {
         Box::pin(async { Ok(vec![application]) })
     }
 
+    fn preview_files<'a>(
+        &'a self,
+        _: &'a NamespacedName,
+        _: Value,
+        archive: Vec<u8>,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Value>, BackendError>> {
+        Box::pin(async move { Ok(vec![serde_json::from_slice(&archive).unwrap()]) })
+    }
+
+    fn resolve<'a>(
+        &'a self,
+        _: &'a NamespacedName,
+        _: &'a Value,
+        revision: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, BackendError>> {
+        Box::pin(async move {
+            match revision {
+                "absent" => Err(BackendError::Invalid("no such branch".to_owned())),
+                "unreachable" => Err(BackendError::Unavailable("connection refused".to_owned())),
+                _ => Ok(vec![format!("commit-of-{revision}")]),
+            }
+        })
+    }
+
     fn generate<'a>(&'a self, _: &'a str, set: Value) -> BoxFuture<'a, Result<ApplicationSetPreview, BackendError>> {
         let list = json!({"items": [set]}).to_string().into();
         Box::pin(async { Ok(ApplicationSetPreview { list, warnings: vec!["one is refused".to_owned()] }) })

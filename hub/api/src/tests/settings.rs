@@ -135,7 +135,7 @@ async fn a_write_to_an_application_of_another_project_is_refused() {
         (format!("POST applications/web/resource/actions?{resource}"), json!("restart")),
         ("POST applications/web/resource/actions/v2".to_owned(), json!({"project": "other", "action": "restart"})),
     ] {
-        assert_eq!(rest(&hub, &request, body).await.code, 403, "{request}");
+        assert_eq!(rest(&hub, &request, body).await.code, 404, "{request}");
     }
     for (request, code) in [
         ("PUT applications/web?appNamespace=default&validate=false", 404),

@@ -217,7 +217,8 @@ pub fn unrendered_message(status: &StatusInputs<'_>, record: &ObjectRecord) -> O
 }
 
 /// Returns the message that rejects a manual sync if the project's sync windows currently forbid it.
-fn sync_window_message(
+#[must_use]
+pub fn sync_window_message(
     state: &State,
     name: &NamespacedName,
     record: &ObjectRecord,

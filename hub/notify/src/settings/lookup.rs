@@ -26,6 +26,11 @@ impl Settings {
         self.services.get(name)?.as_ref()
     }
 
+    /// Returns the names of the usable services, in order.
+    pub fn service_names(&self) -> impl Iterator<Item = &str> {
+        self.services.iter().filter(|(_, service)| service.is_some()).map(|(name, _)| name.as_str())
+    }
+
     /// Returns the usable triggers in the order of their names, including those of the catalogue.
     pub fn triggers(&self) -> impl Iterator<Item = (&str, &Trigger)> {
         merge(&self.triggers, &catalogue::TRIGGERS)

@@ -67,8 +67,14 @@ impl std::fmt::Debug for OpenedSource {
 }
 
 impl OpenedSource {
+    /// Returns a source for files that a user has uploaded. They are not verified, so the result must not be deployed.
+    #[must_use]
+    pub fn uploaded(commit: CommitId, tree: Arc<dyn Tree>) -> Self {
+        Self { commit, tree, warning: None }
+    }
+
     /// Opens every source of an Application, including those that only provide a `ref`. This is the only way to get
-    /// files for a render, so signature checks cannot be bypassed.
+    /// files for a deployment, so signature checks cannot be bypassed.
     ///
     /// # Errors
     /// Returns the error of the first source that cannot be opened.

@@ -33,7 +33,7 @@ impl ArchiveDigest {
     }
 
     /// Parses 64 hexadecimal digits, with or without the prefix `sha256:`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.strip_prefix("sha256:").unwrap_or(text);
         if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
@@ -109,6 +109,20 @@ impl ChartTree {
         }
         Ok(Self { digest: format!("{name:?}"), files, archive, bytes })
     }
+}
+
+/// Unpacks an uploaded archive that must have the digest `expected`. Returns that digest as a revision, and the files.
+pub(crate) fn unpack_upload(
+    archive: Vec<u8>,
+    expected: Option<ArchiveDigest>,
+    config: &SourceConfig,
+) -> Result<(crate::CommitId, Arc<dyn Tree>), String> {
+    let digest = ArchiveDigest::of(&archive);
+    if expected != Some(digest) {
+        return Err("the uploaded archive does not have the SHA-256 checksum that the request specifies".to_owned());
+    }
+    let tree: Arc<dyn Tree> = Arc::new(ChartTree::unpack(archive.into(), Archive::Files(digest), config)?);
+    Ok((crate::CommitId::of_archive(&format!("sha256:{digest}"), Archive::Files(digest)), tree))
 }
 
 impl Tree for ChartTree {

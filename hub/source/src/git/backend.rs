@@ -33,7 +33,7 @@ use crate::{
 /// The mirrors, caches, HTTP clients and concurrency limits that all pollers and readers share.
 #[derive(Debug)]
 pub(crate) struct Backend {
-    config: Arc<SourceConfig>,
+    pub(crate) config: Arc<SourceConfig>,
     client: Arc<Client>,
     mirrors: Mutex<BTreeMap<String, Arc<Mirror>>>,
     permits: Arc<Permits>,

@@ -1,0 +1,168 @@
+//! Argo CD's endpoints for the SSH host keys and TLS certificates of repository servers.
+
+use axum::body::Body;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+use windlass_protocol::json;
+use windlass_source::{KNOWN_HOSTS_CONFIG_MAP, KNOWN_HOSTS_KEY, KnownHost, TLS_CERTS_CONFIG_MAP};
+use windlass_transport::subjects;
+
+use super::{
+    ArgoResult,
+    error::ArgoError,
+    request::{self, ArgoRequest},
+    trust_store::{self, Entries},
+};
+
+/// Handles `/api/v1/certificates`.
+pub(super) async fn dispatch(gate: &ArgoRequest<'_>, body: Body) -> ArgoResult {
+    let items = match gate.method.as_str() {
+        "GET" => {
+            let filter = CertificateFilter::of(gate);
+            let mut items = filter.take_ssh(&mut trust_store::read(gate, KNOWN_HOSTS_CONFIG_MAP).await?);
+            items.extend(filter.take_tls(&mut trust_store::read(gate, TLS_CERTS_CONFIG_MAP).await?));
+            items
+        }
+        "POST" => create(gate, &gate.body(body).await?).await?,
+        "DELETE" => {
+            let filter = CertificateFilter::of(gate);
+            let mut items = trust_store::edit(gate, KNOWN_HOSTS_CONFIG_MAP, |data| Ok(filter.take_ssh(data))).await?;
+            items.extend(trust_store::edit(gate, TLS_CERTS_CONFIG_MAP, |data| Ok(filter.take_tls(data))).await?);
+            items
+        }
+        _ => return Err(ArgoError::no_such_path()),
+    };
+    Ok(request::json(&json!({"metadata": {}, "items": items})))
+}
+
+/// The query parameters that select entries. `None` selects all.
+struct CertificateFilter<'a> {
+    host: Option<&'a str>,
+    kind: Option<&'a str>,
+    algorithm: Option<&'a str>,
+}
+
+impl<'a> CertificateFilter<'a> {
+    fn of(gate: &'a ArgoRequest<'_>) -> Self {
+        let given = |name: &str| Some(gate.query(name)).filter(|value| !matches!(*value, "" | "*"));
+        Self { host: given("hostNamePattern"), kind: given("certType"), algorithm: given("certSubType") }
+    }
+
+    fn selects_host(&self, name: &str) -> bool {
+        self.host.is_none_or(|pattern| pattern == name || KnownHost::fits(pattern, name))
+    }
+
+    /// Removes the selected host keys and returns them.
+    fn take_ssh(&self, data: &mut Entries) -> Vec<Value> {
+        let is_selected = |key: &KnownHost| {
+            self.kind.is_none_or(|kind| kind == "ssh")
+                && self.algorithm.is_none_or(|algorithm| algorithm == key.algorithm())
+                && (self.selects_host(&key.names()) || key.names().split(',').any(|name| self.selects_host(name)))
+        };
+        take_host_keys(data, is_selected).iter().map(show_ssh).collect()
+    }
+
+    /// Removes the selected TLS certificates and returns them. As in Argo CD, the subtype is not compared.
+    fn take_tls(&self, data: &mut Entries) -> Vec<Value> {
+        let is_tls = self.kind.is_none_or(|kind| matches!(kind, "https" | "tls"));
+        let taken = data.extract_if(.., |host, _| is_tls && self.selects_host(host));
+        taken.flat_map(|(host, pem)| show_tls(&host, &pem)).collect()
+    }
+}
+
+fn take_host_keys(data: &mut Entries, is_selected: impl Fn(&KnownHost) -> bool) -> Vec<KnownHost> {
+    let Some(text) = data.get_mut(KNOWN_HOSTS_KEY) else { return Vec::new() };
+    let (mut taken, mut kept) = (Vec::new(), String::new());
+    for line in text.lines() {
+        match KnownHost::parse(line).filter(&is_selected) {
+            Some(key) => taken.push(key),
+            None => kept.extend([line, "\n"]),
+        }
+    }
+    if !taken.is_empty() {
+        *text = kept;
+    }
+    taken
+}
+
+fn show_ssh(key: &KnownHost) -> Value {
+    json!({"serverName": key.names(), "certType": "ssh", "certSubType": key.algorithm(), "certInfo": key.fingerprint()})
+}
+
+fn show_tls(host: &str, pem: &str) -> Vec<Value> {
+    let show = |kind: &str, info: &str| json!({"serverName": host, "certType": "https", "certSubType": kind, "certInfo": info});
+    subjects::of(pem).map_or_else(
+        || vec![show("invalid", "the entry does not contain PEM certificates")],
+        |subjects| subjects.iter().map(|subject| show("x509", subject)).collect(),
+    )
+}
+
+/// Stores the entries of a request, and returns those that are new or were replaced.
+async fn create(gate: &ArgoRequest<'_>, input: &Value) -> Result<Vec<Value>, ArgoError> {
+    let (mut lines, mut certificates) = (Vec::new(), Vec::new());
+    for item in input.get("items").and_then(Value::as_array).into_iter().flatten() {
+        let host = json::text(item, &["serverName"]);
+        let invalid = |problem: &str| ArgoError::invalid(format!("invalid certificate for {host:?}: {problem}"));
+        let data = STANDARD.decode(json::text(item, &["certData"])).ok().and_then(|it| String::from_utf8(it).ok());
+        let data = data.ok_or_else(|| invalid("certData must be text in base64"))?;
+        match json::text(item, &["certType"]) {
+            "ssh" => {
+                let line = format!("{host} {} {}", json::text(item, &["certSubType"]), data.trim());
+                let is_plain = !line.contains(['\n', '\r']) && !host.starts_with('@') && !host.contains(' ');
+                let key = KnownHost::parse(&line).filter(|_| is_plain);
+                lines
+                    .push((key.ok_or_else(|| invalid("expected one SSH host key, as `ssh-keyscan` prints it"))?, line));
+            }
+            "https" if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) => {
+                return Err(invalid("serverName must be a host name without a scheme or port"));
+            }
+            "https" if subjects::of(&data).is_none() => {
+                return Err(invalid("certData must contain PEM certificates and no private keys"));
+            }
+            "https" => certificates.push((host.to_lowercase(), data)),
+            _ => return Err(invalid("certType must be ssh or https")),
+        }
+    }
+    let upsert = gate.flag("upsert") == Some(true);
+    // Report a conflict in the second ConfigMap before the first one is written.
+    add_tls(&mut trust_store::read(gate, TLS_CERTS_CONFIG_MAP).await?, &certificates, upsert)?;
+    let mut items = trust_store::edit(gate, KNOWN_HOSTS_CONFIG_MAP, |data| add_ssh(data, &lines, upsert)).await?;
+    items.extend(trust_store::edit(gate, TLS_CERTS_CONFIG_MAP, |data| add_tls(data, &certificates, upsert)).await?);
+    Ok(items)
+}
+
+fn add_ssh(data: &mut Entries, lines: &[(KnownHost, String)], upsert: bool) -> Result<Vec<Value>, ArgoError> {
+    let mut added = Vec::new();
+    for (key, line) in lines {
+        let mut rest = data.clone();
+        let old = take_host_keys(&mut rest, |old| old.names() == key.names() && old.algorithm() == key.algorithm());
+        if old.iter().any(|old| old.fingerprint() == key.fingerprint()) {
+            continue;
+        }
+        if !old.is_empty() && !upsert {
+            return Err(conflict(&format!("a different host key of type {} for {}", key.algorithm(), key.names())));
+        }
+        let text = rest.entry(KNOWN_HOSTS_KEY.to_owned()).or_default();
+        let separator = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+        text.extend([separator, line.as_str(), "\n"]);
+        *data = rest;
+        added.push(show_ssh(key));
+    }
+    Ok(added)
+}
+
+fn add_tls(data: &mut Entries, certificates: &[(String, String)], upsert: bool) -> Result<Vec<Value>, ArgoError> {
+    let mut added = Vec::new();
+    for (host, pem) in certificates {
+        match data.insert(host.clone(), pem.clone()) {
+            Some(old) if old == *pem => {}
+            Some(_) if !upsert => return Err(conflict(&format!("a different TLS certificate for {host}"))),
+            _ => added.extend(show_tls(host, pem)),
+        }
+    }
+    Ok(added)
+}
+
+fn conflict(entry: &str) -> ArgoError {
+    ArgoError::invalid(format!("{entry} already exists: set upsert to replace it"))
+}

@@ -1,0 +1,58 @@
+//! The field `connectionState` of repositories. A result is cached, so that listing does not contact every server each
+//! time.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use windlass_hub_state::replica::wall_clock;
+use windlass_protocol::json;
+
+use super::{request::ArgoRequest, secrets::StoredRepository};
+use crate::server::backend::RepositoryFields;
+
+/// How long the result of a connection test is reused.
+const CACHED_TIME: Duration = Duration::from_secs(300);
+/// The time limit for all connection tests of one request. Untested repositories have the status `Unknown`.
+const TEST_TIME_MAX: Duration = Duration::from_secs(5);
+/// The maximum number of concurrent connection tests of one request.
+const TESTS_MAX: usize = 16;
+
+/// The recent results, by the name of the Secret. Each has the Secret's resource version and the time of the test.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionStates(Mutex<BTreeMap<String, (String, Instant, Value)>>);
+
+/// Returns the repositories in Argo CD's format, with their connection states.
+pub(super) async fn with_states(gate: &ArgoRequest<'_>, repositories: Vec<StoredRepository>) -> Vec<Value> {
+    let cache = &gate.api.connection_states.0;
+    cache.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, (_, at, _)| at.elapsed() < CACHED_TIME);
+    let until = Instant::now() + TEST_TIME_MAX;
+    let tests: Vec<_> = repositories.into_iter().map(|repository| with_state(gate, repository, until)).collect();
+    futures::stream::iter(tests).buffered(TESTS_MAX).collect().await
+}
+
+async fn with_state(gate: &ArgoRequest<'_>, repository: StoredRepository, until: Instant) -> Value {
+    let StoredRepository { name, version, url, mut shown } = repository;
+    let cache = &gate.api.connection_states.0;
+    let cached = cache.lock().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
+    if let Some((_, _, state)) = cached.filter(|(of, ..)| *of == version && gate.flag("forceRefresh") != Some(true)) {
+        json::set(&mut shown, &["connectionState"], state);
+    } else if Instant::now() < until {
+        let fields = BTreeMap::from([("project".to_owned(), json::text(&shown, &["project"]).to_owned())]);
+        let test = gate.api.context.backend.check_repository(&url, RepositoryFields { fields, has_credentials: false });
+        let (status, message) = match tokio::time::timeout_at(until, test).await {
+            Ok(Ok(None)) => ("Successful", String::new()),
+            Ok(Ok(Some(problem))) => ("Failed", problem),
+            Ok(Err(_)) | Err(_) => return shown,
+        };
+        let state = json!({"status": status, "message": message, "attemptedAt": wall_clock().rfc3339()});
+        json::set(&mut shown, &["connectionState"], state.clone());
+        cache.lock().unwrap_or_else(PoisonError::into_inner).insert(name, (version, Instant::now(), state));
+    }
+    shown
+}

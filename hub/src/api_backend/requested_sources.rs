@@ -1,0 +1,84 @@
+//! Resolves and renders the sources that an API request specifies, without changing the replicated state.
+
+use serde_json::Value;
+use windlass_hub_api::BackendError;
+use windlass_hub_core::{
+    ObjectRecord,
+    planner::{PreparedApplication, RenderableApplication},
+};
+use windlass_hub_planner::rendering::{OpenedSource, SourceRef};
+use windlass_hub_state::repositories::Repositories;
+use windlass_protocol::{ids::NamespacedName, sources};
+
+use super::NodeBackend;
+
+impl NodeBackend {
+    /// Checks an Application against its project and destination.
+    pub(super) fn prepare(
+        &self,
+        name: &NamespacedName,
+        application: &Value,
+    ) -> Result<(Box<RenderableApplication>, Repositories), BackendError> {
+        let state = self.replica.state();
+        let repositories = Repositories::new(&state, &self.sealer);
+        let prepared = repositories.applications(&state).prepare(name, &ObjectRecord::unstored(application));
+        match prepared {
+            PreparedApplication::Render(render) => Ok((render, repositories)),
+            PreparedApplication::Blocked(change) => {
+                let reasons: Vec<&str> = change.conditions.iter().map(|it| it.message.as_str()).collect();
+                Err(BackendError::Invalid(reasons.join("; ")))
+            }
+        }
+    }
+
+    /// Returns the commit of each source. An error that a later attempt may not have is `Unavailable`.
+    pub(super) async fn resolve_revisions(
+        &self,
+        name: &NamespacedName,
+        application: &Value,
+        revision: &str,
+    ) -> Result<Vec<String>, BackendError> {
+        let (render, repositories) = self.prepare(name, application)?;
+        let asked = sources::requested_revisions(render.sources.len(), revision, &[]);
+        let asked = asked.map_err(|error| BackendError::Invalid(error.to_string()))?;
+        let mut commits = Vec::new();
+        for SourceRef { repository, reference } in SourceRef::with_revisions(&render, &asked, &repositories) {
+            let resolved = match self.sources.cached_revision(&repository, &reference).await {
+                Some(commit) => Ok(commit),
+                None => self.sources.resolve(&repository, &reference).await,
+            };
+            match resolved {
+                Ok(commit) => commits.push(commit.to_string()),
+                Err(error) if error.is_transient() && !error.is_definitive() => {
+                    return Err(BackendError::Unavailable(error.to_string()));
+                }
+                Err(error) => return Err(BackendError::Invalid(format!("unable to resolve '{reference}': {error}"))),
+            }
+        }
+        Ok(commits)
+    }
+
+    /// Renders an Application with one source from an uploaded archive. The result is never deployed.
+    pub(super) async fn render_upload(
+        &self,
+        name: &NamespacedName,
+        application: &Value,
+        archive: Vec<u8>,
+        checksum: &str,
+    ) -> Result<Vec<Value>, BackendError> {
+        let (render, repositories) = self.prepare(name, application)?;
+        if render.sources.len() > 1 || render.rules.requires_signatures() {
+            return Err(BackendError::Invalid(format!(
+                "cannot render uploaded files for Application {name}, because it has several sources or its project \
+                 requires signed commits: push the change and compare that revision"
+            )));
+        }
+        let (commit, tree) = self.sources.unpack_upload(archive, checksum).await.map_err(BackendError::Invalid)?;
+        let opened = [OpenedSource::uploaded(commit, tree)];
+        let rendering = self.renderer.render(&render, &opened, &repositories).await;
+        // `rendering` has a lease that protects the bundle from garbage collection until it is read.
+        let rendering = rendering.map_err(|refused| BackendError::Invalid(refused.problems.join("; ")))?;
+        let read = self.bundles.manifests(&rendering.observed.bundle.digest).await;
+        read.map_err(|error| BackendError::Unavailable(error.to_string()))
+    }
+}
