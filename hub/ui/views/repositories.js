@@ -89,7 +89,9 @@ function edit(existing) {
     async run(values) {
       const hasNewCredentials = !existing || values.password || values.sshPrivateKey;
       if (hasNewCredentials && !values.unchecked) await check(values);
-      const options = { body: withoutEmpty({ ...values, unchecked: "" }), query: { appProject: existing?.project } };
+      // An update clears the options that it omits, such as the proxy.
+      const body = { ...existing, ...withoutEmpty({ ...values, unchecked: "" }) };
+      const options = { body, query: { appProject: existing?.project } };
       await (existing ? api.argo("PUT", ["repositories", existing.repo], options) : api.argo("POST", ["repositories"], options));
       return "Repository saved.";
     },
