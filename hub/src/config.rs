@@ -20,6 +20,7 @@ use serde::Deserialize;
 use windlass_hub_metrics::FleetSettings;
 use windlass_hub_planner::providers::ProviderSettings;
 use windlass_hub_state::trust::TrustConfig;
+use windlass_plugin::PluginSettings;
 use windlass_source::{Addresses, POLL_JITTER, POLL_PERIOD};
 
 pub(crate) use self::network::reachable;
@@ -142,6 +143,7 @@ struct File {
     limits: Limits,
     backup: backup::BackupFile,
     providers: ProviderSettings,
+    plugins: PluginSettings,
     outgoing: OutgoingFile,
     metrics: metrics::MetricsFile,
 }
@@ -224,6 +226,8 @@ pub struct Config {
     pub git_local: bool,
     /// The settings for ApplicationSet generators that call SCM providers.
     pub providers: ProviderSettings,
+    /// The sockets and addresses of config management plugins.
+    pub plugins: PluginSettings,
     /// The network addresses that the hub may connect to for repositories, remote files and SCM providers.
     pub addresses: Addresses,
     pub limits: Limits,
@@ -303,6 +307,7 @@ impl Config {
             message: "no data directory is configured: use --data DIR or set WINDLASS_HUB_DATA".to_owned(),
         })?;
         file.limits.check()?;
+        file.plugins.check().map_err(|(name, message)| ConfigError::Value { name, message })?;
         let life = file.agent_certificate_seconds.unwrap_or(DAY);
         let agent_certificate = duration("agent_certificate_seconds", life, 60..=365 * DAY)?;
         let silence = file.agent_silence_seconds.unwrap_or(90);
@@ -337,6 +342,7 @@ impl Config {
             git_wait: Duration::from_secs(file.git.wait_seconds.unwrap_or(30).max(1)),
             git_local: file.git.local.unwrap_or(true),
             providers: file.providers,
+            plugins: file.plugins,
             addresses: addresses(file.outgoing)?,
             limits: file.limits,
             agent_certificate,

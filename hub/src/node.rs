@@ -239,7 +239,11 @@ impl Components {
         };
         let surroundings = EnvironmentBuilder { now: now(), sealer: Arc::clone(sealer) };
         let renderer =
-            Renderer::new(bundles.clone(), surroundings, remotes, render_limits(config), timeout, limits.renderers);
+            Renderer::new(bundles.clone(), surroundings, remotes, render_limits(config), timeout, limits.renderers)
+                .with_plugins(
+                    windlass_plugin::Plugins::new(config.plugins.clone(), render_limits(config)),
+                    replica.clone(),
+                );
         let providers = Providers::new(now(), Arc::clone(sealer), config.providers.clone(), config.addresses.clone());
         let planner = Planner::new(
             replica.clone(),

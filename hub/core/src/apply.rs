@@ -236,6 +236,7 @@ impl Transaction {
             Command::StageTransition { .. } | Command::Transition { .. } | Command::ContinueTransition { .. } => {
                 self.transition_command(command).map(done)
             }
+            Command::PluginRun { change } => self.record_plugin_run(change).map(done),
             Command::Rerendered { results } => self.record_rerendered(results).map(done),
             Command::Notifications { serial, writes } => self.store_notifications(*serial, writes).map(done),
             Command::Silence { changes } => self.silence(changes).map(done),
@@ -299,6 +300,7 @@ impl Transaction {
             | Command::Tried { .. }
             | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
+            | Command::PluginRun { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }
             | Command::ContinueTransition { .. }

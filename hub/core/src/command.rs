@@ -412,6 +412,8 @@ pub enum Command {
     },
     /// Shows newer commits in the status of Applications whose manifests those commits do not change.
     AdvanceRevisions { advance: Box<crate::state::RevisionAdvance> },
+    /// Records the result of a config management plugin, so that no leader runs it again for the same inputs.
+    PluginRun { change: Box<crate::state::PluginRunChange> },
 }
 
 impl Command {
@@ -469,6 +471,7 @@ impl Command {
             | Self::SetControlNamespace { .. }
             | Self::Fleet { .. }
             | Self::AirGap { .. }
+            | Self::PluginRun { .. }
             | Self::Notifications { .. } => 7,
         }
     }

@@ -10,6 +10,7 @@ mod destination;
 mod global;
 mod integrity;
 mod multi_source;
+mod plugins;
 mod repository;
 
 use std::fmt;
@@ -27,6 +28,7 @@ pub use self::destination::{ClusterEntry, DestinationError, Destinations, Resolv
 pub(crate) use self::global::GLOBAL_PROJECTS;
 pub use self::global::{GlobalProjects, effective_spec};
 pub use self::integrity::{IntegrityError, SignatureRequirement, SourceRules, key_id};
+pub use self::plugins::{PLUGINS_ANNOTATION, PermittedPlugins};
 pub use self::repository::is_source_permitted;
 pub(crate) use self::repository::normalize_url;
 

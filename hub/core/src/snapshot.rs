@@ -81,6 +81,7 @@ enum Record {
     Fleet(Box<FleetRecord>),
     AirGap(String, Box<AirGapRecord>),
     ControlNamespace(String),
+    PluginRuns(NamespacedName, crate::state::PluginRuns),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -198,6 +199,9 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     }
     for (name, record) in &state.renderings {
         put(&Record::Rendering(name.clone(), (**record).clone()))?;
+    }
+    for (name, record) in &state.plugin_runs {
+        put(&Record::PluginRuns(name.clone(), (**record).clone()))?;
     }
     for (version, end) in &state.version_ends {
         put(&Record::VersionEnd(*version, **end))?;
@@ -323,6 +327,7 @@ impl Reader {
             Record::Plan(uid, record) => state.plans.insert_mut(uid, Arc::new(record)),
             Record::Staged(part, changes) => state.staged.insert_mut(part, Arc::new(changes)),
             Record::Tried(name, record) => state.tried.insert_mut(name, Arc::new(record)),
+            Record::PluginRuns(name, record) => state.plugin_runs.insert_mut(name, Arc::new(record)),
             Record::Rendering(name, record) => state.renderings.insert_mut(name, Arc::new(record)),
             Record::VersionEnd(version, end) => state.version_ends.insert_mut(version, Arc::new(end)),
             Record::Replaced(name, record) => state.replaced.insert_mut(name, Arc::new(record)),
@@ -413,6 +418,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Plan(..)
         | Record::Tried(..)
         | Record::Rendering(..)
+        | Record::PluginRuns(..)
         | Record::VersionEnd(..)
         | Record::Replaced(..)
         | Record::Silent(..)

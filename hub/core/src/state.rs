@@ -12,6 +12,7 @@ mod keys;
 mod owners;
 mod parsed_fields;
 mod plans;
+mod plugin_runs;
 mod quarantine;
 mod rerendering;
 mod revision_advance;
@@ -46,6 +47,7 @@ pub use self::{
     owners::Owner,
     parsed_fields::ParsedFields,
     plans::{Members, PlanRecord},
+    plugin_runs::{PLUGIN_RUNS_MAX, PluginRun, PluginRunChange, PluginRuns},
     quarantine::QuarantineRecord,
     rerendering::{RenderingRecord, Rerendered},
     revision_advance::RevisionAdvance,
@@ -359,6 +361,8 @@ pub struct State {
     pub(crate) quarantined: Map<(ObjectKey, Digest), QuarantineRecord>,
     /// Applications whose target was rendered by an earlier version, or was changed only by an upgrade.
     pub(crate) renderings: Map<NamespacedName, RenderingRecord>,
+    /// The results of config management plugins, by Application, from state version 7.
+    pub(crate) plugin_runs: Map<NamespacedName, PluginRuns>,
     /// The wall-clock time at which each earlier state version was replaced. Only versions that rendered manifests are
     /// listed.
     pub(crate) version_ends: Map<u32, Millis>,

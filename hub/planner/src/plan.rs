@@ -190,6 +190,7 @@ impl Planner {
                 },
                 () = self.watches.changed() => gather = SETTLE,
                 () = self.providers.changed() => {}
+                () = self.renderer.plugin_job_finished() => {}
                 // No change was signalled for a whole period. Check all objects in case one was missed.
                 () = tokio::time::sleep_until(due) => changed = ChangedObjects::All,
             }
@@ -241,6 +242,7 @@ impl Planner {
         self.cluster_secrets.clear();
         self.unrendered.clear();
         self.providers.retain(&BTreeSet::new());
+        self.renderer.cancel_plugin_jobs();
         self.publish();
     }
 

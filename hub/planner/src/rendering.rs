@@ -12,6 +12,8 @@ mod build_environment;
 mod fetching;
 mod inputs;
 mod memo;
+mod plugin_jobs;
+mod plugins;
 mod sources;
 mod timeouts;
 mod work;
@@ -42,6 +44,7 @@ use self::{
 };
 use crate::metrics::{PlannerMetrics, RenderResult};
 
+pub(crate) use self::plugin_jobs::Purpose;
 pub use self::{
     build_environment::EnvironmentBuilder,
     sources::{OpenedSource, SourceRef, revision},
@@ -63,6 +66,7 @@ pub struct Renderer {
     remotes: Remotes,
     memo: Arc<Mutex<Memo<CachedRender>>>,
     metrics: Arc<PlannerMetrics>,
+    plugins: Option<Arc<plugins::PluginRenders>>,
 }
 
 /// The paths that a render read from a tree, each with its object ID, or `None` if the path did not exist.
@@ -167,6 +171,7 @@ impl Renderer {
             remotes,
             memo: Arc::new(Mutex::new(Memo::new())),
             metrics: Arc::default(),
+            plugins: None,
         }
     }
 
@@ -181,19 +186,17 @@ impl Renderer {
         self.workers.available_permits()
     }
 
-    /// Renders an Application from its sources and stores the bundle. The result's lease protects the bundle until it
-    /// is committed.
-    ///
-    /// # Errors
-    /// Returns [`NotRendered`] if a source is invalid, a remote input cannot be fetched, or the render times out.
-    pub async fn render(
+    /// Renders an Application from its sources and stores the bundle. `outputs` has the documents of each source that a
+    /// plugin has rendered.
+    async fn render_sources(
         &self,
         application: &RenderableApplication,
         opened: &[OpenedSource],
         repositories: &Repositories,
+        outputs: &[Option<Arc<[String]>>],
     ) -> Result<Rendering, NotRendered> {
         let started = Instant::now();
-        let result = self.render_with_remotes(application, opened, repositories).await;
+        let result = self.render_with_remotes(application, opened, repositories, outputs).await;
         let labels = [application.application().namespace.as_str(), application.cluster().unwrap_or_default()];
         self.metrics.reconciles.observe(labels, started.elapsed());
         result.inspect_err(|_| self.metrics.count_render(RenderResult::Failed))
@@ -204,8 +207,12 @@ impl Renderer {
         application: &RenderableApplication,
         opened: &[OpenedSource],
         repositories: &Repositories,
+        outputs: &[Option<Arc<[String]>>],
     ) -> Result<Rendering, NotRendered> {
         let mut parts = SourceInput::all(application, opened, &self.surroundings.of(application));
+        for (part, output) in parts.iter_mut().zip(outputs) {
+            part.environment.plugin_output.clone_from(output);
+        }
         let revision = revision(opened.iter().map(|opened| &opened.commit));
         let mut charts = FetchedCharts::default();
         // The loop terminates: each round mounts the missing inputs, and their number is limited.

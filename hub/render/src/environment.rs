@@ -46,6 +46,8 @@ pub struct BuildEnvironment {
     /// Whether the Application has the annotation that allows deploying SOPS ciphertext and secret placeholders
     /// unchanged.
     pub allows_unresolved_secrets: bool,
+    /// The documents that a config management plugin returned for the source. They replace the built-in tools.
+    pub plugin_output: Option<Arc<[String]>>,
 }
 
 impl BuildEnvironment {
@@ -86,24 +88,10 @@ impl BuildEnvironment {
 
     /// Expands `$NAME` and `${NAME}` as Go's `os.Expand` does. `$$` becomes `$`, and unknown variables become empty.
     pub(crate) fn expand(&self, text: &str, source: &ApplicationSource) -> String {
-        let mut result = String::with_capacity(text.len());
-        let mut rest = text;
-        while let Some((before, after)) = rest.split_once('$') {
-            result.push_str(before);
-            let (name, tail) = shell_name(after);
-            match name {
-                Name::Variable(name) => result.push_str(&self.variable(name, source)),
-                Name::Dollar => result.push('$'),
-                Name::Invalid => {}
-                Name::None => result.push('$'),
-            }
-            rest = tail;
-        }
-        result.push_str(rest);
-        result
+        expand_with(text, |name| self.variable(name, source))
     }
 
-    fn variable(&self, name: &str, source: &ApplicationSource) -> String {
+    pub(crate) fn variable(&self, name: &str, source: &ApplicationSource) -> String {
         let short = |length: usize| self.revision.chars().take(length).collect::<String>();
         match name {
             "ARGOCD_APP_NAME" => self.instance_name().to_owned(),
@@ -118,6 +106,25 @@ impl BuildEnvironment {
             _ => String::new(),
         }
     }
+}
+
+/// Expands the variables in `text` with the values that `variable` returns.
+pub(crate) fn expand_with(text: &str, variable: impl Fn(&str) -> String) -> String {
+    let mut result = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once('$') {
+        result.push_str(before);
+        let (name, tail) = shell_name(after);
+        match name {
+            Name::Variable(name) => result.push_str(&variable(name)),
+            Name::Dollar => result.push('$'),
+            Name::Invalid => {}
+            Name::None => result.push('$'),
+        }
+        rest = tail;
+    }
+    result.push_str(rest);
+    result
 }
 
 enum Name<'t> {
@@ -157,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_expanded_as_go_does() {
+    pub(crate) fn variables_are_expanded_as_go_does() {
         let environment = BuildEnvironment {
             app_name: "shop".to_owned(),
             revision: "0123456789abcdef".to_owned(),

@@ -111,6 +111,8 @@ pub enum ProblemKind {
     Unsupported,
     /// The source contains ciphertext, a secret placeholder or a file that only a plugin could resolve.
     UnresolvedSecret,
+    /// The source needs a config management plugin, and the caller has not run one.
+    NeedsPlugin,
     /// The repository could not be read.
     Io,
 }

@@ -23,6 +23,7 @@ mod limits;
 mod mounted;
 mod overrides;
 mod path;
+mod plugin;
 mod reader;
 mod remote;
 mod request;
@@ -45,6 +46,7 @@ pub use crate::{
     kustomize::{KustomizeFlags, KustomizeHelm, KustomizeOutput, LoadRestrictions, Reorder, kustomize_build},
     limits::{Limits, STACK_BYTES},
     mounted::MountedTree,
+    plugin::{PluginCall, plugin_call},
     reader::ReadUsage,
     remote::{GitDirectory, is_web_address},
     request::{RenderedSource, Request, render, render_all},

@@ -20,8 +20,8 @@ use crate::{
     tree::Tree,
 };
 
-const NO_PLUGINS: &str = "config management plugins are never run. Use `helm`, `kustomize` (which inflates charts, too) or `directory` \
-                          with Jsonnet; or run the tool in CI, and push its output to Git or as an OCI artifact (repoURL: oci://...)";
+const NO_PLUGINS: &str = "the source needs a config management plugin. Only a hub calls plugins, after all hubs are upgraded \
+                          and `[plugins]` in their configuration names the sidecars (how-to/use-plugins.md)";
 
 /// A request to render one Application source at one commit.
 #[derive(Clone, Copy)]
@@ -77,14 +77,23 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let environment = request.environment;
     let source = detect::normalized(request.source, environment);
     let source = detect::overridden(&mut reader, &root, &source, environment.instance_name())?;
-    let source_type = detect::source_type(&mut reader, &root, &source)?;
+    let source_type = match environment.plugin_output {
+        Some(_) => SourceType::Plugin,
+        None => detect::source_type(&mut reader, &root, &source)?,
+    };
     let manifests = match source_type {
         SourceType::Directory => directory::render(&mut reader, &root, &source, environment),
         SourceType::Kustomize => kustomize(&mut reader, &root, &source, environment),
         SourceType::Helm => helm::source::render(&mut reader, &root, &source, environment),
-        SourceType::Plugin => return Err(Problem::unsupported(NO_PLUGINS).in_field("spec.source.plugin").into()),
+        SourceType::Plugin => match &environment.plugin_output {
+            Some(output) => crate::plugin::manifests(&reader, output),
+            None => {
+                return Err(Problem::new(ProblemKind::NeedsPlugin, NO_PLUGINS).in_field("spec.source.plugin").into());
+            }
+        },
     };
-    let checks_secrets = !environment.allows_unresolved_secrets;
+    // A plugin resolves secrets itself, and leaves its annotations in the output.
+    let checks_secrets = !environment.allows_unresolved_secrets && source_type != SourceType::Plugin;
     let manifests = manifests.map_err(|error| if checks_secrets { reader.encrypted.explain(error) } else { error })?;
     if checks_secrets {
         secrets::check(&manifests, &reader.encrypted, &mut reader.warnings)?;
@@ -119,7 +128,7 @@ pub fn render_all(requests: &[Request<'_>]) -> Result<Vec<Option<RenderedSource>
     Ok(all)
 }
 
-fn check_root(reader: &mut Reader<'_>, root: &str) -> Result<(), Problem> {
+pub(crate) fn check_root(reader: &mut Reader<'_>, root: &str) -> Result<(), Problem> {
     if reader.is_directory(root)? {
         return Ok(());
     }

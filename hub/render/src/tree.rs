@@ -53,6 +53,11 @@ pub trait Tree: Send + Sync {
         Ok(None)
     }
 
+    /// Returns whether the file at `path` has the executable mode.
+    fn is_executable(&self, _path: &str) -> bool {
+        false
+    }
+
     /// Returns where the content of a kustomization's remote `url` is mounted, or `None` if it has not been fetched.
     fn remote(&self, _url: &str) -> Option<Remote> {
         None

@@ -410,9 +410,9 @@ fn labels_without_selector_leave_selectors_alone() {
 fn other_source_types_are_refused_clearly() {
     let (kind, _) =
         problem(&[("app/a.yaml", CONFIG_MAP)], json!({"repoURL": "r", "path": "app", "plugin": {"name": "x"}}));
-    assert_eq!(kind, ProblemKind::Unsupported);
+    assert_eq!(kind, ProblemKind::NeedsPlugin);
     let (_, text) = problem(&[("Chart.yaml", "")], json!({"repoURL": "r", "chart": "web", "plugin": {}}));
-    assert!(text.contains("never run") && text.contains("OCI artifact"), "{text}");
+    assert!(text.contains("needs a config management plugin"), "{text}");
     let both = json!({"repoURL": "r", "path": "app", "directory": {"recurse": true}, "kustomize": {"namePrefix": "a"}});
     let (kind, text) = problem(&[("app/a.yaml", CONFIG_MAP)], both);
     assert_eq!((kind, text.contains("multiple application sources")), (ProblemKind::Field, true));

@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("windlass-template", &["windlass-protocol"]),
     ("windlass-fields", &["windlass-protocol"]),
     ("windlass-grpc", &["windlass-protocol"]),
+    ("windlass-plugin", &["windlass-protocol", "windlass-grpc", "windlass-render"]),
     ("windlass-generate", &["windlass-protocol", "windlass-template"]),
     ("windlass-rollout", &["windlass-protocol"]),
     ("windlass-expr", &["windlass-template"]),
@@ -65,6 +66,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-hub-planner",
         &[
+            "windlass-plugin",
             "windlass-metrics",
             "windlass-rollout",
             "windlass-protocol",
@@ -97,6 +99,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-hub",
         &[
+            "windlass-plugin",
             "windlass-encryption",
             "windlass-airgap",
             "windlass-compression",

@@ -62,6 +62,7 @@ impl State {
             | Command::Tried { .. }
             | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
+            | Command::PluginRun { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }
             | Command::ContinueTransition { .. }

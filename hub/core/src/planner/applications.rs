@@ -299,6 +299,12 @@ impl RenderableApplication {
         &self.change.application
     }
 
+    /// Returns the UID of the Application.
+    #[must_use]
+    pub fn uid(&self) -> &str {
+        &self.change.uid
+    }
+
     #[must_use]
     pub fn namespace(&self) -> &str {
         &self.change.namespace

@@ -112,6 +112,9 @@ impl ClusterCache {
         for (key, record) in state.objects(Kind::AppProject, None) {
             // Labels select global projects, and do not change the generation.
             text.push_str(&format!("{key} {} {} {:?}\n", record.uid, record.generation, record.labels));
+            if record.body.contains(crate::projects::PLUGINS_ANNOTATION) {
+                text.push_str(&format!("{:?}\n", crate::projects::PermittedPlugins::of(&record.value())));
+            }
         }
         let trusted = state.argo_setting(app_of_apps::TRUSTED_PROJECTS);
         text.push_str(&format!("{trusted:?} {:?} {:?}\n", GlobalProjects::of(state), Parameters::of(state)));

@@ -202,6 +202,12 @@ impl<S: SourceTypes> Tracker<S> {
         }
     }
 
+    /// Makes the next pass plan an Application again, and makes requests wait for that result.
+    pub fn invalidate(&mut self, name: &NamespacedName) {
+        self.planned.remove(name);
+        self.retry([name.clone()]);
+    }
+
     /// Makes the next pass plan these Applications again.
     pub fn retry(&mut self, names: impl IntoIterator<Item = NamespacedName>) {
         for name in names {

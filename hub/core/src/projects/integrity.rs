@@ -18,6 +18,8 @@ use crate::state::{ObjectKey, State};
 pub struct SourceRules {
     /// The name of the project.
     pub project: String,
+    /// The config management plugins that the project permits.
+    pub plugins: super::PermittedPlugins,
     source_repos: Vec<String>,
     policies: Result<Vec<Policy>, IntegrityError>,
 }
@@ -93,6 +95,7 @@ impl SourceRules {
         let source_repos = items(project, "sourceRepos").filter_map(Value::as_str).map(str::to_owned).collect();
         Self {
             project: json::text(project, &["metadata", "name"]).to_owned(),
+            plugins: super::PermittedPlugins::of(project),
             source_repos,
             policies: policies(project),
         }

@@ -23,7 +23,7 @@ static BUILD_OPTIONS: Rule = Rule::new(
     "application/build-options",
     Severity::Warning,
     "Argo CD has no per-Application `buildOptions`, only the global `kustomize.buildOptions` in the argocd-cm \
-     ConfigMap. Windlass accepts the field but never runs plugins.",
+     ConfigMap. Windlass accepts the field but never runs Kustomize plugins.",
 );
 static OVERLAY_CLASH: Rule = Rule::new(
     "application/overlay-clash",

@@ -329,6 +329,7 @@ fn failure(repository: &Repository<'_>, application: &Application<'_>, source: &
     let field = problem.field.as_deref().map(|field| format!("{field}: ")).unwrap_or_default();
     let (rule, severity, says) = match problem.kind {
         ProblemKind::Unsupported => (&FAILS, Severity::Error, "Windlass does not support this source"),
+        ProblemKind::NeedsPlugin => (&FAILS, Severity::Info, "the manifests were not checked"),
         ProblemKind::UnresolvedSecret => {
             (&super::secrets::UNRESOLVED, Severity::Error, "Windlass refuses to deploy this source")
         }

@@ -23,7 +23,7 @@ use super::{
     proposals::{self, Proposals},
     tracked_refs::{Polled, snapshot},
 };
-use crate::rendering::{self, OpenedSource, ReadPaths, Renderer, SourceRef};
+use crate::rendering::{self, OpenedSource, Purpose, ReadPaths, Renderer, SourceRef};
 
 /// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
 /// workers, so that many bundles share one fsync.
@@ -46,6 +46,7 @@ impl Planner {
         let state = self.replica.state();
         let read = |state: &State| repositories.applications(state);
         let (applications, context) = self.cluster_cache.applications(&state, repositories.version, read);
+        self.plan_finished_plugin_jobs(&state);
         let mut wanted = self.tracker.applications_to_plan(&state, context, self.application_index.take_changed());
         wanted.extend(self.applications_with_new_commits(repositories).await);
         let mut unplanned = self.defer_for_new_applications(&state, &applications, &mut wanted, repositories).await;
@@ -65,6 +66,13 @@ impl Planner {
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
         }
         self.follow(repositories).await;
+    }
+
+    /// Makes this pass plan the Applications whose plugin has finished or must be retried.
+    fn plan_finished_plugin_jobs(&mut self, state: &State) {
+        let mut due = self.renderer.take_due_plugin_jobs();
+        due.retain(|name| state.object(&ObjectKey::application(name)).is_some_and(|record| !record.deleting));
+        self.tracker.retry(due);
     }
 
     /// Removes from `wanted` and returns the existing Applications that use a repository for which a new Application
@@ -287,8 +295,12 @@ impl RenderJob {
             }
             Err(error) => return self.finish(RenderAttempt::Unreadable(error.to_string())),
         };
-        let rendering = match renderer.render(&self.render, &opened, &self.repositories).await {
-            Ok(rendering) => rendering,
+        let rendering = match renderer.try_render(&self.render, &opened, &self.repositories, Purpose::Target).await {
+            Ok(Some(rendering)) => rendering,
+            Ok(None) => {
+                let outcome = PlanOutcome::pending(self.render.application().clone(), Arc::clone(&self.record));
+                return PlanResult { outcome, lease: None, rerendered: None };
+            }
             Err(refused) => {
                 let is_transient = refused.is_transient || reader.is_incomplete();
                 return self.finish(RenderAttempt::Failed { problems: refused.problems, is_transient });

@@ -36,7 +36,9 @@ impl Planner {
         while let Some((newcomer, rendered)) = rendering.next().await {
             let NewApplication { application, revision, .. } = newcomer;
             match rendered {
-                Ok((uid, bundle)) => joined.push(InitialBundle { application: application.clone(), uid, bundle }),
+                // A plugin is running. A later pass finds its result.
+                Ok((_, None)) => {}
+                Ok((uid, Some(bundle))) => joined.push(InitialBundle { application: application.clone(), uid, bundle }),
                 Err(reason) => unrendered.push((application.clone(), revision.clone(), reason)),
             }
         }
@@ -66,7 +68,7 @@ impl Planner {
         applications: &Applications,
         newcomer: &'a NewApplication,
         repositories: &Repositories,
-    ) -> (&'a NewApplication, Result<(String, BundleRef), String>) {
+    ) -> (&'a NewApplication, Result<(String, Option<BundleRef>), String>) {
         let rendered = async {
             let name = &newcomer.application;
             let record = state.object(&ObjectKey::application(name)).ok_or("the Application no longer exists")?;

@@ -24,7 +24,7 @@ use windlass_protocol::{
 use windlass_source::{CommitId, RefState};
 
 use super::{Planner, proposals::note_tried, tracked_refs::snapshot};
-use crate::rendering::{self, OpenedSource, SourceRef};
+use crate::rendering::{self, OpenedSource, Purpose, SourceRef};
 
 /// The sync and refresh requests that are waiting for a Git poll, each with the time at which it started waiting.
 #[derive(Debug)]
@@ -102,12 +102,17 @@ impl Planner {
                 }
             };
             let key = (name, what);
+            let is_new = !waiting.contains_key(&key);
             let since = waiting.remove(&key).unwrap_or_else(Instant::now);
             let answer = match asked {
                 PendingRequest::Operation { application, record, operation } => {
                     self.begin_operation(application, record, operation, since, repositories).await
                 }
                 PendingRequest::Refresh { application, record, hard } => {
+                    if hard && is_new && self.renderer.refresh_plugins(&application, &record.uid) {
+                        self.tracker.invalidate(&application);
+                        self.watches.schedule_pass();
+                    }
                     self.refresh(application, &record, hard, since, repositories).await
                 }
                 PendingRequest::Terminate { .. } => RequestOutcome::Done,
@@ -197,7 +202,10 @@ impl Planner {
                     return Ok(ResolvedOperation::Later);
                 }
                 let Some(commits) = self.commits(&named, since).await? else { return Ok(ResolvedOperation::Later) };
-                begin(Some(self.bundle_at(render, &named, commits, repositories).await?), None)
+                match self.bundle_at(render, &named, commits, repositories).await? {
+                    Some(bundle) => begin(Some(bundle), None),
+                    None => Ok(ResolvedOperation::Later),
+                }
             }
             SyncSource::Newest => {
                 let read = self.planned_since(application, record, &own, since).await;
@@ -286,21 +294,22 @@ impl Planner {
     }
 
     /// Renders an Application at the given commits, one per source, and stores the bundle on a majority of hubs.
+    /// Returns `None` while a plugin runs.
     pub(super) async fn bundle_at(
         &self,
         render: &RenderableApplication,
         named: &[SourceRef],
         commits: Vec<CommitId>,
         repositories: &Repositories,
-    ) -> Result<BundleRef, String> {
+    ) -> Result<Option<BundleRef>, String> {
         let opened = OpenedSource::all(&repositories.reader(&self.sources, &render.rules), named, commits)
             .await
             .map_err(|error| error.to_string())?;
-        let rendered = self.renderer.render(render, &opened, repositories).await;
-        let rendering = rendered.map_err(|refused| refused.problems.join("; "))?;
+        let rendered = self.renderer.try_render(render, &opened, repositories, Purpose::OtherRevision).await;
+        let Some(rendering) = rendered.map_err(|refused| refused.problems.join("; "))? else { return Ok(None) };
         // From here on, the bundle is protected from garbage collection for longer than the proposal takes.
         self.renderer.replicate(&rendering.lease).await.map_err(|error| error.to_string())?;
-        Ok(rendering.observed.bundle)
+        Ok(Some(rendering.observed.bundle))
     }
 
     /// Handles a refresh request: polls the sources, and marks the refresh as done once the Application has been

@@ -53,6 +53,7 @@ impl SourceRef {
 }
 
 /// The files of one Application source at a resolved commit.
+#[derive(Clone)]
 pub struct OpenedSource {
     pub(crate) commit: CommitId,
     pub(super) tree: Arc<dyn Tree>,

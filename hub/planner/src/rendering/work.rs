@@ -33,8 +33,8 @@ pub(super) struct Work {
 /// One source of an Application, with the files and build environment that its render can read.
 #[derive(Clone)]
 pub(super) struct SourceInput {
-    source: ApplicationSource,
-    environment: BuildEnvironment,
+    pub(super) source: ApplicationSource,
+    pub(super) environment: BuildEnvironment,
     pub(super) tree: MountedTree,
 }
 
@@ -87,18 +87,9 @@ impl Work {
         let encoded = self.renderer.bundles.encode(&manifests);
         let bundle = encoded.map_err(|error| AttemptError::Problems(vec![error.to_string()]))?;
         metrics.peaks.observe_bundle(bundle.sizes);
-        let observed = RenderedSources {
-            bundle: BundleRef { digest: bundle.digest, revision: self.revision.clone() },
-            source_type: sources::join(types),
-            images: manifest::images(&manifests),
-            kinds: manifests.iter().map(kind).collect(),
-            shares: ApplyTargets::of(
-                &manifests,
-                self.parts.first().map_or("", |part| &part.environment.app_namespace),
-                (self.renderer.surroundings.now.0)().control_namespace(),
-            ),
-            warnings,
-        };
+        let namespace = self.parts.first().map_or("", |part| &part.environment.app_namespace);
+        let stored = BundleRef { digest: bundle.digest, revision: self.revision.clone() };
+        let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
         let told = if has_charts { self.chart_inputs() } else { None };
         let inputs = self.inputs(&read);
         let (read, unreadable) = (read.into(), unreadable.into());
@@ -171,6 +162,10 @@ impl Work {
             self.renderer.bundles.digest_key_fingerprint().iter().flat_map(|naming| naming.0).collect();
         for part in &self.parts {
             text.extend(serde_json::to_vec(&part.source).unwrap_or_default());
+            if let Some(output) = &part.environment.plugin_output {
+                text.push(1);
+                text.extend(output.iter().flat_map(|document| Digest::of(document.as_bytes()).0));
+            }
             let BuildEnvironment { app_name, app_namespace, project_name, kustomize_build_options, revision, .. } =
                 &part.environment;
             let revision = part.sees_commit().then_some(revision);
@@ -219,6 +214,25 @@ impl SourceInput {
 fn without_chart_path(source: &ApplicationSource) -> ApplicationSource {
     let path = if source.chart.is_empty() { source.path.clone() } else { String::new() };
     ApplicationSource { path, ..source.clone() }
+}
+
+/// Returns the information about a bundle's manifests that planning needs. `namespace` is the destination namespace.
+pub(super) fn observe(
+    renderer: &Renderer,
+    manifests: &[Value],
+    bundle: BundleRef,
+    source_type: String,
+    namespace: &str,
+    warnings: Vec<String>,
+) -> RenderedSources {
+    RenderedSources {
+        bundle,
+        source_type,
+        images: manifest::images(manifests),
+        kinds: manifests.iter().map(kind).collect(),
+        shares: ApplyTargets::of(manifests, namespace, (renderer.surroundings.now.0)().control_namespace()),
+        warnings,
+    }
 }
 
 fn kind(manifest: &Value) -> (String, String, String) {

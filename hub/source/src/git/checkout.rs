@@ -193,6 +193,13 @@ impl Tree for Checkout {
         Ok(checkout.object_id(&rest)?.map(|id| format!("{id} {root}/{rest}")))
     }
 
+    fn is_executable(&self, path: &str) -> bool {
+        match self.inside(path) {
+            Ok(Some(inside)) => inside.checkout.is_executable(&inside.rest),
+            Ok(None) | Err(_) => self.tree.is_executable(path),
+        }
+    }
+
     fn without_links(&self, path: &str) -> Result<Option<String>, TreeError> {
         let Some(SubmodulePath { checkout, root, rest }) = self.inside(path)? else {
             return self.tree.without_links(path);

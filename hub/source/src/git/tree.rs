@@ -64,6 +64,7 @@ type Directory = BTreeMap<String, Node>;
 #[derive(Debug, Clone, Copy)]
 struct Node {
     kind: EntryKind,
+    is_executable: bool,
     id: ObjectId,
 }
 
@@ -201,7 +202,7 @@ impl CommitTree {
 
     fn walk(&self, path: &str) -> Result<Option<Walk>, TreeError> {
         let mut todo: Vec<String> = components(path)?.into_iter().rev().collect();
-        let root = Node { kind: EntryKind::Directory, id: self.root };
+        let root = Node { kind: EntryKind::Directory, is_executable: false, id: self.root };
         // The directories from the root to the current position, with their names.
         let mut stack = vec![(String::new(), root)];
         let mut links = 0;
@@ -272,7 +273,11 @@ impl CommitTree {
                 GitKind::Link => EntryKind::Symlink,
                 GitKind::Commit => EntryKind::Submodule,
             };
-            let node = Node { kind, id: entry.oid.to_owned() };
+            let node = Node {
+                kind,
+                is_executable: matches!(entry.mode.kind(), GitKind::BlobExecutable),
+                id: entry.oid.to_owned(),
+            };
             directory.insert(name.to_owned(), node);
         }
         let directory = Arc::new(directory);
@@ -386,6 +391,10 @@ impl Tree for CommitTree {
             None => node.id.to_hex().to_string(),
             Some(real) => format!("{} {real}", node.id.to_hex()),
         }))
+    }
+
+    fn is_executable(&self, path: &str) -> bool {
+        matches!(self.resolve(path), Ok(Some(node)) if node.is_executable)
     }
 
     fn without_links(&self, path: &str) -> Result<Option<String>, TreeError> {

@@ -222,6 +222,7 @@ impl Transaction {
         self.state.tried.remove_mut(application);
         self.state.replaced.remove_mut(application);
         self.state.renderings.remove_mut(application);
+        self.state.plugin_runs.remove_mut(application);
         self.forget_quarantine(&ObjectKey::application(application));
         if self.state.assignment(application).is_some_and(|record| record.uid == uid) {
             self.end_assignment(application, Cascade::Orphan);

@@ -1,0 +1,44 @@
+//! The config management plugins that the Applications of a project may use.
+
+use serde_json::Value;
+use windlass_protocol::json;
+
+/// The annotation of an AppProject that lists the permitted plugins, separated by commas.
+pub const PLUGINS_ANNOTATION: &str = "windlass.io/plugins";
+
+/// The value of a project's [`PLUGINS_ANNOTATION`]. Without the annotation, every plugin is permitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PermittedPlugins(Option<String>);
+
+impl PermittedPlugins {
+    /// Reads the annotation of an AppProject.
+    #[must_use]
+    pub fn of(project: &Value) -> Self {
+        let listed = json::at(project, &["metadata", "annotations", PLUGINS_ANNOTATION]);
+        Self(listed.map(|listed| listed.as_str().unwrap_or_default().to_owned()))
+    }
+
+    /// Returns whether a plugin is permitted. An entry that ends in `*` matches every name that starts like it.
+    #[must_use]
+    pub fn contains(&self, plugin: &str) -> bool {
+        let matches = |entry: &str| entry.strip_suffix('*').map_or(entry == plugin, |start| plugin.starts_with(start));
+        self.0.as_ref().is_none_or(|listed| listed.split(',').map(str::trim).any(matches))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_listed_plugins_are_permitted() {
+        let permits = |listed: &str, plugin: &str| {
+            PermittedPlugins::of(&json!({"metadata": {"annotations": {PLUGINS_ANNOTATION: listed}}})).contains(plugin)
+        };
+        assert!(PermittedPlugins::of(&json!({})).contains("vault"));
+        assert!(permits("cue, vault", "vault") && permits("vault-*", "vault-v2") && permits("*", "cue"));
+        assert!(!permits("", "vault") && !permits("vault", "vault-v2") && !permits("vault-*", "cue"));
+    }
+}

@@ -1,0 +1,113 @@
+//! The results of config management plugins, by the inputs that they were computed from.
+//!
+//! A plugin can print different manifests on every run. Invariant: while an Application's inputs stay the same, every
+//! leader uses the bundle that was recorded first, until a user requests a hard refresh.
+//!
+//! A record does not protect its bundle from garbage collection. A bundle that nothing else refers to is not deployed,
+//! so a new run can replace it.
+
+use serde::{Deserialize, Serialize};
+use windlass_protocol::ids::{Digest, NamespacedName};
+
+use super::State;
+
+/// The number of runs that are recorded for one Application. Syncs of other revisions add runs too.
+pub const PLUGIN_RUNS_MAX: usize = 4;
+
+/// One successful rendering of an Application that used a plugin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PluginRun {
+    /// The digest of the sources, commits and variables.
+    pub inputs: Digest,
+    pub bundle: Digest,
+    /// The names of the plugins that were used.
+    pub plugins: Vec<String>,
+    /// The tool of each source, separated by commas.
+    pub source_type: String,
+    pub warnings: Vec<String>,
+    /// For each source, the files that were skipped because they cannot be parsed as manifests.
+    pub unreadable: Vec<Vec<String>>,
+}
+
+/// The recorded runs of one Application, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PluginRuns {
+    /// The UID of the Application.
+    pub uid: String,
+    pub runs: Vec<PluginRun>,
+}
+
+/// A change to the recorded runs of an Application.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PluginRunChange {
+    pub application: NamespacedName,
+    pub uid: String,
+    /// The new run, or `None` if the Application no longer uses a plugin.
+    pub run: Option<PluginRun>,
+    /// The bundle that the proposer found recorded for the same inputs. The run is ignored if another one is recorded.
+    pub replaces: Option<Digest>,
+}
+
+impl PluginRuns {
+    /// Adds a run, and drops the oldest one beyond the limit. The run that produced `target` is never dropped.
+    pub(crate) fn add(&mut self, run: PluginRun, replaces: Option<Digest>, target: Option<Digest>) {
+        if self.runs.iter().any(|known| known.inputs == run.inputs && Some(known.bundle) != replaces) {
+            return;
+        }
+        self.runs.retain(|known| known.inputs != run.inputs);
+        if self.runs.len() >= PLUGIN_RUNS_MAX {
+            let deployed = self.runs.iter().rposition(|known| Some(known.bundle) == target);
+            self.runs.remove(usize::from(deployed == Some(0)));
+        }
+        self.runs.push(run);
+    }
+}
+
+impl State {
+    /// Returns the recorded plugin runs of an Application, oldest first.
+    #[must_use]
+    pub fn plugin_runs(&self, application: &NamespacedName, uid: &str) -> &[PluginRun] {
+        let record = self.plugin_runs.get(application).filter(|record| record.uid == uid);
+        record.map(|record| record.runs.as_slice()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn run(inputs: u8, bundle: u8) -> PluginRun {
+        PluginRun {
+            inputs: Digest::of(&[inputs]),
+            bundle: Digest::of(&[bundle]),
+            plugins: Vec::new(),
+            source_type: String::new(),
+            warnings: Vec::new(),
+            unreadable: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_run_is_replaced_only_by_a_proposer_that_has_seen_it() {
+        let mut record = PluginRuns { uid: String::new(), runs: vec![run(0, 0)] };
+        record.add(run(0, 1), Some(run(0, 0).bundle), None);
+        record.add(run(0, 2), Some(run(0, 0).bundle), None);
+        assert_eq!(record.runs, [run(0, 1)]);
+    }
+
+    proptest! {
+        #[test]
+        fn the_run_of_the_target_survives_all_other_runs(later in prop::collection::vec((0_u8..12, 1_u8..9), 0..40)) {
+            let deployed = run(0, 0);
+            let mut record = PluginRuns { uid: String::new(), runs: vec![deployed.clone()] };
+            for (inputs, bundle) in later {
+                record.add(run(inputs, bundle), None, Some(deployed.bundle));
+                prop_assert!(record.runs.len() <= PLUGIN_RUNS_MAX);
+                prop_assert_eq!(record.runs.iter().find(|it| it.inputs == deployed.inputs), Some(&deployed));
+                prop_assert!(record.runs.iter().any(|it| it.inputs == Digest::of(&[inputs])));
+            }
+        }
+    }
+}

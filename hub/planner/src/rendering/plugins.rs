@@ -1,0 +1,433 @@
+//! Renders Applications whose sources use a config management plugin, or may be discovered by one.
+//!
+//! Invariant: the planner uses a plugin's manifests only through a run in the replicated state
+//! ([`PluginRun`]). The same inputs therefore give the same bundle under every leader, whatever the plugin prints.
+
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::Semaphore;
+use windlass_hub_core::{
+    Command,
+    planner::{RenderableApplication, RenderedSources, inputs},
+    projects::PLUGINS_ANNOTATION,
+    state::{PluginRun, PluginRunChange},
+};
+use windlass_hub_state::{replica::Replica, repositories::Repositories};
+use windlass_plugin::{CallError, PluginError, Plugins, Repository};
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    message::BundleRef,
+};
+use windlass_render::{PluginCall, Request};
+
+use super::{
+    NotRendered, OpenedSource, Renderer, Rendering, build_environment,
+    memo::Memo,
+    plugin_jobs::{JobKey, JobResult, PluginJobs, Purpose, lock},
+    revision,
+    work::{self, SourceInput},
+};
+
+/// The first state version that can record plugin runs.
+const STATE_VERSION: u32 = 7;
+/// The maximum number of warnings that are recorded with a run.
+const WARNINGS_MAX: usize = 16;
+/// The estimated memory that the cache needs for each manifest of a bundle.
+const BYTES_PER_MANIFEST: usize = 256;
+
+/// The plugins of a hub, and the jobs that call them.
+#[derive(Debug)]
+pub(super) struct PluginRenders {
+    plugins: Plugins,
+    replica: Replica,
+    jobs: PluginJobs,
+    /// Limits the jobs that repeat a failure, so that they leave room for other Applications of the same plugin.
+    retries: Semaphore,
+    /// The contents of recorded bundles, by the digest of the run's inputs.
+    observed: Mutex<Memo<RenderedSources>>,
+}
+
+/// An Application with at least one source that a plugin may render.
+#[derive(Clone)]
+struct PluginWork {
+    shared: Arc<PluginRenders>,
+    application: RenderableApplication,
+    opened: Vec<OpenedSource>,
+    /// The call for each source, or `None` if the source selects another tool.
+    calls: Vec<Option<PluginCall>>,
+    /// The permitted plugins that may discover a source.
+    candidates: Vec<String>,
+    /// The recorded runs of the Application, oldest first.
+    runs: Vec<PluginRun>,
+    /// The digest of everything that a plugin receives.
+    inputs: Digest,
+    /// The digest of the sources, their directories and the candidates, on which discovery depends.
+    directories: Digest,
+}
+
+/// The reason why plugins did not produce a rendering.
+enum Failure {
+    Plugin(PluginError),
+    Render(NotRendered),
+}
+
+impl From<Failure> for NotRendered {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Render(error) => error,
+            Failure::Plugin(error) => {
+                let is_transient = matches!(
+                    error,
+                    PluginError::Call { error: CallError::Unreachable(_), .. }
+                        | PluginError::Discovery { error: CallError::Unreachable(_), .. }
+                );
+                Self { problems: vec![error.to_string()], is_transient }
+            }
+        }
+    }
+}
+
+impl Renderer {
+    /// Returns the renderer with a client for config management plugins.
+    #[must_use]
+    pub fn with_plugins(self, plugins: Plugins, replica: Replica) -> Self {
+        let retries = Semaphore::new(plugins.settings().concurrency.div_ceil(2));
+        let (jobs, observed) = (PluginJobs::default(), Mutex::new(Memo::new()));
+        Self { plugins: Some(Arc::new(PluginRenders { plugins, replica, jobs, retries, observed })), ..self }
+    }
+
+    /// Renders an Application and stores the bundle. The result's lease protects the bundle until it is committed.
+    ///
+    /// Waits for plugins, and does not record their output. The planning loop uses `try_render`.
+    ///
+    /// # Errors
+    /// Returns [`NotRendered`] if a source is invalid, a remote input or a plugin fails, or the render times out.
+    pub async fn render(
+        &self,
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+        repositories: &Repositories,
+    ) -> Result<Rendering, NotRendered> {
+        if let Some(work) = Box::pin(self.plugin_work(application, opened)).await? {
+            if let Some(rendering) = Box::pin(work.restore(self)).await? {
+                return Ok(rendering);
+            }
+            match Box::pin(work.run(self, repositories, false)).await {
+                Ok(Some((rendering, _))) => return Ok(rendering),
+                Ok(None) => {}
+                Err(failure) if work.can_skip_discovery(&failure) => {}
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+        self.render_sources(application, opened, repositories, &[]).await
+    }
+
+    /// Renders an Application without waiting for a plugin. Returns `None` while a plugin runs in the background.
+    pub(crate) async fn try_render(
+        &self,
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+        repositories: &Repositories,
+        purpose: Purpose,
+    ) -> Result<Option<Rendering>, NotRendered> {
+        let Some(work) = Box::pin(self.plugin_work(application, opened)).await? else {
+            return self.render_sources(application, opened, repositories, &[]).await.map(Some);
+        };
+        let (jobs, key) = (&work.shared.jobs, (application.application().clone(), purpose));
+        let is_refreshing = jobs.is_refreshing(&key);
+        if !is_refreshing && let Some(rendering) = Box::pin(work.restore(self)).await? {
+            return Ok(Some(rendering));
+        }
+        let mut warning = None;
+        if !jobs.is_undiscovered(&key, work.directories) {
+            let start = |is_retry| {
+                let job = PluginWork::clone(&work).run_job(self.clone(), key.clone(), is_retry, is_refreshing);
+                tokio::spawn(Box::pin(job)).abort_handle()
+            };
+            match jobs.poll(&key, work.inputs, start) {
+                Some(JobResult::Undecided(problem)) => warning = Some(problem),
+                Some(JobResult::Failed { problems, is_transient }) => {
+                    return Err(NotRendered { problems, is_transient });
+                }
+                None | Some(JobResult::Recorded | JobResult::Undiscovered(_)) => return Ok(None),
+            }
+        }
+        let mut rendering = self.render_sources(application, opened, repositories, &[]).await?;
+        rendering.observed.warnings.extend(warning);
+        // Any new file in a source's directory can make a plugin discover it.
+        if let Some(read) = &mut rendering.read {
+            let mut paths = read.to_vec();
+            for (paths, call) in paths.iter_mut().zip(&work.calls) {
+                paths.extend(call.iter().map(|call| (call.directory.clone(), None)));
+            }
+            *read = paths.into();
+        }
+        Ok(Some(rendering))
+    }
+
+    /// Waits until a plugin job has finished.
+    pub(crate) async fn plugin_job_finished(&self) {
+        match &self.plugins {
+            Some(shared) => shared.jobs.changed.notified().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns the Applications to plan again, because a plugin job has finished or must be retried.
+    pub(crate) fn take_due_plugin_jobs(&self) -> Vec<NamespacedName> {
+        self.plugins.iter().flat_map(|shared| shared.jobs.take_due()).collect()
+    }
+
+    /// Makes the next render of an Application run its plugins again. Returns `false` if it cannot involve a plugin.
+    pub(crate) fn refresh_plugins(&self, application: &NamespacedName, uid: &str) -> bool {
+        let shared = self.plugins.as_ref().filter(|shared| shared.may_apply_to(application, uid));
+        shared.inspect(|shared| shared.jobs.refresh(application)).is_some()
+    }
+
+    pub(crate) fn cancel_plugin_jobs(&self) {
+        self.plugins.iter().for_each(|shared| shared.jobs.clear());
+    }
+
+    /// Returns `None` if the built-in tools render all sources of an Application, whatever a plugin would respond.
+    async fn plugin_work(
+        &self,
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+    ) -> Result<Option<Box<PluginWork>>, NotRendered> {
+        let (name, uid) = (application.application(), application.uid());
+        let applies =
+            |shared: &Arc<PluginRenders>| application.state_version >= STATE_VERSION && shared.may_apply_to(name, uid);
+        let Some(shared) = self.plugins.clone().filter(applies) else { return Ok(None) };
+        let (renderer, application, opened) = (self.clone(), application.clone(), opened.to_vec());
+        let preparing =
+            tokio::task::spawn_blocking(move || PluginWork::prepare(shared, &renderer, application, opened));
+        preparing.await.map_err(|error| transient(&error))?
+    }
+}
+
+impl PluginRenders {
+    fn may_apply_to(&self, application: &NamespacedName, uid: &str) -> bool {
+        self.plugins.is_configured() || !self.replica.state().plugin_runs(application, uid).is_empty()
+    }
+}
+
+impl PluginWork {
+    /// Determines the call for each source. Blocks on disk I/O.
+    fn prepare(
+        shared: Arc<PluginRenders>,
+        renderer: &Renderer,
+        application: RenderableApplication,
+        opened: Vec<OpenedSource>,
+    ) -> Result<Option<Box<Self>>, NotRendered> {
+        let environment = renderer.surroundings.of(&application);
+        let (mut calls, mut directory_ids) = (Vec::new(), Vec::new());
+        for (part, own) in SourceInput::all(&application, &opened, &environment).iter().zip(&opened) {
+            let SourceInput { source, environment, tree } = part;
+            let request = Request { tree, source, environment, limits: &renderer.limits };
+            let call = if source.is_ref_only() { Ok(None) } else { windlass_render::plugin_call(&request) };
+            let call = call.map_err(|error| vec![error.to_string()])?;
+            let id = call.as_ref().map(|call| own.tree.object_id(&call.directory)).transpose();
+            directory_ids.push(id.map_err(|error| transient(&error))?);
+            calls.push(call);
+        }
+        let mut candidates = shared.plugins.discovering();
+        candidates.retain(|plugin| application.rules.plugins.contains(plugin));
+        let runs = shared.replica.state().plugin_runs(application.application(), application.uid()).to_vec();
+        if !calls.iter().flatten().any(|call| call.is_required || !candidates.is_empty() || !runs.is_empty()) {
+            return Ok(None);
+        }
+        let sources = serde_json::to_string(&application.sources).unwrap_or_default();
+        let directories = Digest::of(format!("{sources} {directory_ids:?} {candidates:?}").as_bytes());
+        // This digest is stored. If its input changes between Windlass versions, an upgrade runs every plugin again.
+        let variables: Vec<_> = calls.iter().map(|call| call.as_ref().map(|call| &call.variables)).collect();
+        let other_tools = (calls.len() > 1).then(|| {
+            (build_environment::chart_inputs_digest(&environment).to_string(), &environment.kustomize_build_options)
+        });
+        let naming = renderer.bundles.digest_key_fingerprint().map(|key| key.to_string());
+        let all = (&sources, revision(opened.iter().map(|it| &it.commit)), variables, other_tools, naming);
+        let inputs = Digest::of(&serde_json::to_vec(&all).unwrap_or_default());
+        Ok(Some(Box::new(Self { shared, application, opened, calls, candidates, runs, inputs, directories })))
+    }
+
+    fn recorded(&self) -> Option<&PluginRun> {
+        self.runs.iter().find(|run| run.inputs == self.inputs)
+    }
+
+    /// Returns the rendering that is recorded for these inputs, if its bundle still exists.
+    async fn restore(&self, renderer: &Renderer) -> Result<Option<Rendering>, NotRendered> {
+        let Some(run) = self.recorded() else { return Ok(None) };
+        run.plugins.iter().try_for_each(|plugin| self.check_permitted(plugin))?;
+        let (bundles, digest) = (renderer.bundles.clone(), run.bundle);
+        let lease = || {
+            let bundles = bundles.clone();
+            async move { tokio::task::spawn_blocking(move || bundles.lease(&digest)).await.ok()?.ok()? }
+        };
+        let known = lock(&self.shared.observed).get(&self.inputs).filter(|known| known.bundle.digest == digest);
+        let (mut observed, lease) = match (known, lease().await) {
+            (Some(known), Some(lease)) => (RenderedSources::clone(&known), lease),
+            (_, None) if !self.shared.replica.state().bundles().any(|used| used == digest) => return Ok(None),
+            _ => {
+                // This also fetches the manifests that only other hubs have.
+                let manifests = bundles.manifests(&digest).await.map_err(|error| transient(&error))?;
+                let bundle = BundleRef { digest, revision: revision(self.opened.iter().map(|it| &it.commit)) };
+                let namespace = self.application.namespace();
+                let observed =
+                    work::observe(renderer, &manifests, bundle, run.source_type.clone(), namespace, Vec::new());
+                let bytes = manifests.len().saturating_mul(BYTES_PER_MANIFEST);
+                lock(&self.shared.observed).insert(self.inputs, observed.clone(), bytes);
+                let Some(lease) = lease().await else { return Ok(None) };
+                (observed, lease)
+            }
+        };
+        observed.warnings.clone_from(&run.warnings);
+        let unreadable = run.unreadable.clone().into();
+        Ok(Some(Rendering { observed, unreadable, lease: Some(lease), read: None, inputs: self.commit_inputs() }))
+    }
+
+    /// Returns the inputs for rollouts. A plugin can read the whole commit and its ID.
+    fn commit_inputs(&self) -> Arc<[windlass_rollout::Input]> {
+        let mut all = Vec::new();
+        for (source, opened) in self.application.sources.iter().zip(&self.opened) {
+            all.push(inputs::commit(&inputs::repository_name(&source.repo_url, &source.chart), opened.commit.as_str()));
+        }
+        all.sort_unstable();
+        all.dedup();
+        all.into()
+    }
+
+    /// Calls the plugins and renders the Application. Returns the rendering and the names of the plugins, or `None` if
+    /// no plugin discovers a source.
+    async fn run(
+        &self,
+        renderer: &Renderer,
+        repositories: &Repositories,
+        is_refreshing: bool,
+    ) -> Result<Option<(Rendering, Vec<String>)>, Failure> {
+        if !is_refreshing {
+            self.check_previous_plugins().map_err(Failure::Render)?;
+        }
+        let (mut outputs, mut plugins, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        for ((call, opened), source) in self.calls.iter().zip(&self.opened).zip(&self.application.sources) {
+            let Some(call) = call else {
+                outputs.push(None);
+                continue;
+            };
+            if !call.name.is_empty() {
+                self.check_permitted(&call.name).map_err(Failure::Render)?;
+            }
+            // Projects never share an archive, because each fetches submodules with its own credentials.
+            let identity =
+                format!("{} {} {} {}", self.application.project, source.repo_url, source.chart, opened.commit);
+            let repository = Repository { identity, tree: Arc::clone(&opened.tree) };
+            let output =
+                self.shared.plugins.render(call, &repository, &self.candidates).await.map_err(Failure::Plugin)?;
+            if let Some(output) = &output {
+                if output.expects_credentials {
+                    let plugin = &output.plugin;
+                    warnings.push(format!(
+                        "plugin {plugin}: provideGitCreds is ignored. Give the sidecar its own credentials"
+                    ));
+                }
+                plugins.push(output.plugin.clone());
+            }
+            outputs.push(output.map(|output| Arc::<[String]>::from(output.documents)));
+        }
+        if plugins.is_empty() {
+            return Ok(None);
+        }
+        let rendered = renderer.render_sources(&self.application, &self.opened, repositories, &outputs).await;
+        let mut rendering = rendered.map_err(Failure::Render)?;
+        rendering.observed.warnings.extend(warnings);
+        Ok(Some((Rendering { read: None, inputs: self.commit_inputs(), ..rendering }, plugins)))
+    }
+
+    /// Fails if a plugin that has discovered the Application can no longer be called. A built-in tool would render the
+    /// same files to other manifests, and the deployed resources would be pruned.
+    fn check_previous_plugins(&self) -> Result<(), NotRendered> {
+        if self.calls.iter().flatten().all(|call| !call.name.is_empty()) {
+            return Ok(());
+        }
+        let is_usable =
+            |plugin: &&String| self.shared.plugins.contains(plugin) && self.application.rules.plugins.contains(plugin);
+        let Some(plugin) = self.runs.last().and_then(|run| run.plugins.iter().find(|it| !is_usable(it))) else {
+            return Ok(());
+        };
+        Err(vec![format!(
+            "plugin {plugin} has rendered this Application so far, but its sidecar is not running or the project no \
+             longer permits it. Restore the plugin, or request a hard refresh to render the Application without it"
+        )]
+        .into())
+    }
+
+    fn check_permitted(&self, plugin: &str) -> Result<(), NotRendered> {
+        if self.application.rules.plugins.contains(plugin) {
+            return Ok(());
+        }
+        let project = &self.application.project;
+        Err(vec![format!(
+            "plugin {plugin} is not permitted in project {project}. Add it to the project's annotation {PLUGINS_ANNOTATION}"
+        )]
+        .into())
+    }
+
+    /// Returns whether a failure is that of discovery, for an Application that the built-in tools have rendered so far.
+    fn can_skip_discovery(&self, failure: &Failure) -> bool {
+        let state = self.shared.replica.state();
+        matches!(failure, Failure::Plugin(PluginError::Discovery { .. } | PluginError::Archive(_)))
+            && self.runs.is_empty()
+            && !self.calls.iter().flatten().any(|call| call.is_required)
+            && state.assignment(self.application.application()).is_some_and(|known| known.target.is_some())
+    }
+
+    async fn run_job(self, renderer: Renderer, key: JobKey, is_retry: bool, is_refreshing: bool) {
+        let _permit = if is_retry { self.shared.retries.acquire().await.ok() } else { None };
+        let repositories = Repositories::new(&self.shared.replica.state(), &renderer.surroundings.sealer);
+        let result = match self.run(&renderer, &repositories, is_refreshing).await {
+            Ok(Some((rendering, plugins))) => self.record(&renderer, rendering, plugins).await,
+            Ok(None) if key.1 == Purpose::Target && !self.runs.is_empty() => {
+                self.propose(None).await.map(|()| JobResult::Undiscovered(self.directories))
+            }
+            Ok(None) => Ok(JobResult::Undiscovered(self.directories)),
+            Err(failure) if self.can_skip_discovery(&failure) => {
+                let problem = NotRendered::from(failure).problems.join("; ");
+                Ok(JobResult::Undecided(format!("the source was rendered without a plugin, because {problem}")))
+            }
+            Err(failure) => Err(failure.into()),
+        };
+        let failed = |NotRendered { problems, is_transient }| JobResult::Failed { problems, is_transient };
+        self.shared.jobs.finish(&key, result.unwrap_or_else(failed));
+    }
+
+    async fn record(
+        &self,
+        renderer: &Renderer,
+        rendering: Rendering,
+        plugins: Vec<String>,
+    ) -> Result<JobResult, NotRendered> {
+        renderer.replicate(&rendering.lease).await.map_err(|error| transient(&error))?;
+        let run = PluginRun {
+            inputs: self.inputs,
+            bundle: rendering.observed.bundle.digest,
+            plugins,
+            source_type: rendering.observed.source_type.clone(),
+            warnings: rendering.observed.warnings.iter().take(WARNINGS_MAX).cloned().collect(),
+            unreadable: rendering.unreadable.to_vec(),
+        };
+        self.propose(Some(run)).await.map(|()| JobResult::Recorded)
+    }
+
+    async fn propose(&self, run: Option<PluginRun>) -> Result<(), NotRendered> {
+        let change = Box::new(PluginRunChange {
+            application: self.application.application().clone(),
+            uid: self.application.uid().to_owned(),
+            run,
+            replaces: self.recorded().map(|run| run.bundle),
+        });
+        let proposed = self.shared.replica.propose("hub", "plugin", Vec::new(), Command::PluginRun { change }).await;
+        proposed.map(drop).map_err(|error| transient(&error))
+    }
+}
+
+fn transient(error: &impl ToString) -> NotRendered {
+    NotRendered { problems: vec![error.to_string()], is_transient: true }
+}
