@@ -313,8 +313,6 @@ impl<'o> Loader<'o> {
             let known = index.get(&key.text).and_then(|at| result.get_mut(*at));
             if let Some((first, existing)) = known {
                 if self.is_in_kustomize_annotations(&key.text) {
-                    let message = format!("mapping key \"{}\" already defined at line {}", key.text, first.line);
-                    self.replaced.push(Warning { line: key.line, message });
                     join_annotations(existing, value);
                     continue;
                 }

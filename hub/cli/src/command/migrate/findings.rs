@@ -99,6 +99,7 @@ fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &V
     if json::at(object, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
         findings.push(action("Argo CD is deleting this object, so it is not imported: let the deletion finish"));
     }
+    findings.extend(settings::newly_effective(object).into_iter().map(|message| finding(Support::Works, message)));
     for (kind, _, name) in installation.missing_references_of(object) {
         let step = if installation.is_live { "create it".to_owned() } else { format!("import with {LIVE_IMPORT}") };
         findings.push(action(format!("refers to the {} {name}, which was not found: {step}", kind.info().name)));
@@ -218,7 +219,7 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
         };
         resources(application).any(is_it) && installation.deploys_next_to_argo_cd(application)
     };
-    if has(&["StatefulSet", "Deployment"], "application-controller") {
+    if has(&["StatefulSet", "Deployment"], "application-controller") || has(&["ArgoCD"], "") {
         findings.push(action(
             "installs Argo CD itself, so Windlass would keep Argo CD running: remove Argo CD's workloads from the \
              source before you cut over in-cluster",

@@ -25,7 +25,6 @@ use crate::{
     view,
 };
 
-const CASCADE_SETTING: &str = "windlass.cascade-by-default";
 /// The time for which the import waits after the hub has last created a Cluster from a Secret.
 const CLUSTER_WAIT: Duration = Duration::from_secs(15);
 const CLUSTER_POLL: Duration = Duration::from_millis(200);
@@ -86,8 +85,9 @@ fn add_hub_settings(settings: &mut Value, live: &Value, trusted: &BTreeSet<Strin
     if json::at(settings, &["data", CASCADE_SETTING]).is_none() {
         json::set(settings, &["data", CASCADE_SETTING], json!("true"));
     }
-    let listed = json::text(settings, &["data", TRUSTED_PROJECTS]).split(',').map(|name| name.trim().to_owned());
-    let all: BTreeSet<String> = listed.filter(|name| !name.is_empty()).chain(trusted.iter().cloned()).collect();
+    let listed = json::text(settings, &["data", TRUSTED_PROJECTS]);
+    let all: BTreeSet<String> =
+        trusted_in(listed).into_iter().map(str::to_owned).chain(trusted.iter().cloned()).collect();
     if !all.is_empty() {
         json::set(settings, &["data", TRUSTED_PROJECTS], json!(Vec::from_iter(all).join(",")));
     }
