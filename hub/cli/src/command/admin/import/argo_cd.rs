@@ -7,7 +7,10 @@ use std::{
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use windlass_hub_core::{app_of_apps::TRUSTED_PROJECTS, settings::kind_of};
+use windlass_hub_core::{
+    app_of_apps::{TRUSTED_PROJECTS, trusted_in},
+    settings::{CASCADE_SETTING, kind_of},
+};
 use windlass_protocol::{
     json, manifest,
     resource::{IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
