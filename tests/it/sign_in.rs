@@ -1,5 +1,10 @@
 //! Tests login to real hubs by SSO, password, token and client certificate, from a browser, `windlass` and kubectl.
 
+mod argocd_name;
+mod dex;
+mod providers;
+mod site;
+
 use std::{fs, path::PathBuf, process::Stdio};
 
 use anyhow::{Context as _, Result, ensure};

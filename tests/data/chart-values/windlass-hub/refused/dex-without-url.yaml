@@ -1,0 +1,3 @@
+# error: dex.enabled needs dex.url
+dex:
+  enabled: true

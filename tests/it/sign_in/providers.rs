@@ -1,0 +1,170 @@
+//! Tests single sign-on against a mock that deviates from the standard in the ways that real providers document.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use axum::{
+    Json, Router,
+    extract::State,
+    response::{IntoResponse as _, Redirect, Response},
+};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use http::{HeaderMap, StatusCode, Uri, header};
+use reqwest::Url;
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
+use serde_json::{Value, json};
+use windlass_tests::{Workdir, scenario};
+
+use super::site::Site;
+
+const ASSERTION: &str = "service-account-token";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Quirk {
+    /// `expires_in` is a string, and unused claims have the wrong types.
+    OddTypes,
+    /// A client secret is refused for the CLI's redirect URL, and required for the web UI's.
+    PublicRedirect,
+    SecretInBodyOnly,
+    NoOfflineAccess,
+    WorkloadIdentity,
+    GroupOverage,
+    UserInfoGroups,
+    UserInfoOfAnotherUser,
+}
+
+struct Mock {
+    url: String,
+    key: Ed25519KeyPair,
+    quirk: Mutex<Quirk>,
+    /// The parameters of the last authorization request.
+    authorization: Mutex<BTreeMap<String, String>>,
+}
+
+fn parameters(text: &str) -> BTreeMap<String, String> {
+    Url::parse(&format!("x:?{text}")).map(|url| url.query_pairs().into_owned().collect()).unwrap_or_default()
+}
+
+async fn respond(State(mock): State<Arc<Mock>>, uri: Uri, headers: HeaderMap, body: String) -> Response {
+    let (url, quirk) = (&mock.url, *mock.quirk.lock().expect("not poisoned"));
+    let mut authorization = mock.authorization.lock().expect("not poisoned");
+    let has_access = headers.get(header::AUTHORIZATION).is_some_and(|value| value == "Bearer access");
+    let content = match uri.path() {
+        "/.well-known/openid-configuration" => json!({
+            "issuer": url, "authorization_endpoint": format!("{url}/authorize"), "token_endpoint": format!("{url}/token"),
+            "jwks_uri": format!("{url}/keys"), "response_types_supported": ["code"], "subject_types_supported": ["public"],
+            "id_token_signing_alg_values_supported": ["EdDSA"], "scopes_supported": ["openid", "offline_access"],
+            "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
+        }),
+        "/keys" => {
+            json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(mock.key.public_key())}]})
+        }
+        "/authorize" => {
+            *authorization = parameters(uri.query().unwrap_or_default());
+            let back = format!("{}?code=c&state={}", authorization["redirect_uri"], authorization["state"]);
+            return Redirect::to(&back).into_response();
+        }
+        "/token" => match token_error(quirk, &authorization, &headers, &parameters(&body)) {
+            Some(code) => return (StatusCode::BAD_REQUEST, Json(json!({"error": code}))).into_response(),
+            None => tokens(&mock, quirk, &authorization["nonce"]),
+        },
+        "/info" if has_access => {
+            json!({"sub": if quirk == Quirk::UserInfoOfAnotherUser { "bob" } else { "ann" }, "groups": ["ops"]})
+        }
+        "/graph/me/getMemberGroups" if has_access => json!({"value": ["ops"]}),
+        _ => return StatusCode::NOT_FOUND.into_response(),
+    };
+    Json(content).into_response()
+}
+
+fn token_error(
+    quirk: Quirk,
+    authorization: &BTreeMap<String, String>,
+    headers: &HeaderMap,
+    form: &BTreeMap<String, String>,
+) -> Option<&'static str> {
+    let is_in_body = form.get("client_secret").is_some_and(|secret| secret == "s");
+    let has_secret = is_in_body || headers.contains_key(header::AUTHORIZATION);
+    let is_accepted = match quirk {
+        Quirk::NoOfflineAccess if authorization["scope"].contains("offline_access") => return Some("not_allowed"),
+        Quirk::PublicRedirect => has_secret != authorization["redirect_uri"].starts_with("http://localhost:"),
+        Quirk::SecretInBodyOnly => is_in_body,
+        Quirk::WorkloadIdentity => !has_secret && form.get("client_assertion").is_some_and(|text| text == ASSERTION),
+        _ => has_secret,
+    };
+    (!is_accepted).then_some("invalid_client")
+}
+
+fn tokens(mock: &Mock, quirk: Quirk, nonce: &str) -> Value {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut claims =
+        json!({"iss": mock.url, "aud": "hub", "sub": "ann", "iat": now, "exp": now + 3600, "nonce": nonce});
+    let more = match quirk {
+        Quirk::OddTypes => json!({"groups": "ops", "amr": "pwd", "address": "here", "locale": 5, "auth_time": "now"}),
+        Quirk::GroupOverage => json!({"_claim_names": {"groups": "src1"}}),
+        Quirk::UserInfoGroups | Quirk::UserInfoOfAnotherUser => json!({"groups": ["outdated"]}),
+        _ => json!({"groups": ["ops"]}),
+    };
+    json_patch::merge(&mut claims, &more);
+    let signed = [json!({"alg": "EdDSA"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let id_token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(mock.key.sign(signed.as_bytes())));
+    let expires_in = if quirk == Quirk::OddTypes { json!("3599") } else { json!(3599) };
+    json!({"access_token": "access", "token_type": "Bearer", "id_token": id_token, "expires_in": expires_in})
+}
+
+#[test]
+fn users_sign_in_at_providers_that_deviate_from_the_standard() -> Result<()> {
+    scenario(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let mock = Arc::new(Mock {
+            url: format!("http://{}", listener.local_addr()?),
+            key: Ed25519KeyPair::from_seed_unchecked(&[7; 32]).ok().context("invalid seed")?,
+            quirk: Mutex::new(Quirk::OddTypes),
+            authorization: Mutex::default(),
+        });
+        tokio::spawn(
+            axum::serve(listener, Router::new().fallback(respond).with_state(Arc::clone(&mock))).into_future(),
+        );
+        let folder = Workdir::new("providers")?;
+        let assertion = folder.write("token", ASSERTION)?;
+        let site = Site::start("", vec![("AZURE_FEDERATED_TOKEN_FILE".to_owned(), assertion.into())]).await?;
+        let configure = |quirk: Quirk, fields: &Value| {
+            *mock.quirk.lock().expect("not poisoned") = quirk;
+            let mut config = json!({"issuer": mock.url, "clientID": "hub", "clientSecret": "s"});
+            json_patch::merge(&mut config, fields);
+            site.configure("argocd-cm", &json!({"oidc.config": config.to_string()}))
+        };
+        let graph = json!({"enableUserGroupOverageClaim": true, "graphApiEndpoint": format!("{}/graph", mock.url)});
+        let user_info = json!({"enableUserInfoGroups": true, "userInfoPath": "/info"});
+        for (quirk, fields) in [
+            (Quirk::OddTypes, json!({})),
+            (Quirk::PublicRedirect, json!({})),
+            (Quirk::PublicRedirect, json!({"cliClientID": "hub"})),
+            (Quirk::SecretInBodyOnly, json!({})),
+            (Quirk::NoOfflineAccess, json!({"requestedScopes": ["openid", "groups"]})),
+            (Quirk::WorkloadIdentity, json!({"clientSecret": null, "azure": {"useWorkloadIdentity": true}})),
+            (Quirk::GroupOverage, json!({"azure": graph})),
+            (Quirk::UserInfoGroups, user_info.clone()),
+        ] {
+            configure(quirk, &fields)?;
+            let cookie = site.sign_in_with_browser().await.with_context(|| format!("{quirk:?}"))?;
+            let session = site.get("/auth/session", &cookie).await?;
+            ensure!(session["groups"] == json!(["ops"]), "{quirk:?}: {session}");
+            let shown = site.sign_in_with_cli().await.with_context(|| format!("{quirk:?}"))?;
+            ensure!(shown.contains("ops"), "{quirk:?}: {shown}");
+        }
+        for (quirk, fields, expected) in [
+            (Quirk::UserInfoOfAnotherUser, user_info, "a different user"),
+            (Quirk::NoOfflineAccess, json!({}), "not_allowed; check requestedScopes"),
+            (Quirk::SecretInBodyOnly, json!({"clientSecret": "wrong"}), "invalid_client; check clientID"),
+        ] {
+            configure(quirk, &fields)?;
+            let error = site.sign_in_with_browser().await.err().with_context(|| format!("{quirk:?} signed in"))?;
+            ensure!(error.to_string().contains(expected), "{quirk:?}: {error}");
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,116 @@
+//! One hub, and a browser that completes its single sign-on flows.
+
+use std::{ffi::OsString, fs, process::Stdio};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use reqwest::{Client, Method, Url, header, redirect::Policy};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::Command,
+    time::timeout,
+};
+use windlass_chaos::cluster::group::Group;
+use windlass_tests::{Binaries, WAIT_DEADLINE, wait_until};
+
+use crate::backup::{group, run};
+
+const REDIRECTS_MAX: usize = 10;
+
+pub(super) struct Site {
+    pub(super) group: Group,
+    pub(super) url: String,
+    pub(super) browser: Client,
+}
+
+impl Site {
+    /// Starts a hub with further lines in its configuration file, and further environment variables.
+    pub(super) async fn start(lines: &str, environment: Vec<(String, OsString)>) -> Result<Self> {
+        let mut group = group(1).await?;
+        let config = group.config(0)?;
+        fs::write(config, format!("{lines}\n{}", fs::read_to_string(config)?))?;
+        group.terminate(0).await?;
+        group.set_environment(0, environment)?;
+        group.restart(0)?;
+        group.all_ready().await?;
+        let browser = Client::builder().tls_danger_accept_invalid_certs(true).redirect(Policy::none());
+        let browser = browser.no_proxy().timeout(WAIT_DEADLINE).build()?;
+        Ok(Self { url: format!("https://{}", group.agents()[0]), group, browser })
+    }
+
+    pub(super) fn configure(&self, name: &str, data: &Value) -> Result<()> {
+        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
+        let file = self.group.folder().join("settings.json");
+        fs::write(&file, object.to_string())?;
+        let kubeconfig = self.group.data(0).join("admin.kubeconfig");
+        run("windlass", &kubeconfig, &["apply", "-f", crate::backup::text(&file)?])?.expect_success().map(drop)
+    }
+
+    /// Follows redirects from `url` and fills in Dex's password form. Returns the callback URL without requesting it.
+    async fn visit(&self, url: &str) -> Result<Url> {
+        let mut url = Url::parse(url)?;
+        for _ in 0..REDIRECTS_MAX {
+            if url.path() == "/auth/callback" {
+                return Ok(url);
+            }
+            let mut response = self.browser.get(url.clone()).send().await?;
+            if response.status() == 200 {
+                let form = self.browser.post(url.clone()).body("login=ann&password=dex-password");
+                response = form.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded").send().await?;
+            }
+            let Some(next) = response.headers().get(header::LOCATION) else {
+                bail!("{url}: {} {}", response.status(), response.text().await?);
+            };
+            url = url.join(next.to_str()?)?;
+        }
+        bail!("too many redirects, the last to {url}")
+    }
+
+    /// Signs in to the web UI. Returns the session cookie.
+    pub(super) async fn sign_in_with_browser(&self) -> Result<String> {
+        let sent = self.browser.get(format!("{}/auth/login", self.url)).send().await?;
+        ensure!(sent.status() == 303, "{}", sent.text().await?);
+        let callback = self.visit(sent.headers()[header::LOCATION].to_str()?).await?;
+        let arrived = self.browser.get(callback).header(header::COOKIE, super::cookie(&sent)?).send().await?;
+        ensure!(arrived.status() == 303, "{}", arrived.text().await?);
+        super::cookie(&arrived)
+    }
+
+    pub(super) async fn get(&self, path: &str, cookie: &str) -> Result<Value> {
+        let request = self.browser.request(Method::GET, format!("{}{path}", self.url));
+        Ok(request.header(header::COOKIE, cookie).send().await?.json().await?)
+    }
+
+    /// Runs `windlass login --sso`, and returns the output of `windlass account get-user-info`.
+    pub(super) async fn sign_in_with_cli(&self) -> Result<String> {
+        let kubeconfig = self.group.folder().join("user/config");
+        let mut command = Command::new(Binaries::locate()?.path("windlass")?);
+        command.args(["login", &self.group.agents()[0], "--insecure", "--sso", "--sso-port", "0"]);
+        command.env("WINDLASS_KUBECONFIG", &kubeconfig);
+        self.complete_login(command).await?;
+        run("windlass", &kubeconfig, &["account", "get-user-info"])?.expect_success()
+    }
+
+    /// Runs a login command, and opens the first URL with a `client_id` that it prints.
+    pub(super) async fn complete_login(&self, mut command: Command) -> Result<()> {
+        let (reader, writer) = std::io::pipe()?;
+        command.arg("--sso-launch-browser=false").stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+        let mut child = command.kill_on_drop(true).spawn()?;
+        // The command keeps the pipe's writing end open.
+        drop(command);
+        let reader = tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into())?;
+        let (mut lines, mut output, mut is_opened) = (BufReader::new(reader).lines(), String::new(), false);
+        while let Some(line) = timeout(WAIT_DEADLINE, lines.next_line()).await.with_context(|| output.clone())?? {
+            output.push_str(&line);
+            if let Some(url) = line.split(' ').find(|word| !is_opened && word.contains("client_id=")) {
+                let callback = self.visit(url).await?;
+                // `argocd` prints the URL before it listens.
+                let deliver = async || Ok(Some(self.browser.get(callback.clone()).send().await?));
+                wait_until(WAIT_DEADLINE, "the CLI's callback", deliver).await?;
+                is_opened = true;
+            }
+        }
+        ensure!(child.wait().await?.success(), "{output}");
+        Ok(())
+    }
+}
