@@ -149,7 +149,7 @@ impl Migration {
         self.repository.write("web/values.yaml", "version: two")?;
         let commit = self.repository.commit_and_push("upgrade")?;
         let is_upgraded = |web: &Value| {
-            same(web, "/status/operationState/syncResult/revision", commit.as_str()).and(is_deployed(web))
+            same(web, "/status/operationState/syncResult/revision", commit.as_str()).and_then(|()| is_deployed(web))
         };
         self.site.look.until("applications", "argocd", "web", is_upgraded).await?;
         self.hub.until("web", |web| same(web, "/status/sync/revision", commit.as_str())).await?;
