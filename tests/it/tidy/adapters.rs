@@ -15,7 +15,7 @@ struct Adapter {
     places: &'static [&'static str],
 }
 
-const ADAPTERS: [Adapter; 16] = [
+const ADAPTERS: [Adapter; 15] = [
     Adapter { crates: &["quinn", "rustls", "rcgen", "tokio_rustls", "x509_parser"], places: &["protocol/transport"] },
     Adapter { crates: &["prometheus_client"], places: &["protocol/metrics"] },
     Adapter { crates: &["zstd"], places: &["protocol/compression"] },
@@ -27,8 +27,7 @@ const ADAPTERS: [Adapter; 16] = [
     },
     Adapter { crates: &["mlua", "jaq_core", "jaq_std", "jaq_json", "rsjsonnet_lang"], places: &["agent/interpreter"] },
     Adapter { crates: &["sled"], places: &["agent/src/checkpoint"] },
-    Adapter { crates: &["gix", "russh"], places: &["hub/source"] },
-    Adapter { crates: &["pgp"], places: &["hub/source", "protocol/encryption"] },
+    Adapter { crates: &["gix", "pgp", "russh"], places: &["hub/source"] },
     Adapter { crates: &["object_store"], places: &["hub/src/backup"] },
     Adapter { crates: &["openidconnect"], places: &["hub/api/src/authentication/accounts/oidc"] },
     Adapter {
