@@ -133,6 +133,15 @@ controlNamespace: ""
 # `json` or `text`.
 logFormat: json
 
+# Config management plugins.
+plugins:
+  # Containers that run /var/run/argocd/argocd-cmp-server, like `repoServer.extraContainers` of Argo CD's chart.
+  sidecars: []
+  # The `spec` of each plugin by name, like `configs.cmp.plugins`. The volume `argocd-cmp-cm` has each as NAME.yaml.
+  definitions: {}
+  # The image from which argocd-cmp-server is copied for the sidecars.
+  argocdImage: quay.io/argoproj/argocd:v3.4.3
+
 # Further keys of the hub's configuration file, such as `git: {poll_seconds: 60}`.
 config: {}
 

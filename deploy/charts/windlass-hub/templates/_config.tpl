@@ -54,6 +54,9 @@ the hub refuses.
 {{- $_ := set $config "tls_certificate_file" "/etc/windlass/tls/tls.crt" }}
 {{- $_ := set $config "tls_key_file" "/etc/windlass/tls/tls.key" }}
 {{- end }}
+{{- if $values.plugins.sidecars }}
+{{- $_ := set $config "plugins" (dict "socket_directory" "/home/argocd/cmp-server/plugins") }}
+{{- end }}
 {{- if $values.backup.schedule }}
 {{- $_ := set $config "backup" (include "windlass-hub.backup" $values.backup | fromJson) }}
 {{- end }}

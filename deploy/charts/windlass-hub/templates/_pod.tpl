@@ -48,6 +48,17 @@ They are mounted as directories, because the kubelet does not update a `subPath`
   persistentVolumeClaim:
     claimName: {{ quote . }}
 {{- end }}
+{{- if .Values.plugins.sidecars }}
+{{- range list "var-files" "plugins" "no-token" }}
+- name: {{ . }}
+  emptyDir: {}
+{{- end }}
+{{- end }}
+{{- if .Values.plugins.definitions }}
+- name: argocd-cmp-cm
+  configMap:
+    name: {{ include "windlass-hub.name" . }}-plugins
+{{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}
 {{- end }}
@@ -73,6 +84,10 @@ They are mounted as directories, because the kubelet does not update a `subPath`
 {{- if .Values.backup.existingClaim }}
 - name: backups
   mountPath: /backups
+{{- end }}
+{{- if .Values.plugins.sidecars }}
+- name: plugins
+  mountPath: /home/argocd/cmp-server/plugins
 {{- end }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}

@@ -17,6 +17,9 @@ spec:
         {{- merge dict .Values.podLabels (include "windlass-hub.labels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
         {{- $checksum := include "windlass-hub.config" . | sha256sum }}
+        {{- with .Values.plugins.definitions }}
+        {{- $checksum = print $checksum (toJson .) | sha256sum }}
+        {{- end }}
         {{- merge (dict "checksum/config" $checksum) .Values.podAnnotations (dict "kubectl.kubernetes.io/default-container" "hub") | toYaml | nindent 8 }}
     spec:
       serviceAccountName: {{ include "windlass-hub.serviceAccountName" . }}
@@ -43,9 +46,14 @@ spec:
       {{- end }}
       securityContext:
         {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.extraInitContainers }}
+      {{- if or .Values.extraInitContainers .Values.plugins.sidecars }}
       initContainers:
+        {{- if .Values.plugins.sidecars }}
+        {{- include "windlass-hub.pluginServer" . | nindent 8 }}
+        {{- end }}
+        {{- with .Values.extraInitContainers }}
         {{- toYaml . | nindent 8 }}
+        {{- end }}
       {{- end }}
       containers:
         - name: hub
@@ -96,6 +104,9 @@ spec:
             {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:
             {{- include "windlass-hub.volumeMounts" . | nindent 12 }}
+        {{- with include "windlass-hub.pluginSidecars" . | trim }}
+        {{- nindent 8 . }}
+        {{- end }}
         {{- with .Values.extraContainers }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

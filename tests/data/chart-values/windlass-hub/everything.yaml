@@ -70,3 +70,14 @@ extraContainers:
   - name: sidecar
     image: registry.example.com/sidecar:1
     securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+plugins:
+  definitions:
+    cue: {generate: {command: [cue, export]}}
+  sidecars:
+    - name: cue
+      image: registry.example.com/cue:1
+      command: [/var/run/argocd/argocd-cmp-server]
+      securityContext: {runAsNonRoot: true, runAsUser: 999}
+      volumeMounts:
+        - {name: var-files, mountPath: /var/run/argocd}
+        - {name: argocd-cmp-cm, mountPath: /home/argocd/cmp-server/config/plugin.yaml, subPath: cue.yaml}

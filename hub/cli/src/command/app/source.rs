@@ -1,7 +1,6 @@
 //! The flags that describe an Application source, shared by `app create`, `app set` and `app add-source`.
 //!
-//! The flags are applied to the source's JSON, so other fields stay unchanged. Plugin flags are written too, and the
-//! hub then rejects them.
+//! The flags are applied to the source's JSON, so other fields stay unchanged.
 
 use std::{fs, path::PathBuf};
 
@@ -180,7 +179,7 @@ struct HelmOptions {
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Plugin")]
 struct PluginOptions {
-    /// Name of the config management plugin (the hub does not run plugins)
+    /// Name of the config management plugin
     #[arg(long, value_name = "NAME")]
     config_management_plugin: Option<String>,
     /// Environment variable for the config management plugin (repeatable)
