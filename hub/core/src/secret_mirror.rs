@@ -163,6 +163,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_secret_that_would_use_the_hubs_identity_is_not_copied() {
+        let mut found = secret("registry", "", &json!({}));
+        // The value is `true` in base64.
+        json::set(&mut found, &["data", "useAwsIdentity"], json!("dHJ1ZQ=="));
+        let changes = source().plan("argocd", &BTreeMap::new(), &[found]);
+        assert_eq!(changes, [MirrorChange::HubIdentity("registry".to_owned())]);
+    }
+
     /// Covers every combination of four states in the hub and three in the source, for three names.
     #[test]
     fn one_plan_converges_and_never_touches_another_secret() {
