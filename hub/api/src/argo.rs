@@ -11,6 +11,7 @@
 mod applications;
 pub(crate) mod badge;
 mod certificates;
+mod cluster_create;
 mod cluster_update;
 mod clusters;
 pub(crate) mod connection_states;
@@ -18,6 +19,7 @@ mod diff;
 mod error;
 mod fields;
 mod gpg_keys;
+pub(crate) mod grpc;
 mod listing;
 mod live;
 mod notifications;

@@ -6,6 +6,7 @@ pub(crate) mod apply;
 pub(crate) mod columns;
 pub(crate) mod commit;
 pub(crate) mod decisions;
+pub(crate) mod definitions;
 pub(crate) mod delete;
 pub(crate) mod detail;
 pub(crate) mod discovery;

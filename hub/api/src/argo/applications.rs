@@ -159,8 +159,24 @@ async fn wait_for_refresh(gate: &ArgoRequest<'_>, name: &str) {
     let _ = tokio::time::timeout(REFRESH_TIME_MAX, done).await;
 }
 
+/// Replaces the empty project that Go clients send for the default project.
+fn default_project(spec: &mut Value) {
+    if spec.get("project").and_then(Value::as_str) == Some("") {
+        json::set(spec, &["project"], json!("default"));
+    }
+}
+
+/// Completes the spec that replaces the spec of the Application `stored`.
+fn complete_spec(gate: &ArgoRequest<'_>, stored: &Value, spec: &mut Value) {
+    default_project(spec);
+    if let Some(stored) = stored.get("spec").filter(|_| gate.is_grpc()) {
+        super::grpc::keep_build_options(stored, spec);
+    }
+}
+
 async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
     let mut application = application.clone();
+    application.get_mut("spec").into_iter().for_each(default_project);
     require_project(gate, &application)?;
     let namespace = gate.namespace().to_owned();
     json::set(&mut application, &["metadata", "namespace"], json!(namespace));
@@ -282,7 +298,10 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> Argo
     json::set(&mut named, &["metadata", "namespace"], json!(own));
     json::set(&mut named, &["metadata", "name"], json!(name));
     let path = object(Kind::Application, &own, name);
-    gate.get(&path).await?;
+    let stored = gate.get(&path).await?;
+    if let Some(spec) = named.get_mut("spec") {
+        complete_spec(gate, &stored, spec);
+    }
     validate(gate, &own, &named).await?;
     let updated = gate.change(&path, |existing| {
         copy_spec_and_metadata(existing, &named, false);
@@ -293,6 +312,8 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> Argo
 
 async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoResult {
     let mut application = fetch(gate, name).await?;
+    let mut spec = spec.clone();
+    complete_spec(gate, &application, &mut spec);
     json::set(&mut application, &["spec"], spec.clone());
     validate(gate, gate.namespace(), &application).await?;
     let path = object(Kind::Application, gate.namespace(), name);

@@ -26,7 +26,7 @@ const MAPS: [(&str, &str); 2] = [("labels", SECRET_TYPE_LABEL), ("annotations", 
 pub(super) async fn update(gate: &ArgoRequest<'_>, current: &Value, body: &Value) -> Result<Value, ArgoError> {
     let changes = select_changes(&gate.all("updatedFields"), body)?;
     refuse_unsupported(current, &changes)?;
-    for field in ["clusterResources", "config", "shard"] {
+    for field in ["config", "shard"] {
         if changes.get(field).is_some_and(|value| !is_unset(value)) {
             gate.warn(format!("the field {field} of a cluster is not supported and has no effect"));
         }
@@ -42,12 +42,34 @@ pub(super) async fn update(gate: &ArgoRequest<'_>, current: &Value, body: &Value
             }
             json::set(cluster, &["metadata", field], Value::Object(map));
         }
-        if let Some(project) = changes.get("project") {
-            json::set(cluster, &["spec", "project"], project.clone());
+        for field in ["project", "namespaces", "clusterResources"] {
+            match changes.get(field) {
+                Some(value) if *value == empty_value(field) => drop(json::remove(cluster, &["spec", field])),
+                Some(value) => json::set(cluster, &["spec", field], value.clone()),
+                None => {}
+            }
         }
         Ok(())
     });
     changed.await
+}
+
+/// Returns a cluster in which each missing field is empty, so that an update clears it.
+pub(super) fn with_all_fields(cluster: &Value) -> Value {
+    let mut whole = cluster.clone();
+    for field in FIELDS.into_iter().filter(|field| cluster.get(*field).is_none_or(Value::is_null)) {
+        json::set(&mut whole, &[field], empty_value(field));
+    }
+    whole
+}
+
+fn empty_value(field: &str) -> Value {
+    match field {
+        "labels" | "annotations" => json!({}),
+        "namespaces" => json!([]),
+        "clusterResources" => json!(false),
+        _ => json!(""),
+    }
 }
 
 /// Returns the fields to change, with their new values. As in Argo CD, a field that is listed in `updatedFields` but
@@ -66,8 +88,7 @@ fn select_changes(updated_fields: &[&str], body: &Value) -> Result<Map<String, V
                 shorten(field)
             )));
         }
-        let empty = || if MAPS.iter().any(|(map, _)| *map == field) { json!({}) } else { json!("") };
-        changes.insert(field.to_owned(), given(field).unwrap_or_else(empty));
+        changes.insert(field.to_owned(), given(field).unwrap_or_else(|| empty_value(field)));
     }
     let is_string_map = |value: &Value| value.as_object().is_some_and(|map| map.values().all(Value::is_string));
     match MAPS.iter().find(|(field, _)| changes.get(*field).is_some_and(|value| !is_string_map(value))) {
@@ -76,13 +97,11 @@ fn select_changes(updated_fields: &[&str], body: &Value) -> Result<Map<String, V
     }
 }
 
-/// Rejects changes that Windlass cannot make and that are unsafe to ignore: namespaces, name and server URL.
+/// Rejects changes that Windlass cannot make and that are unsafe to ignore: name and server URL.
 fn refuse_unsupported(current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
     let text = |field: &str| changes.get(field).and_then(Value::as_str).unwrap_or_default().trim_end_matches('/');
     let own = |path: &[&str]| json::text(current, path).trim_end_matches('/');
-    let problem = if changes.get("namespaces").is_some_and(|namespaces| !is_unset(namespaces)) {
-        "the cluster field `namespaces` is not supported. Limit namespaces in the AppProject or in the agent's RBAC"
-    } else if !["", own(&["name"]), own(&["annotations", CLUSTER_ALIAS_ANNOTATION])].contains(&text("name")) {
+    let problem = if !["", own(&["name"]), own(&["annotations", CLUSTER_ALIAS_ANNOTATION])].contains(&text("name")) {
         "a cluster cannot be renamed, because its agent's certificate contains the name. Add it again under the new name"
     } else if !["", own(&["server"])].contains(&text("server")) {
         "the field `server` differs from the cluster's URL. Change URLs with `windlass cluster set --server-url`"
@@ -108,6 +127,13 @@ async fn update_secret(gate: &ArgoRequest<'_>, current: &Value, changes: &Map<St
     }
     if let Some(project) = changes.get("project").filter(|project| current.get("project") != Some(*project)) {
         json::set(&mut patch, &["stringData", "project"], project.clone());
+    }
+    if let Some(namespaces) = changes.get("namespaces").and_then(Value::as_array) {
+        let names: Vec<&str> = namespaces.iter().filter_map(Value::as_str).collect();
+        json::set(&mut patch, &["stringData", "namespaces"], json!(names.join(",")));
+    }
+    if let Some(is_allowed) = changes.get("clusterResources").and_then(Value::as_bool) {
+        json::set(&mut patch, &["stringData", "clusterResources"], json!(is_allowed.to_string()));
     }
     gate.merge(&object(Kind::Secret, gate.control_namespace(), &secret.name.name), &patch).await.map(drop)
 }

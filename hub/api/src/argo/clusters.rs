@@ -8,12 +8,12 @@ use windlass_protocol::{
 };
 
 use super::{
-    ArgoResult, cluster_update,
+    ArgoResult, cluster_create, cluster_update,
     error::{ArgoError, Code},
     request::{self, ArgoRequest, collection, object},
 };
 
-/// The error message for requests that create a cluster or rotate its credentials.
+/// The error message for requests that rotate a cluster's credentials.
 const ADD_CLUSTER_HINT: &str = "Windlass stores no cluster credentials, because each cluster's agent connects to the hub. To add a cluster, \
      run `windlass cluster add`";
 
@@ -37,10 +37,15 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
                 .collect();
             Ok(request::json(&json!({"metadata": {}, "items": items})))
         }
-        ("POST", [] | [_, "rotate-auth"]) => Err(ArgoError::precondition(ADD_CLUSTER_HINT)),
+        ("POST", []) => {
+            Ok(request::json(&to_argo_cluster(&cluster_create::create(gate, &gate.body(body).await?).await?)))
+        }
+        ("POST", [_, "rotate-auth"]) => Err(ArgoError::precondition(ADD_CLUSTER_HINT)),
         ("GET", [id]) => find(gate, id).await.map(|cluster| request::json(&cluster)),
         ("PUT", [id]) => {
             let (body, current) = (gate.body(body).await?, find(gate, id).await?);
+            // Protobuf cannot distinguish an empty field from an absent one.
+            let body = if gate.is_grpc() { cluster_update::with_all_fields(&body) } else { body };
             Ok(request::json(&to_argo_cluster(&cluster_update::update(gate, &current, &body).await?)))
         }
         ("DELETE", [id]) => {
@@ -76,7 +81,7 @@ async fn find(gate: &ArgoRequest<'_>, id: &str) -> Result<Value, ArgoError> {
     Ok(found)
 }
 
-fn is_at(cluster: &Value, server: &str) -> bool {
+pub(super) fn is_at(cluster: &Value, server: &str) -> bool {
     json::text(cluster, &["server"]).trim_end_matches('/') == server.trim_end_matches('/')
 }
 
@@ -112,6 +117,7 @@ fn to_argo_cluster(cluster: &Value) -> Value {
     let map = |field: &str| json::at(cluster, &["metadata", field]).cloned().unwrap_or_else(|| json!({}));
     json!({
         "name": name, "server": server, "project": json::text(cluster, &["spec", "project"]),
+        "namespaces": status(&["spec", "namespaces"]), "clusterResources": status(&["spec", "clusterResources"]) == true,
         "labels": map("labels"), "annotations": map("annotations"),
         "config": {"tlsClientConfig": {"insecure": false}},
         "connectionState": connection, "serverVersion": version,

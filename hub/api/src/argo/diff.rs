@@ -15,7 +15,7 @@ use super::{
 use crate::server::{body, error::ApiError};
 
 /// The maximum size of a request that uploads files, including their base64 encoding.
-const UPLOAD_BYTES_MAX: usize = 16 << 20;
+pub(super) const UPLOAD_BYTES_MAX: usize = 16 << 20;
 
 /// Renders an Application from an uploaded archive. The body is a sequence of JSON objects: the `query`, and then each
 /// `chunk` of a gzipped tar file.

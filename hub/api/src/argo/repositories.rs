@@ -151,8 +151,16 @@ async fn validate(gate: &ArgoRequest<'_>, url: &str, body: Body) -> ArgoResult {
     // Argo CD's clients also send the URL as a JSON string in the body. It is read and ignored.
     gate.api.read_body(body).await?;
     let mut spec = json!({"url": url, "project": gate.query("project")});
-    for field in ["username", "password", "bearerToken"] {
-        if !gate.query(field).is_empty() {
+    let options = [("type", "type"), ("proxy", "proxy"), ("insecure", "insecure")];
+    for (name, field) in
+        options.into_iter().chain([("enableOci", "enableOCI"), ("insecureOciForceHttp", "insecureOCIForceHttp")])
+    {
+        if !gate.query(name).is_empty() {
+            json::set(&mut spec, &[field], json!(gate.query(name)));
+        }
+    }
+    for field in crate::subresources::repository_check::KNOWN {
+        if !gate.query(field).is_empty() && (field != "useAzureWorkloadIdentity" || gate.flag(field) == Some(true)) {
             json::set(&mut spec, &["credentials", field], json!(gate.query(field)));
         }
     }

@@ -121,6 +121,11 @@ impl<'a> ArgoRequest<'a> {
         headers
     }
 
+    /// Returns whether the request is a translated gRPC call.
+    pub(super) fn is_grpc(&self) -> bool {
+        self.extensions.get::<super::grpc::GrpcProtocol>().is_some()
+    }
+
     pub(super) fn address(&self) -> Option<IpAddr> {
         self.extensions.get::<Remote>().map(|remote| remote.address)
     }

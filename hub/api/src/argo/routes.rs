@@ -141,7 +141,7 @@ const CLUSTER_ID: &[Parameter] = &[ID_TYPE, selecting("name"), selecting("server
 /// back.
 const CLUSTER: &[Parameter] = &[
     any("annotations"),
-    any("clusterResources"),
+    plain("clusterResources", Shape::Flag),
     any("config"),
     any("connectionState"),
     any("info"),
@@ -184,6 +184,27 @@ const CREDENTIALS: &[Parameter] = &[
 ];
 const CERTIFICATE: &[Parameter] = &[selecting("hostNamePattern"), selecting("certType"), selecting("certSubType")];
 const FORCE_REFRESH: Parameter = plain("forceRefresh", Shape::Flag);
+/// The options and credentials of a connection test. `name` does not affect the connection.
+const ACCESS: &[Parameter] = &[
+    any("bearerToken"),
+    any("githubAppEnterpriseBaseUrl"),
+    any("githubAppID"),
+    any("githubAppInstallationID"),
+    any("githubAppPrivateKey"),
+    any("name"),
+    any("password"),
+    any("project"),
+    any("proxy"),
+    any("sshPrivateKey"),
+    any("tlsClientCertData"),
+    any("tlsClientCertKey"),
+    any("type"),
+    any("username"),
+    plain("enableOci", Shape::Flag),
+    plain("insecure", Shape::Flag),
+    plain("insecureOciForceHttp", Shape::Flag),
+    plain("useAzureWorkloadIdentity", Shape::Flag),
+];
 const TOKEN: &[Parameter] = &[any("id"), limiting("expiresIn", Shape::Any)];
 
 /// All routes that write or that have parameters. A `GET` route that is not listed has no parameters.
@@ -249,6 +270,7 @@ const ROUTES: &[Route] = &[
     with_body("POST gpgkeys", &[&[UPSERT]], &[&[plain("keyData", Shape::Text)]]),
     route("DELETE gpgkeys", &[&[selecting("keyID")]]),
     route("GET clusters", &[CLUSTER_ID, &[any("id.value")]]),
+    with_body("POST clusters", &[&[UPSERT]], &[CLUSTER]),
     route("GET clusters/*", &[CLUSTER_ID]),
     with_body("PUT clusters/*", &[CLUSTER_ID, &[limiting("updatedFields", Shape::List)]], &[CLUSTER]),
     route("DELETE clusters/*", &[CLUSTER_ID]),
@@ -268,10 +290,7 @@ const ROUTES: &[Route] = &[
     route("GET repositories/*", &[&[APP_PROJECT, FORCE_REFRESH]]),
     with_body("PUT repositories/*", &[&[APP_PROJECT]], &[CREDENTIALS, &[any("repo")]]),
     route("DELETE repositories/*", &[&[APP_PROJECT]]),
-    with_object(
-        "POST repositories/*/validate",
-        &[&[any("project"), any("username"), any("password"), any("bearerToken")]],
-    ),
+    with_object("POST repositories/*/validate", &[ACCESS]),
     route("GET stream/applications", &[APPLICATION, APPLICATION_LIST, &[any("resourceVersion")]]),
     route(
         "GET stream/applicationsets",

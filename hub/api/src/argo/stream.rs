@@ -29,7 +29,8 @@ pub(super) async fn applications(gate: &ArgoRequest<'_>) -> ArgoResult {
     if !gate.query("name").is_empty() {
         path.push_str(&format!("&fieldSelector={}", percent::encode(&format!("metadata.name={}", gate.query("name")))));
     }
-    if !gate.query("resourceVersion").is_empty() {
+    // As in Argo CD, a watch of one Application always starts with its current state.
+    if !gate.query("resourceVersion").is_empty() && gate.query("name").is_empty() {
         path.push_str(&format!("&resourceVersion={}", percent::encode(gate.query("resourceVersion"))));
     }
     let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
@@ -109,7 +110,7 @@ pub(super) fn respond(
 ) -> Response<Body> {
     let accept = gate.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let events = accept.contains("text/event-stream");
-    let lines = Lines { body: body.into_data_stream(), held: Vec::new(), ready: VecDeque::new(), ended: false };
+    let lines = Lines::new(body);
     let write = move |value: &Value| if events { format!("data: {value}\n\n") } else { format!("{value}\n") };
     let stream = unfold((lines, turn, write), |(mut lines, turn, write)| async move {
         loop {
@@ -130,7 +131,7 @@ pub(super) fn respond(
 }
 
 /// A reader that splits a streamed body into complete lines.
-struct Lines {
+pub(super) struct Lines {
     body: BodyDataStream,
     held: Vec<u8>,
     ready: VecDeque<Vec<u8>>,
@@ -138,7 +139,11 @@ struct Lines {
 }
 
 impl Lines {
-    async fn next(&mut self) -> Option<Vec<u8>> {
+    pub(super) fn new(body: Body) -> Self {
+        Self { body: body.into_data_stream(), held: Vec::new(), ready: VecDeque::new(), ended: false }
+    }
+
+    pub(super) async fn next(&mut self) -> Option<Vec<u8>> {
         loop {
             if let Some(line) = self.ready.pop_front() {
                 return Some(line);

@@ -38,6 +38,7 @@ impl Route {
             | Self::Groups
             | Self::Group(_)
             | Self::GroupVersion { .. }
+            | Self::Definitions(_)
             | Self::OpenApiV2
             | Self::OpenApiV3
             | Self::OpenApiV3Of { .. }

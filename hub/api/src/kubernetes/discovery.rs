@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_protocol::resource::{KINDS, KindInfo};
 
+use super::definitions;
 use crate::server::{error::ApiError, media, response};
 
 /// The major Kubernetes version whose API conventions the hub follows. Clients compare the version with their own.
@@ -36,12 +37,13 @@ const REVIEWS: [ReviewInfo; 5] = [
 ];
 
 /// The served API groups and their versions, excluding the core group.
-const GROUPS: [(&str, &str); 5] = [
+const GROUPS: [(&str, &str); 6] = [
     ("argoproj.io", "v1alpha1"),
     ("windlass.io", "v1alpha1"),
     ("authentication.k8s.io", "v1"),
     ("authorization.k8s.io", "v1"),
     ("cluster.open-cluster-management.io", "v1beta1"),
+    (definitions::GROUP, "v1"),
 ];
 
 pub(crate) fn version(control_namespace: &str) -> Value {
@@ -109,6 +111,12 @@ pub(crate) fn group_version(group: &str, version: &str) -> Result<Response<Body>
     resources.extend(REVIEWS.iter().filter(|review| review.group == group).map(|review| {
         json!({"name": review.plural, "singularName": "", "namespaced": review.is_local(), "kind": review.kind, "verbs": ["create"]})
     }));
+    if group == definitions::GROUP {
+        resources.push(json!({
+            "name": "customresourcedefinitions", "singularName": "customresourcedefinition", "namespaced": false,
+            "kind": "CustomResourceDefinition", "verbs": ["get", "list"], "shortNames": ["crd", "crds"],
+        }));
+    }
     let group_version = group_version_text(group, version);
     let list = json!({
         "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": resources,
@@ -136,7 +144,7 @@ fn api_group(group: &str, version: &str) -> Value {
 
 /// Returns the categories of a kind, which make `kubectl get argocd` and `kubectl get windlass` work. As in Argo CD, no
 /// kind is in the category `all`.
-fn categories(info: &KindInfo) -> &'static [&'static str] {
+pub(super) fn categories(info: &KindInfo) -> &'static [&'static str] {
     match info.group {
         "argoproj.io" => &["argocd", "windlass"],
         "windlass.io" => &["windlass"],
@@ -193,7 +201,14 @@ fn aggregate_group(group: &str, version: &str) -> Value {
             "singularResource": review.kind.to_lowercase(), "verbs": ["create"],
         })
     });
-    let resources: Vec<Value> = kinds.chain(reviews).collect();
+    let mut resources: Vec<Value> = kinds.chain(reviews).collect();
+    if group == definitions::GROUP {
+        resources.push(json!({
+            "resource": "customresourcedefinitions", "responseKind": kind_of("CustomResourceDefinition"),
+            "scope": "Cluster", "singularResource": "customresourcedefinition", "verbs": ["get", "list"],
+            "shortNames": ["crd", "crds"],
+        }));
+    }
     let mut metadata = json!({"creationTimestamp": null});
     if !group.is_empty() {
         response::put(&mut metadata, "name", json!(group));

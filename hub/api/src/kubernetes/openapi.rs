@@ -16,6 +16,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use serde_json::{Map, Value, json};
 
 use self::schemas::Dialect;
+pub(super) use self::schemas::structural_schema;
 use super::discovery;
 use crate::server::{error::ApiError, media, response};
 

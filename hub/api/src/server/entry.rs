@@ -31,7 +31,9 @@ use crate::{
     argo,
     authentication::Authenticator,
     authorization::{self, ForArgo, PolicyCache},
-    kubernetes::{discovery, encoded_events::EncodedEvents, openapi, paging::PinnedSnapshots, query::Query},
+    kubernetes::{
+        definitions, discovery, encoded_events::EncodedEvents, openapi, paging::PinnedSnapshots, query::Query,
+    },
 };
 
 /// The HTTP API server of one hub.
@@ -298,6 +300,7 @@ impl ApiServer {
             Route::Groups => Ok(discovery::groups(&request.headers)),
             Route::Group(group) => discovery::group(group),
             Route::GroupVersion { group, version } => discovery::group_version(group, version),
+            Route::Definitions(name) => definitions::read(name.as_deref(), &request.query),
             Route::OpenApiV2 => openapi::v2(&request.headers),
             Route::OpenApiV3 => Ok(openapi::v3()),
             Route::OpenApiV3Of { group, version } => {
@@ -351,6 +354,14 @@ impl ApiServer {
 }
 
 async fn entry(Shared(api): Shared<Arc<ApiServer>>, request: Request<Body>) -> Response<Body> {
+    match argo::grpc::GrpcProtocol::of(&request) {
+        Some(protocol) => Box::pin(argo::grpc::handle(api, protocol, request)).await,
+        None => respond(api, request).await,
+    }
+}
+
+/// Handles an HTTP request, or a gRPC call that has been translated to one.
+pub(crate) async fn respond(api: Arc<ApiServer>, request: Request<Body>) -> Response<Body> {
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     if let Some(file) = crate::web::file(&parts) {

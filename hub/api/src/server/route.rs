@@ -18,6 +18,8 @@ pub(crate) enum Route {
         group: String,
         version: String,
     },
+    /// The list of CustomResourceDefinitions, or the one with this name.
+    Definitions(Option<String>),
     OpenApiV2,
     OpenApiV3,
     OpenApiV3Of {
@@ -261,6 +263,9 @@ impl Route {
             }
             ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "export"] => {
                 Some(Self::Export { cluster: (*cluster).to_owned() })
+            }
+            ["apis", "apiextensions.k8s.io", "v1", "customresourcedefinitions", name @ ..] if name.len() < 2 => {
+                Some(Self::Definitions(name.first().map(|name| (*name).to_owned())))
             }
             path if let Some(route) = Self::subresource(path) => Some(route),
             path if let Some(route) = FleetRoute::of(path) => Some(Self::Fleet(route)),

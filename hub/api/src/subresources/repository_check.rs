@@ -71,7 +71,7 @@ fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
 /// The fields of a repository Secret that are options rather than credentials.
 const OPTIONS: [&str; 8] =
     ["project", "type", "enableOCI", "insecure", "insecureOCIForceHttp", "passCredentials", "proxy", "noProxy"];
-const KNOWN: [&str; 13] = [
+pub(crate) const KNOWN: [&str; 13] = [
     "username",
     "password",
     "bearerToken",

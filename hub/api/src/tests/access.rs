@@ -32,6 +32,7 @@ routes! {
     Route::Group(_) => Open ["/apis/argoproj.io"],
     Route::GroupVersion { .. } => Open ["/api/v1", "/apis/argoproj.io/v1alpha1"],
     Route::OpenApiV2 => Open ["/openapi/v2"],
+    Route::Definitions(_) => Open ["/apis/apiextensions.k8s.io/v1/customresourcedefinitions"],
     Route::OpenApiV3 => Open ["/openapi/v3"],
     Route::OpenApiV3Of { .. } => Open ["/openapi/v3/api/v1", "/openapi/v3/apis/argoproj.io/v1alpha1"],
     Route::Review(Review::Access | Review::Rules | Review::Identity) => Open [

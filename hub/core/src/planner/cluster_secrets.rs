@@ -206,7 +206,8 @@ fn replace(key: ObjectKey, value: &Value) -> Write {
 }
 
 /// Derives a valid Cluster name from an Argo CD cluster name, which can be any string.
-fn object_name(secret: &ClusterSecret) -> String {
+#[must_use]
+pub fn object_name(secret: &ClusterSecret) -> String {
     if secret.server.trim_end_matches('/') == IN_CLUSTER_SERVER {
         return IN_CLUSTER_NAME.to_owned();
     }

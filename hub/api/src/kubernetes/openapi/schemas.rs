@@ -157,6 +157,38 @@ impl Dialect {
     }
 }
 
+/// Returns a kind's schema in the form of a CustomResourceDefinition: without references and descriptions.
+pub(crate) fn structural_schema(info: &KindInfo) -> Value {
+    let mut root = structural(schema::of(info.kind));
+    windlass_protocol::json::set(&mut root, &["properties", "metadata"], json!({"type": "object"}));
+    root
+}
+
+fn structural(schema: &Schema) -> Value {
+    let mut body = json!({});
+    match schema.kind().as_str() {
+        _ if schema.kind() == SchemaKind::IntOrString => put(&mut body, "x-kubernetes-int-or-string", json!(true)),
+        Some(kind) => put(&mut body, "type", json!(kind)),
+        None => put(&mut body, "x-kubernetes-preserve-unknown-fields", json!(true)),
+    }
+    if schema.preserves_unknown() {
+        put(&mut body, "x-kubernetes-preserve-unknown-fields", json!(true));
+    }
+    for (name, field) in schema.fields() {
+        windlass_protocol::json::set(&mut body, &["properties", name], structural(field));
+    }
+    if !schema.required().is_empty() {
+        put(&mut body, "required", json!(schema.required()));
+    }
+    if let Some(items) = schema.items() {
+        put(&mut body, "items", structural(items));
+    }
+    if let Some(values) = schema.values() {
+        put(&mut body, "additionalProperties", structural(values));
+    }
+    body
+}
+
 pub(super) const GROUP_VERSION_KIND: &str = "x-kubernetes-group-version-kind";
 
 pub(super) fn group_version_kind(info: &KindInfo, kind: &str) -> Value {

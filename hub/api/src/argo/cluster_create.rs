@@ -1,0 +1,78 @@
+//! `POST /api/v1/clusters`: registers a Cluster, which then waits for its agent. The credentials in the request are
+//! discarded.
+
+use serde_json::{Value, json};
+use windlass_hub_core::planner::cluster_secrets;
+use windlass_protocol::{
+    json,
+    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSecret, Kind},
+};
+
+use super::{
+    cluster_update, clusters,
+    error::ArgoError,
+    request::{ArgoRequest, collection, object},
+};
+
+/// Creates the Cluster for a cluster in Argo CD's format, and returns the Cluster object. As in Argo CD, the server's
+/// URL identifies a cluster.
+pub(super) async fn create(gate: &ArgoRequest<'_>, wanted: &Value) -> Result<Value, ArgoError> {
+    let server = json::text(wanted, &["server"]).trim_end_matches('/');
+    if server.is_empty() {
+        return Err(ArgoError::invalid("the field `server` of a cluster is required"));
+    }
+    if let Some(existing) = clusters::all(gate).await?.iter().find(|cluster| clusters::is_at(cluster, server)) {
+        return replace(gate, existing, wanted).await;
+    }
+    let given = Some(json::text(wanted, &["name"])).filter(|name| !name.is_empty()).unwrap_or(server);
+    let identity = ClusterSecret { name: given.to_owned(), server: server.to_owned(), ..ClusterSecret::default() };
+    let name = cluster_secrets::object_name(&identity);
+    let mut cluster = json!({
+        "apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}, "spec": {"servers": [server]},
+    });
+    for (parent, field) in FIELDS {
+        if let Some(value) = field_of(wanted, field) {
+            json::set(&mut cluster, &[parent, field], value);
+        }
+    }
+    if given != name && given != server {
+        json::set(&mut cluster, &["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION], json!(given));
+    }
+    let created = gate.post(&collection(Kind::Cluster, ""), &cluster).await?;
+    gate.warn(format!(
+        "the fields `config` and `shard` are not stored, and Cluster {name} waits for its agent: run `windlass cluster \
+         token {name} --manifest` and apply the output to the cluster"
+    ));
+    Ok(created)
+}
+
+/// The fields of Argo CD's cluster that a Cluster stores under the same name, each with its parent there.
+const FIELDS: [(&str, &str); 5] = [
+    ("metadata", "labels"),
+    ("metadata", "annotations"),
+    ("spec", "project"),
+    ("spec", "namespaces"),
+    ("spec", "clusterResources"),
+];
+
+/// Returns a field of a cluster unless it is empty. The alias is left out, because the hub adds it.
+fn field_of(cluster: &Value, field: &str) -> Option<Value> {
+    let mut value = cluster.get(field)?.clone();
+    json::remove(&mut value, &[CLUSTER_ALIAS_ANNOTATION]);
+    (![Value::Null, json!(""), json!(false), json!([]), json!({})].contains(&value)).then_some(value)
+}
+
+/// Handles a request for a cluster that exists. A change requires `upsert`.
+async fn replace(gate: &ArgoRequest<'_>, existing: &Value, wanted: &Value) -> Result<Value, ArgoError> {
+    if gate.flag("upsert") == Some(true) {
+        return cluster_update::update(gate, existing, &cluster_update::with_all_fields(wanted)).await;
+    }
+    let name = json::text(existing, &["name"]);
+    let names = ["", name, json::text(existing, &["annotations", CLUSTER_ALIAS_ANNOTATION])];
+    let is_same = names.contains(&json::text(wanted, &["name"]))
+        && FIELDS.iter().all(|(_, field)| field_of(existing, field) == field_of(wanted, field));
+    if !is_same {
+        return Err(ArgoError::invalid("existing cluster spec is different; use upsert flag to force update"));
+    }
+    gate.get(&object(Kind::Cluster, "", name)).await
+}

@@ -1,0 +1,3 @@
+module windlass.io/windlass/tests/tools/grpctables
+
+go 1.26.0
