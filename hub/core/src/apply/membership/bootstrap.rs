@@ -75,3 +75,50 @@ fn default_project(namespace: &str) -> (ObjectKey, Value) {
     });
     (ObjectKey::new(Kind::AppProject, namespace, "default"), project)
 }
+
+#[cfg(test)]
+mod tests {
+    use windlass_protocol::{ids::RequestId, time::Millis};
+
+    use super::*;
+    use crate::{Command, Envelope, STATE_VERSION, State, snapshot};
+
+    fn apply(state: &mut State, number: u8, command: Command) -> bool {
+        let envelope = Envelope {
+            request: RequestId([number; 16]),
+            subject: String::new(),
+            source: String::new(),
+            proposed_at: Millis(0),
+            preconditions: Vec::new(),
+            command,
+        };
+        state.apply(&envelope).result.is_ok()
+    }
+
+    #[test]
+    fn the_control_namespace_is_chosen_once_and_survives_a_snapshot() {
+        let choose =
+            |name: &str| Command::SetControlNamespace { name: name.to_owned(), uids: ["4", "5"].map(str::to_owned) };
+        for name in ["gitops", "default"] {
+            let (mut state, uids) = (State::default(), ["1", "2", "3"].map(str::to_owned).to_vec());
+            let bootstrap = Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "t".to_owned(), uids };
+            assert!(apply(&mut state, 0, bootstrap));
+            assert!(!apply(&mut state, 1, choose(name)), "older hubs cannot decode the command");
+            assert!(apply(&mut state, 2, Command::RaiseVersion { version: STATE_VERSION }));
+            assert!(apply(&mut state, 3, choose(name)));
+            assert!(!apply(&mut state, 4, choose("other")));
+
+            let mut records = Vec::new();
+            let collect = |record: Vec<u8>| {
+                records.push(record);
+                Ok::<(), snapshot::SnapshotError>(())
+            };
+            snapshot::write(&state, collect).unwrap();
+            let read = snapshot::read(records.iter().map(Vec::as_slice)).unwrap();
+            assert_eq!(read.control_namespace(), name);
+            let projects: Vec<_> = read.objects(Kind::AppProject, None).map(|(key, _)| key.clone()).collect();
+            assert_eq!(projects, [default_project(name).0]);
+            assert!(read.object(&namespace(CONTROL_NAMESPACE).0).is_none());
+        }
+    }
+}
