@@ -16,6 +16,7 @@ mod airgap_report;
 mod app_of_apps;
 mod argo_import;
 mod argo_settings;
+mod argocd_cli;
 mod backup;
 mod cases;
 mod charts;

@@ -6,6 +6,7 @@ mod access;
 mod argo;
 mod deletes;
 mod fixture;
+mod grpc;
 mod hub_problems;
 mod live;
 mod objects;

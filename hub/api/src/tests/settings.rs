@@ -85,7 +85,7 @@ async fn a_cluster_update_changes_only_the_named_fields() {
     for (query, body) in [
         ("&updatedFields=label", json!({"labels": {}})),
         ("&updateFields=annotations", json!({"labels": {}})),
-        ("&updatedFields=labels&updatedFields=namespaces", json!({"namespaces": ["shop"]})),
+        ("&updatedFields=labels&updatedFields=name", json!({"name": "west"})),
         ("", json!({"labels": {}, "name": "west"})),
         ("&name=west", json!({"labels": {}})),
     ] {
