@@ -3,6 +3,7 @@
 mod argocd;
 mod mirror;
 mod older_agent;
+mod same_answers;
 
 use std::collections::BTreeSet;
 

@@ -168,6 +168,7 @@ async fn signed(desk: &Fixture) -> Result<()> {
     desk.runs("signed", "red").await?;
 
     desk.windlass(&format!("gpg add --from {}", desk.file("ann", &gpg.run("--armor --export")?)?))?.expect_success()?;
+    keys_through_rest(desk, &ann[24..]).await?;
     desk.shows("gpg list", &format!("{}  eddsa  ann", &ann[24..])).await?;
     desk.shows(&format!("gpg get {ann}"), "BEGIN PGP PUBLIC KEY").await?;
     let history = hub.settled("signed", &good).await?["status"]["history"].take();
@@ -192,6 +193,20 @@ async fn signed(desk: &Fixture) -> Result<()> {
     desk.windlass(&format!("proj remove-signature-key default {}", &ann[24..]))?.expect_success()?;
     desk.windlass("app sync signed")?.expect_success()?;
     desk.runs("signed", "black").await
+}
+
+/// Removes a GPG key through Argo CD's REST API, and adds it again.
+async fn keys_through_rest(desk: &Fixture, id: &str) -> Result<()> {
+    let kubectl = &desk.fleet.hub.kubectl;
+    let key: Value = serde_json::from_str(&kubectl.run(&["get", "--raw", &format!("/api/v1/gpgkeys/{id}")]).await?)?;
+    kubectl.run(&["delete", "--raw", &format!("/api/v1/gpgkeys?keyID={id}")]).await?;
+    ensure!(!kubectl.run(&["get", "--raw", "/api/v1/gpgkeys"]).await?.contains(id));
+    let file = desk.file("key.json", &json!({"keyData": key["keyData"]}).to_string())?;
+    for pointer in ["/created/items/0/keyID", "/skipped/0"] {
+        let answer = kubectl.run(&["create", "--raw", "/api/v1/gpgkeys", "-f", &file]).await?;
+        crate::fleet::same(&serde_json::from_str(&answer)?, pointer, id)?;
+    }
+    Ok(())
 }
 
 fn generator(application: &Value) -> Value {

@@ -4,6 +4,7 @@
 
 mod access;
 mod argo;
+mod argo_parity;
 mod deletes;
 mod fixture;
 mod grpc;

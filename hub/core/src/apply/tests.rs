@@ -12,6 +12,7 @@ mod operation_times;
 mod owners;
 pub(crate) mod plans;
 mod quarantine;
+mod revision_sweep;
 mod rules;
 mod sites;
 mod status;
