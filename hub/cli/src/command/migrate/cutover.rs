@@ -176,7 +176,7 @@ impl ArgoCd {
         // In the wrong cluster or namespace, nothing would seem to write.
         let settings = client.find(&path(Kind::ConfigMap, Some(namespace), Some(SETTINGS_CONFIG_MAP))).await?;
         settings.with_context(|| {
-            format!("the namespace {namespace} has no ConfigMap {SETTINGS_CONFIG_MAP}: check --argocd-context and --argocd-namespace")
+            format!("the namespace {namespace} has no ConfigMap {SETTINGS_CONFIG_MAP}: check --argocd-kube-context and --argocd-namespace")
         })?;
         let mut workloads = Vec::new();
         for plural in ["statefulsets", "deployments"] {

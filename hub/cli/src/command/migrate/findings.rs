@@ -20,7 +20,7 @@ use crate::view;
 
 const INSTALL_AGENT: &str =
     "the cluster needs an agent: after the import, run `windlass cluster add --waiting --image IMAGE`";
-const LIVE_IMPORT: &str = "`windlass admin import --argocd-context CONTEXT`";
+const LIVE_IMPORT: &str = "`windlass admin import --argocd-kube-context CONTEXT`";
 
 /// How well an object or a setting works, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -24,7 +24,7 @@ use crate::{
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ArgoCdFlags {
     /// Kubeconfig context of the cluster in which Argo CD runs [default: the current context]
-    #[arg(long, value_name = "NAME", help_heading = "Argo CD")]
+    #[arg(long = "argocd-kube-context", value_name = "NAME", help_heading = "Argo CD")]
     argocd_context: Option<String>,
     /// Kubeconfig file with that context [default: the files in KUBECONFIG, or ~/.kube/config]
     #[arg(long, value_name = "FILE", help_heading = "Argo CD")]
@@ -49,7 +49,7 @@ impl ArgoCdFlags {
         let context = self.argocd_context.as_deref().unwrap_or_else(|| json::text(&config, &["current-context"]));
         let unusable = |why: &str| {
             Failure::usage(format!(
-                "kubeconfig context {context:?} {why}: select Argo CD's cluster with --argocd-context and \
+                "kubeconfig context {context:?} {why}: select Argo CD's cluster with --argocd-kube-context and \
                  --argocd-kubeconfig"
             ))
         };
