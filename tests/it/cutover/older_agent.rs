@@ -32,7 +32,7 @@ fn an_older_agent_gets_no_work_while_its_cluster_is_observed() -> Result<()> {
             })
             .await?;
         }
-        // A request to the agent takes longer than the delivery of an assignment would.
+        // The response shows that the agent is connected, and has had the chance to receive both Applications.
         super::succeed(hub, &["app", "manifests", "old", "--source", "live"]).await?;
         same(&site.look.get("configmaps", "old", "prices").await?, "/data/bread", "1")?;
         ensure!(site.look.find("namespaces", "", "new").await?.is_none(), "the agent has deployed a new Application");

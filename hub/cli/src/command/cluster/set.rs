@@ -8,7 +8,7 @@ use windlass_protocol::{
     resource::{ClusterMode, Kind},
 };
 
-use super::add::pair;
+use super::add::{confirm_mode, pair};
 use crate::{
     client::{Client, path},
     failure::Failure,
@@ -83,6 +83,7 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
     if patch == json!({}) {
         return Err(Failure::usage("nothing to change: pass at least one flag, such as --label KEY=VALUE").into());
     }
-    client.patch(&path(Kind::Cluster, None, Some(&options.cluster)), &patch).await?;
+    let stored = client.patch(&path(Kind::Cluster, None, Some(&options.cluster)), &patch).await?;
+    confirm_mode(options.observe == Some(true), &stored)?;
     output.line(format!("Cluster '{}' updated.", options.cluster))
 }
