@@ -36,8 +36,8 @@ async fn each_finding_names_its_next_step() {
     for (object, code, expected) in [
         (application(&["spec", "project"], json!("a")), 0, "works         Application web"),
         (application(&["spec", "source", "plugin"], json!({"name": "tanka"})), 0, "the plugin tanka: run its sidecar"),
-        (application(&["spec", "source", "plugin"], json!({"name": "ksops"})), 0, "use-sops.md"),
-        (application(&["spec", "source", "helm"], json!({"valueFiles": ["secrets://v.yaml"]})), 0, "use-sops.md"),
+        (application(&["spec", "source", "plugin"], json!({"name": "ksops"})), 0, "uses SOPS"),
+        (application(&["spec", "source", "helm"], json!({"valueFiles": ["secrets://v.yaml"]})), 0, "uses SOPS"),
         (application(&["status", "sourceType"], json!("Plugin")), 0, "a discovered plugin"),
         (application(&["spec", "destination", "name"], json!("west")), 0, "`windlass cluster add west`"),
         (application(resources, resource("", "ConfigMap", "argocd-cm")), 0, "`windlass proj trust ops`"),

@@ -168,7 +168,7 @@ fn of_sources(application: &Value) -> Vec<Finding> {
     let is_encrypted = |file: &Value| file.as_str().is_some_and(|it| it.starts_with("secrets") && it.contains("://"));
     let mut findings = Vec::new();
     if plugins.iter().any(|name| is_sops(name)) || value_files.any(is_encrypted) {
-        findings.push(action("uses files that are encrypted with SOPS: set up the keys (how-to/use-sops.md)"));
+        findings.push(action("uses SOPS, which Windlass does not support natively: run the tool as a plugin sidecar (how-to/use-plugins.md)"));
     }
     for name in plugins.into_iter().filter(|name| !is_sops(name)) {
         let plugin = if name.is_empty() { "a discovered plugin".to_owned() } else { format!("the plugin {name}") };
