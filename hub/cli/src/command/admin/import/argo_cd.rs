@@ -16,7 +16,7 @@ use windlass_protocol::{
     resource::{IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
 };
 
-use super::{Importer, added};
+use super::{Importer, added, note};
 use crate::{
     client::{Query, path},
     command::migrate::{
@@ -71,8 +71,9 @@ pub(super) async fn add_hub_objects(
     for project in trusted {
         output.print_message(format!(
             "the project {0} is trusted to manage projects and settings, as its Applications do in Argo CD; undo this \
-             with `windlass proj untrust {0}`",
-            clean(&project)
+             with `windlass proj untrust {0}`{1}",
+            clean(&project),
+            note(importer.options.dry_run)
         ));
     }
     Ok(())
