@@ -204,11 +204,7 @@ fn nothing_is_written_without_a_subscription() {
 fn an_upgrade_announces_only_what_happens_after_it() {
     let mut hub = Hub::at_version(6);
     hub.configure("argocd", settings(&["red", "on-backup-failed"]));
-    hub.put(
-        backup_key(&windlass_hub_core::State::default()),
-        Part::Main,
-        json!({"data": {"lastError": "the disk is full"}}),
-    );
+    hub.put(backup_key(&State::default()), Part::Main, json!({"data": {"lastError": "the disk is full"}}));
     for (name, color) in [("old", "red"), ("touched", "red"), ("new", "green")] {
         hub.paint(name, color);
     }
@@ -263,7 +259,7 @@ fn a_failed_backup_and_its_recovery_are_each_announced_once() {
     let mut hub = Hub::at_version(7);
     hub.configure("argocd", settings(&["on-backup-failed"]));
     for error in ["", "the disk is full", "the disk is still full", "", ""] {
-        hub.put(backup_key(&windlass_hub_core::State::default()), Part::Main, json!({"data": {"lastError": error}}));
+        hub.put(backup_key(&State::default()), Part::Main, json!({"data": {"lastError": error}}));
         hub.evaluator = None;
         hub.queued();
     }
