@@ -204,7 +204,7 @@ async fn keys_through_rest(desk: &Fixture, id: &str) -> Result<()> {
     let file = desk.file("key.json", &json!({"keyData": key["keyData"]}).to_string())?;
     for pointer in ["/created/items/0/keyID", "/skipped/0"] {
         let answer = kubectl.run(&["create", "--raw", "/api/v1/gpgkeys", "-f", &file]).await?;
-        crate::fleet::same(&serde_json::from_str(&answer)?, pointer, id)?;
+        same(&serde_json::from_str(&answer)?, pointer, id)?;
     }
     Ok(())
 }
