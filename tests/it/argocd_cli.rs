@@ -103,7 +103,7 @@ async fn prepare(fleet: &Fleet, files: &Workdir) -> Result<String> {
 /// Runs the CLI with its configuration in `home`. Returns its exit code and everything that it printed.
 async fn run(argocd: &Path, home: &Path, arguments: &str, flags: &[&str]) -> Result<(String, String)> {
     let mut command = Command::new(argocd);
-    command.args(arguments.split(' ')).args(flags).env_clear().env("HOME", home);
+    command.args(arguments.split(' ').map(|word| word.replace('~', " "))).args(flags).env_clear().env("HOME", home);
     command.envs(std::env::var_os("PATH").map(|path| ("PATH", path))).stdin(Stdio::null()).kill_on_drop(true);
     let output = timeout(WAIT_DEADLINE, command.output()).await.context("argocd hangs")??;
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
