@@ -87,8 +87,8 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
     (&["repo add"], &["--insecure-ignore-host-key"], "register the host key with `windlass cert add-ssh`"),
     (
         &["repo add", "repocreds add"],
-        &["--gcp-service-account-key-path", "--use-azure-workload-identity"],
-        "create the repository's Secret with `windlass apply` instead",
+        &["--gcp-service-account-key-path"],
+        "service account keys are not read. Use --use-gcp-identity, or --username and --password",
     ),
     (&["repo get", "repo list"], &["--refresh"], "the hub polls repositories automatically. Remove the flag"),
 ];
