@@ -21,12 +21,12 @@ impl Reconciler {
     /// Advances the Application by one step that changes no resource.
     pub(super) fn step_observed(&mut self, now: Millis) -> OperationStep {
         (self.guard, self.blocked_reason) = (None, None);
+        if self.operation.is_some() {
+            return self.abandon_operation(now);
+        }
         if let Some(ending) = &mut self.ending {
             ending.state = DeletionProgress::Done;
             return OperationStep::Wait;
-        }
-        if self.operation.is_some() {
-            return self.abandon_operation(now);
         }
         // The other tool may have repaired a failed sync, and a retry would run the hooks again.
         if self.record.attempt.take_if(|attempt| !attempt.succeeded).is_some() {
