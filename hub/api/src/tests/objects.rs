@@ -31,7 +31,7 @@ async fn objects_are_created_read_updated_and_listed() {
     let status = json!({"spec": {"project": "x"}, "status": {"sourceType": "Kustomize"}});
     let status = hub.merge(&format!("{path}/status"), &status).await;
     let found = (&status.body["spec"]["project"], &status.body["status"]);
-    assert_eq!(found, (&json!("default"), &json!({"sourceType": "Kustomize"})));
+    assert_eq!(found, (&json!("default"), &json!({"controllerNamespace": "argocd", "sourceType": "Kustomize"})));
     let mut put = status.body.clone();
     put["spec"]["source"]["path"] = json!("d");
     put["status"] = json!({"sourceType": "Helm"});
