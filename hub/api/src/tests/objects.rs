@@ -37,7 +37,7 @@ async fn objects_are_created_read_updated_and_listed() {
     put["status"] = json!({"sourceType": "Helm"});
     let put = hub.request("PUT", &path, "application/json", put.to_string()).await;
     let found = (&put.body["spec"]["source"]["path"], &put.body["status"]);
-    assert_eq!(found, (&json!("d"), &json!({"sourceType": "Kustomize"})));
+    assert_eq!(found, (&json!("d"), &json!({"controllerNamespace": "argocd", "sourceType": "Kustomize"})));
 
     hub.create(APPLICATIONS, &application("other")).await;
     let list = hub.get("/apis/argoproj.io/v1alpha1/applications").await.body;
