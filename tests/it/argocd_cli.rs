@@ -37,7 +37,7 @@ fn the_argocd_cli_works_over_grpc() -> Result<()> {
 
 #[test]
 fn the_argocd_cli_works_over_grpc_web() -> Result<()> {
-    scenario(run_script("web", &["--grpc-web"], SCRIPT))
+    scenario(run_script("proxied", &["--grpc-web"], SCRIPT))
 }
 
 /// Runs every line of a script, and then reports all lines that did not end as expected.

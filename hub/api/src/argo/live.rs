@@ -100,6 +100,10 @@ fn forward(gate: &ArgoRequest<'_>, names: &[&str], more: &[(&str, &str)]) -> Str
 /// `version`.
 pub(super) async fn resource_tree(gate: &ArgoRequest<'_>, name: &str) -> Result<Value, ArgoError> {
     let mut tree = part(gate, name, "resourcetree", "").await?;
+    // Argo CD does not filter the tree, and its CLI sends the Application's own name as `name`.
+    if gate.is_grpc() {
+        return Ok(tree);
+    }
     let wanted: Vec<(&str, &str)> = ["group", "kind", "namespace", "name", "version"]
         .into_iter()
         .map(|field| (field, gate.query(field)))
