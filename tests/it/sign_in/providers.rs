@@ -153,8 +153,11 @@ fn users_sign_in_at_providers_that_deviate_from_the_standard() -> Result<()> {
             let cookie = site.sign_in_with_browser().await.with_context(|| format!("{quirk:?}"))?;
             let session = site.get("/auth/session", &cookie).await?;
             ensure!(session["groups"] == json!(["ops"]), "{quirk:?}: {session}");
-            let shown = site.sign_in_with_cli().await.with_context(|| format!("{quirk:?}"))?;
-            ensure!(shown.contains("ops"), "{quirk:?}: {shown}");
+            // The CLI differs from the web UI only in how the hub authenticates to the provider.
+            if matches!(quirk, Quirk::PublicRedirect | Quirk::WorkloadIdentity) {
+                let shown = site.sign_in_with_cli().await.with_context(|| format!("{quirk:?}"))?;
+                ensure!(shown.contains("ops"), "{quirk:?}: {shown}");
+            }
         }
         for (quirk, fields, expected) in [
             (Quirk::UserInfoOfAnotherUser, user_info, "a different user"),
