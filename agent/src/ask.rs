@@ -206,7 +206,12 @@ impl RequestHandler {
                 self.act(&view, &object, &action, &parameters).await?;
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
-            AskRequest::Tree { .. } => lines(&self.tree(&self.readable_part(view).await?).await?),
+            AskRequest::Tree { of } => {
+                let mut nodes = self.tree(&self.readable_part(view).await?).await?;
+                let command = |application, uid, reply| Command::Orphans { application, uid, reply };
+                nodes.extend(self.query_executor(&of, command).await?);
+                lines(&nodes)
+            }
             AskRequest::MirroredSecrets { namespace } => lines(&self.mirrored_secrets(&namespace).await?),
             AskRequest::Scope { .. } => Err(AskError::new(
                 AskFailure::Invalid,

@@ -11,6 +11,7 @@ mod loading;
 mod local_hold;
 mod memory;
 pub(crate) mod merge;
+mod orphans;
 pub(crate) mod perform;
 mod probe;
 mod search;
@@ -41,6 +42,7 @@ use windlass_engine::{
 };
 use windlass_interpreter::Scripts;
 use windlass_protocol::{
+    ask::TreeNode,
     ids::{Epoch, Generation, NamespacedName},
     message::{Assignment, Cascade, Tombstone},
     rules::ClusterRules,
@@ -92,6 +94,8 @@ pub(crate) enum Command {
     Refresh { application: NamespacedName, hard: bool },
     /// Return the objects that an assignment manages, with their desired and live state.
     Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<ManagedObjects>> },
+    /// Return the orphaned resources in an assignment's destination namespace.
+    Orphans { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<Vec<TreeNode>>> },
     /// List, start or cancel rollbacks at an air-gapped site.
     SiteRollback(site_rollback::RollbackCommand),
 }
@@ -190,6 +194,7 @@ pub(crate) struct Executor {
     /// The next timer of each assignment, ordered by time.
     wakes: BTreeSet<(Millis, Key)>,
     watches: Watches,
+    orphans: orphans::OrphanMonitor,
     loader: Loader,
     write_budget: Arc<WriteBudget>,
     tasks: JoinSet<TaskResult>,
@@ -213,6 +218,7 @@ enum TaskResult {
     Forgotten { key: Key, ok: bool },
     Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
     Pulse(probe::ProbeResult),
+    Unowned(Result<orphans::UnownedObjects, ClusterError>),
     Nothing,
 }
 
@@ -232,6 +238,7 @@ impl Executor {
             time: TimeOfDay::default(),
             is_on_hold: false,
             loader: Loader::new(&limits),
+            orphans: orphans::OrphanMonitor::default(),
             write_budget: Arc::new(WriteBudget::new()),
             port,
             checkpoint,
@@ -376,6 +383,9 @@ impl Executor {
         match command {
             Command::Rules(rules) => self.handle_rules(*rules),
             Command::SiteRollback(command) => self.handle_site_rollback(command),
+            Command::Orphans { application, uid, reply } => {
+                drop(reply.send(Some(self.orphans.nodes(&(application, uid)))))
+            }
             Command::Downloading(waiting) => self.downloading = waiting,
             Command::Desired(change, orphaned) => {
                 let mut change = *change;
@@ -424,6 +434,7 @@ impl Executor {
                 let _ = reply.send(assigned.map(|assigned| (rules.permitted.unwrap_or(assigned), rules.acts_as)));
             }
             Command::Refresh { application, hard } => {
+                self.orphans.due = Millis(0);
                 if hard {
                     self.discover(Freshness::Fresh, None, Duration::ZERO);
                 }
@@ -440,6 +451,9 @@ impl Executor {
         let wanted = checks::requested_checks(&rules);
         self.shared.wanted.send_if_modified(|known| std::mem::replace(known, wanted) != *known);
         self.shared.observes.send_if_modified(|known| std::mem::replace(known, rules.observes) != rules.observes);
+        if rules.orphans != self.rules.orphans {
+            self.orphans.due = Millis(0);
+        }
         self.rules = rules;
         self.timetables_cover = Range::default();
         if is_customized_otherwise {
@@ -456,6 +470,7 @@ impl Executor {
             slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
             self.dirty.insert(key.clone());
         }
+        self.scan_for_orphans();
     }
 
     /// Drops the last known statuses that the hub included in the rules. They apply only to the assignments that
@@ -593,6 +608,7 @@ impl Executor {
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
             TaskResult::Found { forgotten, found } => self.handle_found(forgotten, found),
             TaskResult::Pulse(pulse) => self.handle_probe(pulse),
+            TaskResult::Unowned(unowned) => self.handle_unowned(unowned),
             TaskResult::Nothing => {}
         }
     }
@@ -689,6 +705,7 @@ impl Executor {
         let mut view = slot.reconciler.status();
         slot.report_took = self.clock.now().since(begun);
         slot.log_site_rollback(&view);
+        self.orphans.add_condition(key, &mut view);
         if let (None, Some(error)) = (&self.discovery, &self.cluster_error) {
             view.message = error.to_string();
         }

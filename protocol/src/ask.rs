@@ -293,6 +293,9 @@ pub struct TreeNode {
     /// Argo CD's `networkingInfo` of a Pod, Service or Ingress. Older agents omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub networking_info: Option<Value>,
+    /// Whether the object belongs to no Application.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_orphaned: bool,
 }
 
 /// The owner of a [`TreeNode`].

@@ -37,6 +37,7 @@ pub mod jsonnet;
 pub mod manifest;
 pub mod message;
 pub mod older_peers;
+pub mod orphans;
 pub mod percent;
 pub mod permitted;
 pub mod resource;

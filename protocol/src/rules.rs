@@ -42,6 +42,9 @@ pub struct ClusterRules {
     /// The lists of rollout checks, keyed by the name that [`ApplicationRules::asked`] refers to.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, Vec<CheckDefinition>>,
+    /// The settings of the projects that monitor orphaned resources, keyed by project name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub orphans: BTreeMap<String, crate::orphans::OrphanRules>,
     /// Whether the Cluster is in observe mode.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub observes: bool,

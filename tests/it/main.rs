@@ -47,6 +47,7 @@ mod node;
 mod notifications;
 mod on_demand_sync;
 mod operator_key;
+mod orphans;
 mod outage;
 mod packages;
 mod paused;

@@ -40,6 +40,7 @@ impl RequestHandler {
             images: images(object),
             info: super::node_info::info(object),
             networking_info: super::node_info::networking(object),
+            is_orphaned: false,
         };
         let managed = view.values().filter(|managed| managed.ours).filter_map(|managed| managed.live.as_ref());
         let mut nodes: Vec<TreeNode> = managed.map(|live| node(&live.parse(), None)).take(NODES_MAX).collect();

@@ -45,6 +45,7 @@ impl Executor {
             // Any other error shows that the API server is up and has authenticated the agent.
             Some(_) | None => {
                 self.watches.accepted();
+                self.scan_for_orphans();
                 if self.slots.values().any(|slot| slot.reconciler.awaits_kind()) {
                     self.discover(Freshness::Fresh, None, Duration::ZERO);
                 }

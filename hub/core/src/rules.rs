@@ -9,6 +9,7 @@ mod accounts;
 pub(crate) mod deletions;
 mod kinds;
 pub mod observe;
+mod orphans;
 pub mod pause;
 pub mod redaction;
 mod same_repository;
@@ -115,14 +116,28 @@ impl CommonRules {
         let needs_names = self.differs_by_cluster || accounts::is_on(state);
         let names = if needs_names { names(state, cluster) } else { Vec::new() };
         let observes = observe::ObservedCluster::with_uid(state, cluster).is_some();
+        let orphans = orphans::of_cluster(state, cluster);
         let of = |detail: WindowDetail| {
             let ClusterApplicationRules { applications, projects, checks } =
                 applications(state, cluster, moment, detail, &names);
             let newcomers = deletions::incoming_applications(state, cluster);
-            if applications.is_empty() && newcomers.is_empty() && !self.differs_by_cluster && !observes {
+            if applications.is_empty()
+                && newcomers.is_empty()
+                && !self.differs_by_cluster
+                && !observes
+                && orphans.is_empty()
+            {
                 return self.document.clone();
             }
-            let mut rules = ClusterRules { applications, projects, newcomers, checks, observes, ..self.rules.clone() };
+            let mut rules = ClusterRules {
+                applications,
+                projects,
+                newcomers,
+                checks,
+                observes,
+                orphans: orphans.clone(),
+                ..self.rules.clone()
+            };
             if self.differs_by_cluster {
                 kinds::choose(&mut rules.settings, &names);
             }
@@ -204,9 +219,9 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     }
 }
 
-/// Returns whether a project may have settings that agents need: sync windows or service accounts.
+/// Returns whether a project may have settings that agents need: sync windows, service accounts or orphaned resources.
 fn concerns_agents(project: &ObjectRecord) -> bool {
-    windows::has_any(project) || accounts::has_any(&project.body)
+    windows::has_any(project) || accounts::has_any(&project.body) || orphans::has_any(project)
 }
 
 /// Returns whether an Application has the `skip-reconcile` annotation.

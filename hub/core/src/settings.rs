@@ -103,9 +103,7 @@ pub fn check(kind: Option<Kind>, object: &Value) -> Vec<SettingWarning> {
         Some(Kind::ApplicationSet) => {
             warnings.extend(object.get("spec").into_iter().flat_map(|spec| check_templates(spec, &["spec"], 0)));
         }
-        Some(Kind::AppProject) => {
-            warnings.extend(unsupported_field(object, "orphanedResources", "orphaned resources are not reported yet"));
-        }
+
         Some(Kind::ConfigMap) => warnings.extend(config_maps::check(object)),
         Some(Kind::Secret) => warnings.extend(secrets::check(object)),
         _ => {}
@@ -149,7 +147,6 @@ pub fn has_conditions(key: &ObjectKey, body: &str) -> bool {
     struct Spec {
         sync_policy: Value,
         source_hydrator: Value,
-        orphaned_resources: Value,
     }
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -167,7 +164,6 @@ pub fn has_conditions(key: &ObjectKey, body: &str) -> bool {
         (&["metadata", "labels"], metadata.labels),
         (&["spec", "syncPolicy"], spec.sync_policy),
         (&["spec", "sourceHydrator"], spec.source_hydrator),
-        (&["spec", "orphanedResources"], spec.orphaned_resources),
         (&["operation"], operation),
     ] {
         if !value.is_null() {

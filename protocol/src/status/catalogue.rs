@@ -63,6 +63,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Run `windlass migrate cutover CLUSTER` when Windlass should manage the cluster.",
     },
     CatalogueEntry {
+        name: conditions::ORPHANED_RESOURCE_WARNING,
+        meaning: "The destination namespace has resources that belong to no Application.",
+        next_step: "List them with `windlass app resources NAME --orphaned`.",
+    },
+    CatalogueEntry {
         name: conditions::QUARANTINED,
         meaning: "The target revision was rolled back, or its rollout was aborted. That revision is not synced \
             automatically.",

@@ -17,6 +17,8 @@ pub const EXCLUDED_RESOURCE_WARNING: &str = "ExcludedResourceWarning";
 pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
 /// Windlass only: the destination cluster is in observe mode, so the Application is compared but never synced.
 pub const OBSERVE_MODE: &str = "ObserveMode";
+/// The destination namespace has resources that belong to no Application.
+pub const ORPHANED_RESOURCE_WARNING: &str = "OrphanedResourceWarning";
 /// Windlass only: the target revision was rolled back and will not be synced automatically.
 pub const QUARANTINED: &str = "Quarantined";
 /// Windlass only: a Windlass upgrade changed the rendered manifests, and the change waits for a manual sync or a

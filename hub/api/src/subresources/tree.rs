@@ -15,6 +15,14 @@ const NODES_MAX: usize = 10_000;
 /// Returns the resource tree of an Application. `application` must include `status.resources`, and `owned` contains the
 /// live nodes that the agent returned.
 pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Value {
+    let (orphaned, owned): (Vec<_>, Vec<_>) = owned.into_iter().partition(|node| node.is_orphaned);
+    let describe = |seen: &TreeNode| {
+        let mut node = of_key(&seen.key);
+        response::put(&mut node, "version", json!(seen.version));
+        add_live_fields(&mut node, seen);
+        node
+    };
+    let orphaned: Vec<Value> = orphaned.iter().map(describe).collect();
     let mut nodes = Vec::new();
     add_resource_nodes(view, application, None, 0, &mut nodes);
     for seen in owned {
@@ -23,18 +31,16 @@ pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
             add_live_fields(node, &seen);
         } else if nodes.len() < NODES_MAX {
             // A node without an owner is a hook, or a resource that is not in the latest status report.
-            let mut node = of_key(&seen.key);
-            response::put(&mut node, "version", json!(seen.version));
+            let mut node = describe(&seen);
             if let Some(owner) = &seen.owner {
                 let mut parent = of_key(&owner.key);
                 response::put(&mut parent, "uid", json!(owner.uid));
                 response::put(&mut node, "parentRefs", json!([parent]));
             }
-            add_live_fields(&mut node, &seen);
             nodes.push(node);
         }
     }
-    json!({"nodes": nodes, "orphanedNodes": [], "hosts": []})
+    json!({"nodes": nodes, "orphanedNodes": orphaned, "hosts": []})
 }
 
 fn add_resource_nodes(view: &View, application: &Value, parent: Option<&str>, depth: usize, nodes: &mut Vec<Value>) {

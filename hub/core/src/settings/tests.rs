@@ -163,7 +163,7 @@ fn unimplemented_spec_fields_are_reported() {
         roles: _,
         sync_windows: _,
         source_namespaces: _,
-        orphaned_resources: _reported,
+        orphaned_resources: _,
         permit_only_project_scoped_clusters: _,
         destination_service_accounts: _,
         signature_keys: _,
@@ -179,7 +179,7 @@ fn unimplemented_spec_fields_are_reported() {
         revision_history_limit: _,
         source_hydrator: _also_reported,
     } = ApplicationSpec::default();
-    expect(Kind::AppProject, &json!({"spec": {"orphanedResources": {}}}), &["spec.orphanedResources"]);
+    expect(Kind::AppProject, &json!({"spec": {"orphanedResources": {}}}), &[]);
     expect(Kind::AppProject, &json!({"spec": {"sourceRepos": ["*"], "syncWindows": []}}), &[]);
     expect(Kind::Application, &json!({"spec": {"sourceHydrator": {}}}), &["spec.sourceHydrator"]);
 }

@@ -25,10 +25,10 @@ pub(super) struct SpecOptions {
     /// IDs of the GPG keys that commits must be signed with
     #[arg(long, value_name = "KEY-ID", value_delimiter = ',', value_parser = super::signature::key_id)]
     signature_keys: Vec<String>,
-    /// Set spec.orphanedResources; stored for Argo CD compatibility, and has no effect
+    /// Report the resources in destination namespaces that belong to no Application
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     orphaned_resources: Option<bool>,
-    /// Set spec.orphanedResources.warn; stored for Argo CD compatibility, and has no effect
+    /// Add a warning condition to Applications that have orphaned resources
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     orphaned_resources_warn: Option<bool>,
     /// Cluster-scoped resource kind to allow; can be repeated
