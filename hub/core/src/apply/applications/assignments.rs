@@ -19,6 +19,7 @@ use crate::{
     command::{Rejection, TargetChange},
     feature::Feature,
     legacy::MemberEvent,
+    rules::observe::ObservedCluster,
     state::{AssignmentRecord, ClusterRecord, ObjectKey},
     status::{self, DeletingAgent, operation::OperationUpdate},
 };
@@ -184,12 +185,19 @@ impl Transaction {
         self.end_part(application, cascade);
     }
 
+    /// Returns whether the cluster with this UID is in observe mode.
+    pub(in crate::apply) fn is_observed(&self, cluster: &str) -> bool {
+        self.state.has(Feature::ObserveMode) && ObservedCluster::with_uid(&self.state, cluster).is_some()
+    }
+
     pub(in crate::apply) fn add_tombstone(
         &mut self,
         application: &NamespacedName,
         record: &AssignmentRecord,
         cascade: Cascade,
     ) {
+        // The hub decides this, because observe mode can end before the agent receives the tombstone.
+        let cascade = if self.is_observed(&record.cluster) { Cascade::Orphan } else { cascade };
         let generation = self.next_generation(&record.cluster);
         if let Some(cluster) = self.state.cluster(&record.cluster).cloned() {
             let mut cluster = (*cluster).clone();

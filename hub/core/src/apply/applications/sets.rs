@@ -95,7 +95,9 @@ impl Transaction {
         let object = self.state.object(key).cloned().ok_or_else(|| not_found(key))?;
         let assignment = self.state.assignment(&key.name).map(|record| Box::new((**record).clone()));
         let at = self.state.meta.now;
-        let held_until = (assignment.is_some() && hold > Millis(0)).then(|| at.plus(hold));
+        // An observed cluster keeps the resources anyway, and a hold could postpone the deletion until the mode has ended.
+        let is_managed = assignment.as_ref().is_some_and(|record| !self.is_observed(&record.cluster));
+        let held_until = (is_managed && hold > Millis(0)).then(|| at.plus(hold));
         let record = WithdrawnRecord {
             set: set.to_owned(),
             uid: object.uid.clone(),

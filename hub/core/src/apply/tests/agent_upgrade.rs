@@ -155,3 +155,27 @@ fn observe_mode_stops_an_older_agent_and_lets_a_current_one_compare() {
     let current = rules.of(&NamespacedName::new("argocd", "shop"), "shop");
     assert!(current.observes && !current.skip_reconcile);
 }
+
+#[test]
+fn a_deletion_in_observe_mode_keeps_the_resources_after_the_mode_ends() {
+    let mut hub = Hub::new();
+    let set_mode = |hub: &mut Hub, spec: Value| {
+        let key = ObjectKey::new(Kind::Cluster, "", "east");
+        let mut body = hub.state.object(&key).unwrap().value();
+        body["spec"] = spec;
+        let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    };
+    for name in ["cart", "shop"] {
+        hub.application(name, name, &[RESOURCES_FINALIZER]);
+        hub.target(name, name, "v1", true).unwrap();
+    }
+    set_mode(&mut hub, json!({"mode": "Observe"}));
+    hub.delete("cart");
+    set_mode(&mut hub, json!({}));
+    hub.delete("shop");
+
+    let tombstones = hub.state.cluster(CLUSTER).unwrap().tombstones.values();
+    let orphans: Vec<_> = tombstones.map(|it| (it.uid.as_str(), it.cascade == Cascade::Orphan)).collect();
+    assert_eq!(orphans, [("cart", true), ("shop", false)]);
+}
