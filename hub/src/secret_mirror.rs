@@ -17,7 +17,7 @@ use windlass_hub_api::ScopedRequest;
 use windlass_hub_core::{
     Command, ObjectKey, Precondition, State,
     command::{Part, Write},
-    secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource},
+    secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource, is_reserved},
     validate::{Scope, validate},
 };
 use windlass_hub_state::{replica::Replica, sealing::Sealer};
@@ -123,8 +123,11 @@ impl SecretMirror {
             revision: Some(old.revision),
         });
         let write = match change {
+            MirrorChange::Conflict(name) if is_reserved(&name) => {
+                anyhow::bail!("the name is reserved for the hub's own Secrets; rename the Secret in the cluster")
+            }
             MirrorChange::Conflict(_) => anyhow::bail!(
-                "the name is reserved, or the hub has another Secret with it. To replace that Secret, give it the annotation \
+                "the hub has another Secret with this name. To replace that Secret, give it the annotation \
                  windlass.io/mirrored-from={source}"
             ),
             MirrorChange::HubIdentity(_) => {

@@ -288,6 +288,20 @@ mod tests {
     }
 
     #[test]
+    fn a_parent_that_manages_the_settings_adds_trust_only_while_it_is_trusted() {
+        let settings = |trusted: &str| {
+            let annotations = json!({TRACKING_ANNOTATION: "top:/ConfigMap:argocd/argocd-cm"});
+            let metadata = json!({"name": "argocd-cm", "annotations": annotations});
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {TRUSTED_PROJECTS: trusted}})
+        };
+        for (stored, wanted, is_allowed) in [("a", "a", true), ("a", "", true), ("a", "a,p", false), ("p", "a,p", true)]
+        {
+            let state = state(&[project("p", ""), application("top", "p", ""), settings(stored)]);
+            assert_eq!(check(&state, "top", &settings(wanted)).is_ok(), is_allowed, "{stored} to {wanted}");
+        }
+    }
+
+    #[test]
     fn only_hub_kinds_are_applied_to_the_hub() {
         let object =
             |api: &str, kind: &str, metadata: Value| json!({"apiVersion": api, "kind": kind, "metadata": metadata});

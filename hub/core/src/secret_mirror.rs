@@ -97,8 +97,7 @@ impl MirrorSource {
                 continue;
             }
             let old = stored.get(name);
-            let is_reserved = RESERVED_NAMES.contains(&name) || name.starts_with(RESERVED_PREFIX);
-            if old.map_or(is_reserved, |old| !self.owns(old)) {
+            if is_reserved(name) || old.is_some_and(|old| !self.owns(old)) {
                 changes.push(MirrorChange::Conflict(name.to_owned()));
                 continue;
             }
@@ -111,7 +110,8 @@ impl MirrorSource {
                 changes.push(MirrorChange::Store(name.to_owned(), copy));
             }
         }
-        let gone = stored.iter().filter(|(name, old)| !names.contains(name.as_str()) && self.owns(old));
+        let copies = stored.iter().filter(|(name, old)| !is_reserved(name) && self.owns(old));
+        let gone = copies.filter(|(name, _)| !names.contains(name.as_str()));
         changes.extend(gone.map(|(name, _)| MirrorChange::Delete(name.clone())));
         changes
     }
@@ -134,6 +134,12 @@ impl MirrorSource {
         }
         copy
     }
+}
+
+/// Returns whether a name belongs to the hub's own Secrets, which the mirror never changes, whatever their annotations.
+#[must_use]
+pub fn is_reserved(name: &str) -> bool {
+    RESERVED_NAMES.contains(&name) || name.starts_with(RESERVED_PREFIX)
 }
 
 impl fmt::Display for MirrorSource {
@@ -199,8 +205,8 @@ mod tests {
             for (name, other) in stored.iter().filter(|(_, old)| !source().owns(old)) {
                 assert_eq!(after.get(name), Some(other), "case {case}");
             }
-            assert!(stored.contains_key("argocd-secret") || !after.contains_key("argocd-secret"), "case {case}");
-            for (name, copy) in after.iter().filter(|(_, copy)| source().owns(copy)) {
+            assert_eq!(after.get("argocd-secret"), stored.get("argocd-secret"), "case {case}");
+            for (name, copy) in after.iter().filter(|(name, copy)| !is_reserved(name) && source().owns(copy)) {
                 let original = found.iter().find(|it| manifest::name(it) == name).unwrap();
                 assert_eq!(copy["data"], original["data"], "case {case}");
                 assert_eq!(copy["metadata"]["annotations"], json!({MIRRORED_FROM_ANNOTATION: "east/argocd"}));

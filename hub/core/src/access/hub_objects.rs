@@ -5,14 +5,16 @@ use windlass_protocol::{
     application,
     glob::{self, Dialect},
     ids::NamespacedName,
-    resource::Kind,
+    json,
+    resource::{Kind, SETTINGS_CONFIG_MAP},
 };
 
 use super::sets;
 use crate::{
     adoption::{self, ADMINISTRATOR_SPEC},
     app_of_apps::{
-        CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, annotation_patterns, child_projects, patterns, tracker,
+        CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, TRUSTED_PROJECTS, ancestors, annotation_patterns, child_projects,
+        patterns, tracker, trusted_in,
     },
     gating::named_by,
     state::{ObjectKey, State},
@@ -131,6 +133,10 @@ pub fn authorize(
             _ if key.kind == Kind::Secret && crate::settings::uses_hub_identity(wanted) => {
                 "would use the hub's own cloud identity"
             }
+            // Access that outlasts `proj untrust` must not suffice to regain the trust.
+            Some(live) if key.name.name == SETTINGS_CONFIG_MAP && adds_trust(live, wanted) => {
+                "would add a project to windlass.trustedProjects"
+            }
             // An object that the parent or its project already manages stays writable, even a hub setting.
             Some(live)
                 if tracker(state.control_namespace(), live)
@@ -165,6 +171,12 @@ pub fn authorize(
         return lack.map_or(Ok(()), |lack| Err(HubObjectDenied::Reach(key.clone(), lack)));
     }
     if key.kind == Kind::AppProject { check_no_escalation(state, ours, key, wanted) } else { Ok(()) }
+}
+
+/// Returns whether a new version of `argocd-cm` trusts a project that the stored version does not trust.
+fn adds_trust(live: &Value, wanted: &Value) -> bool {
+    let path = ["data", TRUSTED_PROJECTS];
+    !trusted_in(json::text(wanted, &path)).is_subset(&trusted_in(json::text(live, &path)))
 }
 
 /// Checks that a new RolloutPolicy would govern only objects that the parent's project could write itself. Otherwise a
