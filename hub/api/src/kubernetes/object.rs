@@ -233,6 +233,21 @@ fn complete_status(
     detail.merge(value);
     status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), wall_clock());
     status::derived::complete_application(value, state.control_namespace());
+    show_refusal_as_reconciled(value);
+}
+
+/// Advances `reconciledAt` to the end of an operation with the phase Error. The `argocd` CLI waits for that time, and no
+/// status report follows an operation that the hub has refused.
+fn show_refusal_as_reconciled(application: &mut Value) {
+    let operation = |field: &str| json::text(application, &["status", "operationState", field]).to_owned();
+    if operation("phase") != "Error" {
+        return;
+    }
+    let finished_at = operation("finishedAt");
+    // The hub writes both times in UTC with whole seconds, so they can be compared as strings.
+    if json::text(application, &["status", "reconciledAt"]) < finished_at.as_str() {
+        json::set(application, &["status", "reconciledAt"], json!(finished_at));
+    }
 }
 
 /// Returns an Application with the status that clients see, including its resources. It may read a file, so call it on
@@ -313,6 +328,19 @@ mod tests {
         }});
         assert_eq!(value, expect);
         assert_eq!(text, expect.to_string());
+    }
+
+    #[test]
+    fn a_refused_operation_needs_no_further_report() {
+        let (early, late) = ("2026-01-01T00:00:01Z", "2026-01-01T00:00:02Z");
+        for (phase, reconciled, finished, shown) in
+            [("Error", early, late, late), ("Error", late, early, late), ("Succeeded", early, late, early)]
+        {
+            let operation = json!({"phase": phase, "finishedAt": finished});
+            let mut application = json!({"status": {"reconciledAt": reconciled, "operationState": operation}});
+            show_refusal_as_reconciled(&mut application);
+            assert_eq!(application["status"]["reconciledAt"], shown, "{phase}");
+        }
     }
 
     #[test]

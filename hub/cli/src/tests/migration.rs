@@ -43,6 +43,12 @@ async fn each_finding_names_its_next_step() {
         (application(resources, resource("", "ConfigMap", "argocd-cm")), 0, "`windlass proj trust ops`"),
         (application(resources, resource("apps", "StatefulSet", "a-application-controller")), 0, "installs Argo CD"),
         (application(resources, resource("bitnami.com", "SealedSecret", "repo")), 0, "in-cluster/argocd"),
+        (application(resources, json!([{"requiresPruning": true, "hook": true}])), 0, "works         Application web"),
+        (
+            application(&["metadata", "annotations", "argocd.argoproj.io/skip-reconcile"], json!("true")),
+            0,
+            "pauses Windlass too",
+        ),
         (application(resources, json!([{"requiresPruning": true}])), 0, "`argocd app sync web --prune`"),
         (
             application(&["spec", "revisionHistoryLimit"], json!("ten")),

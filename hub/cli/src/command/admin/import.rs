@@ -112,6 +112,12 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
             }
             importer.failures.extend(failures);
         }
+        if tokens.has_signing_key() {
+            output.print_message(
+                "Note: an import never revokes a token, and restores listed tokens that you deleted on the hub. Revoke a \
+                 token both in Argo CD and on the hub",
+            );
+        }
         argo_cd::print_findings(&installation, output);
     }
     if !importer.failures.is_empty() {
@@ -126,6 +132,9 @@ impl Importer<'_> {
             if kind_of(object).is_some_and(|kind| kind.info().namespaced) && manifest::namespace(object).is_empty() {
                 json::set(object, &["metadata", "namespace"], json!(self.namespace));
             }
+        }
+        if source.is_argo_cd() {
+            argo_cd::keep_reconciling(self, &mut all).await?;
         }
         let namespaces = self.missing_namespaces(&all).await?;
         all.extend(namespaces);

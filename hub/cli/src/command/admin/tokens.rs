@@ -50,6 +50,10 @@ impl ArgoTokens {
         tokens
     }
 
+    pub(crate) const fn has_signing_key(&self) -> bool {
+        !self.signing_key.is_empty()
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.listed.values().map(BTreeMap::len).sum()
     }

@@ -12,7 +12,9 @@ use windlass_hub_core::{
 };
 use windlass_protocol::{
     application, json, manifest,
-    resource::{CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, Kind, SETTINGS_CONFIG_MAP},
+    resource::{
+        CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION,
+    },
 };
 
 use super::installation::{Installation, NEVER_EXPORTED, generator_fields, resources, targets_in_cluster};
@@ -99,7 +101,12 @@ fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &V
     if json::at(object, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
         findings.push(action("Argo CD is deleting this object, so it is not imported: let the deletion finish"));
     }
-    findings.extend(settings::newly_effective(object).into_iter().map(|message| finding(Support::Works, message)));
+    if application::is_skipped(object) {
+        findings.push(action(format!(
+            "has the annotation {SKIP_RECONCILE_ANNOTATION}, which pauses Windlass too. The import copies it only to a new \
+             object: if the hub's object has it, remove it there before the cutover"
+        )));
+    }
     for (kind, _, name) in installation.missing_references_of(object) {
         let step = if installation.is_live { "create it".to_owned() } else { format!("import with {LIVE_IMPORT}") };
         findings.push(action(format!("refers to the {} {name}, which was not found: {step}", kind.info().name)));
@@ -194,10 +201,17 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
     if application.get("operation").is_some_and(Value::is_object) {
         findings.push(action("a sync is in progress, and is not imported: let it finish in Argo CD"));
     }
-    if resources(application).any(|resource| resource.get("requiresPruning") == Some(&Value::Bool(true))) {
+    // Argo CD also sets `requiresPruning` on hooks, but never prunes them.
+    let is_set = |resource: &Value, field: &str| resource.get(field) == Some(&Value::Bool(true));
+    let extra: Vec<String> = resources(application)
+        .filter(|resource| is_set(resource, "requiresPruning") && !is_set(resource, "hook"))
+        .map(|resource| format!("{} {}", json::text(resource, &["kind"]), json::text(resource, &["name"])))
+        .collect();
+    if let Some((first, others)) = extra.split_first() {
+        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         findings.push(action(format!(
-            "has resources that are no longer in Git, which Windlass would not prune: run `argocd app sync {} --prune` \
-             before the cutover",
+            "has resources that are no longer in Git ({first}{others}), which Windlass would not prune: run `argocd app \
+             sync {} --prune` before the cutover",
             manifest::name(application)
         )));
     }

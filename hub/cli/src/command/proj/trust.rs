@@ -29,6 +29,10 @@ impl TrustedProject {
     pub(super) async fn untrust(&self, client: &Client, output: &mut Output) -> Result<()> {
         let was_listed = trusted::edit(client, SETTINGS_CONFIG_MAP, |data| Ok(self.set_listed(data, false))).await?;
         ensure!(was_listed, "project {} is not listed in {TRUSTED_PROJECTS} of {SETTINGS_CONFIG_MAP}", self.name);
+        output.print_message(
+            "Note: the project's Applications can still change the ConfigMaps and Secrets that they already manage on the \
+             hub. To end that too, remove the annotation argocd.argoproj.io/tracking-id from those objects",
+        );
         output.line(format!("project {} is no longer trusted", self.name))
     }
 

@@ -12,8 +12,9 @@ use windlass_hub_core::{
     settings::{CASCADE_SETTING, kind_of},
 };
 use windlass_protocol::{
+    application::is_skipped,
     json, manifest,
-    resource::{IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
+    resource::{IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION},
 };
 
 use super::{Importer, added, note};
@@ -95,6 +96,19 @@ fn add_hub_settings(settings: &mut Value, live: &Value, trusted: &BTreeSet<Strin
     if !all.is_empty() {
         json::set(settings, &["data", TRUSTED_PROJECTS], json!(Vec::from_iter(all).join(",")));
     }
+}
+
+/// Removes `skip-reconcile` from the objects that the hub already has without it. A cutover stops Argo CD with that
+/// annotation, so a copy would leave the cluster to neither system.
+pub(super) async fn keep_reconciling(importer: &Importer<'_>, manifests: &mut [Manifest]) -> Result<()> {
+    for Manifest { object, .. } in manifests {
+        let Some(kind) = kind_of(object).filter(|_| is_skipped(object)) else { continue };
+        let address = path(kind, Some(manifest::namespace(object)), Some(manifest::name(object)));
+        if importer.client.find(&address).await?.is_some_and(|live| !is_skipped(&live)) {
+            json::remove(object, &["metadata", "annotations", SKIP_RECONCILE_ANNOTATION]);
+        }
+    }
+    Ok(())
 }
 
 /// Waits until each cluster Secret has its Cluster, and sets observe mode if it was requested. Returns whether that has
