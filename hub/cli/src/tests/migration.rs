@@ -39,7 +39,7 @@ async fn each_finding_names_its_next_step() {
         (application(&["spec", "source", "plugin"], json!({"name": "ksops"})), 0, "uses SOPS"),
         (application(&["spec", "source", "helm"], json!({"valueFiles": ["secrets://v.yaml"]})), 0, "uses SOPS"),
         (application(&["status", "sourceType"], json!("Plugin")), 0, "a discovered plugin"),
-        (application(&["spec", "destination", "name"], json!("west")), 0, "`windlass cluster add west`"),
+        (application(&["spec", "destination", "name"], json!("west")), 0, "`windlass cluster add west --observe`"),
         (application(resources, resource("", "ConfigMap", "argocd-cm")), 0, "`windlass proj trust ops`"),
         (application(resources, resource("apps", "StatefulSet", "a-application-controller")), 0, "installs Argo CD"),
         (application(resources, resource("bitnami.com", "SealedSecret", "repo")), 0, "in-cluster/argocd"),
@@ -62,6 +62,26 @@ async fn each_finding_names_its_next_step() {
     ] {
         let ended = check(&object.to_string()).await;
         assert!(ended.code == code && ended.stdout.contains(expected), "{expected}: {ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn damaged_objects_are_reported() {
+    let object = |version: &str, kind: &str, name: &str, data: Value| {
+        let field = if kind == "AppProject" { "spec" } else { "data" };
+        json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, field: data})
+    };
+    let web = application(&["spec", "project"], json!("absent"));
+    let objects = [
+        web.clone(),
+        web,
+        object("argoproj.io/v1alpha1", "AppProject", "default", json!({})),
+        object("v1", "Secret", "repo", json!({"password": "not base64"})),
+        object("v1", "ConfigMap", "argocd-rbac-cm", json!({"policy.csv": "p, ci, applications"})),
+    ];
+    let ended = check(&objects.map(|it| it.to_string()).join("\n---\n")).await;
+    for expected in ["more than once", "the AppProject absent", "data.password: must be base64", "denied all access"] {
+        assert!(ended.stdout.contains(expected), "{expected}: {ended:?}");
     }
 }
 

@@ -124,6 +124,30 @@ impl ArgoTokens {
     }
 }
 
+/// Keeps the passwords that were changed on the hub after an earlier import of the same `argocd-secret`. Both Secrets then
+/// have the same signing key. Before the first import, the hub's passwords are newer too, but must be replaced.
+pub(super) fn keep_newer_passwords(imported: &mut Value, live: &Value) {
+    let (theirs, ours) = (secret_data(imported), secret_data(live));
+    if !theirs.contains_key(KEY) || theirs.get(KEY) != ours.get(KEY) {
+        return;
+    }
+    let changed_at = |data: &BTreeMap<String, Vec<u8>>, key: &str| {
+        data.get(key).and_then(|time| str::from_utf8(time).ok()).and_then(Millis::parse_rfc3339)
+    };
+    for time_key in ours.keys() {
+        let Some(account) = time_key.strip_suffix(".passwordMtime") else { continue };
+        if changed_at(&ours, time_key) <= changed_at(&theirs, time_key) {
+            continue;
+        }
+        for key in [format!("{account}.password"), time_key.clone()] {
+            if let Some(value) = ours.get(&key) {
+                json::remove(imported, &["stringData", key.as_str()]);
+                json::set(imported, &["data", key.as_str()], json!(STANDARD.encode(value)));
+            }
+        }
+    }
+}
+
 fn seconds(token: &Value, claim: &str) -> u64 {
     token.get(claim).and_then(Value::as_u64).unwrap_or_default()
 }
@@ -140,6 +164,19 @@ fn secret_data(secret: &Value) -> BTreeMap<String, Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_repeated_import_keeps_a_newer_password() {
+        let secret = |key: &str, password: &str, day: u8| {
+            let time = format!("2026-01-0{day}T00:00:00Z");
+            json!({"stringData": {KEY: key, "admin.password": password, "admin.passwordMtime": time}})
+        };
+        for (key, day, expected) in [("same", 3, "ours"), ("same", 1, "theirs"), ("other", 3, "theirs")] {
+            let mut imported = secret("same", "theirs", 2);
+            keep_newer_passwords(&mut imported, &secret(key, "ours", day));
+            assert_eq!(secret_data(&imported)["admin.password"], expected.as_bytes(), "{key} {day}");
+        }
+    }
 
     #[test]
     fn lists_only_the_tokens_that_argo_cd_accepts() {

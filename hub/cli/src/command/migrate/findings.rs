@@ -3,10 +3,14 @@
 //! Invariant: every object gets exactly one report, and no message contains a value of a Secret. Validation and
 //! unsupported settings use the hub's own rules.
 
+use std::collections::BTreeMap;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Serialize;
 use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey,
+    access::{POLICY_CONFIG_MAP, Policy},
     settings::{self, WarningKind, is_unset, kind_of},
     validate::{Scope, validate},
 };
@@ -71,12 +75,20 @@ fn action(message: impl Into<String>) -> Finding {
 /// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
 pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     let clusters = installation.clusters();
+    let mut counts: BTreeMap<[String; 3], usize> = BTreeMap::new();
+    for object in installation.objects() {
+        *counts.entry(identity(object)).or_default() += 1;
+    }
     let report = |object: &Value| {
         let name = match manifest::namespace(object) {
             "" => manifest::name(object).to_owned(),
             _ => view::qualified(object),
         };
-        ObjectReport::new(manifest::kind(object), name, of_object(installation, &clusters, object))
+        let mut findings = of_object(installation, &clusters, object);
+        if counts.get(&identity(object)).is_some_and(|count| *count > 1) {
+            findings.push(action("appears more than once, and the last copy replaces the others: keep only one"));
+        }
+        ObjectReport::new(manifest::kind(object), name, findings)
     };
     let mut reports: Vec<ObjectReport> = installation.objects().map(report).collect();
     if installation.has_implicit_in_cluster() {
@@ -90,6 +102,10 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
         reports.push(ObjectReport::new("Tokens", "of accounts and roles".to_owned(), findings));
     }
     reports
+}
+
+fn identity(object: &Value) -> [String; 3] {
+    [manifest::kind(object), manifest::namespace(object), manifest::name(object)].map(str::to_owned)
 }
 
 fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &Value) -> Vec<Finding> {
@@ -114,6 +130,7 @@ fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &V
     match kind {
         Kind::Application => {
             findings.extend(of_sources(object));
+            findings.extend(of_project(installation, object));
             findings.extend(of_destination(clusters, object));
             findings.extend(of_status(installation, object));
         }
@@ -126,7 +143,15 @@ fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &V
         Kind::ConfigMap if manifest::name(object) == SETTINGS_CONFIG_MAP => {
             findings.extend(of_settings(installation, object));
         }
-        Kind::Secret => findings.extend(of_secret(object)),
+        Kind::ConfigMap if manifest::name(object) == POLICY_CONFIG_MAP => {
+            let policy = Policy::new(object, Vec::new());
+            let problems = policy.problems().iter().map(|(_, problem)| action(problem.as_str()));
+            findings.extend(problems.map(|problem| Finding { is_reported_by_hub: true, ..problem }));
+        }
+        Kind::Secret => {
+            findings.extend(of_secret_data(object));
+            findings.extend(of_secret(object));
+        }
         _ => {}
     }
     findings
@@ -184,6 +209,15 @@ fn of_sources(application: &Value) -> Vec<Finding> {
     findings
 }
 
+/// Reports a missing AppProject. A file without any AppProject is taken for a part of an installation.
+fn of_project(installation: &Installation, application: &Value) -> Option<Finding> {
+    let project = application::project(application);
+    let is_missing = project != "default"
+        && installation.find(Kind::AppProject, project).is_none()
+        && installation.of_kind(Kind::AppProject).next().is_some();
+    is_missing.then(|| action(format!("refers to the AppProject {project}, which was not found: create it")))
+}
+
 fn of_destination(clusters: &[ClusterSecret], application: &Value) -> Option<Finding> {
     let text = |field| json::text(application, &["spec", "destination", field]).trim_end_matches('/');
     let (server, name) = (text("server"), text("name"));
@@ -192,7 +226,7 @@ fn of_destination(clusters: &[ClusterSecret], application: &Value) -> Option<Fin
         return None;
     }
     let command = if server.is_empty() { name.to_owned() } else { format!("NAME --server-url {server}") };
-    Some(action(format!("no cluster Secret describes the destination: run `windlass cluster add {command}`")))
+    Some(action(format!("no cluster Secret describes the destination: run `windlass cluster add {command} --observe`")))
 }
 
 /// Returns the findings that follow from Argo CD's status of an Application.
@@ -271,6 +305,14 @@ fn of_settings(installation: &Installation, settings: &Value) -> Vec<Finding> {
         findings.push(action(format!("the export omits {omitted}: if you use them, import with {LIVE_IMPORT}")));
     }
     findings
+}
+
+/// Returns a finding for each value of a Secret that is not base64.
+fn of_secret_data(secret: &Value) -> Vec<Finding> {
+    let entries = secret.get("data").and_then(Value::as_object).into_iter().flatten();
+    let invalid = entries.filter(|(_, value)| value.as_str().is_none_or(|text| STANDARD.decode(text).is_err()));
+    let messages = invalid.map(|(key, _)| format!("the hub rejects the field data.{key}: must be base64"));
+    messages.map(|message| Finding { result: Support::Unsupported, message, is_reported_by_hub: true }).collect()
 }
 
 fn of_secret(secret: &Value) -> Option<Finding> {

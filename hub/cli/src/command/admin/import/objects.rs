@@ -6,7 +6,7 @@ use windlass_protocol::{application_status::ApplicationStatus, json, manifest, r
 
 use crate::{
     client::{ApiError, Client, path},
-    command::admin::export::strip,
+    command::admin::{export::strip, tokens::keep_newer_passwords},
     view,
 };
 
@@ -76,6 +76,9 @@ async fn put_once(
         if let (None, Some(value)) = (json::at(&object, field), json::at(&live, field)) {
             json::set(&mut object, field, value.clone());
         }
+    }
+    if kind == Kind::Secret && manifest::name(&object) == "argocd-secret" {
+        keep_newer_passwords(&mut object, &live);
     }
     let mut bare = live.clone();
     strip(&mut bare);
