@@ -92,8 +92,13 @@ pub(super) fn path(path: &str) -> Option<Vec<String>> {
 /// Returns a request's headers. On Argo CD API paths, the `argocd.token` cookie is added as a bearer token if there is
 /// no `Authorization` header.
 pub(super) fn credentials(parts: &Parts) -> HeaderMap {
-    let mut headers = parts.headers.clone();
-    if let Some(token) = request::cookie(&headers).filter(|_| path(parts.uri.path()).is_some()) {
+    if path(parts.uri.path()).is_some() { with_cookie_token(&parts.headers) } else { parts.headers.clone() }
+}
+
+/// Returns the headers with the `argocd.token` cookie as a bearer token, unless they have an `Authorization` header.
+pub(super) fn with_cookie_token(headers: &HeaderMap) -> HeaderMap {
+    let mut headers = headers.clone();
+    if let Some(token) = request::cookie(&headers) {
         headers.entry(header::AUTHORIZATION).or_insert(token);
     }
     headers

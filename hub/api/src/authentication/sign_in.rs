@@ -40,6 +40,8 @@ pub(crate) enum SignInRoute {
     Login,
     /// `/auth/callback`: receives a browser that returns from the identity provider.
     Callback,
+    /// `/auth/logout`: ends the session in Argo CD's cookie, as `argocd logout` requests.
+    Logout,
 }
 
 impl SignInRoute {
@@ -50,6 +52,7 @@ impl SignInRoute {
             "token" => Some(Self::Token),
             "login" => Some(Self::Login),
             "callback" => Some(Self::Callback),
+            "logout" => Some(Self::Logout),
             _ => None,
         }
     }
@@ -86,6 +89,10 @@ impl ApiServer {
             (SignInRoute::Login, &Method::POST) => self.start_cli_sso(&input).await,
             (SignInRoute::Callback, &Method::GET) => {
                 self.finish_browser_sso(&parts, address).await.or_else(|error| redirect_to_login(&parts, error))
+            }
+            (SignInRoute::Logout, &Method::POST) => {
+                let headers = crate::argo::with_cookie_token(&parts.headers);
+                self.sign_out(&headers, address).await.map(|_| response::json(StatusCode::OK, &json!({})))
             }
             _ => Err(ApiError::method_not_allowed()),
         }?;

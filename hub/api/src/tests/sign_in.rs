@@ -227,6 +227,18 @@ async fn the_argo_cd_cookie_works_for_scripts_but_not_cross_site() {
 }
 
 #[tokio::test]
+async fn the_logout_of_the_argocd_cli_ends_the_session() {
+    let hub = hub().await;
+    let token = token(log_in(&hub, "alice", PASSWORD).await);
+    let cookie = format!("argocd.token={token}");
+    let own = ("cookie", cookie.as_str());
+    assert_eq!(call(&hub, "POST /auth/logout", &[own, ("sec-fetch-site", "cross-site")], json!({})).await.code, 403);
+    assert_eq!(whose(&hub, &token).await, "alice");
+    assert_eq!(call(&hub, "POST /auth/logout", &[own], json!({})).await.code, 200);
+    assert_eq!(whose(&hub, &token).await, "401");
+}
+
+#[tokio::test]
 async fn a_ticket_has_one_purpose_and_cannot_be_extended() {
     let hub = hub().await;
     let given = call(&hub, "POST /auth/token", &[], json!({"username": "alice", "password": PASSWORD})).await.body;
