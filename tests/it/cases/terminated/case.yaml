@@ -3,6 +3,7 @@ steps:
 - commit: all
 - expect:
   - {get: job/schema, path: .status.active, is: "1"}
+  - {get: application/terminated, path: .status.operationState.phase, is: Running}
 - windlass: [app, terminate-op, terminated]
 - operation: Failed
 - expect:
