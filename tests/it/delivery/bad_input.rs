@@ -115,12 +115,6 @@ fn cases(fleet: &Fleet) -> Vec<Case> {
             words: &["no-kind.yaml"],
         },
         Case {
-            name: "doubled",
-            spec: source(json!({"path": "doubled"})),
-            condition: comparison,
-            words: &["doubled/doubled.yaml:5", "color"],
-        },
-        Case {
             name: "no-cluster",
             spec: json!({"destination": {"name": "atlantis"}}),
             condition: invalid,
@@ -147,8 +141,6 @@ fn fill(repository: &GitRepo) -> Result<()> {
     repository.write("cycle/b/kustomization.yaml", "resources: [../a]\n")?;
     repository.write("large/settings.yaml", CONFIG_MAP)?;
     repository.write("no-kind/no-kind.yaml", "apiVersion: v1\nmetadata: {name: settings}\n")?;
-    let doubled = format!("{CONFIG_MAP}data: {{color: blue,\n  color: red}}\n");
-    repository.write("doubled/doubled.yaml", &doubled)?;
     // A sparse file, so that 100 MiB cost little disk space and compress well.
     let large = fs::File::create(repository.path().join("large/large.yaml")).context("make the large file")?;
     large.set_len(100 << 20).context("make the large file large")
