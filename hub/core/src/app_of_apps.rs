@@ -296,7 +296,8 @@ mod tests {
         };
         for (stored, wanted, is_allowed) in [("a", "a", true), ("a", "", true), ("a", "a,p", false), ("p", "a,p", true)]
         {
-            let state = state(&[project("p", ""), application("top", "p", ""), settings(stored)]);
+            let mut state = state(&[project("p", ""), application("top", "p", ""), settings(stored)]);
+            state.meta.version = crate::STATE_VERSION;
             assert_eq!(check(&state, "top", &settings(wanted)).is_ok(), is_allowed, "{stored} to {wanted}");
         }
     }
