@@ -76,7 +76,7 @@ class Application extends View {
     const result = this.request("whole", () => api.get("applications", app), [app.version, every(10)]);
     const buttons = result.value && operationButtons([app], result.value, editButton("applications", app));
     return [
-      heading(app.name, [status(app.health), status(app.sync), status(app.activity), observeBadge(app)], buttons),
+      heading(app.name, [status(app.health), status(app.sync), status(app.activity)], buttons),
       renderResult(result, (fullApp) => [
         overview(app, fullApp),
         h(
@@ -179,11 +179,6 @@ function disconnectedNotice(app) {
       "This is the last status that it reported. Pods cannot be shown.",
     )
   );
-}
-
-/** Renders a badge if the Application's cluster is only observed. @param {ApplicationRow} app */
-function observeBadge(app) {
-  return live.clusters.find({ name: app.cluster })?.object.spec?.mode === "Observe" && status("Observe mode", "idle");
 }
 
 /** Renders a notice if a sync is running or the last sync failed. @param {ApplicationRow} app @param {Api.Application} fullApp */

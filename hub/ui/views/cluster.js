@@ -35,7 +35,6 @@ class Cluster extends View {
       heading(
         found.name,
         isStale ? status(`${phase} (stale)`, "unknown") : status(phase),
-        found.object.spec?.mode === "Observe" && status("Observe mode", "idle"),
         !airGap && may("update", "clusters", found) && button("Join command", () => rejoin(found)),
         editButton("clusters", found),
         deleteButton("clusters", found, effect),
@@ -62,6 +61,7 @@ class Cluster extends View {
             ["Agent", clusterStatus.facts?.agentVersion],
             ["Kubernetes", clusterStatus.facts?.kubernetesVersion],
             ["Platform", clusterStatus.facts?.platform],
+            ["Mode", spec.mode === "Observe" && status("Observe mode", "idle")],
             ["Restricted to project", spec.project],
             ["Servers", tags(asArray(spec.servers))],
             ["Labels", labels(found)],
