@@ -1,4 +1,4 @@
-//! Handles the hub's requests ([`windlass_protocol::ask`]) for logs, Events, live objects and resource actions.
+//! Handles the hub's requests ([`windlass_protocol::ask`]) for logs, Events, live objects, resource actions and terminals.
 //!
 //! Each request has its own stream and task. The task ends when the session ends, when the hub closes its half of the
 //! stream, or at a deadline. A request can access only the objects of the named assignment and the objects that they
@@ -16,6 +16,7 @@ mod node_info;
 mod owned;
 mod owned_tree;
 mod scope;
+mod terminal;
 mod writer;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -29,9 +30,10 @@ use windlass_engine::sync::ManagedObject;
 use windlass_protocol::{
     ask::{
         AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX, CREDIT_PARTS,
-        FIRST_RESPONSE_SECONDS, FOLLOW_SECONDS, RequestedApplication,
+        FIRST_RESPONSE_SECONDS, RequestedApplication,
     },
     ids::NamespacedName,
+    log_text::Matching,
     manifest::ResourceKey,
     secrets,
 };
@@ -41,7 +43,10 @@ use windlass_transport::{
 };
 
 pub(crate) use self::scope::AssignmentAccess;
-use self::writer::ResponseWriter;
+use self::{
+    terminal::{Terminal, Terminals},
+    writer::ResponseWriter,
+};
 use crate::{
     cluster::{ClusterError, ClusterPort, Discovery, Freshness},
     executor::{Command, ExecutorShared},
@@ -53,8 +58,6 @@ const REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 const PREPARE_DEADLINE: Duration = Duration::from_secs(FIRST_RESPONSE_SECONDS);
 /// The time allowed for sending a complete response, other than a followed log.
 const RESPONSE_DEADLINE: Duration = Duration::from_secs(300);
-/// The maximum time for which a log is followed.
-const FOLLOW_DEADLINE: Duration = Duration::from_secs(FOLLOW_SECONDS);
 
 /// The handler for the hub's requests. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -64,6 +67,7 @@ pub(crate) struct RequestHandler {
     shared: Arc<ExecutorShared>,
     /// The limits of the current request. They permit nothing until [`Self::within`] sets them.
     scope: Arc<AskScope>,
+    terminals: Arc<Terminals>,
 }
 
 /// The objects that an assignment manages, by resource key.
@@ -75,6 +79,7 @@ enum PreparedResponse {
     Lines(Vec<Vec<u8>>),
     Logs(logs::Logs),
     Live(live::Live),
+    Terminal(Terminal),
 }
 
 impl RequestHandler {
@@ -82,8 +87,9 @@ impl RequestHandler {
         port: Arc<dyn ClusterPort>,
         commands: mpsc::Sender<Command>,
         shared: Arc<ExecutorShared>,
+        allow_exec: bool,
     ) -> Self {
-        Self { port, commands, shared, scope: Arc::default() }
+        Self { port, commands, shared, scope: Arc::default(), terminals: Arc::new(Terminals::new(allow_exec)) }
     }
 
     /// Handles the hub's requests on a connection until it closes.
@@ -156,6 +162,7 @@ impl RequestHandler {
             return Err(AskError::new(AskFailure::Limit, message));
         }
         let follows = request.follows();
+        let limit = if follows { Duration::from_secs(request.follow_seconds()) } else { RESPONSE_DEADLINE };
         let preparing = Box::pin(self.prepare_within(request, scope));
         let ready = timeout(PREPARE_DEADLINE, preparing).await.map_err(|_| {
             let message =
@@ -173,10 +180,10 @@ impl RequestHandler {
                 }
                 PreparedResponse::Logs(logs) => logs.write(&mut writer).await?,
                 PreparedResponse::Live(live) => live.write(&mut writer).await?,
+                PreparedResponse::Terminal(terminal) => terminal.write(&mut writer).await?,
             }
             writer.flush().await
         };
-        let limit = if follows { FOLLOW_DEADLINE } else { RESPONSE_DEADLINE };
         timeout(limit, writing).await.unwrap_or_else(|_| {
             let message =
                 format!("the response reached its time limit of {} s; repeat the request to continue", limit.as_secs());
@@ -189,7 +196,9 @@ impl RequestHandler {
             let message = "the cluster is in observe mode, so its agent changes no resource";
             return Err(AskError::new(AskFailure::Forbidden, message));
         }
-        let Some(of) = request.of() else { return self.prepare(request, ManagedObjects::new()).await };
+        // Input needs no view, because the Pod was checked when its terminal was opened.
+        let of = request.of().filter(|_| !matches!(request, AskRequest::TerminalInput { .. }));
+        let Some(of) = of else { return self.prepare(request, ManagedObjects::new()).await };
         let handler = self.within(of, scope).await?;
         let view = handler.permitted_part(handler.view(of).await?);
         handler.prepare(request, view).await
@@ -197,7 +206,19 @@ impl RequestHandler {
 
     async fn prepare(&self, request: AskRequest, view: ManagedObjects) -> Result<PreparedResponse, AskError> {
         match request {
-            AskRequest::Logs { query, .. } => self.logs(&view, query).await.map(PreparedResponse::Logs),
+            AskRequest::Logs { query, .. } => {
+                self.logs(&view, query, Matching::Exact).await.map(PreparedResponse::Logs)
+            }
+            AskRequest::SearchLogs { query, .. } => {
+                self.logs(&view, query, Matching::Visible).await.map(PreparedResponse::Logs)
+            }
+            AskRequest::Terminal { of, request } => {
+                self.open_terminal(&view, of, request).await.map(PreparedResponse::Terminal)
+            }
+            AskRequest::TerminalInput { of, id, inputs } => {
+                self.terminals.deliver(&of, id, inputs).await?;
+                Ok(PreparedResponse::Lines(Vec::new()))
+            }
             AskRequest::Events { object, uid, .. } => lines(&self.events(&view, object, &uid).await?),
             AskRequest::Live { keys, .. } => Ok(PreparedResponse::Live(self.live(view, &keys).await?)),
             AskRequest::Actions { object, .. } => lines(&self.offers(&view, &object).await?),

@@ -4,6 +4,7 @@
 //! which objects to apply, heal or delete.
 
 mod embedded;
+mod exec;
 mod kubernetes;
 
 use std::{
@@ -20,6 +21,7 @@ use windlass_engine::{GroupKind, Kinds, Packed, Propagation, Scope};
 use windlass_protocol::manifest::{self, ResourceKey};
 
 pub use embedded::EmbeddedCluster;
+pub use exec::{ExecOutput, ExecRequest, ExecSession};
 pub use kubernetes::{ConnectError, KubernetesCluster, SecretStore, connect};
 
 /// The agent's interface to a Kubernetes cluster. Implementations limit their own concurrency and apply a timeout to
@@ -116,6 +118,9 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
     /// Opens the log of a container. Lines are fetched only as fast as they are consumed, and dropping the stream
     /// closes the log.
     fn logs<'a>(&'a self, request: &'a LogRequest) -> BoxFuture<'a, Result<LogLines, ClusterError>>;
+
+    /// Starts a command in a container.
+    fn exec<'a>(&'a self, request: &'a ExecRequest) -> BoxFuture<'a, Result<ExecSession, ClusterError>>;
 
     /// Returns the Events for the objects with this name. An empty `namespace` or `uid` matches any value.
     fn events<'a>(

@@ -57,6 +57,8 @@ pub struct Config {
     pub listen_metrics: Option<SocketAddr>,
     /// The HTTP endpoints that rollout checks may query, by name.
     pub endpoints: BTreeMap<String, EndpointConfig>,
+    /// Whether users of the hub may open terminals in the Pods of Applications.
+    pub allow_exec: bool,
     pub limits: Limits,
 }
 
@@ -258,6 +260,9 @@ pub struct Flags {
     /// HTTP endpoint that rollout checks may query, such as a Prometheus server (repeatable).
     #[arg(long = "endpoint", env = "WINDLASS_AGENT_ENDPOINTS", value_name = "NAME=URL", value_delimiter = ',')]
     pub endpoints: Vec<String>,
+    /// Allow authorized users of the hub to open terminals in the Pods of Applications.
+    #[arg(long, env = "WINDLASS_AGENT_ALLOW_EXEC")]
+    pub allow_exec: bool,
     /// Override one of the agent's limits, such as `api_requests=32` (repeatable).
     #[arg(long = "limit", env = "WINDLASS_AGENT_LIMITS", value_name = "NAME=NUMBER", value_delimiter = ',')]
     pub limits: Vec<String>,
@@ -300,6 +305,7 @@ struct File {
     log_format: Option<LogFormat>,
     listen_metrics: Option<SocketAddr>,
     endpoints: BTreeMap<String, EndpointConfig>,
+    allow_exec: bool,
     limits: BTreeMap<String, u64>,
 }
 
@@ -324,6 +330,7 @@ impl Config {
             log_format: LogFormat::default(),
             listen_metrics: None,
             endpoints: BTreeMap::new(),
+            allow_exec: false,
             limits: Limits::default(),
         }
     }
@@ -396,6 +403,7 @@ impl Config {
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             listen_metrics: flags.listen_metrics.or(file.listen_metrics),
             endpoints,
+            allow_exec: flags.allow_exec || file.allow_exec,
             limits,
         };
         config.validate()?;
@@ -415,6 +423,11 @@ impl Config {
         if self.air_gapped && self.pod_template_hash.is_some() {
             return Err(ConfigError::Invalid(
                 "--air-gapped cannot be combined with --pod-template-hash, because a rolling update needs a hub".into(),
+            ));
+        }
+        if self.air_gapped && self.allow_exec {
+            return Err(ConfigError::Invalid(
+                "--air-gapped cannot be combined with --allow-exec, because a terminal needs a hub".into(),
             ));
         }
         for (name, endpoint) in &self.endpoints {

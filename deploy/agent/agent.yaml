@@ -32,7 +32,7 @@ metadata:
 #   impersonate: only projects with destinationServiceAccounts need it. For those, add
 #     {apiGroups: [""], resources: [serviceaccounts], verbs: [impersonate]}
 #   nonResourceURLs: system:discovery already lets every authenticated user run discovery.
-# RBAC cannot exclude subresources from `*`, so this role includes pods/exec. The agent never uses it.
+# RBAC cannot exclude subresources from `*`, so this role includes pods/exec. The agent uses it only with --allow-exec.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -20,7 +20,14 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{codec::as_bytes, ids::NamespacedName, manifest::ResourceKey, message::Permitted, status::Health};
+use crate::{
+    codec::as_bytes,
+    ids::NamespacedName,
+    manifest::ResourceKey,
+    message::Permitted,
+    status::Health,
+    terminal::{TERMINAL_CAPABILITY, TERMINAL_SECONDS, TerminalId, TerminalInput, TerminalRequest},
+};
 
 /// The handshake capability of hubs and agents that support on-demand requests.
 pub const CAPABILITY: &str = "ask";
@@ -28,17 +35,21 @@ pub const CAPABILITY: &str = "ask";
 pub const SCOPE_CAPABILITY: &str = "ask-scope";
 /// The handshake capability of agents that accept [`AskRequest::MirroredSecrets`].
 pub const MIRROR_CAPABILITY: &str = "ask-mirror";
+/// The handshake capability of agents that accept [`AskRequest::SearchLogs`].
+pub const SEARCH_CAPABILITY: &str = "ask-search";
 /// The maximum number of concurrent requests to one agent. It is also the number of QUIC streams that a hub may open.
 pub const CONCURRENT_REQUESTS_MAX: usize = 16;
-/// The maximum number of concurrent requests to one agent that follow a log.
+/// The maximum number of concurrent requests to one agent that follow a log or run a terminal.
 pub const FOLLOWS_MAX: usize = 8;
 /// The maximum size in bytes of one [`AskReply::Part`].
 pub const PART_BYTES: usize = 64 * 1024;
 /// The number of parts that an agent may send ahead of the reader. 16 requests × 4 parts × 64 KiB use half of the QUIC
 /// connection window.
 pub const CREDIT_PARTS: u32 = 4;
-/// The maximum size in bytes of a response, except for followed logs.
+/// The maximum size in bytes of a response, except for logs and terminals.
 pub const AGENT_RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The maximum size in bytes of a log that is not followed. Hubs stream it, and it fits several log files of a kubelet.
+pub const LOG_RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The timeout in seconds for the agent's first response frame.
 pub const FIRST_RESPONSE_SECONDS: u64 = 15;
 /// The time in seconds after which a request is cancelled if its reader consumes nothing.
@@ -85,6 +96,12 @@ pub enum AskRequest {
     /// Requests the repository and cluster Secrets of a namespace, with their values. The response consists of core/v1
     /// Secrets. Only the hub itself sends this request, and only to agents with [`MIRROR_CAPABILITY`].
     MirroredSecrets { namespace: String },
+    /// Like [`Self::Logs`], but the filter ignores case and escape sequences.
+    SearchLogs { of: RequestedApplication, query: LogQuery },
+    /// Starts a shell in a Pod. The response consists of [`crate::terminal::TerminalEvent`]s.
+    Terminal { of: RequestedApplication, request: TerminalRequest },
+    /// Passes input to an open terminal. The response has no lines.
+    TerminalInput { of: RequestedApplication, id: TerminalId, inputs: Vec<TerminalInput> },
 }
 
 /// The limits that an Application's project puts on one request.
@@ -330,21 +347,51 @@ impl AskRequest {
             | Self::Act { of, .. }
             | Self::Tree { of }
             | Self::Change { of, .. }
+            | Self::SearchLogs { of, .. }
+            | Self::Terminal { of, .. }
+            | Self::TerminalInput { of, .. }
             | Self::Scope { of, .. } => Some(of),
             Self::MirroredSecrets { .. } => None,
         }
     }
 
-    /// Returns whether the request changes a resource.
+    /// Returns whether the request can change a resource or a container.
     #[must_use]
     pub const fn writes(&self) -> bool {
-        matches!(self, Self::Act { .. } | Self::Change { .. })
+        matches!(self, Self::Act { .. } | Self::Change { .. } | Self::Terminal { .. } | Self::TerminalInput { .. })
     }
 
-    /// Returns whether the request follows a log, so that its response is open-ended.
+    /// Returns whether the request follows a log or runs a terminal, so that its response is open-ended.
     #[must_use]
     pub const fn follows(&self) -> bool {
-        matches!(self, Self::Logs { query: LogQuery { follow: true, .. }, .. })
+        match self {
+            Self::Logs { query, .. } | Self::SearchLogs { query, .. } => query.follow,
+            other => matches!(other, Self::Terminal { .. }),
+        }
+    }
+
+    /// Returns the maximum duration in seconds of an open-ended response.
+    #[must_use]
+    pub const fn follow_seconds(&self) -> u64 {
+        if matches!(self, Self::Terminal { .. }) { TERMINAL_SECONDS } else { FOLLOW_SECONDS }
+    }
+
+    /// Returns the handshake capability that an agent must offer to get this request.
+    #[must_use]
+    pub const fn capability(&self) -> &'static str {
+        match self {
+            Self::Logs { .. }
+            | Self::Events { .. }
+            | Self::Live { .. }
+            | Self::Actions { .. }
+            | Self::Act { .. }
+            | Self::Tree { .. }
+            | Self::Change { .. } => CAPABILITY,
+            Self::Scope { .. } => SCOPE_CAPABILITY,
+            Self::MirroredSecrets { .. } => MIRROR_CAPABILITY,
+            Self::SearchLogs { .. } => SEARCH_CAPABILITY,
+            Self::Terminal { .. } | Self::TerminalInput { .. } => TERMINAL_CAPABILITY,
+        }
     }
 
     /// Returns a short name of the request type, for logging.
@@ -360,6 +407,9 @@ impl AskRequest {
             Self::Change { .. } => "change",
             Self::Scope { .. } => "scope",
             Self::MirroredSecrets { .. } => "mirror",
+            Self::SearchLogs { .. } => "search",
+            Self::Terminal { .. } => "terminal",
+            Self::TerminalInput { .. } => "input",
         }
     }
 }

@@ -25,6 +25,8 @@ pub const CAPABILITIES: &[&str] = &[
     DISMISSAL_CAPABILITY,
     OBSERVE_CAPABILITY,
     ask::MIRROR_CAPABILITY,
+    ask::SEARCH_CAPABILITY,
+    crate::terminal::TERMINAL_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

@@ -22,6 +22,7 @@ use windlass_protocol::{
         ReceiptUpload, ReleaseHealth, ResourceRef, Retry, StreamOpen, Tombstone,
     },
     status::{HealthStatus, OperationPhase, SyncStatus},
+    terminal::{TerminalId, TerminalInput, TerminalRequest},
     time::Millis,
 };
 
@@ -323,6 +324,16 @@ fn downloads(lines: &mut Lines) {
     lines.add("blobs.end", &BlobReply::End);
 }
 
+fn terminals(lines: &mut Lines) {
+    let (of, id) = (RequestedApplication { application: application(), uid: text("u1") }, TerminalId([1; 16]));
+    lines.add("ask.search", &AskRequest::SearchLogs { of: of.clone(), query: LogQuery::default() });
+    let request =
+        TerminalRequest { id, pod: key(), container: text("c"), shells: vec![text("sh")], subject: text("s") };
+    lines.add("ask.terminal", &AskRequest::Terminal { of: of.clone(), request });
+    let inputs = vec![TerminalInput::Keys(text("a")), TerminalInput::Resize { columns: 80, rows: 24 }];
+    lines.add("ask.input", &AskRequest::TerminalInput { of, id, inputs });
+}
+
 #[test]
 fn no_message_has_changed_its_bytes() {
     let mut lines = Lines(Vec::new());
@@ -333,6 +344,7 @@ fn no_message_has_changed_its_bytes() {
     dismissals(&mut lines);
     compressed(&mut lines);
     downloads(&mut lines);
+    terminals(&mut lines);
     let golden: Vec<&str> = include_str!("golden/messages.txt").lines().collect();
     for (number, line) in lines.0.iter().enumerate() {
         assert_eq!(Some(&line.as_str()), golden.get(number), "line {}:\n{line}", number + 1);

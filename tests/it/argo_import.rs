@@ -61,7 +61,7 @@ fn installation(url: &str, server: &str, commit: &str) -> Vec<Value> {
         argo("Application", "north", spec(url, "shop")),
         argo("ApplicationSet", "regions", json!({"generators": generators, "template": template})),
         core("ConfigMap", "argocd-cmd-params-cm", json!({"application.namespaces": "team-*"})),
-        core("ConfigMap", "argocd-cm", json!({"exec.enabled": "true"})),
+        core("ConfigMap", "argocd-cm", json!({"ga.anonymizeusers": "true"})),
         core("Secret", "argocd-secret", json!({"webhook.github.secret": PASSWORD})),
     ]);
     let empty = ["argocd-rbac-cm", "argocd-ssh-known-hosts-cm", "argocd-tls-certs-cm"];
@@ -101,7 +101,7 @@ async fn export(argocd: &Path, plane: &ControlPlane, file: &str) -> Result<()> {
 /// Runs `migrate check`, and returns the names of the objects with their results.
 async fn check(hub: &Hub, source: &[&str]) -> Result<Value> {
     let (code, printed) = hub.windlass(&[&["migrate", "check", "-o", "json"][..], source].concat()).await?;
-    ensure!(code == 1, "exec.enabled is unsupported, but the exit code is {code}");
+    ensure!(code == 1, "ga.anonymizeusers is unsupported, but the exit code is {code}");
     ensure!(!printed.contains(PASSWORD), "the report contains a secret");
     let report: Value = serde_json::from_str(&printed)?;
     let objects = report["objects"].as_array().context("no objects")?.iter();

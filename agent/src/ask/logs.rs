@@ -11,8 +11,9 @@ use futures::stream::{SelectAll, StreamExt as _};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 use windlass_protocol::{
-    ask::{AskError, AskFailure, LogLine, LogQuery, PODS_MAX},
+    ask::{AskError, AskFailure, LOG_RESPONSE_BYTES_MAX, LogLine, LogQuery, PODS_MAX},
     json,
+    log_text::{LogFilter, Matching},
     manifest::{self, ResourceKey},
 };
 
@@ -44,17 +45,17 @@ const WORKLOADS: [(&str, &str); 9] = [
 pub(super) struct Logs {
     pods: Vec<(String, LogLines)>,
     follow: bool,
-    filter: Filter,
-}
-
-struct Filter {
-    text: String,
-    negated: bool,
+    filter: LogFilter,
 }
 
 impl RequestHandler {
     /// Opens the logs of all Pods that match `query`.
-    pub(super) async fn logs(&self, view: &ManagedObjects, query: LogQuery) -> Result<Logs, AskError> {
+    pub(super) async fn logs(
+        &self,
+        view: &ManagedObjects,
+        query: LogQuery,
+        matching: Matching,
+    ) -> Result<Logs, AskError> {
         let pods = self.pods(view, &query).await?;
         let mut open = Vec::new();
         let mut trouble: Option<ClusterError> = None;
@@ -84,11 +85,7 @@ impl RequestHandler {
             let message = format!("none of the selected Pods has a container named {:?}", query.container);
             return Err(AskError::new(AskFailure::NotFound, message));
         }
-        let (text, negated) = match query.filter.strip_prefix('!') {
-            Some(text) => (text.to_owned(), true),
-            None => (query.filter.clone(), false),
-        };
-        Ok(Logs { pods: open, follow: query.follow, filter: Filter { text, negated } })
+        Ok(Logs { pods: open, follow: query.follow, filter: LogFilter::new(&query.filter, matching) })
     }
 
     /// Returns the Pods that match `query`, sorted by namespace and name.
@@ -219,7 +216,7 @@ fn match_labels(object: &Value) -> String {
 
 /// Returns the requested container's name, or the Pod's default container if `asked` is empty. Returns `None` if the
 /// Pod has no such container.
-fn container(pod: &Value, asked: &str) -> Option<String> {
+pub(super) fn container(pod: &Value, asked: &str) -> Option<String> {
     let of = |field: &str| json::at(pod, &["spec", field]).and_then(Value::as_array).into_iter().flatten();
     let mut names = of("containers").chain(of("initContainers")).chain(of("ephemeralContainers"));
     if !asked.is_empty() {
@@ -229,14 +226,9 @@ fn container(pod: &Value, asked: &str) -> Option<String> {
     default.or_else(|| names.next().map(|container| json::text(container, &["name"]).to_owned()))
 }
 
-impl Filter {
-    fn passes(&self, content: &str) -> bool {
-        self.text.is_empty() || content.contains(&self.text) != self.negated
-    }
-}
-
 impl Logs {
     pub(super) async fn write(self, writer: &mut ResponseWriter<'_>) -> Result<(), AskError> {
+        writer.set_size_limit(LOG_RESPONSE_BYTES_MAX);
         if self.follow { self.follow(writer).await } else { self.merge(writer).await }
     }
 
@@ -339,12 +331,5 @@ mod tests {
         assert_eq!(container(&pod, "c"), None);
         json::set(&mut pod, &["metadata", "annotations", DEFAULT_CONTAINER], json!("b"));
         assert_eq!(container(&pod, "").as_deref(), Some("b"));
-    }
-
-    #[test]
-    fn filters_include_or_exclude_lines() {
-        let filter = |text: &str, negated| Filter { text: text.to_owned(), negated };
-        assert!(filter("", false).passes("x") && filter("x", false).passes("axb") && !filter("x", false).passes("ab"));
-        assert!(filter("x", true).passes("ab") && !filter("x", true).passes("axb"));
     }
 }

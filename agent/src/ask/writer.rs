@@ -9,7 +9,7 @@ use tokio::{
 use windlass_protocol::ask::{AGENT_RESPONSE_BYTES_MAX, AskError, AskFailure, AskReply, PART_BYTES, STALL_SECONDS};
 use windlass_transport::stream::FrameSender;
 
-/// The rate limit for a followed log. Above it, the agent pauses reading from the API server.
+/// The rate limit for a followed log or a terminal. Above it, the agent pauses reading from the API server.
 const FOLLOW_BYTES_PER_SECOND: usize = 1024 * 1024;
 /// How long to wait for flow-control credit from the hub before the response is aborted.
 const STALL: Duration = Duration::from_secs(STALL_SECONDS);
@@ -19,6 +19,8 @@ pub(super) struct ResponseWriter<'a> {
     send: &'a mut FrameSender,
     credit: &'a Semaphore,
     follows: bool,
+    /// The maximum size of a response that is not open-ended.
+    bytes_max: usize,
     buffer: Vec<u8>,
     /// The bytes sent in total or, for a followed log, in the current second.
     sent: usize,
@@ -27,7 +29,20 @@ pub(super) struct ResponseWriter<'a> {
 
 impl<'a> ResponseWriter<'a> {
     pub(super) fn new(send: &'a mut FrameSender, credit: &'a Semaphore, follows: bool) -> Self {
-        Self { send, credit, follows, buffer: Vec::new(), sent: 0, second: Instant::now() }
+        Self {
+            send,
+            credit,
+            follows,
+            bytes_max: AGENT_RESPONSE_BYTES_MAX,
+            buffer: Vec::new(),
+            sent: 0,
+            second: Instant::now(),
+        }
+    }
+
+    /// Replaces the size limit, for a response that the hub streams instead of buffering it.
+    pub(super) const fn set_size_limit(&mut self, bytes: usize) {
+        self.bytes_max = bytes;
     }
 
     /// Notifies the hub that the request is accepted and that a response follows.
@@ -38,10 +53,10 @@ impl<'a> ResponseWriter<'a> {
     /// Appends a line to the response, and flushes once the buffer contains a full part.
     pub(super) async fn line(&mut self, line: Vec<u8>) -> Result<(), AskError> {
         let after = self.sent.saturating_add(self.buffer.len()).saturating_add(line.len());
-        if !self.follows && after > AGENT_RESPONSE_BYTES_MAX {
+        if !self.follows && after > self.bytes_max {
             let message = format!(
                 "the response exceeds the limit of {} MiB; request fewer resources or log lines",
-                AGENT_RESPONSE_BYTES_MAX >> 20
+                self.bytes_max >> 20
             );
             return Err(AskError::new(AskFailure::Invalid, message));
         }

@@ -3,6 +3,7 @@
 //! `windlass demo` and the tests use it. They can edit objects or inject failures with [`EmbeddedCluster::with`], and
 //! watches report those edits like any other change.
 
+mod exec;
 mod logs;
 mod unlabelled;
 
@@ -29,8 +30,8 @@ use windlass_protocol::{
 };
 
 use super::{
-    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, Freshness, LogLines, LogRequest,
-    ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
+    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
+    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
 };
 use crate::clock::Clock;
 
@@ -250,6 +251,10 @@ impl ClusterPort for EmbeddedCluster {
 
     fn logs<'a>(&'a self, request: &'a LogRequest) -> BoxFuture<'a, Result<LogLines, ClusterError>> {
         Box::pin(self.open_logs(request))
+    }
+
+    fn exec<'a>(&'a self, request: &'a ExecRequest) -> BoxFuture<'a, Result<ExecSession, ClusterError>> {
+        Box::pin(async { Ok(exec::start(request.clone())) })
     }
 
     fn events<'a>(

@@ -5,6 +5,7 @@
 
 mod connection;
 mod discovery;
+mod exec;
 mod list;
 mod logs;
 mod secret;
@@ -37,8 +38,8 @@ pub use secret::SecretStore;
 
 use self::list::PageEnd;
 use super::{
-    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, Freshness, LogLines, LogRequest,
-    ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
+    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
+    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
 };
 use crate::limits::Limits;
 
@@ -344,6 +345,10 @@ impl ClusterPort for KubernetesCluster {
 
     fn logs<'a>(&'a self, request: &'a LogRequest) -> BoxFuture<'a, Result<LogLines, ClusterError>> {
         Box::pin(self.open_logs(request))
+    }
+
+    fn exec<'a>(&'a self, request: &'a ExecRequest) -> BoxFuture<'a, Result<ExecSession, ClusterError>> {
+        Box::pin(self.open_exec(request))
     }
 
     fn events<'a>(

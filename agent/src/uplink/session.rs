@@ -299,8 +299,9 @@ impl Session<'_> {
                         // Report the disk error now, because it may end this session too.
                         self.send_facts().await?;
                     }
-                    let Uplink { port, commands, shared, .. } = &self.uplink;
-                    let answers = RequestHandler::new(Arc::clone(port), commands.clone(), Arc::clone(shared));
+                    let Uplink { port, commands, shared, config, .. } = &self.uplink;
+                    let answers =
+                        RequestHandler::new(Arc::clone(port), commands.clone(), Arc::clone(shared), config.allow_exec);
                     self.answers = Some(AbortOnDropHandle::new(tokio::spawn(answers.serve(self.connection.clone()))));
                     if let Some(sender) = self.receipts.take() {
                         self.uploads = Some(Uploads::start(sender, Arc::clone(&self.uplink.shared), cursor));

@@ -16,8 +16,8 @@ use windlass_engine::{Packed, writer::WriteBlock};
 
 use super::{SharedWriter, describe};
 use crate::cluster::{
-    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, Freshness, LogLines, LogRequest,
-    ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
+    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
+    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
 };
 
 /// The maximum time that a write waits for its permit. It covers one update of the Lease on a slow API server.
@@ -95,6 +95,10 @@ impl ClusterPort for GatedCluster {
         options: &'a DeleteOptions,
     ) -> BoxFuture<'a, Result<Deletion, ClusterError>> {
         Box::pin(self.guard(async move { self.inner.delete(target, options).await }))
+    }
+
+    fn exec<'a>(&'a self, request: &'a ExecRequest) -> BoxFuture<'a, Result<ExecSession, ClusterError>> {
+        Box::pin(self.guard(async move { self.inner.exec(request).await }))
     }
 
     fn acting_as(&self, user: &str) -> Arc<dyn ClusterPort> {

@@ -4,6 +4,8 @@
 hubs: []
 # Never connects to a hub: the desired state comes from `windlass-agent import`. Needs persistence.existingClaim and no token.
 airGapped: false
+# Allows authorized users of the hub to open terminals in the Pods of Applications.
+allowExec: false
 # Fingerprint of the hubs' root certificate (sha256:...), printed with the token. Required to enrol, unless token.rootPinKey is set.
 rootPin: ""
 

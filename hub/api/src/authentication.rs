@@ -122,6 +122,22 @@ impl ApiServer {
         identity.ok_or_else(|| self.authenticator.count_failure(address))
     }
 
+    /// Authenticates the credential of an open WebSocket again. A browser cannot send its renewed cookie there, so a cookie
+    /// is valid for as long as its session could renew it.
+    pub(super) async fn identify_again(
+        &self,
+        headers: &HeaderMap,
+        remote: Option<&Remote>,
+    ) -> Result<Identity, ApiError> {
+        let vault = self.vault()?;
+        let Some(ticket) = browser::ticket(vault, headers).filter(|_| bearer(headers).is_none()) else {
+            return self.identify(headers, &Method::GET, remote).await;
+        };
+        let session = Session::find(vault, &self.context.replica.state(), &ticket.session);
+        let renewed = session.ok_or_else(ApiError::unauthorized)?.short_ticket(Purpose::Cookie, vault.now());
+        self.session_of(&renewed, None).await?.map(|(_, identity)| identity).ok_or_else(ApiError::unauthorized)
+    }
+
     /// Returns the credential store. Fails if this hub does not yet have the operator key or the replicated state,
     /// because valid credentials would then be rejected as invalid.
     fn vault(&self) -> Result<&Vault, ApiError> {

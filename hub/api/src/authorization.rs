@@ -266,6 +266,9 @@ fn audit_event(route: &Route, request: &ApiRequest, content: &Value, lack: Optio
             let target = live::object_of(&request.query, "namespace");
             request.audit_event(&request.method.as_str().to_lowercase(), format!("{object}: {target}"), lack)
         }
+        Route::Terminal { .. } => {
+            request.audit_event("exec", format!("{object}: {}", live::terminal::pod_of(&request.query)), lack)
+        }
         Route::Export { .. } => request.audit_event("export", object, lack),
         Route::HubBackup => request.audit_event("backup", "hubs".to_owned(), lack),
         _ => request.audit_event(&request.method.as_str().to_lowercase(), object, lack),

@@ -134,6 +134,11 @@ impl Output {
         self.raw(&text)
     }
 
+    /// Returns whether stdout shows colours.
+    pub(crate) const fn is_coloured(&self) -> bool {
+        self.colour
+    }
+
     /// Returns whether [`Self::redraw`] can overwrite earlier output.
     pub(crate) const fn is_live(&self) -> bool {
         self.live

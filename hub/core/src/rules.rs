@@ -13,6 +13,7 @@ mod orphans;
 pub mod pause;
 pub mod redaction;
 mod same_repository;
+pub mod terminal;
 
 use std::collections::{BTreeMap, BTreeSet};
 

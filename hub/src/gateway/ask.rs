@@ -19,7 +19,7 @@ use windlass_hub_state::replica::Replica;
 use windlass_protocol::{
     ask::{
         AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX,
-        FIRST_RESPONSE_SECONDS, FOLLOW_SECONDS, FOLLOWS_MAX, PART_BYTES, STALL_SECONDS,
+        FIRST_RESPONSE_SECONDS, FOLLOWS_MAX, PART_BYTES, SCOPE_CAPABILITY, STALL_SECONDS,
     },
     codec, json,
     resource::{ClusterPhase, Kind},
@@ -36,8 +36,8 @@ use super::Registry;
 const ANSWER_DEADLINE: Duration = Duration::from_secs(FIRST_RESPONSE_SECONDS + 2);
 /// The timeout between two parts of a response, except when following logs.
 const PART_DEADLINE: Duration = Duration::from_secs(STALL_SECONDS);
-/// The maximum duration of a followed log stream. The hub enforces it in case the agent does not.
-const FOLLOW_DEADLINE: Duration = Duration::from_secs(FOLLOW_SECONDS + 60);
+/// The time by which an open-ended response may exceed its limit. The hub then ends it, in case the agent does not.
+const FOLLOW_GRACE: Duration = Duration::from_secs(60);
 /// The maximum size of a request that is forwarded to another hub. It contains at most the resource keys of one
 /// Application.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
@@ -50,10 +50,8 @@ const SCOPED_FORWARD_VERSION: u32 = 7;
 #[derive(Clone, Debug)]
 pub(super) struct AgentClient {
     connection: Connection,
-    /// Whether the agent supports on-demand requests.
-    supports_requests: bool,
-    /// Whether the agent accepts [`AskRequest::Scope`].
-    enforces_scope: bool,
+    /// The capabilities that the hub and the agent have agreed on.
+    capabilities: Arc<[String]>,
     all: Arc<Semaphore>,
     follows: Arc<Semaphore>,
 }
@@ -84,15 +82,19 @@ struct ResponseReader {
 }
 
 impl AgentClient {
-    pub(super) fn new(connection: Connection, knows: bool, enforces_scope: bool) -> Self {
+    pub(super) fn new(connection: Connection, capabilities: &[String]) -> Self {
         let (all, follows) = (Semaphore::new(CONCURRENT_REQUESTS_MAX), Semaphore::new(FOLLOWS_MAX));
-        Self { connection, supports_requests: knows, enforces_scope, all: Arc::new(all), follows: Arc::new(follows) }
+        Self { connection, capabilities: capabilities.into(), all: Arc::new(all), follows: Arc::new(follows) }
+    }
+
+    fn offers(&self, capability: &str) -> bool {
+        self.capabilities.iter().any(|name| name == capability)
     }
 
     /// Sends a request with its scope. An agent that does not enforce scopes gets only requests whose result the hub can filter.
     async fn ask_scoped(self, cluster: &str, scoped: ScopedRequest) -> Result<AgentResponseStream, AskError> {
         let ScopedRequest { request, scope, must_be_enforced } = scoped;
-        if must_be_enforced && !self.enforces_scope {
+        if must_be_enforced && !self.offers(SCOPE_CAPABILITY) {
             let project = &scope.permitted.project;
             let limit = if scope.user.is_some() { "service account" } else { "permitted kinds and namespaces" };
             let message = format!(
@@ -101,7 +103,7 @@ impl AgentClient {
             );
             return Err(AskError::new(AskFailure::TooOld, message));
         }
-        let scope = self.enforces_scope.then_some(scope);
+        let scope = self.offers(SCOPE_CAPABILITY).then_some(scope);
         self.ask(cluster, request, scope).await
     }
 
@@ -112,7 +114,7 @@ impl AgentClient {
         request: AskRequest,
         scope: Option<AskScope>,
     ) -> Result<AgentResponseStream, AskError> {
-        if !self.supports_requests {
+        if !self.offers(request.capability()) {
             let message =
                 format!("the agent of cluster {cluster} is too old to support this request: upgrade the agent");
             return Err(AskError::new(AskFailure::TooOld, message));
@@ -126,7 +128,7 @@ impl AgentClient {
         };
         let follows = request.follows();
         let one = place(self.all, "agent requests", CONCURRENT_REQUESTS_MAX)?;
-        let two = if follows { Some(place(self.follows, "followed logs", FOLLOWS_MAX)?) } else { None };
+        let two = if follows { Some(place(self.follows, "followed logs and terminals", FOLLOWS_MAX)?) } else { None };
         let opening = async {
             let (mut control, mut replies) = self.connection.open_bi().await?;
             // On a slow link, status reports and desired state take priority.
@@ -152,7 +154,7 @@ impl AgentClient {
             Some(AskReply::Failed { reason, message }) => return Err(AskError { reason, message }),
             _ => return Err(broken(cluster, "the connection was interrupted before the agent's first reply")),
         }
-        let until = Instant::now() + FOLLOW_DEADLINE;
+        let until = Instant::now() + Duration::from_secs(request.follow_seconds()) + FOLLOW_GRACE;
         let reading = ResponseReader { control, replies, follows, until, owed: 0, _permits: (one, two) };
         let cluster = cluster.to_owned();
         Ok(unfold(Some(reading), move |reading| read(reading, cluster.clone())).boxed())

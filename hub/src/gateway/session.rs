@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, State, agent_upgrade, command::ReceiptBatch, desired, feature::Feature};
 use windlass_hub_state::blobs::BundleError;
 use windlass_protocol::{
-    ask, handshake,
+    handshake,
     ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq},
     message::{
         AgentControl, BlobRequest, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, ENDED_CAPABILITY,
@@ -96,10 +96,8 @@ struct Session {
     /// Whether the agent understands typed reasons for the end of a session.
     takes_dismissals: bool,
     connection: Connection,
-    /// Whether the agent supports on-demand requests, such as for logs.
-    supports_requests: bool,
-    /// Whether the agent restricts on-demand requests to the resources that the Application's project permits.
-    enforces_scope: bool,
+    /// The agreed capabilities, which determine the on-demand requests that the agent can get.
+    capabilities: Vec<String>,
     /// Whether the agent accepts a deleted Application's last assignment together with its tombstone.
     takes_ended: bool,
     /// The admission or commit that the outbox is processing for this session. There is at most one at a time.
@@ -150,8 +148,7 @@ pub(super) async fn serve(
         admitted: false,
         takes_dismissals: false,
         connection: connection.clone(),
-        supports_requests: false,
-        enforces_scope: false,
+        capabilities: Vec::new(),
         takes_ended: false,
         waiting: None,
         gathered: Vec::new(),
@@ -334,11 +331,7 @@ impl Session {
         match answer {
             OutboxResult::Admitted(CommitOutcome::Committed) => {
                 self.admitted = true;
-                self.registration.set_agent_client(AgentClient::new(
-                    self.connection.clone(),
-                    self.supports_requests,
-                    self.enforces_scope,
-                ));
+                self.registration.set_agent_client(AgentClient::new(self.connection.clone(), &self.capabilities));
                 self.registration.admitted(self.incarnation);
                 self.machine.handle_admitted();
                 self.send_time();
@@ -368,8 +361,7 @@ impl Session {
                 HubAction::Control(message) => streams.control.send(&self.pack(message)).await?,
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
                 HubAction::Admit { incarnation, agreed } => {
-                    self.supports_requests = agreed.has_capability(ask::CAPABILITY);
-                    self.enforces_scope = agreed.has_capability(ask::SCOPE_CAPABILITY);
+                    self.capabilities = agreed.capabilities.iter().cloned().collect();
                     self.takes_ended = agreed.has_capability(ENDED_CAPABILITY);
                     self.takes_dismissals = agreed.has_capability(DISMISSAL_CAPABILITY);
                     self.histories = agreed.has_capability(COMPRESSED_MESSAGES_CAPABILITY).then(Histories::default);

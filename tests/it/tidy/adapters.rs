@@ -15,7 +15,7 @@ struct Adapter {
     places: &'static [&'static str],
 }
 
-const ADAPTERS: [Adapter; 15] = [
+const ADAPTERS: [Adapter; 16] = [
     Adapter { crates: &["quinn", "rustls", "rcgen", "tokio_rustls", "x509_parser"], places: &["protocol/transport"] },
     Adapter { crates: &["prometheus_client"], places: &["protocol/metrics"] },
     Adapter { crates: &["zstd"], places: &["protocol/compression"] },
@@ -33,6 +33,10 @@ const ADAPTERS: [Adapter; 15] = [
     Adapter {
         crates: &["bcrypt"],
         places: &["hub/api/src/authentication/accounts/password", "hub/api/src/tests", "hub/cli/src/command/account"],
+    },
+    Adapter {
+        crates: &["tokio_tungstenite"],
+        places: &["agent/src/cluster/kubernetes/exec", "hub/api/src/subresources/live/terminal/socket"],
     },
     Adapter { crates: &["lettre"], places: &["hub/delivery/src/smtp"] },
     Adapter { crates: &["openraft"], places: &["hub/raft"] },

@@ -12,8 +12,8 @@ use windlass_protocol::percent;
 use super::{KubernetesCluster, Page};
 use crate::cluster::{ClusterError, LogLines, LogRequest};
 
-/// The length at which log lines are truncated. Container runtimes already split lines at 16 KiB.
-const LINE_BYTES_MAX: usize = 64 * 1024;
+/// The length at which log lines are truncated. One line of every Pod of a request is in memory at once.
+const LINE_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of Events that are fetched for one object.
 const EVENTS_MAX: usize = 1_000;
 
@@ -80,9 +80,10 @@ fn get(path: &str) -> Result<http::Request<Vec<u8>>, ClusterError> {
     http::Request::get(path).body(Vec::new()).map_err(|error| ClusterError::Unreadable(error.to_string()))
 }
 
-/// Reads one log line without its line ending, truncated to [`LINE_BYTES_MAX`]. Returns `None` at the end of the log.
+/// Reads one log line without its line ending. Returns `None` at the end of the log. A line that exceeds
+/// [`LINE_BYTES_MAX`] is truncated, and ends with the number of missing bytes.
 async fn line(reader: &mut Pin<Box<dyn AsyncBufRead + Send>>) -> std::io::Result<Option<String>> {
-    let (mut line, mut any) = (Vec::new(), false);
+    let (mut line, mut any, mut omitted) = (Vec::new(), false, 0_usize);
     loop {
         let available = reader.fill_buf().await?;
         if available.is_empty() {
@@ -93,11 +94,15 @@ async fn line(reader: &mut Pin<Box<dyn AsyncBufRead + Send>>) -> std::io::Result
         let taken = available.get(..end.unwrap_or(available.len())).unwrap_or_default();
         let room = LINE_BYTES_MAX.saturating_sub(line.len());
         line.extend_from_slice(taken.get(..taken.len().min(room)).unwrap_or_default());
+        omitted = omitted.saturating_add(taken.len().saturating_sub(room));
         let used = taken.len() + usize::from(end.is_some());
         reader.consume_unpin(used);
         if end.is_some() {
             break;
         }
+    }
+    if omitted > 0 {
+        line.extend_from_slice(format!(" [line truncated by Windlass: {omitted} more bytes]").as_bytes());
     }
     Ok(any.then(|| String::from_utf8_lossy(&line).trim_end_matches('\r').to_owned()))
 }
@@ -107,14 +112,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lines_are_split_and_truncated() {
+    async fn lines_are_split_and_truncation_is_marked() {
         let long = "x".repeat(LINE_BYTES_MAX + 10);
         let text = format!("one\r\n\n{long}\nlast");
         let mut reader: Pin<Box<dyn AsyncBufRead + Send>> = Box::pin(futures::io::Cursor::new(text.into_bytes()));
-        let mut lengths = Vec::new();
+        let mut lines = Vec::new();
         while let Some(line) = line(&mut reader).await.unwrap() {
-            lengths.push(line.len());
+            lines.push(line.replace(&long[..LINE_BYTES_MAX], "LONG"));
         }
-        assert_eq!(lengths, [3, 0, LINE_BYTES_MAX, 4]);
+        assert_eq!(lines, ["one", "", "LONG [line truncated by Windlass: 10 more bytes]", "last"]);
     }
 }

@@ -95,6 +95,8 @@ subjects:
 {{- fail "windlass-agent: airGapped needs persistence.existingClaim, because no hub can resend the desired state to a new Pod" -}}
 {{- else if and .Values.airGapped (or .Values.hubs $token.value $token.existingSecret) -}}
 {{- fail "windlass-agent: an airGapped agent connects to no hub. Remove hubs, token.value and token.existingSecret" -}}
+{{- else if and .Values.allowExec (or .Values.airGapped .Values.rbac.readOnly) -}}
+{{- fail "windlass-agent: a terminal needs a hub and write access. Remove allowExec, or remove airGapped and rbac.readOnly" -}}
 {{- else if not (or .Values.hubs .Values.airGapped) -}}
 {{- fail "windlass-agent: hubs is empty. Set it to the addresses that `windlass cluster add NAME` prints" -}}
 {{- else if and $token.value $token.existingSecret -}}

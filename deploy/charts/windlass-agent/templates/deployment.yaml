@@ -52,6 +52,10 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [--in-cluster, --data, /var/lib/windlass-agent]
           env:
+            {{- if .Values.allowExec }}
+            - name: WINDLASS_AGENT_ALLOW_EXEC
+              value: "true"
+            {{- end }}
             {{- if .Values.airGapped }}
             - name: WINDLASS_AGENT_AIR_GAPPED
               value: "true"

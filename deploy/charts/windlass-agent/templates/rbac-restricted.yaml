@@ -79,6 +79,11 @@ rules:
     resources: {{ toJson .resources }}
     verbs: [create, update, patch, delete]
   {{- end }}
+  {{- if $.Values.allowExec }}
+  - apiGroups: [""]
+    resources: [pods/exec]
+    verbs: [get, create]
+  {{- end }}
   {{- if $.Values.rbac.impersonate }}
   - apiGroups: [""]
     resources: [serviceaccounts]

@@ -84,8 +84,9 @@ pub(super) fn version() -> Response<Body> {
 /// Handles `GET /api/v1/settings`. As in Argo CD, an unauthenticated caller gets only the settings that a login page
 /// needs.
 pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
+    let exec_enabled = windlass_hub_core::rules::terminal::is_enabled(&gate.api.context.replica.state());
     let mut settings = json!({
-        "url": "", "userLoginsDisabled": false, "execEnabled": false, "passwordPattern": "",
+        "url": "", "userLoginsDisabled": false, "execEnabled": exec_enabled, "passwordPattern": "",
         "googleAnalytics": {"anonymizeUsers": true}, "help": {}, "plugins": null, "uiCssURL": "",
         "dexConfig": null, "oidcConfig": null,
     });

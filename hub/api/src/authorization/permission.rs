@@ -75,6 +75,11 @@ impl Route {
             Self::Live { namespace, name, part } => {
                 live_permission(&NamespacedName::new(namespace, name), *part, input, objects)
             }
+            Self::Terminal { namespace, name } => {
+                let application = NamespacedName::new(namespace, name);
+                let exec = objects.on_application(Resource::Exec, "create", &application);
+                exec.and(live_permission(&application, LiveSubresource::ResourceTree, input, objects))
+            }
             Self::Generate { namespace } => {
                 // Check the ApplicationSet with the project restrictions that the handler will apply, as for a write.
                 let mut set = input.body.clone();
@@ -111,6 +116,7 @@ impl Route {
             Self::JoinToken { cluster } | Self::Export { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
             Self::Confirmation { namespace, name }
             | Self::Manifests { namespace, name }
+            | Self::Terminal { namespace, name }
             | Self::Live { namespace, name, .. } => ObjectKey::new(Kind::Application, namespace, name),
             Self::Explanation { namespace, name } | Self::RolloutDiff { namespace, name } => {
                 ObjectKey::new(Kind::Rollout, namespace, name)

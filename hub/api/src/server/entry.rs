@@ -34,6 +34,7 @@ use crate::{
     kubernetes::{
         definitions, discovery, encoded_events::EncodedEvents, openapi, paging::PinnedSnapshots, query::Query,
     },
+    subresources::live::terminal,
 };
 
 /// The HTTP API server of one hub.
@@ -44,6 +45,7 @@ pub struct ApiServer {
     pub(crate) recorder: Arc<AuditRecorder>,
     in_flight: ConcurrencyLimit,
     pub(crate) watches: ConcurrencyLimit,
+    pub(crate) terminals: ConcurrencyLimit,
     /// The state snapshots that are retained for the later pages of paginated lists.
     pub(crate) snapshots: Arc<PinnedSnapshots>,
     /// A cache of encoded watch events, shared by all watches.
@@ -91,6 +93,7 @@ impl ApiServer {
             authenticator: Authenticator::new(&context),
             in_flight: ConcurrencyLimit::new(limits.in_flight, limits.in_flight_per_account),
             watches: ConcurrencyLimit::new(limits.watches, limits.watches_per_account),
+            terminals: ConcurrencyLimit::new(terminal::TERMINALS_PER_HUB, terminal::TERMINALS_PER_ACCOUNT),
             policies: Arc::default(),
             directory: Mutex::default(),
             recorder: AuditRecorder::new(context.replica.clone()),
@@ -306,7 +309,7 @@ impl ApiServer {
             Route::OpenApiV3Of { group, version } => {
                 openapi::v3_of(group, version, request.query.get("hash"), &request.headers)
             }
-            Route::Resource(_) | Route::Public(_) => Err(ApiError::no_such_path()),
+            Route::Resource(_) | Route::Public(_) | Route::Terminal { .. } => Err(ApiError::no_such_path()),
         }
     }
 
@@ -378,6 +381,10 @@ pub(crate) async fn respond(api: Arc<ApiServer>, request: Request<Body>) -> Resp
             (Ok(response), account)
         }
         None if path == crate::kubernetes::multiplex::PATH => api.handle_multiplexed_watch(parts).await,
+        None if path == terminal::PATH => {
+            let credentials = argo::with_cookie_token(&parts.headers);
+            Box::pin(Arc::clone(&api).handle_terminal(parts, credentials)).await
+        }
         None => api.handle(parts, body).await,
     };
     let response = result.unwrap_or_else(|error| {

@@ -63,6 +63,11 @@ pub(crate) enum Route {
         name: String,
         part: LiveSubresource,
     },
+    /// A terminal into a Pod of an Application. Its path is `/terminal`, and its query identifies the Application.
+    Terminal {
+        namespace: String,
+        name: String,
+    },
     Generate {
         namespace: String,
     },

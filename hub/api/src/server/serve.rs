@@ -15,7 +15,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use tokio::{sync::Notify, task::JoinSet};
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_transport::https::{ApiListener, ApiStream, ClientCertificate};
 
 use super::proxies::TrustedProxies;
@@ -50,12 +50,14 @@ pub struct Remote {
 /// Serves `router` until `shutdown` is cancelled, then gives requests in progress ten seconds to finish.
 pub async fn serve(mut listener: ApiListener, router: Router, proxies: TrustedProxies, shutdown: CancellationToken) {
     let mut connections = JoinSet::new();
+    // A terminal outlives its HTTP connection, and needs time to audit its end.
+    let upgraded = TaskTracker::new();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
             accepted = listener.accept() => match accepted {
                 Some((stream, address)) => {
-                    connections.spawn(handle_connection(stream, address, router.clone(), proxies.clone(), shutdown.clone()));
+                    connections.spawn(handle_connection(stream, address, router.clone(), proxies.clone(), upgraded.clone(), shutdown.clone()));
                 }
                 None => {
                     tracing::error!("the API listener has stopped and no longer accepts connections");
@@ -68,7 +70,11 @@ pub async fn serve(mut listener: ApiListener, router: Router, proxies: TrustedPr
     }
     drop(listener);
     // Each connection watches the same token and shuts down gracefully on its own.
-    let drained = async { while connections.join_next().await.is_some() {} };
+    let drained = async {
+        while connections.join_next().await.is_some() {}
+        upgraded.close();
+        upgraded.wait().await;
+    };
     if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
         tracing::warn!("aborted API requests that did not finish within the shutdown grace period");
     }
@@ -79,6 +85,7 @@ async fn handle_connection(
     address: SocketAddr,
     router: Router,
     proxies: TrustedProxies,
+    upgraded: TaskTracker,
     stopping: CancellationToken,
 ) {
     let mut builder = Builder::new(TokioExecutor::new());
@@ -99,9 +106,10 @@ async fn handle_connection(
         notifier.notify_one();
         let address = proxies.resolve(peer.address, request.headers_mut());
         request.extensions_mut().insert(Remote { address, ..peer.clone() });
+        request.extensions_mut().insert(upgraded.clone());
         router.call(request)
     });
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,

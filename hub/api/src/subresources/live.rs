@@ -7,6 +7,7 @@
 mod access;
 mod hub_objects;
 mod records;
+pub(crate) mod terminal;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -18,12 +19,13 @@ use windlass_protocol::{
     ask::{ActionOffer, AskError, AskFailure, AskRequest, LiveObject, LogLine, LogQuery, ObjectChange},
     ids::NamespacedName,
     json,
+    log_text::{LogFilter, Matching},
     manifest::ResourceKey,
     resource::Kind,
     secrets,
 };
 
-use self::records::LINES_MAX;
+use self::{access::AgentResponse, records::LINES_MAX};
 use super::tree::tree;
 use crate::{
     kubernetes::{query::Query, read::blocking},
@@ -143,10 +145,13 @@ impl ApiServer {
         } else {
             None
         };
-        let object = query.object.clone();
-        let response =
-            self.request_from_agent(api_request, namespace, name, &object, |of| AskRequest::Logs { of, query }).await?;
-        let entries = response.log_lines().map(|line| line.map(|line| log_entry(&line)));
+        let search = api_request.query.get("search").unwrap_or_default();
+        let response = Box::pin(self.request_logs(api_request, namespace, name, query, search)).await?;
+        let filter = LogFilter::new(search, Matching::Visible);
+        let is_found = move |line: &Result<LogLine, AskError>| {
+            std::future::ready(line.as_ref().ok().is_none_or(|line| filter.passes(&line.content)))
+        };
+        let entries = response.log_lines().filter(is_found).map(|line| line.map(|line| log_entry(&line)));
         let last = json!({"content": "", "timeStamp": null, "timeStampStr": "", "last": true, "podName": ""});
         let ended = entries.chain(futures::stream::iter([Ok(last)]));
         // After an error, omit the entry that marks a normal end.
@@ -156,6 +161,32 @@ impl ApiServer {
             std::future::ready(now)
         });
         Ok(until_error.take_until(api_request.stopping.clone().cancelled_owned()).boxed())
+    }
+
+    /// Requests log lines. The agent applies `search` if it can, so that only matches leave the cluster. Otherwise it sends
+    /// every line, so the caller must apply `search` too.
+    async fn request_logs(
+        &self,
+        api_request: &ApiRequest,
+        namespace: &str,
+        name: &str,
+        query: LogQuery,
+        search: &str,
+    ) -> Result<AgentResponse, ApiError> {
+        let object = query.object.clone();
+        if !search.is_empty() {
+            if !query.filter.is_empty() {
+                return Err(ApiError::bad_request("the query parameters filter and search cannot be combined"));
+            }
+            let query = LogQuery { filter: search.to_owned(), ..query.clone() };
+            let request = |of| AskRequest::SearchLogs { of, query };
+            match self.request_from_agent(api_request, namespace, name, &object, request).await {
+                // The agent, or the hub that it is connected to, may be too old for this request.
+                Err(error) if matches!(error.code, StatusCode::NOT_IMPLEMENTED | StatusCode::SERVICE_UNAVAILABLE) => {}
+                result => return result,
+            }
+        }
+        self.request_from_agent(api_request, namespace, name, &object, |of| AskRequest::Logs { of, query }).await
     }
 
     /// Returns the Events of a resource in the cluster, or of the Application itself if `object` is `None`.

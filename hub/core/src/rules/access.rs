@@ -79,7 +79,7 @@ impl ProjectAccess {
             return Err(AccessDenied::ObserveMode(reason.clone()));
         }
         match request {
-            AskRequest::Logs { query, .. } => {
+            AskRequest::Logs { query, .. } | AskRequest::SearchLogs { query, .. } => {
                 self.check_object(&query.object, reported)?;
                 let (kind, namespace) = ("Pod".to_owned(), query.object.namespace.clone());
                 self.check_object(&ResourceKey { kind, namespace, ..ResourceKey::default() }, reported)?;
@@ -89,7 +89,11 @@ impl ProjectAccess {
             | AskRequest::Actions { object, .. }
             | AskRequest::Act { object, .. }
             | AskRequest::Change { object, .. } => self.check_object(object, reported)?,
-            AskRequest::Tree { .. } | AskRequest::Scope { .. } | AskRequest::MirroredSecrets { .. } => {}
+            AskRequest::Terminal { request, .. } => self.check_object(&request.pod, reported)?,
+            AskRequest::TerminalInput { .. }
+            | AskRequest::Tree { .. }
+            | AskRequest::Scope { .. }
+            | AskRequest::MirroredSecrets { .. } => {}
         }
         let user = match &self.acts_as {
             None => None,
@@ -106,7 +110,7 @@ impl ProjectAccess {
         let permitted = &self.permitted;
         let cannot_be_filtered = match request {
             // A log line names its Pod, but not the namespace or the owner of the Pod.
-            AskRequest::Logs { query, .. } => {
+            AskRequest::Logs { query, .. } | AskRequest::SearchLogs { query, .. } => {
                 let fits = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
                 let is_selected = |key: &&ResourceKey| {
                     fits(&query.object.kind, &key.kind)
@@ -126,6 +130,8 @@ impl ProjectAccess {
             | AskRequest::Tree { .. }
             | AskRequest::Change { .. }
             | AskRequest::Scope { .. }
+            | AskRequest::Terminal { .. }
+            | AskRequest::TerminalInput { .. }
             | AskRequest::MirroredSecrets { .. } => false,
         };
         cannot_be_filtered || self.acts_as.is_some()

@@ -13,6 +13,7 @@ use crate::{
     audit::{POLICY_CONFIG_MAP, RETENTION_SETTING},
     parameters::{self, PARAMETERS_CONFIG_MAP},
     projects::{GLOBAL_PROJECTS, GlobalProjects},
+    rules::terminal,
     secret_mirror::{MIRROR_SETTING, MirrorSource},
 };
 
@@ -49,6 +50,8 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     ("application.resourceTrackingMethod", &["annotation", "label", "annotation+label"]),
     ("application.sync.impersonation.enabled", BOOLEANS),
     ("application.sync.requireOverridePrivilegeForRevisionSync", BOOLEANS),
+    (terminal::ENABLED_SETTING, BOOLEANS),
+    (terminal::SHELLS_SETTING, &[]),
     (GLOBAL_PROJECTS, &[]),
     ("kustomize.buildOptions", &[]),
     (OIDC_KEY, &[]),

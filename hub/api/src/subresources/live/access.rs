@@ -18,7 +18,7 @@ use windlass_hub_state::replica::Replica;
 use windlass_protocol::{
     application_status::{ApplicationStatus, ConditionView},
     ask::{
-        ActionOffer, AskError, AskFailure, AskRequest, LiveObject, LogLine, RequestedApplication, TreeNode,
+        ActionOffer, AskError, AskFailure, AskRequest, AskScope, LiveObject, LogLine, RequestedApplication, TreeNode,
         involved_object,
     },
     ids::{Digest, NamespacedName},
@@ -26,11 +26,12 @@ use windlass_protocol::{
     message::{Detail, Permitted},
     secrets,
     status::ResourceStatus,
+    terminal::{TerminalEvent, TerminalId, TerminalInput},
 };
 
 use super::{failure, records::Records};
 use crate::{
-    AgentResponseStream, ScopedRequest,
+    AgentResponseStream, Backend, ScopedRequest,
     kubernetes::read::off_thread,
     server::{
         entry::{ApiRequest, ApiServer},
@@ -59,6 +60,32 @@ pub(super) struct AgentResponse {
     application: NamespacedName,
     placement: Placement,
     replica: Replica,
+}
+
+/// The route to the agent that runs an open terminal.
+pub(super) struct TerminalLink {
+    application: NamespacedName,
+    placement: Placement,
+}
+
+impl TerminalLink {
+    /// Returns whether the Application still has the cluster, project and restrictions that allowed the terminal.
+    pub(super) fn is_current(&self, state: &State) -> bool {
+        Placement::of(state, &self.application).as_ref() == Some(&self.placement)
+    }
+
+    /// Sends input to the terminal, and waits until the agent has queued it.
+    pub(super) async fn send(
+        &self,
+        backend: &dyn Backend,
+        id: TerminalId,
+        inputs: Vec<TerminalInput>,
+    ) -> Result<(), AskError> {
+        let of = RequestedApplication { application: self.application.clone(), uid: self.placement.uid.clone() };
+        let request = AskRequest::TerminalInput { of, id, inputs };
+        let request = ScopedRequest { request, scope: AskScope::default(), must_be_enforced: false };
+        backend.ask_agent(&self.placement.cluster, request).await.map(drop)
+    }
 }
 
 impl Placement {
@@ -194,6 +221,13 @@ impl AgentResponse {
         );
         let is_unchanged = move || Placement::of(&replica.state(), &application).as_ref() == Some(&placement);
         while_valid(Records::of(parts).stream(), is_unchanged, AskError::new(AskFailure::Forbidden, message))
+    }
+
+    /// Returns the events of a terminal, and the route for its input. The caller must end the terminal when the route is no
+    /// longer [current](TerminalLink::is_current).
+    pub(super) fn terminal(self) -> (BoxStream<'static, Result<TerminalEvent, AskError>>, TerminalLink) {
+        let Self { parts, application, placement, .. } = self;
+        (Records::of(parts).stream(), TerminalLink { application, placement })
     }
 
     async fn records<T: DeserializeOwned>(self) -> Result<(Vec<T>, Permitted), ApiError> {

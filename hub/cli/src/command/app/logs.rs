@@ -5,7 +5,12 @@ use clap::Args;
 use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
-use windlass_protocol::{json, percent, time::Millis};
+use windlass_protocol::{
+    json,
+    log_text::{self, LogFilter, LogPiece, Matching},
+    percent,
+    time::Millis,
+};
 
 use super::app_path;
 use crate::{client::Client, failure::Failure, output::Output};
@@ -113,8 +118,7 @@ impl Logs {
             ("sinceSeconds", number(self.since_seconds)),
             ("sinceTime", self.since_time.clone()),
             ("previous", flag(self.previous)),
-            // The hub's filter is case-sensitive, so without --match-case the CLI filters the lines itself.
-            ("filter", self.filter.clone().filter(|_| self.match_case)),
+            (if self.match_case { "filter" } else { "search" }, self.filter.clone()),
         ];
         let pairs = pairs.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", percent::encode(&value?))));
         pairs.collect::<Vec<_>>().join("&")
@@ -139,35 +143,41 @@ impl Logs {
         if self.until_time.as_deref().is_some_and(|until| !time.is_empty() && seconds(time) > seconds(until)) {
             return Ok(false);
         }
-        if !self.match_case && !self.is_wanted(content) {
+        // Older hubs ignore `search`.
+        let search = self.filter.as_deref().filter(|_| !self.match_case).unwrap_or_default();
+        if !LogFilter::new(search, Matching::Visible).passes(content) {
             return Ok(false);
         }
         let mut text = String::new();
         if self.prefix {
-            text.push_str(&format!("[{}] ", printable(json::text(entry, &["podName"]))));
+            text.push_str(&format!("[{}] ", printable(json::text(entry, &["podName"]), false)));
         }
         if self.timestamps {
-            text.push_str(&format!("{} ", printable(time)));
+            text.push_str(&format!("{} ", printable(time, false)));
         }
-        text.push_str(&printable(content));
+        text.push_str(&printable(content, output.is_coloured()));
         output.line(text)?;
         Ok(false)
     }
-
-    fn is_wanted(&self, content: &str) -> bool {
-        let Some(filter) = &self.filter else { return true };
-        let content = content.to_lowercase();
-        match filter.strip_prefix('!') {
-            Some(unwanted) => !content.contains(&unwanted.to_lowercase()),
-            None => content.contains(&filter.to_lowercase()),
-        }
-    }
 }
 
-/// Replaces control characters other than tabs, so that log lines cannot manipulate the terminal.
-fn printable(text: &str) -> String {
+/// Returns text that cannot manipulate the terminal. Escape sequences are removed, except colours if `is_coloured` is set.
+/// Other control characters, except tabs, are replaced.
+fn printable(text: &str, is_coloured: bool) -> String {
     let shown = |letter: char| if letter.is_control() && letter != '\t' { char::REPLACEMENT_CHARACTER } else { letter };
-    text.trim_end_matches(['\r', '\n']).chars().map(shown).collect()
+    let (mut result, mut has_style) = (String::new(), false);
+    for piece in log_text::pieces(text.trim_end_matches(['\r', '\n'])) {
+        match piece {
+            LogPiece::Text(text) => result.extend(text.chars().map(shown)),
+            LogPiece::Style(sequence) if is_coloured => {
+                result.push_str(sequence);
+                has_style = true;
+            }
+            LogPiece::Style(_) | LogPiece::Control => {}
+        }
+    }
+    // A colour must not continue into the next line, which can be another pod's.
+    result + if has_style { "\u{1b}[0m" } else { "" }
 }
 
 /// Parses an RFC 3339 time into whole seconds since the Unix epoch, dropping any fraction.
@@ -211,13 +221,21 @@ mod tests {
             json!({"content": "", "last": true}),
             entry("2026-01-01T00:00:03Z", "after the end"),
         ];
-        assert_eq!(printed(&Logs::default(), &entries), "Started\tup\nan ERROR \u{fffd}[2J\n");
+        assert_eq!(printed(&Logs::default(), &entries), "Started\tup\nan ERROR \n");
         let options = Logs { filter: Some("error".to_owned()), prefix: true, ..Logs::default() };
         assert!(printed(&options, &entries).starts_with("[web-1] an ERROR"));
         let options = Logs { filter: Some("!error".to_owned()), timestamps: true, ..Logs::default() };
         assert_eq!(printed(&options, &entries), "2026-01-01T00:00:01.5Z Started\tup\n");
         let options = Logs { until_time: Some("2026-01-01T00:00:01Z".to_owned()), ..Logs::default() };
         assert_eq!(printed(&options, &entries), "Started\tup\n");
+    }
+
+    #[test]
+    fn only_colours_reach_a_terminal() {
+        let line = "\u{1b}[1;31mERROR\u{1b}[2J\u{1b}]0;title\u{7} a\u{8}b\u{9b}";
+        assert_eq!(printable(line, true), "\u{1b}[1;31mERROR a\u{fffd}b\u{fffd}\u{1b}[0m");
+        assert_eq!(printable(line, false), "ERROR a\u{fffd}b\u{fffd}");
+        assert_eq!(printable("plain", true), "plain");
     }
 
     #[test]

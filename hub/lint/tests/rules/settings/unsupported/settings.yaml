@@ -4,7 +4,7 @@ metadata: {name: argocd-cm}
 data:
   url: https://hub.example.com
   resource.exclusion: "[]"
-  exec.enabled: "true"
+  ga.anonymizeusers: "true"
 ---
 apiVersion: v1
 kind: ConfigMap
