@@ -237,6 +237,7 @@ declare namespace Api {
 
   /** One line of a log stream. The final line has `last` or `error` and no log content. */
   interface LogEntry {
+    timeStampStr?: string;
     podName?: string;
     content?: string;
     last?: boolean;

@@ -67,6 +67,11 @@ fn the_chart_and_an_applicationset_take_over_an_installed_agent() -> Result<()> 
 }
 
 #[test]
+fn a_user_reads_logs_and_opens_a_terminal_in_the_browser() -> Result<()> {
+    run_on_node("logs-and-terminal")
+}
+
+#[test]
 fn an_air_gapped_site_runs_imported_images_and_rolls_back() -> Result<()> {
     run_on_node("air-gap")
 }

@@ -95,7 +95,13 @@ export class Fleet {
   killHub = () => kill(this.hub);
 
   /** Joins a second voter and kills it, which leaves the first hub without a majority. */
-  async loseMajority() {
+  loseMajority = () => this.#withVoter(() => {});
+
+  /** Calls `use` with the URL of a second hub, to which no agent is connected, and then removes that hub. */
+  withSecondHub = (use) =>
+    this.#withVoter((url, node) => use(url).finally(() => this.api("POST", `${WINDLASS_API}/hubs/${node}/remove`, {})));
+
+  async #withVoter(use) {
     const { status } = await this.api("POST", `${WINDLASS_API}/hubtokens`, {});
     const [address, peers] = [await freeAddress(), await freeAddress()];
     const listen = `--listen-api ${address} --listen-agents ${address} --listen-peers ${peers}`;
@@ -103,6 +109,7 @@ export class Fleet {
     const second = this.#spawn(`windlass-hub serve --data ${this.folder}/second ${listen} ${flags}`);
     try {
       await until(async () => (await this.api("GET", `${WINDLASS_API}/hubstatus`)).status.voters.length === 2);
+      await use(`https://${address}`, 2);
     } finally {
       await kill(second);
     }

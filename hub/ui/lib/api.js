@@ -1,6 +1,7 @@
 // The client for the hub's public API. All requests of the web UI go through this module.
 
 import { redraw } from "./view.js";
+import { messageOf } from "./words.js";
 
 /** Returns the namespace of the hub's settings and projects. */
 export const controlNamespace = () => session?.controlNamespace ?? "argocd";
@@ -268,6 +269,15 @@ export async function watch(lists, signal) {
 
 /** @param {ObjectName} app @param {Query} query @param {AbortSignal} signal @returns {Promise<AsyncGenerator<Api.LogEntry[]>>} */
 export const logs = async (app, query, signal) => lines(await send("GET", `${pathOf("applications", app)}/logs`, { query, signal }));
+
+/** Opens the WebSocket of a terminal. @param {Record<string, string | undefined>} query */
+export function terminal(query) {
+  const parameters = new URLSearchParams(Object.entries(query).map(([name, value = ""]) => [name, value]));
+  return new WebSocket(`wss://${location.host}/terminal?${parameters}`);
+}
+
+/** Returns the reason why the hub refuses a terminal. A request that is not a WebSocket always fails. @param {Query} query */
+export const terminalRefusal = (query) => send("GET", "/terminal", { query }).then(() => "The terminal could not be opened.", messageOf);
 
 /** @param {Query} query @returns {Promise<Api.List<Api.AuditRecord>>} */
 export const auditRecords = (query) => call("GET", `${WINDLASS_API}/auditrecords`, { query });

@@ -11,6 +11,7 @@ import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { logs } from "./logs.js";
 import { sync } from "./operations.js";
+import { terminalTab } from "./terminal.js";
 
 const KINDS_WITH_LOGS = ["Pod", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout"];
 
@@ -55,6 +56,7 @@ class Resource extends View {
         Diff: isManaged && (() => this.#withDiffs("diff", syncDiff)),
         Events: () => events(this, app, { ...this.#query, resourceNamespace: node.namespace, resourceUID: node.uid }),
         Logs: KINDS_WITH_LOGS.includes(node.kind) && mayApp("get", app, "logs") && (() => logs({ app, query: logQuery })),
+        Terminal: terminalTab(this, app, node),
       }),
     );
   }
