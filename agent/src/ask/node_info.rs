@@ -8,7 +8,7 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
-/// Returns the revision of a workload, and the state of a Pod, as a list of names and values.
+/// Returns the revision and ready replicas of a workload, and the state of a Pod, as a list of names and values.
 pub(super) fn info(object: &Value) -> Vec<Value> {
     let mut items = Vec::new();
     let mut add = |name: &str, value: String| items.push(json!({"name": name, "value": value}));
@@ -22,20 +22,44 @@ pub(super) fn info(object: &Value) -> Vec<Value> {
     if let Some(revision) = revision {
         add("Revision", format!("Rev:{revision}"));
     }
+    if let Some((ready, wanted)) = ready_replicas(object) {
+        add("Ready", format!("{ready}/{wanted}"));
+    }
     if manifest::kind(object) == "Pod" {
         let statuses = list(object, &["status", "containerStatuses"]);
+        let containers = list(object, &["spec", "containers"]).len();
         let ready = statuses.iter().filter(|status| status.get("ready") == Some(&Value::Bool(true))).count();
+        // Simulated and virtual nodes may report only the Pod's condition, which implies that every container is ready.
+        let ready = if statuses.is_empty() && is_pod_ready(object) { containers } else { ready };
         let restarts = statuses.iter().filter_map(|it| it.get("restartCount")?.as_u64()).fold(0, u64::saturating_add);
         if let Some(reason) = pod_reason(object, statuses) {
             add("Status Reason", reason.to_owned());
         }
         add("Node", json::text(object, &["spec", "nodeName"]).to_owned());
-        add("Containers", format!("{ready}/{}", list(object, &["spec", "containers"]).len()));
+        add("Containers", format!("{ready}/{containers}"));
         if restarts > 0 {
             add("Restart Count", restarts.to_string());
         }
     }
     items
+}
+
+/// Returns the number of ready and of desired Pods of a workload, as in the READY column of `kubectl get`.
+fn ready_replicas(object: &Value) -> Option<(u64, u64)> {
+    let count = |part: &str, field: &str| json::at(object, &[part, field]).and_then(Value::as_u64);
+    let (ready, wanted) = match (manifest::group_version(object).0, manifest::kind(object)) {
+        ("apps", "Deployment" | "ReplicaSet" | "StatefulSet")
+        | ("", "ReplicationController")
+        | ("argoproj.io", "Rollout") => (count("status", "readyReplicas"), count("spec", "replicas").unwrap_or(1)),
+        ("apps", "DaemonSet") => (count("status", "numberReady"), count("status", "desiredNumberScheduled")?),
+        _ => return None,
+    };
+    Some((ready.unwrap_or(0), wanted))
+}
+
+fn is_pod_ready(pod: &Value) -> bool {
+    let is_ready = |it: &Value| json::text(it, &["type"]) == "Ready" && json::text(it, &["status"]) == "True";
+    list(pod, &["status", "conditions"]).iter().any(is_ready)
 }
 
 /// Returns the most specific description of a Pod's state, such as `CrashLoopBackOff` or `Running`.
@@ -107,6 +131,21 @@ mod tests {
             "status": {"phase": "Running", "containerStatuses": [{"ready": true}, status]}});
         let values: Vec<Value> = info(&pod).iter().map(|item| item["value"].clone()).collect();
         assert_eq!(values, ["CrashLoopBackOff", "n1", "1/2", "3"]);
+    }
+
+    #[test]
+    fn a_workload_shows_its_ready_and_desired_pods() {
+        for (version, kind, spec, status, expected) in [
+            ("apps/v1", "Deployment", json!({"replicas": 3}), json!({"readyReplicas": 2}), Some((2, 3))),
+            ("apps/v1", "StatefulSet", json!({}), json!({}), Some((0, 1))),
+            ("apps/v1", "ReplicaSet", json!({"replicas": 0}), json!({}), Some((0, 0))),
+            ("apps/v1", "DaemonSet", json!({}), json!({"numberReady": 4, "desiredNumberScheduled": 5}), Some((4, 5))),
+            ("apps/v1", "DaemonSet", json!({}), json!({}), None),
+            ("example.com/v1", "Deployment", json!({"replicas": 3}), json!({}), None),
+        ] {
+            let object = json!({"apiVersion": version, "kind": kind, "spec": spec, "status": status});
+            assert_eq!(ready_replicas(&object), expected, "{object}");
+        }
     }
 
     #[test]
