@@ -48,6 +48,11 @@ impl<'a> Detail<'a> {
         Self { resources, sync_result, ..detail }
     }
 
+    /// Returns the images of the live resources, or `None` if the agent is too old to report them.
+    pub(crate) fn images(&self) -> Option<&[String]> {
+        self.images.as_deref()
+    }
+
     /// Returns the report's resource lists, each with its path in the Application.
     pub(crate) fn lists(&self) -> Vec<RawFragment<'a>> {
         [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]

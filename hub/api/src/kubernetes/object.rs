@@ -198,7 +198,8 @@ impl View {
         }
     }
 
-    fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
+    /// Returns an Application's detailed status report, without the resources that users may not see.
+    pub(super) fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
         read_detail(&self.state, &*self.backend, key, record)
     }
 }

@@ -8,6 +8,7 @@ use windlass_protocol::{ids::StateRevision, resource::Kind, time::Millis};
 
 use super::{
     columns::{cells, columns},
+    inventory,
     object::{View, partial},
     paging::ListMeta,
     query::Query,
@@ -36,6 +37,8 @@ enum IncludeObject {
     Object,
     /// A Windlass extension: only the fields that overview pages need.
     Summary,
+    /// A Windlass extension: the sources of an Application and the versions that it runs.
+    Inventory,
 }
 
 /// Whether a table includes its column definitions. A watch sends them only with its first event.
@@ -52,6 +55,10 @@ impl Presentation {
             Some("None") => IncludeObject::Nothing,
             Some("Object") => IncludeObject::Object,
             Some("Summary") => IncludeObject::Summary,
+            Some("Inventory") if kind == Kind::Application => IncludeObject::Inventory,
+            Some("Inventory") => {
+                return Err(ApiError::bad_request("includeObject=Inventory is supported only for applications"));
+            }
             Some(other) => return Err(ApiError::bad_request(format!("unrecognized includeObject value: {other:?}"))),
         };
         Ok(Self { kind, form, included, now })
@@ -129,6 +136,7 @@ impl Presentation {
             IncludeObject::Metadata => 1,
             IncludeObject::Object => 2,
             IncludeObject::Summary => 3,
+            IncludeObject::Inventory => 4,
         };
         (self.form, included)
     }
@@ -172,8 +180,11 @@ impl Presentation {
 
     /// Returns the name, type, description and priority of each table column.
     fn columns(&self) -> Vec<(&'static str, &'static str, &'static str, u8)> {
+        let undescribed = |(name, kind)| (name, kind, "", 0);
         if self.included == IncludeObject::Summary {
-            summary::columns(self.kind).into_iter().map(|(name, kind)| (name, kind, "", 0)).collect()
+            summary::columns(self.kind).into_iter().map(undescribed).collect()
+        } else if self.included == IncludeObject::Inventory {
+            inventory::COLUMNS.into_iter().map(undescribed).collect()
         } else {
             columns(self.kind).iter().map(|it| (it.name, it.kind, it.description, it.priority)).collect()
         }
@@ -183,6 +194,10 @@ impl Presentation {
         // For most kinds, the stored object has all the fields that the cells need.
         let mut value = match (self.included, key.kind) {
             (IncludeObject::Summary, _) => return summary::row(view, key, record, text),
+            (IncludeObject::Inventory, _) => {
+                text.push_str(&inventory::row(view, key, record).to_string());
+                return Ok(());
+            }
             (IncludeObject::Object, _) | (_, Kind::Secret | Kind::Namespace | Kind::Rollout | Kind::Cluster) => {
                 view.value(key, record)?
             }
@@ -191,7 +206,7 @@ impl Presentation {
         let cells = cells(self.kind, &value, self.now);
         let row = match self.included {
             IncludeObject::Nothing => json!({"cells": cells}),
-            IncludeObject::Object | IncludeObject::Summary => {
+            IncludeObject::Object | IncludeObject::Summary | IncludeObject::Inventory => {
                 [("cells", cells.into()), ("object", value)].into_iter().collect()
             }
             IncludeObject::Metadata => json!({"cells": cells, "object": partial(&mut value)}),

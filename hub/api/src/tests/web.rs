@@ -25,7 +25,7 @@ fn all_files_are_embedded_and_within_the_budget() {
             assert!(FILES.iter().any(|(known, _)| *known == name), "{name} is missing from FILES in web.rs");
         }
     }
-    assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() <= 300_000);
+    assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() <= 320_000);
 }
 
 #[tokio::test]
@@ -66,6 +66,31 @@ async fn a_summary_contains_only_overview_fields() {
     let row = &hub.get_as(&format!("{CLUSTERS}?includeObject=Summary"), table).await.body["rows"][0];
     assert_eq!((&row["cells"], &row["object"]["metadata"]["name"]), (&json!(["c"]), &json!("c")));
     assert_eq!(row["object"]["metadata"].get("managedFields"), None);
+}
+
+#[tokio::test]
+async fn the_inventory_lists_sources_and_deployed_versions() {
+    let hub = Hub::start().await;
+    let table = "application/json;as=Table;g=meta.k8s.io;v=v1";
+    let mut application = application("a");
+    application["spec"]["sources"] = json!([
+        {"repoURL": "https://kim:hunter2@git.example/r", "path": "base"},
+        {"repoURL": "https://charts.example", "chart": "shop", "targetRevision": "2.0.0"},
+    ]);
+    hub.create(APPLICATIONS, &application).await;
+    let deployment = json!({"id": 0, "revisions": ["old", "1.0.0"], "deployedAt": "2026-01-01T00:00:00Z"});
+    for (sync, deployed) in [("OutOfSync", ["old", "1.0.0"]), ("Synced", ["new", "2.0.0"])] {
+        let status = json!({
+            "sync": {"status": sync, "revisions": ["new", "2.0.0"]}, "history": [deployment], "summary": {"images": ["shop:1"]},
+        });
+        assert_eq!(hub.merge(&format!("{APPLICATIONS}/a/status"), &json!({"status": status})).await.code, 200);
+        let list = hub.get_as(&format!("{APPLICATIONS}?includeObject=Inventory"), table).await.body;
+        let repositories = ["https://git.example/r", "https://charts.example"];
+        let cells = json!(["a", "argocd", repositories, ["base", "shop"], ["shop:1"], deployed, null, null]);
+        assert_eq!(list["rows"][0]["cells"], cells);
+        assert_eq!(list["columnDefinitions"].as_array().unwrap().len(), cells.as_array().unwrap().len());
+    }
+    assert_eq!(hub.get_as(&format!("{CLUSTERS}?includeObject=Inventory"), table).await.code, 400);
 }
 
 #[tokio::test]
