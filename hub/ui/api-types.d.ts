@@ -215,6 +215,8 @@ declare namespace Api {
     health?: Health;
     createdAt?: string;
     images?: string[];
+    /** Facts such as `Ready` and `Restart Count`. */
+    info?: { name: string; value: string }[];
   }
 
   /** The desired and live state of a resource. Each state is a `Manifest` encoded as JSON, or the string `null`. */
@@ -613,6 +615,20 @@ declare namespace Api {
     creationTimestamp: string,
     error: string | null,
     cluster: string | null,
+  ];
+
+  /** The value of `includeObject`. Only Applications have an inventory. */
+  type RowFormat = "Summary" | "Inventory";
+
+  type InventoryCells = [
+    name: string,
+    namespace: string,
+    repositories: string[],
+    paths: string[],
+    images: string[],
+    deployedRevisions: string[],
+    step: string | null,
+    stepIndex: number | null,
   ];
 
   /** The row type of each resource that has a summary table. */

@@ -14,8 +14,8 @@ type ObjectName = { namespace?: string; name: string };
 type RequestResult<Value> = { value?: Value; error?: Error & { code?: number } };
 /** A table column: its header, a function that renders a row's cell, and optional CSS classes. */
 type Column<Row> = [title: string, cell: (row: Row) => Content, classes?: string];
-/** One cluster or rollout member in a status grid. */
-type Cell = { name: string; href: string; tone: Tone; note: string };
+/** One cluster or rollout member in a status grid. `baseTone` is the tone of the larger part, if `tone` affects only a small one. */
+type Cell = { name: string; href: string; tone: Tone; baseTone?: Tone; note: string };
 
 /** A row of a list that the watch keeps up to date (see lib/live.js). */
 interface ListRow extends ObjectName {

@@ -27,6 +27,34 @@ function noteFirstView() {
   });
 }
 
+/** Measures the views that load the inventory, and returns to the first view. */
+async function measureMatrixAndSearch(admin) {
+  const { page } = admin;
+  const timeUntil = async (action, selector) => {
+    const startedAt = performance.now();
+    await action();
+    await page.waitForFunction((selector) => document.querySelector(selector), selector);
+    return performance.now() - startedAt;
+  };
+  const openFleet = async () => {
+    await admin.open("/");
+    await page.evaluate(() => window.firstView);
+  };
+  await report("matrix, including the inventory", async () => {
+    await openFleet();
+    await fleet.untilIdle();
+    return timeUntil(() => admin.follow("By application"), ".matrix .cell");
+  });
+  console.log(`elements with the matrix: ${await page.evaluate(() => document.querySelectorAll("*").length)}`);
+  await admin.saveScreenshot("large-matrix");
+  await admin.follow(/^Applications/);
+  await report("search by name and path", (round) => {
+    const name = `app-${applications - 1 - round}`;
+    return timeUntil(() => page.getByRole("searchbox").fill(`${name} empty`), `tbody tr:only-child a[href$="/${name}"]`);
+  });
+  await openFleet();
+}
+
 try {
   await fleet.start();
   await fleet.fill(applications, clusters);
@@ -63,6 +91,7 @@ try {
     await shown(`moved-${round}`);
     return performance.now() - startedAt;
   });
+  await measureMatrixAndSearch(admin);
   const tools = await context.newCDPSession(page);
   await tools.send("Performance.enable", { timeDomain: "threadTicks" });
   for (let [minute, changes] = [1, 0]; minute <= minutes; minute++) {

@@ -298,7 +298,8 @@ sequentialTest("shortcuts and filters find Applications, and bulk actions ignore
   await admin.waitForText("Requested a refresh of 2 applications");
   await admin.press("Sync");
   await admin.clickInDialog("Sync");
-  await admin.choose("Sync", "Synced");
+  await admin.press(/^Sync filter/);
+  await admin.find("checkbox", "Synced").click();
   await admin.page.reload();
   await admin.waitForText("2 of 8");
   await admin.find("checkbox", "Select all").check();

@@ -248,19 +248,20 @@ export const generate = async (set) =>
   withWarnings(await send("POST", `${pathOf("applicationsets", { namespace: set.metadata.namespace })}/generate`, { body: set }));
 
 /**
- * Lists the summaries of all objects of a kind.
- * @template {keyof Api.SummaryRows} K @param {K} kind @returns {Promise<Api.Table<Api.SummaryRows[K]>>}
+ * Lists the summary or inventory rows of all objects of a kind.
+ * @param {keyof Api.SummaryRows} kind @param {Api.RowFormat} includeObject @returns {Promise<Api.Table<unknown>>}
  */
-export const summaries = (kind) => call("GET", pathOf(kind), { query: { includeObject: "Summary" }, accept: TABLE });
+export const summaries = (kind, includeObject) => call("GET", pathOf(kind), { query: { includeObject }, accept: TABLE });
 
 /**
  * Watches several summary lists over one connection. Events of the type `HUB` report hub problems.
- * @param {{kind: Kind, version: string}[]} lists @param {AbortSignal} signal @returns {Promise<AsyncGenerator<Api.WatchEvent[]>>}
+ * @param {{kind: Kind, format: Api.RowFormat, version: string}[]} lists @param {AbortSignal} signal
+ * @returns {Promise<AsyncGenerator<Api.WatchEvent[]>>}
  */
 export async function watch(lists, signal) {
-  const paths = lists.map(({ kind, version }) => [
+  const paths = lists.map(({ kind, format, version }) => [
     "path",
-    `${pathOf(kind)}?includeObject=Summary&allowWatchBookmarks=true&gatherMilliseconds=${BATCH_MS}&resourceVersion=${version}`,
+    `${pathOf(kind)}?includeObject=${format}&allowWatchBookmarks=true&gatherMilliseconds=${BATCH_MS}&resourceVersion=${version}`,
   ]);
   return lines(
     await send("GET", `${WINDLASS_API}/watches?${new URLSearchParams(paths)}`, { query: { hubProblems: true }, accept: TABLE, signal }),

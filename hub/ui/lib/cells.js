@@ -75,7 +75,7 @@ class Cells extends View {
     const canvas = this.querySelector("canvas");
     const { pitch, columns } = this.#grid;
     // The tones are joined into a string so that `memo` repaints a group only when one of its tones has changed.
-    if (canvas && this.#width) this.#paint(canvas, this.props.cells.map(({ tone }) => tone).join(), pitch, columns, devicePixelRatio);
+    if (canvas && this.#width) this.#paint(canvas, this.props.cells.map(tonesOf).join(), pitch, columns, devicePixelRatio);
   }
 
   #paint = memo(paint);
@@ -98,9 +98,13 @@ class Cells extends View {
   }
 }
 
+/** Returns the tone of a cell's area, followed by the tone of its stripe if it has one. @param {Cell} cell */
+const tonesOf = ({ tone, baseTone }) => (baseTone ? `${baseTone} ${tone}` : tone);
+
 /** @param {Cell} cell */
-function labelledCell({ name, href, tone, note }) {
-  return h(`a.cell.${tone}`, { key: href, href, title: `${name}: ${note}` }, h("strong", {}, icon(tone), name), h("small", {}, note));
+function labelledCell({ name, href, tone, baseTone, note }) {
+  const attributes = { key: href, href, title: `${name}: ${note}`, style: baseTone && `--base: var(--fill-${baseTone})` };
+  return h(`a.cell.${tone}${baseTone ? ".partial" : ""}`, attributes, h("strong", {}, icon(tone), name), h("small", {}, note));
 }
 
 /** @param {HTMLCanvasElement} canvas @param {string} tones @param {number} pitch @param {number} columns @param {number} scale */
@@ -118,10 +122,13 @@ function paint(canvas, tones, pitch, columns, scale) {
     // Healthy cells are faded and unknown cells are hollow, so that both can be recognized without colour vision.
     context.globalAlpha = tone === "good" ? 0.5 : 1;
     cells.forEach((cell, index) => {
-      if (cell !== tone) return;
+      const isArea = cell.startsWith(tone);
+      if (!isArea && !cell.endsWith(tone)) return;
       const [x, y] = [(index % columns) * pitch, Math.floor(index / columns) * pitch];
-      context.fillRect(x, y, side, side);
-      if (tone === "unknown") context.clearRect(x + side / 4, y + side / 4, side / 2, side / 2);
+      const stripe = cell === tone ? 0 : Math.ceil(side / 4);
+      if (isArea) context.fillRect(x + stripe, y, side - stripe, side);
+      else context.fillRect(x, y, stripe, side);
+      if (isArea && tone === "unknown") context.clearRect(x + side / 4, y + side / 4, side / 2, side / 2);
     });
   }
 }

@@ -69,6 +69,8 @@ function text(old, content) {
 function element(old, vnode) {
   const { tag, attributes, children } = vnode;
   const before = old && rendered.get(old);
+  // A memoized element cannot have changed.
+  if (old && before === vnode) return old;
   const isReused = old instanceof Element && before?.tag === tag;
   const node = isReused ? old : create(tag);
   const oldAttributes = isReused ? before.attributes : {};

@@ -1,9 +1,9 @@
 // Live lists of Application, ApplicationSet, Cluster and Rollout summaries. Each is fetched once and then updated by one watch per browser
-// tab.
+// tab. The inventory of the Applications joins that watch once a view needs it.
 
 import * as api from "./api.js";
 import { expirePermissions } from "./rights.js";
-import { appOf, keyOf, summaryOf } from "./status.js";
+import { appOf, inventoryOf, keyOf, summaryOf } from "./status.js";
 import { redraw, refetchAll } from "./view.js";
 
 /** The time without data after which the watch connection is considered dead. The hub sends a bookmark every 30 s. */
@@ -13,14 +13,16 @@ const PAUSE_MS = 250;
 const PAUSE_MAX_MS = 8000;
 /** Numbers in names are sorted numerically if they have at most this many digits. */
 const DIGITS = 10;
+/** The reason with which the watch is aborted in order to start it again with other lists. */
+const RESTART = Symbol("restart");
 
 /** Sorts keys in natural order (`c-9` before `c-10`). This is much faster than `Intl.Collator`. @param {string[]} keys */
-function sorted(keys) {
+export function sorted(keys) {
   const padded = keys.map((key) => `${key.replace(/\d+/g, (digits) => digits.padStart(DIGITS, "0"))}\n${key}`);
   return padded.sort().map((text) => text.slice(text.indexOf("\n") + 1));
 }
 
-/** @template {keyof Api.SummaryRows} K @template {ListRow} Row */
+/** @template TableRow @template {{key: string}} Row */
 class LiveList {
   /** The resource version at which the watch resumes. Empty if the list must be fetched first. */
   version = "";
@@ -35,8 +37,9 @@ class LiveList {
   /** @type {Row[] | undefined} */
   #unsorted;
 
-  /** @param {K} kind @param {(row: Api.SummaryRows[K]) => Row} read converts a table row */
-  constructor(kind, read) {
+  /** @param {keyof Api.SummaryRows} kind @param {(row: TableRow) => Row} read converts a table row @param {Api.RowFormat} format */
+  constructor(kind, read, format = "Summary") {
+    this.format = format;
     this.kind = kind;
     this.read = read;
   }
@@ -59,8 +62,13 @@ class LiveList {
     return this.#rows.get(keyOf(objectName));
   }
 
+  /** @param {string} key */
+  withKey(key) {
+    return this.#rows.get(key);
+  }
+
   async load() {
-    const table = await api.summaries(this.kind).catch((error) => {
+    const table = await api.summaries(this.kind, this.format).catch((error) => {
       if (!api.hasCode(error, 403)) throw error;
     });
     this.#rows.clear();
@@ -76,7 +84,7 @@ class LiveList {
     this.version = table.metadata.resourceVersion;
     if (type === "BOOKMARK") return;
     const size = this.#rows.size;
-    for (const row of /** @type {Api.SummaryRows[K][]} */ (table.rows).map(this.read)) {
+    for (const row of /** @type {TableRow[]} */ (table.rows).map(this.read)) {
       if (type === "DELETED") this.#rows.delete(row.key);
       else this.#rows.set(row.key, row);
     }
@@ -86,10 +94,15 @@ class LiveList {
 }
 
 export const applications = new LiveList("applications", appOf);
+/** @type {LiveList<Api.SummaryRows["clusters"], ClusterRow>} */
 export const clusters = new LiveList("clusters", summaryOf);
+/** @type {LiveList<Api.SummaryRows["rollouts"], RolloutRow>} */
 export const rollouts = new LiveList("rollouts", summaryOf);
+/** @type {LiveList<Api.SummaryRows["applicationsets"], ApplicationSetRow>} */
 export const sets = new LiveList("applicationsets", summaryOf);
 const LISTS = [applications, clusters, rollouts, sets];
+/** The sources and running versions of the Applications. The first view does not need them, so call `loadInventory` first. */
+export const inventory = new LiveList("applications", inventoryOf, "Inventory");
 
 /** The error that prevents the lists from being updated. Empty while the watch is connected. */
 export let connectionError = "";
@@ -98,6 +111,12 @@ export let hubProblems;
 let isFollowing = false;
 let drawnAt = 0;
 let isRedrawScheduled = false;
+/** @type {AbortController | undefined} */
+let currentWatch;
+/** @type {Promise<void> | undefined} */
+let inventoryRequest;
+/** @type {string | undefined} */
+let inventoryTag;
 
 export const isMajorityLost = () => hubProblems?.some(({ reason }) => reason === "MajorityLost") ?? false;
 
@@ -112,17 +131,37 @@ export async function follow() {
     const startedAt = Date.now();
     try {
       await Promise.all(LISTS.filter((list) => !list.version).map((list) => list.load()));
-      await watch(LISTS.filter((list) => !list.isForbidden));
+      await watch([...LISTS, ...(inventory.version ? [inventory] : [])].filter((list) => !list.isForbidden));
     } catch (error) {
       connectionError = error instanceof api.ApiError ? error.message : "The connection to the hub was lost.";
-      // A hub restored from a backup may never reach the requested resource version, so fetch the lists again.
-      if (api.hasCode(error, 410) || api.hasCode(error, 504)) resetLists();
+      // A hub restored from a backup may never reach the requested resource version, so fetch the lists again. An older hub has no
+      // inventory.
+      if ([400, 410, 504].some((code) => api.hasCode(error, code))) resetLists();
       redraw();
     }
     if (Date.now() - startedAt > PAUSE_MAX_MS) pause = PAUSE_MS;
     // Add jitter so that tabs that lost the same hub do not all reconnect at once.
     await new Promise((resolve) => setTimeout(resolve, pause * (0.5 + Math.random())));
   }
+}
+
+/**
+ * Fetches the inventory and adds it to the watch, unless it is being watched already. Call it from a view's `request`, which repeats it
+ * after the watch was reset.
+ * @param {string} [tag] a value that causes a new fetch if it differs from the last one
+ */
+export function loadInventory(tag = inventoryTag) {
+  if (inventory.version && tag === inventoryTag) return Promise.resolve();
+  inventoryRequest ??= inventory
+    .load()
+    .then(() => {
+      inventoryTag = tag;
+      currentWatch?.abort(RESTART);
+    })
+    .finally(() => {
+      inventoryRequest = undefined;
+    });
+  return inventoryRequest;
 }
 
 /** Redraws immediately, or after a delay if the last redraw was less than `BATCH_MS` ago. This limits the work during a burst of events. */
@@ -137,13 +176,14 @@ function redrawSoon() {
 }
 
 function resetLists() {
-  for (const list of LISTS) list.version = "";
+  for (const list of [...LISTS, inventory]) list.version = "";
   refetchAll();
 }
 
-/** @param {typeof LISTS} lists */
+/** @param {((typeof LISTS)[number] | typeof inventory)[]} lists */
 async function watch(lists) {
   const connection = new AbortController();
+  currentWatch = connection;
   let idleTimer = setTimeout(() => connection.abort(), IDLE_TIMEOUT_MS);
   try {
     const stream = await api.watch(lists, connection.signal);
@@ -152,6 +192,8 @@ async function watch(lists) {
     expirePermissions();
     redraw();
     for await (const events of stream) {
+      // Events that were already received must not advance a list that was fetched again.
+      connection.signal.throwIfAborted();
       clearTimeout(idleTimer);
       idleTimer = setTimeout(() => connection.abort(), IDLE_TIMEOUT_MS);
       for (const event of events) {
@@ -166,6 +208,8 @@ async function watch(lists) {
       // If every list is forbidden, no event would announce newly granted permissions, so request the lists again.
       if (lists.length === 0) return;
     }
+  } catch (error) {
+    if (connection.signal.reason !== RESTART) throw error;
   } finally {
     clearTimeout(idleTimer);
     connection.abort();

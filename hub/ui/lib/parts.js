@@ -24,8 +24,11 @@ const ICONS = {
   audit: "M3.5 2h9v12h-9zM6 6h4M6 9h4",
 };
 
+/** Renders an icon from an SVG path in a square of 16 units. @param {string} d */
+export const pathIcon = (d) => h("svg", { viewBox: "0 0 16 16", "aria-hidden": true }, h("path", { d }));
+
 /** @param {keyof typeof ICONS} name */
-export const icon = (name) => h("svg", { viewBox: "0 0 16 16", "aria-hidden": true }, h("path", { d: ICONS[name] }));
+export const icon = (name) => pathIcon(ICONS[name]);
 
 /** @param {string | undefined} label @param {Tone} [tone] */
 export const status = (label, tone = toneOf(label ?? "")) => label && h(`span.status.${tone}`, {}, icon(tone), label);

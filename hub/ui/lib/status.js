@@ -12,6 +12,15 @@ const STATUSES = {
   idle: [],
 };
 export const TONES = /** @type {Tone[]} */ (Object.keys(STATUSES));
+/** The word for a group of statuses with each tone. */
+export const TONE_TITLES = {
+  bad: "Failing",
+  unknown: "Status unknown",
+  warn: "Out of sync",
+  busy: "Progressing",
+  good: "Healthy",
+  idle: "No agent yet",
+};
 const TONE_OF = new Map(TONES.flatMap((tone) => STATUSES[tone].map((status) => [status, tone])));
 const NO_LABELS = Object.freeze({});
 /** The status to display for each phase of a sync operation. */
@@ -119,6 +128,11 @@ export function appOf({ cells }) {
     isDryRun: cells[column.dryRun] ?? undefined,
     tone: worst([toneOf(health), toneOf(sync), toneOf(activity)]),
   };
+}
+
+/** Converts a row of the Application inventory table. @param {{cells: Api.InventoryCells}} row @returns {InventoryRow} */
+export function inventoryOf({ cells: [name, namespace, repositories, paths, images, revisions, step, stepIndex] }) {
+  return { key: keyOf({ name, namespace }), repositories, paths, images, revisions, step, stepIndex };
 }
 
 /**

@@ -1,19 +1,37 @@
 // The list of Applications, as a table or tiles, with search, filters and bulk actions.
 
-import { param } from "../lib/address.js";
+import { param, setParams } from "../lib/address.js";
+import { countValues, FILTERS, filterApplications, searchApplications } from "../lib/application-search.js";
 import { h } from "../lib/dom.js";
 import { newButton } from "../lib/editor.js";
+import { favouriteButton, favourites, starIcon } from "../lib/favourites.js";
+import { filter } from "../lib/filter.js";
 import * as live from "../lib/live.js";
-import { actions, button, choice, empty, heading, paged, revisions, row, search, status, table, unavailable } from "../lib/parts.js";
+import {
+  actions,
+  button,
+  choice,
+  empty,
+  heading,
+  loading,
+  notice,
+  paged,
+  revisions,
+  row,
+  search,
+  status,
+  table,
+  unavailable,
+} from "../lib/parts.js";
 import { may } from "../lib/rights.js";
 import { worstFirst } from "../lib/status.js";
 import { define, memo, View } from "../lib/view.js";
-import { filterBySearch, labelPairs, number } from "../lib/words.js";
-import { appLink, COLUMNS, lastSync } from "./application-table.js";
+import { number } from "../lib/words.js";
+import { appLink, COLUMNS, lastSync, SOURCE_COLUMN } from "./application-table.js";
 import { createApplication, operationButtons } from "./operations.js";
 
-const HEALTHS = ["Healthy", "Progressing", "Degraded", "Suspended", "Missing", "Unknown"];
-const SYNCS = ["Synced", "OutOfSync", "Unknown"];
+/** The query parameter that shows only favourites, as in Argo CD. */
+const FAVOURITES = "showFavorites";
 
 const EXAMPLE = {
   apiVersion: "argoproj.io/v1alpha1",
@@ -26,41 +44,44 @@ const EXAMPLE = {
   },
 };
 
-const projects = memo((/** @type {ApplicationRow[]} */ apps) => [...new Set(apps.map((app) => app.project))].sort());
+/**
+ * Returns the Applications that match the search, before the filters apply. The unused arguments make `memo` search again when the lists
+ * change.
+ * @param {ApplicationRow[]} apps @param {string} text @param {Set<string> | false} only @param {unknown} _clusters @param {unknown} _inventory
+ */
+const findCandidates = (apps, text, only, _clusters, _inventory) =>
+  searchApplications(only ? apps.filter(({ key }) => only.has(key)) : apps, text);
+const candidatesOf = memo(findCandidates);
 
-const filtered = memo((/** @type {ApplicationRow[]} */ apps, /** @type {string} */ query, /** @type {ClusterRow[]} */ _clusters) => {
-  const { search: searchText = "", health, sync, proj, cluster, namespace, order } = Object.fromEntries(new URLSearchParams(query));
-  /**
-   * Returns whether a value passes a filter. In Argo CD links, a filter can be a comma-separated list.
-   * @param {string | undefined} wanted @param {string} [value]
-   */
-  const fits = (wanted, value) => !wanted || wanted.split(",").some((one) => one === value);
-  const chosen = apps.filter(
-    (app) =>
-      fits(health, app.health) &&
-      fits(sync, app.sync) &&
-      fits(proj, app.project) &&
-      fits(namespace, app.destination) &&
-      (fits(cluster, app.cluster) || fits(cluster, app.target)),
-  );
-  const found = filterBySearch(chosen, searchText, (app) => [
-    app.name,
-    app.cluster,
-    app.destination,
-    ...labelPairs(app.labels),
-    ...labelPairs(live.clusters.find({ name: app.cluster })?.labels ?? {}),
-  ]);
-  return order ? found.sort(worstFirst) : found;
+const filtered = memo((/** @type {ApplicationRow[]} */ apps, /** @type {string} */ query, /** @type {unknown} */ _inventory) => {
+  const params = new URLSearchParams(query);
+  const found = filterApplications(apps, params);
+  return params.get("order") ? found.toSorted(worstFirst) : found;
 });
+
+const countsOf = memo(
+  (/** @type {ApplicationRow[]} */ apps, /** @type {string} */ query, /** @type {string} */ name, /** @type {unknown} */ _inventory) =>
+    countValues(apps, new URLSearchParams(query), name),
+);
+
+/** Returns whether the results depend on the sources and images of the Applications. */
+const needsInventory = () =>
+  Boolean(param("search").trim()) || Object.entries(FILTERS).some(([name, { needsInventory }]) => needsInventory && param(name));
 
 /** @extends {View<{}>} */
 class Applications extends View {
   /** @type {Set<string>} */
   #selected = new Set();
+  /** Whether the user has opened a filter that lists values of the inventory. */
+  #hasOpenedInventory = false;
 
   render() {
     const { all } = live.applications;
-    const shown = filtered(all, location.search, live.clusters.all);
+    const only = param(FAVOURITES) === "true" && favourites();
+    const candidates = candidatesOf(all, param("search"), only, live.clusters.unsorted, live.inventory.unsorted);
+    const shown = filtered(candidates, location.search, live.inventory.unsorted);
+    const isWanted = all.length > 0 && (needsInventory() || this.#hasOpenedInventory);
+    const error = isWanted ? this.request("inventory", () => live.loadInventory()).error : undefined;
     const size = shown.length === all.length ? number(all.length) : `${number(shown.length)} of ${number(all.length)}`;
     const emptyState =
       all.length === 0 &&
@@ -75,12 +96,48 @@ class Applications extends View {
         may("create", "applications") && button("New application", createApplication),
         newButton("From YAML", "applications", EXAMPLE),
       ),
-      unavailable(live.applications) || emptyState || this.#list(shown),
+      unavailable(live.applications) || emptyState || [this.#controls(candidates, error), this.#list(shown, error)],
     ];
   }
 
-  /** @param {ApplicationRow[]} shown */
-  #list(shown) {
+  /** @param {ApplicationRow[]} candidates @param {Error | undefined} error the reason why the inventory is unavailable */
+  #controls(candidates, error) {
+    const filters = Object.entries(FILTERS).map(([name, { label, known, needsInventory }]) => {
+      const counts = () => {
+        this.#hasOpenedInventory ||= Boolean(needsInventory);
+        if (needsInventory && !live.inventory.isLoaded) return error?.message ?? "Loading…";
+        return countsOf(candidates, location.search, name, live.inventory.unsorted);
+      };
+      return filter({ label, name, counts, show: known && status }, name);
+    });
+    const isOnlyFavourites = param(FAVOURITES) === "true";
+    const onclick = () => setParams({ [FAVOURITES]: isOnlyFavourites ? "" : "true" });
+    const names = [...Object.keys(FILTERS), FAVOURITES];
+    const clear = () => setParams(Object.fromEntries(names.map((name) => [name, ""])));
+    return h(
+      "div.stack",
+      {},
+      h(
+        "div.row.wide-search",
+        {},
+        search("Search names, labels, repositories, paths and images"),
+        actions(choice("Order", "order", ["worst first"], "by name"), choice("View", "view", ["tiles"], "table")),
+      ),
+      row(
+        h("button.toggle", { type: "button", "aria-pressed": isOnlyFavourites, onclick }, starIcon(), "Favourites"),
+        filters,
+        names.some(param) && button("Clear filters", clear, "plain"),
+      ),
+      error && notice("warn", "Repositories, paths and images cannot be searched", error.message),
+    );
+  }
+
+  /** @param {ApplicationRow[]} shown @param {Error | undefined} error the reason why the inventory is unavailable */
+  #list(shown, error) {
+    const isIncomplete = needsInventory() && !live.inventory.isLoaded && !error;
+    if (isIncomplete && shown.length === 0) return loading();
+    if (param(FAVOURITES) === "true" && favourites().size === 0)
+      return empty("No favourites yet", "Select the star next to an Application to add it. Favourites are stored in this browser.");
     // Bulk actions never apply to selected Applications that a filter hides.
     const chosen = shown.filter(({ key }) => this.#selected.has(key));
     const selectAll = h(
@@ -89,17 +146,16 @@ class Applications extends View {
       this.#box(shown, "Select all"),
       chosen.length > 0 ? `${number(chosen.length)} selected` : "Select all",
     );
+    // Show the fields that a search may have matched, instead of the namespace and the project.
+    const columns = needsInventory() ? COLUMNS.toSpliced(4, 2, SOURCE_COLUMN) : COLUMNS;
     return [
-      row(
-        search("Search names, clusters and labels"),
-        choice("Health", "health", HEALTHS),
-        choice("Sync", "sync", SYNCS),
-        choice("Project", "proj", projects(live.applications.all)),
-        param("cluster") && choice("Cluster", "cluster", []),
-        param("namespace") && choice("Namespace", "namespace", []),
-        actions(choice("Order", "order", ["worst first"], "by name"), choice("View", "view", ["tiles"], "table")),
+      h(
+        "div.row.selection",
+        {},
+        selectAll,
+        operationButtons(chosen),
+        isIncomplete && actions(h("span.dim", {}, "Searching sources and images…")),
       ),
-      h("div.row.selection", {}, selectAll, operationButtons(chosen)),
       param("view") === "tiles" && shown.length > 0
         ? paged(shown, (some) =>
             h(
@@ -108,7 +164,11 @@ class Applications extends View {
               some.map((app) => this.#tile(app)),
             ),
           )
-        : table(shown, [["Selected", (app) => this.#box([app], `Select ${app.name}`), "bare"], ...COLUMNS]),
+        : table(shown, [
+            ["Selected", (app) => this.#box([app], `Select ${app.name}`), "bare"],
+            ["Favourite", favouriteButton, "bare favourite"],
+            ...columns,
+          ]),
     ];
   }
 
@@ -117,7 +177,7 @@ class Applications extends View {
     return h(
       `div.card.tile.stack.${app.tone}`,
       { key: app.key },
-      row(h("strong", {}, appLink(app)), actions(this.#box([app], `Select ${app.name}`))),
+      row(h("strong", {}, appLink(app)), actions(favouriteButton(app), this.#box([app], `Select ${app.name}`))),
       row(status(app.health), status(app.sync), status(app.activity)),
       h("div.row.dim", {}, app.cluster, revisions(app.revisions), actions(lastSync(app))),
     );

@@ -1,11 +1,27 @@
-// The fleet view: one cell per cluster, coloured by its worst status, followed by rollouts, rollbacks and unhealthy Applications.
+// The fleet view: one cell per cluster, followed by rollouts, rollbacks and unhealthy Applications. A second tab shows the matrix.
 
 import { pageOf, param, urlWith } from "../lib/address.js";
 import { cellsOf } from "../lib/cells.js";
 import { h } from "../lib/dom.js";
+import { lazy } from "../lib/lazy.js";
 import * as live from "../lib/live.js";
-import { actions, choice, countByTone, empty, heading, loading, row, search, section, status, unavailable } from "../lib/parts.js";
-import { agentProblems, isOpen, phaseOf, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
+import {
+  actions,
+  choice,
+  countByTone,
+  empty,
+  heading,
+  loading,
+  notice,
+  row,
+  search,
+  section,
+  status,
+  tabs,
+  unavailable,
+} from "../lib/parts.js";
+import { widespreadFailures } from "../lib/services.js";
+import { agentProblems, isOpen, phaseOf, TONE_TITLES, TONES, toneOf, worst, worstFirst } from "../lib/status.js";
 import { memo } from "../lib/view.js";
 import { count, filterBySearch, labelPairs, number } from "../lib/words.js";
 import { appTable } from "./application-table.js";
@@ -22,14 +38,24 @@ const TABLE_ROWS_MAX = 8;
 /** Candidates for the default grouping label. The first label that any cluster has is used. */
 const DEFAULT_GROUP_LABELS = ["region", "ring", "environment", "env", "tenant"];
 const UNGROUPED = "(nothing)";
-const TITLES = {
-  bad: "Failing",
-  unknown: "Status unknown",
-  warn: "Out of sync",
-  busy: "Progressing",
-  good: "Healthy",
-  idle: "No agent yet",
-};
+/** The maximum number of services that the notice about widespread failures names. */
+const FAILURES_MAX = 3;
+
+const matrix = lazy(async () => (await import("./matrix.js")).matrix);
+
+/**
+ * Returns the worst tone that, together with the worse ones, covers at least half of the Applications.
+ * @param {ApplicationRow[]} apps @returns {Tone}
+ */
+function prevailingTone(apps) {
+  const counts = countByTone(apps);
+  let covered = 0;
+  for (const tone of TONES) {
+    covered += counts[tone];
+    if (2 * covered >= apps.length) return tone;
+  }
+  return "idle";
+}
 
 /** A cluster's cell in the grid. `href` and `note` are computed lazily, because only a few of thousands of cells ever need them. */
 class ClusterCell {
@@ -44,6 +70,9 @@ class ClusterCell {
     const own = isStale ? "unknown" : worst([toneOf(this.phase), this.problem?.tone ?? "idle"]);
     /** @type {Tone} */
     this.tone = this.phase === "Pending" ? "idle" : worst([own, ...apps.map((app) => app.tone)]);
+    // One failing service must not make its clusters look as if they were down.
+    const base = this.tone === own || this.tone === "idle" ? this.tone : worst([own, prevailingTone(apps)]);
+    this.baseTone = base === this.tone ? undefined : base;
   }
 
   get href() {
@@ -57,17 +86,19 @@ class ClusterCell {
     if (this.problem && this.problem.tone === tone) return this.problem.message;
     if (tone === "good" && phase !== "Connected") return phase;
     if (tone === "good") return count(apps.length, "application");
-    return `${countByTone(apps)[tone]} of ${apps.length} ${tone === "unknown" ? "unknown" : TITLES[tone].toLowerCase()}`;
+    return `${countByTone(apps)[tone]} of ${apps.length} ${tone === "unknown" ? "unknown" : TONE_TITLES[tone].toLowerCase()}`;
   }
 }
 
 const summarizeFleet = memo(
   (/** @type {ClusterRow[]} */ clusters, /** @type {ApplicationRow[]} */ apps, /** @type {boolean} */ isStale) => {
-    const byCluster = Map.groupBy(apps, (app) => app.cluster);
-    const cells = clusters.map((cluster) => new ClusterCell(cluster, byCluster.get(cluster.name) ?? [], isStale));
+    const appsOfCluster = Map.groupBy(apps, (app) => app.cluster);
+    const cells = clusters.map((cluster) => new ClusterCell(cluster, appsOfCluster.get(cluster.name) ?? [], isStale));
     return {
       cells,
-      counts: countByTone(cells),
+      counts: countByTone(cells.filter(({ baseTone }) => !baseTone)),
+      partialCounts: countByTone(cells.filter(({ baseTone }) => baseTone)),
+      failures: widespreadFailures(apps),
       keys: [...new Set(clusters.flatMap(({ labels }) => Object.keys(labels)))].sort(),
       needAttention: apps
         .filter(({ tone }) => tone !== "good" && tone !== "busy")
@@ -86,8 +117,11 @@ function grouped(cells, label, searchText, tone) {
   const rest = groups.splice(GROUPS_MAX);
   if (rest.length > 0) groups.push([count(rest.length, "other value"), rest.flatMap(([, members]) => members)]);
   const cards = groups.map(([title, members]) => {
-    const counts = countByTone(members);
-    const shares = TONES.map((one) => counts[one] > 0 && h("span", { title: TITLES[one] }, status(number(counts[one]), one)));
+    const [all, partial] = [members, members.filter(({ baseTone }) => baseTone)].map(countByTone);
+    const shares = TONES.map((one) => {
+      const parts = [all[one] > partial[one] && number(all[one] - partial[one]), partial[one] > 0 && `${number(partial[one])} partly`];
+      return all[one] > 0 && h("span", { title: TONE_TITLES[one] }, status(parts.filter(Boolean).join(" + "), one));
+    });
     return h(
       members.length > NARROW_MAX ? "section.card.stack.wide" : "section.card.stack",
       { key: title },
@@ -99,9 +133,24 @@ function grouped(cells, label, searchText, tone) {
 }
 const groups = memo(grouped);
 
+/** Renders a notice that names the services that fail on several clusters. @param {{name: string, clusters: number}[]} failures */
+function failuresNotice([first, ...rest]) {
+  if (!first) return undefined;
+  const others = rest.slice(0, FAILURES_MAX - 1).map(({ name, clusters }) => `${name} on ${number(clusters)}`);
+  if (rest.length > others.length) others.push(`${number(rest.length - others.length)} more`);
+  const open = h("a.button", { href: "/clusters?tab=by+application&show=problems" }, "Show by application");
+  return notice(
+    "bad",
+    `${first.name} is failing on ${count(first.clusters, "cluster")}`,
+    others.length > 0 && `Also: ${others.join(", ")}`,
+    open,
+  );
+}
+
 function overview() {
   if (!live.applications.isLoaded) return loading();
-  const { cells, counts, keys, needAttention } = summarizeFleet(live.clusters.all, live.applications.unsorted, live.isStale());
+  const summary = summarizeFleet(live.clusters.all, live.applications.unsorted, live.isStale());
+  const { cells, keys } = summary;
   if (cells.length === 0 && live.applications.all.length > 0)
     return [
       h("p.dim", {}, "No clusters are visible to your account."),
@@ -112,18 +161,29 @@ function overview() {
       "No clusters yet",
       "Add a cluster, then run the join command to start its agent. The agent connects to the hub, so the cluster needs no open inbound port.",
     );
-  const defaultLabel = DEFAULT_GROUP_LABELS.find((key) => keys.includes(key)) ?? UNGROUPED;
+  const defaultLabel = DEFAULT_GROUP_LABELS.find((key) => keys.includes(key));
+  return tabs("tab", {
+    "By cluster": () => h("div.view", {}, byCluster(summary, defaultLabel)),
+    "By application": () => matrix({ clusterLabels: keys, defaultLabel }),
+  });
+}
+
+/** @param {ReturnType<typeof summarizeFleet>} summary */
+function byCluster({ cells, counts, partialCounts, failures, keys, needAttention }, defaultLabel = UNGROUPED) {
   const activeRollouts = live.rollouts.all.filter(isOpen);
   const rollbacks = recentRollbacks(live.rollouts.all);
   const totals = TONES.map((tone) => {
     const isChosen = param("tone") === tone;
-    const total = [status(TITLES[tone], counts[tone] ? tone : "idle"), h(counts[tone] ? "strong" : "strong.dim", {}, number(counts[tone]))];
+    const partly = partialCounts[tone] > 0 && h(`small.${tone}`, {}, ` + ${number(partialCounts[tone])} partly`);
+    const amount = h(counts[tone] ? "strong" : "strong.dim", {}, number(counts[tone]), partly);
+    const total = [status(TONE_TITLES[tone], counts[tone] || partly ? tone : "idle"), amount];
     return h("a", { href: urlWith({ tone: isChosen ? "" : tone }), "aria-current": isChosen }, total);
   });
   /** @param {unknown[]} all @param {string} href */
   const more = (all, href) => all.length > TABLE_ROWS_MAX && h("a", { href }, `and ${number(all.length - TABLE_ROWS_MAX)} more`);
   return [
     h("nav.totals", { "aria-label": "Clusters by state" }, totals),
+    failuresNotice(failures),
     row(
       search("Search clusters and labels"),
       choice(

@@ -5,9 +5,10 @@ import * as api from "../lib/api.js";
 import { checkbox, dialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { manifestDiffs } from "../lib/manifest.js";
-import { button, renderContent, revisions, section, table, time } from "../lib/parts.js";
+import { button, renderContent, revisions, row, section, table, time } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
 import { asArray, revisionsOf, sourcesOf } from "../lib/status.js";
+import { findRollbacks } from "../lib/versions.js";
 import { define, View } from "../lib/view.js";
 import { shortenShas } from "../lib/words.js";
 import { commits } from "./commit.js";
@@ -22,6 +23,20 @@ export const initiator = (record) => record?.initiatedBy?.username || (record?.i
 /** @param {Api.HistoryEntry} entry */
 const nameOf = (entry) => shortenShas(revisionsOf(entry).join(", "));
 
+/**
+ * Returns a function that renders the marks of a history entry: whether it is current, is a rollback, or was rolled back.
+ * @param {Api.HistoryEntry[]} history oldest first @returns {(entry: Api.HistoryEntry) => Content}
+ */
+function marksIn(history) {
+  const rollbacks = findRollbacks(history);
+  const undone = new Set([...rollbacks.values()].map((rollback) => rollback.undone));
+  return (entry) => [
+    entry === history.at(-1) && h("span.mark.busy", {}, "Current"),
+    rollbacks.has(entry.id) && h("span.mark.warn", {}, `Rollback to ID ${rollbacks.get(entry.id)?.restored}`),
+    undone.has(entry.id) && h("span.mark.idle", {}, "Rolled back"),
+  ];
+}
+
 /** @typedef {{app: ApplicationRow, fullApp: Api.Application}} Props */
 
 /** @extends {View<Props>} */
@@ -29,6 +44,7 @@ class History extends View {
   render() {
     const { app, fullApp } = this.props;
     const entries = asArray(fullApp.status?.history).toReversed();
+    const marks = marksIn(asArray(fullApp.status?.history));
     /** @param {string} side */
     const chosen = (side) => entries.find(({ id }) => String(id) === param(side));
     const to = chosen("to") ?? entries[0];
@@ -49,7 +65,7 @@ class History extends View {
           ["From", (entry) => radio("from", entry, entry === from), "narrow"],
           ["To", (entry) => radio("to", entry, entry === to), "narrow"],
           ["ID", (entry) => entry.id, "minor narrow"],
-          ["Revision", (entry) => revisions(revisionsOf(entry))],
+          ["Revision", (entry) => row(revisions(revisionsOf(entry)), marks(entry))],
           ["Commit", (entry) => commits(app, revisionsOf(entry)), "prose minor"],
           ["Deployed", (entry) => time(entry.deployedAt)],
           ["Initiated by", initiator, "minor"],

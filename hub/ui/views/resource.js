@@ -11,6 +11,7 @@ import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { logs } from "./logs.js";
 import { sync } from "./operations.js";
+import { podSummary } from "./pod-summary.js";
 import { terminalTab } from "./terminal.js";
 
 const KINDS_WITH_LOGS = ["Pod", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout"];
@@ -51,7 +52,7 @@ class Resource extends View {
       node.health?.message && h("p", {}, node.health.message),
       row(this.#buttons(isManaged)),
       tabs("part", {
-        Live: () => this.#withDiffs("live", ([one]) => shown(one?.liveState, "This resource does not exist in the cluster.")),
+        Live: () => this.#withDiffs("live", ([one]) => liveState(parseState(one?.liveState ?? "null"))),
         Desired: isManaged && (() => this.#withDiffs("desired", ([one]) => shown(one?.targetState, "This resource is no longer in Git."))),
         Diff: isManaged && (() => this.#withDiffs("diff", syncDiff)),
         Events: () => events(this, app, { ...this.#query, resourceNamespace: node.namespace, resourceUID: node.uid }),
@@ -110,6 +111,12 @@ class Resource extends View {
 }
 
 export const resource = define("wl-resource", Resource);
+
+/** Renders a live object, preceded by a summary if it is a Pod. @param {Api.Manifest | null} object */
+function liveState(object) {
+  if (!object) return h("p.quiet", {}, "This resource does not exist in the cluster.");
+  return [object.apiVersion === "v1" && object.kind === "Pod" && podSummary(/** @type {Core.Pod} */ (object)), manifest(object)];
+}
 
 /**
  * Renders the events of a resource, or of the Application itself if `query` is empty.

@@ -4,11 +4,13 @@
 import { pageOf, param, urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import { kindIcon } from "../lib/kind-icons.js";
 import * as live from "../lib/live.js";
 import { actions, choice, notice, paged, renderResult, row, search, status } from "../lib/parts.js";
 import { asArray, toneOf, worst } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { filterBySearch, number } from "../lib/words.js";
+import { nodeFacts } from "./node-facts.js";
 import { resource } from "./resource.js";
 
 /** The maximum number of children shown per resource. The others can be found by searching. */
@@ -135,11 +137,13 @@ function forest(nodes) {
 }
 
 /** @param {TreeNode} node @param {string} href */
-function card({ id, kind, name, health, sync, requiresPruning }, href) {
+function card(node, href) {
+  const { id, kind, name, health, sync, requiresPruning } = node;
   const statuses = [health?.status, (sync !== "Synced" || !health) && sync].flatMap((label) => label || []);
   return h(
     `a.node.${worst(statuses.map(toneOf))}`,
     { href, title: name, "aria-current": id === param("resource") },
+    kindIcon(kind),
     h(
       "small",
       {},
@@ -148,5 +152,6 @@ function card({ id, kind, name, health, sync, requiresPruning }, href) {
       requiresPruning && status("Requires pruning", "warn"),
     ),
     h("strong", {}, name),
+    nodeFacts(node),
   );
 }
