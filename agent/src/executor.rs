@@ -6,6 +6,7 @@
 
 mod cgroup;
 mod conflicting_fields;
+mod dependencies;
 mod interest;
 mod loading;
 mod local_hold;
@@ -190,6 +191,8 @@ pub(crate) struct Executor {
     surplus: BTreeMap<Key, Assignment>,
     /// The assignments whose reconcilers need to be polled.
     dirty: BTreeSet<Key>,
+    /// The assignments that wait for other Applications.
+    dependants: BTreeSet<Key>,
     interest: Interest,
     /// The next timer of each assignment, ordered by time.
     wakes: BTreeSet<(Millis, Key)>,
@@ -259,6 +262,7 @@ impl Executor {
             downloading: BTreeMap::new(),
             surplus: BTreeMap::new(),
             dirty: BTreeSet::new(),
+            dependants: BTreeSet::new(),
             interest,
             wakes: BTreeSet::new(),
             tasks: JoinSet::new(),

@@ -6,6 +6,7 @@ mod agent_isolation;
 mod checks;
 mod deletion_budget;
 mod deletions;
+mod dependencies;
 mod generations;
 mod hub_time;
 mod manual;
@@ -42,6 +43,7 @@ pub(crate) struct Invariants {
     pub(crate) acknowledged: AcknowledgedWrites,
     pub(crate) brake: DeletionBudgets,
     pub(crate) checks: Checks,
+    pub(crate) dependencies: dependencies::DependencyOrder,
     pub(crate) generations: Generations,
     pub(crate) operations: Operations,
     pub(crate) releases: Releases,

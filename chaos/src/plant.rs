@@ -44,10 +44,12 @@ pub enum Plant {
     TakesSilenceForGood,
     /// Replicas ignore failed rollout check results
     ForgetsBadAnswers,
+    /// The agent accepts a healthy dependency at any commit
+    AcceptsAnyCommit,
 }
 
 impl Plant {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::AbsenceDeletes,
         Self::NoPreconditions,
         Self::OlderGeneration,
@@ -66,6 +68,7 @@ impl Plant {
         Self::CountsOldHealth,
         Self::TakesSilenceForGood,
         Self::ForgetsBadAnswers,
+        Self::AcceptsAnyCommit,
     ];
 
     /// Returns the value of `--plant` that selects this bug.

@@ -14,6 +14,7 @@ mod bad_agent;
 mod checks;
 mod client;
 mod clocks;
+mod dependencies;
 mod describe;
 pub(crate) mod event;
 mod fault;
@@ -179,6 +180,9 @@ impl World {
         }
         if self.trouble.is_some_and(Trouble::is_in_rings) {
             self.begin_rings();
+        }
+        if self.has_dependants() {
+            self.create_dependants();
         }
         self.time.faults = true;
         for event in [Event::Tick, Event::Client, Event::Fault] {

@@ -13,12 +13,14 @@ pub enum Trouble {
     BadCommits,
     /// Like bad-commits, but all clusters share one source directory and new clusters join during rollouts
     Newcomers,
+    /// Like bad-commits, with a second Application on each cluster that depends on the first
+    Dependencies,
 }
 
 impl Trouble {
     /// Returns whether users only run gated rollouts to one fleet, instead of the general workload.
     pub(crate) const fn is_in_rings(self) -> bool {
-        matches!(self, Self::BadCommits | Self::Newcomers)
+        matches!(self, Self::BadCommits | Self::Newcomers | Self::Dependencies)
     }
 
     /// Returns the value of `--trouble` that selects this misbehaviour.

@@ -95,6 +95,16 @@ fn new_clusters_get_the_verified_revision() {
 }
 
 #[test]
+fn dependants_sync_after_their_dependencies() {
+    // The dependants have their own rollouts, share those of the fleet, and have no policy.
+    for seed in (1..=3).chain(sample(4..=24)) {
+        let coverage = holds(&Options { trouble: Some(Trouble::Dependencies), ..Options::new(seed) });
+        assert!(coverage.ordered > 0, "seed {seed} does not test dependencies: {coverage}");
+    }
+    is_found_with(Some(Trouble::Dependencies), Plant::AcceptsAnyCommit, 1..=3);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     let options = Options { steps: STEPS, ..Options::new(42) };
     let (first, second) = (simulate(&options), simulate(&options));

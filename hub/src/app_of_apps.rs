@@ -14,6 +14,7 @@
 //! | `part` | The resources of the same Application that the `in-cluster` agent applies, wave by wave |
 
 mod compare;
+mod dependencies;
 mod part;
 mod port;
 mod slot;
@@ -170,10 +171,12 @@ impl Syncer {
         for effect in effects {
             match effect {
                 Effect::Object(change) => {
-                    self.assignments_changed |= rules::pause::is_toggled_by(change);
+                    self.assignments_changed |= rules::pause::is_toggled_by(change)
+                        || state.has_dependency_record(app_of_apps::CLUSTER, &change.key.name);
                     self.slots.values_mut().for_each(|slot| slot.handle_change(&self.port, &state, change));
                 }
                 Effect::Desired { cluster, .. } if cluster == app_of_apps::CLUSTER => self.assignments_changed = true,
+                Effect::Rules { clusters } => self.assignments_changed |= clusters.contains(app_of_apps::CLUSTER),
                 Effect::Refresh { cluster, application, .. } if cluster == app_of_apps::CLUSTER => {
                     let concerned = self.slots.iter_mut().filter(|(key, _)| key.0 == *application);
                     concerned.for_each(|(_, slot)| slot.refresh());
@@ -238,6 +241,7 @@ impl Syncer {
             current.insert(key, slot);
         }
         self.slots = current;
+        self.share_dependencies();
     }
 
     /// Commits the status reports that are due. Returns `false` if they were rejected because another hub has taken

@@ -141,6 +141,7 @@ declare namespace Api {
     sync?: RevisionFields & { status: string };
     health?: Health;
     conditions?: ApplicationCondition[];
+    dependencies?: { namespace: string; name: string; state?: string; message?: string }[];
     operationState?: OperationState;
     history?: HistoryEntry[];
     resources?: ResourceStatus[];

@@ -6,6 +6,7 @@ use crate::{
     ask::{MIRROR_CAPABILITY, SCOPE_CAPABILITY},
     checks::COMPLETE_RESULTS_CAPABILITY,
     clock::TIME_CAPABILITY,
+    dependencies::DEPENDENCIES_CAPABILITY,
     message::{DISMISSAL_CAPABILITY, Hello},
     resource::OBSERVE_CAPABILITY,
     session,
@@ -32,10 +33,12 @@ pub enum AgentFeature {
     ObserveMode,
     /// The agent sends its repository and cluster Secrets to the hub on request.
     SecretMirror,
+    /// The agent syncs and deletes Applications in the order of their dependencies.
+    Dependencies,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -43,6 +46,7 @@ impl AgentFeature {
         Self::HubTime,
         Self::ObserveMode,
         Self::SecretMirror,
+        Self::Dependencies,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -56,6 +60,7 @@ impl AgentFeature {
             Self::HubTime => "hub-time",
             Self::ObserveMode => "observe-mode",
             Self::SecretMirror => "secret-mirror",
+            Self::Dependencies => "dependencies",
         }
     }
 
@@ -71,6 +76,7 @@ impl AgentFeature {
             Self::HubTime => offers(TIME_CAPABILITY),
             Self::ObserveMode => offers(OBSERVE_CAPABILITY),
             Self::SecretMirror => offers(MIRROR_CAPABILITY),
+            Self::Dependencies => offers(DEPENDENCIES_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

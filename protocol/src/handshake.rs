@@ -27,6 +27,7 @@ pub const CAPABILITIES: &[&str] = &[
     ask::MIRROR_CAPABILITY,
     ask::SEARCH_CAPABILITY,
     crate::terminal::TERMINAL_CAPABILITY,
+    crate::dependencies::DEPENDENCIES_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

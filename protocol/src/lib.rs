@@ -27,6 +27,7 @@ pub mod challenge;
 pub mod checks;
 pub mod clock;
 pub mod codec;
+pub mod dependencies;
 pub mod glob;
 pub mod handshake;
 pub mod hex;

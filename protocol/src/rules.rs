@@ -122,6 +122,9 @@ pub struct ApplicationRules {
     /// The rules for rollbacks at the site. They are set only for the Applications of an air-gapped cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteRules>,
+    /// The Application's dependencies and dependants, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dependencies: Option<Box<crate::dependencies::DependencyRules>>,
 }
 
 /// The rules by which the agent of an air-gapped cluster rolls back an Application without a hub.

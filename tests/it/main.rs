@@ -26,6 +26,7 @@ mod cluster;
 mod cutover;
 mod deletion_safeguard;
 mod delivery;
+mod dependencies;
 mod disasters;
 mod downloads;
 mod edge_sites;

@@ -32,6 +32,7 @@
 //! | `recovery` | recovery after the agent has lost its disk |
 //! | `time_of_day` | sync windows, and the times in reports |
 //! | `deletion` | deleting the Application |
+//! | `dependencies` | waiting for other Applications |
 //! | `report` | the Application's status |
 //! | `pods`, `endpoints` | the Pods of unhealthy workloads and of Services |
 //! | `managed`, `diff_view` | desired and live objects for diffs |
@@ -41,6 +42,7 @@ mod build;
 mod compare;
 mod decide;
 mod deletion;
+mod dependencies;
 mod diff_view;
 mod dry_run;
 mod endpoints;
@@ -103,6 +105,7 @@ use crate::{
 };
 
 pub use self::{
+    dependencies::{DependencyStatus, DependencyStatuses, dependency_statuses},
     managed::{DesiredManifest, ManagedObject},
     site_rollback::{SiteRollbackProgress, SiteRollbackView},
     time_of_day::TimeOfDay,
@@ -178,6 +181,7 @@ pub struct Reconciler {
     bundle_without_new_failures: Option<Digest>,
     timeout: Option<Millis>,
     site: site_rollback::SiteState,
+    dependencies: DependencyStatuses,
 }
 
 /// The backoff state while the API server is unavailable.
@@ -256,6 +260,7 @@ impl Reconciler {
             bundle_without_new_failures: None,
             timeout: None,
             site: site_rollback::SiteState::default(),
+            dependencies: DependencyStatuses::new(),
         };
         reconciler.assignment = reconciler.with_site_rollback(reconciler.assignment.clone());
         reconciler.note_placement();

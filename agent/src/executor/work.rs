@@ -37,6 +37,7 @@ impl Executor {
         let dirty = std::mem::take(&mut self.dirty);
         for key in &dirty {
             self.request_bundles(key);
+            self.share_dependencies(key, &mut Default::default());
             for turn in 0.. {
                 let Some(slot) = self.slots.get_mut(key) else { break };
                 if turn == ACTIONS_PER_TURN {
@@ -51,6 +52,7 @@ impl Executor {
                 slot.report_at = Some(slot.report_at.map_or(due, |at| at.min(due)));
             }
         }
+        self.wake_dependants();
         self.start_loading();
         for key in due.union(&dirty) {
             if self.slots.get(key).is_some_and(|slot| slot.report_at.is_some_and(|at| at <= now)) {

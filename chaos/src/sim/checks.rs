@@ -79,7 +79,9 @@ impl World {
     }
 
     pub(super) fn follow_rules(&mut self, name: &str, document: RulesDocument) {
-        let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process.as_mut()) else { return };
+        let Some(agent) = self.agents.get_mut(name) else { return };
+        let Some(process) = agent.process.as_mut() else { return };
+        agent.disk.rules = document.rules().unwrap_or_default();
         process.check_runner.follow(document);
         if !std::mem::replace(&mut process.check_runner.is_due, true) {
             let (agent, incarnation) = (name.to_owned(), process.incarnation);

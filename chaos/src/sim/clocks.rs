@@ -59,7 +59,7 @@ impl World {
     }
 
     /// Proposes a command and runs the simulation until `hub` has applied it. Faults must be disabled.
-    fn propose_and_apply(&mut self, hub: u64, command: Command) {
+    pub(super) fn propose_and_apply(&mut self, hub: u64, command: Command) {
         let before = self.log.len();
         self.propose(hub, ("hub", command.clone()), Vec::new(), Waiter::Gateway);
         let is_applied = |world: &Self| {

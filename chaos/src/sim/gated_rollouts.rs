@@ -18,13 +18,14 @@ use super::{
     World,
     checks::{ERRORS, ERRORS_MAX},
     client::{NAMESPACE, spec},
+    dependencies::DEPENDANTS,
     git::{CRASHES, ERRS},
 };
 use crate::Trouble;
 
-const POLICY: &str = "rings";
+pub(super) const POLICY: &str = "rings";
 /// The path prefix of the fleet's source directories, of which there is one per cluster.
-const BELOW: &str = "sets/";
+pub(super) const BELOW: &str = "sets/";
 /// The source directory that all clusters share in a `newcomers` run.
 const SHARED: &str = "sets/fleet";
 /// The label of the clusters that belong to the fleet in a `newcomers` run.
@@ -128,7 +129,13 @@ impl World {
                     Some(ERRS),
                 ]);
                 let flaw = flaw.copied().flatten();
-                self.git.release(BELOW, flaw);
+                // A commit changes the fleet, its dependants, or both.
+                let changed: &[&str] = match self.has_dependants().then(|| self.time.random.below(4)) {
+                    None | Some(0) => &[BELOW],
+                    Some(1) => &[DEPENDANTS],
+                    Some(_) => &[BELOW, DEPENDANTS],
+                };
+                self.git.release(changed, flaw);
                 self.coverage.releases += 1;
                 self.coverage.crashes += u64::from(flaw == Some(CRASHES));
                 self.coverage.errs += u64::from(flaw == Some(ERRS));

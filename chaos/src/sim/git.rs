@@ -130,14 +130,14 @@ impl Git {
         });
     }
 
-    /// Commits a new Deployment in every directory under `below`. `flaw` is an optional `spec` field that makes it
-    /// faulty.
-    pub(crate) fn release(&mut self, below: &str, flaw: Option<&str>) {
+    /// Commits a new Deployment in every directory under the prefixes in `below`. `flaw` is an optional `spec` field
+    /// that makes those under the first prefix faulty.
+    pub(crate) fn release(&mut self, below: &[&str], flaw: Option<&str>) {
         let commit = self.commits.len();
         self.commit(|tree| {
-            for (path, directory) in tree.iter_mut().filter(|(path, _)| path.starts_with(below)) {
+            for (path, directory) in tree.iter_mut().filter(|(path, _)| below.iter().any(|it| path.starts_with(it))) {
                 let mut web = manifest_of(path, "web", commit);
-                if let Some(flaw) = flaw {
+                if let Some(flaw) = flaw.filter(|_| below.first().is_some_and(|first| path.starts_with(first))) {
                     json::set(&mut web, &["spec", flaw], json!(true));
                 }
                 directory.manifests.insert("web".to_owned(), web);

@@ -102,6 +102,7 @@ impl World {
         };
         let next = planner::proceed(&state, &NoCalendar).or_else(|| self.compare(&state));
         let targets = self.plan_targets(&state, commit, &mut memory);
+        plans.extend(self.advance_revisions(&state, &memory).map(|command| (command, Vec::new())));
         if let Some(node) = self.hubs.get_mut(&hub) {
             node.planner = memory;
         }

@@ -59,6 +59,7 @@ impl Profile {
             Trouble::BadAgent => (self.clusters, self.applications) = (100, 40),
             Trouble::BadCommits | Trouble::Newcomers => self.clusters = 6,
             Trouble::WrongClock => {}
+            Trouble::Dependencies => self.clusters = 4,
         }
     }
 

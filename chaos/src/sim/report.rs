@@ -102,6 +102,8 @@ pub struct Coverage {
     pub answers: u64,
     pub decisions: u64,
     pub joins: u64,
+    /// The number of syncs of dependants whose order was checked.
+    pub ordered: u64,
     pub succeeded: u64,
     pub rolled_back: u64,
 }
@@ -134,7 +136,7 @@ impl fmt::Display for Coverage {
             "{} events, {} entries ({} rejected, {} acknowledged), proposals lost {} duplicated {} delayed {}, commits {}, \
              restarts hub {} agent {}, elections {}, drops {}, drift {}, API errors {}, disks lost {}, sets {} (approvals {}, undeletes {}), policies {}, \
              moves {}, deletes {}, clusters removed {}, operations {} of {}, checkpoints {}, orphaned {}, objects applied {} \
-             deleted {}, ended {}, batches of several agents {}, parts refused {}, bad frames {}, restores {}, releases {} (crashing {}, erring {}, answers of checks {}, decisions {}, joins {}), \
+             deleted {}, ended {}, batches of several agents {}, parts refused {}, bad frames {}, restores {}, releases {} (crashing {}, erring {}, answers of checks {}, decisions {}, joins {}, ordered syncs {}), \
              rollouts succeeded {} rolled back {}",
             self.events,
             self.entries,
@@ -175,6 +177,7 @@ impl fmt::Display for Coverage {
             self.answers,
             self.decisions,
             self.joins,
+            self.ordered,
             self.succeeded,
             self.rolled_back,
         )

@@ -60,6 +60,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/audit.js",
     "views/cluster.js",
     "views/commit.js",
+    "views/dependencies.js",
     "views/fleet.js",
     "views/history.js",
     "views/hubs.js",

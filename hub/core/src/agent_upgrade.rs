@@ -40,6 +40,7 @@ fn restriction(
             }
         }
         AgentFeature::ObserveMode => ObservedCluster::with_uid(state, cluster).map(|_| "observe mode"),
+        AgentFeature::Dependencies => state.is_ordered(cluster, application).then_some("dependencies"),
         // Withholding checks would block every gated rollout, including the one that upgrades the agents.
         AgentFeature::CompleteCheckResults => None,
         // No assignment needs these. The gateway refuses a user's request that needs a scope.
@@ -81,7 +82,9 @@ fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Optio
     // The search below is linear, so the common cases return first.
     let object = state.object(&ObjectKey::application(application)).filter(|object| object.deleting)?;
     // A paused cluster has its own condition, so no cluster is named here.
-    restriction(state, "", application, AgentFeature::ApplicationRules)?;
+    if state.dependencies.is_empty() {
+        restriction(state, "", application, AgentFeature::ApplicationRules)?;
+    }
     let ((cluster, _), _) = state.endings.iter().find(|(_, record)| record.uid == object.uid)?;
     state.cluster(cluster).map(|record| &**record)
 }
@@ -101,7 +104,8 @@ pub(crate) fn conditions(
         object.body.contains(feature.name()) && feature.is_missing_in(&object.value())
     };
     let (name, mut found) = (&cluster.name, Vec::new());
-    let mut lacked = [AgentFeature::ObserveMode, AgentFeature::ApplicationRules].into_iter().filter(|it| lacks(*it));
+    let restricting = [AgentFeature::ObserveMode, AgentFeature::ApplicationRules, AgentFeature::Dependencies];
+    let mut lacked = restricting.into_iter().filter(|it| lacks(*it));
     if let Some(setting) = lacked.find_map(|it| restriction(state, &object.uid, application, it)) {
         let message = format!(
             "The agent of cluster {name} does not support {setting}, so the hub withholds new revisions, syncs and the deletion of \

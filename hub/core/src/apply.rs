@@ -11,6 +11,7 @@
 
 mod applications;
 mod audit;
+mod dependencies;
 mod idempotency;
 mod membership;
 mod notifications;
@@ -169,6 +170,7 @@ impl Transaction {
         self.subject.clone_from(&envelope.subject);
         self.audit_command(envelope);
         let mut reply = self.command(envelope)?;
+        self.settle_dependencies(&envelope.command);
         self.settle();
         let epoch = self.state.meta.epoch;
         let desired = std::mem::take(&mut self.desired).into_iter();

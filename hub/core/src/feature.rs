@@ -99,6 +99,8 @@ pub enum Feature {
     ArgoSettings,
     /// A Cluster can be in observe mode.
     ObserveMode,
+    /// Applications are ordered by `windlass.io/depends-on`.
+    Dependencies,
 }
 
 impl Feature {
@@ -154,6 +156,7 @@ impl Feature {
             | Self::FollowedRevisions
             | Self::ArgoSettings
             | Self::ObserveMode
+            | Self::Dependencies
             | Self::RemovedClusterNames => 7,
         }
     }

@@ -18,6 +18,7 @@ pub mod audit;
 mod changes;
 pub mod command;
 pub mod deletion_safeguard;
+pub mod dependencies;
 pub mod desired;
 pub mod effect;
 pub mod event_messages;

@@ -6,6 +6,7 @@
 mod agents;
 mod applications;
 mod controller;
+mod dependencies;
 mod diff;
 mod explain;
 mod fleet;

@@ -35,7 +35,7 @@ use windlass_protocol::{
 
 use self::pause::PausedCluster;
 use crate::{
-    app_of_apps,
+    app_of_apps, dependencies,
     effect::Change,
     rollouts,
     state::{ObjectKey, ObjectRecord, State},
@@ -242,7 +242,7 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
     let Some(record) = state.object(&ObjectKey::application(name)) else { return ApplicationRules::default() };
     let said = RulesBuilder::new(state, moment, WindowDetail::Full, &[]).rules_for(name, record);
     let skip_reconcile = said.skip_reconcile || PausedCluster::with_uid(state, app_of_apps::CLUSTER).is_some();
-    let mut rules = ApplicationRules { skip_reconcile, ..said };
+    let mut rules = ApplicationRules { skip_reconcile, dependencies: dependencies::hub_rules(state, name), ..said };
     rollouts::add_agent_rules(state, app_of_apps::CLUSTER, name, &mut rules);
     rules
 }
@@ -323,6 +323,7 @@ fn applications(
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
         rollouts::add_agent_rules(state, cluster, name, &mut said);
+        said.dependencies = dependencies::agent_rules(state, cluster, name);
         said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
         if record.deleting
             && let Some((project, permitted)) = deletions::permitted(state, cluster, record)
@@ -376,7 +377,7 @@ fn rules_from_metadata(application: &ObjectRecord) -> ApplicationRules {
 }
 
 /// Returns the identifiers by which settings can refer to a cluster: its API server URLs and its name.
-fn names(state: &State, cluster: &str) -> Vec<String> {
+pub(crate) fn names(state: &State, cluster: &str) -> Vec<String> {
     let Some(record) = state.cluster(cluster) else { return Vec::new() };
     let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
     let value = object.map(|object| object.value()).unwrap_or_default();

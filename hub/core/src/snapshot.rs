@@ -82,6 +82,7 @@ enum Record {
     AirGap(String, Box<AirGapRecord>),
     ControlNamespace(String),
     PluginRuns(NamespacedName, crate::state::PluginRuns),
+    Dependencies(String, crate::dependencies::ClusterDependencies),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -245,7 +246,7 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     Ok(())
 }
 
-/// Writes the records of gated rollouts.
+/// Writes the records of gated rollouts and of dependencies.
 fn put_rollout_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E>) -> Result<(), E> {
     let rollouts = &state.gated_rollouts;
     for (scope, record) in rollouts.ledger.records() {
@@ -259,6 +260,9 @@ fn put_rollout_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Result
     }
     for (key, part) in &rollouts.parts {
         put(&Record::TransitionPart(key.clone(), (**part).clone()))?;
+    }
+    for (cluster, records) in &state.dependencies {
+        put(&Record::Dependencies(cluster.clone(), (**records).clone()))?;
     }
     Ok(())
 }
@@ -328,6 +332,7 @@ impl Reader {
             Record::Staged(part, changes) => state.staged.insert_mut(part, Arc::new(changes)),
             Record::Tried(name, record) => state.tried.insert_mut(name, Arc::new(record)),
             Record::PluginRuns(name, record) => state.plugin_runs.insert_mut(name, Arc::new(record)),
+            Record::Dependencies(cluster, records) => state.dependencies.insert_mut(cluster, Arc::new(records)),
             Record::Rendering(name, record) => state.renderings.insert_mut(name, Arc::new(record)),
             Record::VersionEnd(version, end) => state.version_ends.insert_mut(version, Arc::new(end)),
             Record::Replaced(name, record) => state.replaced.insert_mut(name, Arc::new(record)),
@@ -431,6 +436,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Fleet(_)
         | Record::AirGap(..)
         | Record::GroupKey(_)
+        | Record::Dependencies(..)
         | Record::HeldKeys(..) => Ok(Vec::new()),
     }
 }

@@ -363,6 +363,8 @@ pub struct State {
     pub(crate) renderings: Map<NamespacedName, RenderingRecord>,
     /// The results of config management plugins, by Application, from state version 7.
     pub(crate) plugin_runs: Map<NamespacedName, PluginRuns>,
+    /// The dependencies between Applications, by Cluster UID, from state version 7.
+    pub(crate) dependencies: Map<String, crate::dependencies::ClusterDependencies>,
     /// The wall-clock time at which each earlier state version was replaced. Only versions that rendered manifests are
     /// listed.
     pub(crate) version_ends: Map<u32, Millis>,

@@ -207,6 +207,7 @@ impl<'a> StatusInputs<'a> {
         }
         if let Some((state, application)) = self.stored {
             conditions.extend(agent_upgrade::conditions(state, application, self.cluster));
+            conditions.extend(crate::dependencies::condition(state, application));
             conditions.extend(state.notification_conditions(application));
         }
         conditions

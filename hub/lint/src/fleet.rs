@@ -16,6 +16,7 @@ use windlass_hub_core::{
     projects::{GlobalProjects, ResolvedDestination},
 };
 use windlass_protocol::{
+    dependencies::DEPENDS_ON_ANNOTATION,
     ids::NamespacedName,
     json,
     jsonnet::Evaluator,
@@ -62,6 +63,8 @@ pub(crate) struct Application<'r> {
     pub(crate) name: NamespacedName,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) finalizers: bool,
+    /// The value of `windlass.io/depends-on`, or an empty string.
+    pub(crate) depends_on: String,
     pub(crate) allows_unresolved_secrets: bool,
     pub(crate) spec: ApplicationSpec,
     pub(crate) sources: Vec<Source>,
@@ -261,6 +264,7 @@ fn parse_application<'r>(document: Document<'r>, control_namespace: &str) -> Opt
         generated: false,
         name: NamespacedName::new(namespace, document.name()),
         labels: labels.collect(),
+        depends_on: document.text(&["metadata", "annotations", DEPENDS_ON_ANNOTATION]).to_owned(),
         finalizers: finalizers.is_some_and(|list| !list.is_empty()),
         allows_unresolved_secrets: allows_unresolved_secrets(document.value),
         spec,
@@ -328,6 +332,7 @@ fn application(set: Document<'_>, made: GeneratedApplication) -> Option<Applicat
         generated: true,
         name: NamespacedName::new(made.namespace, made.name),
         labels: made.labels,
+        depends_on: made.annotations.get(DEPENDS_ON_ANNOTATION).cloned().unwrap_or_default(),
         finalizers: !made.finalizers.is_empty(),
         allows_unresolved_secrets: allows_unresolved_secrets(
             &serde_json::json!({"metadata": {"annotations": made.annotations}}),

@@ -2,6 +2,7 @@
 
 mod app_of_apps;
 mod application;
+mod dependencies;
 mod health;
 mod ignore;
 mod kustomize;
@@ -29,9 +30,10 @@ use crate::{
 /// Returns every lint rule, sorted by ID.
 #[must_use]
 pub fn rules() -> Vec<&'static Rule> {
-    let topics: [&[&'static Rule]; 16] = [
+    let topics: [&[&'static Rule]; 17] = [
         app_of_apps::RULES,
         application::RULES,
+        dependencies::RULES,
         health::RULES,
         ignore::RULES,
         kustomize::RULES,
@@ -64,6 +66,7 @@ pub(crate) fn check(
     schema::check(repository, limits, findings);
     application::check(repository, fleet, findings);
     app_of_apps::check(repository, fleet, findings);
+    dependencies::check(fleet, findings);
     sync::check(repository, fleet, findings);
     settings::check(repository, fleet, findings);
     sets::check(repository, fleet, findings);

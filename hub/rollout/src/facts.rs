@@ -60,6 +60,30 @@ pub trait Fleet {
 
     /// Returns a new Application as rendered from a rollout's recipe, or `None` if it has not been rendered yet.
     fn joined(&self, rollout: RolloutId, application: &NamespacedName) -> Option<JoinRender>;
+
+    /// Returns the Applications that an Application depends on. They never form a cycle.
+    fn dependencies(&self, application: &NamespacedName) -> &[NamespacedName];
+
+    fn dependency_state(&self, application: &NamespacedName) -> DependencyState;
+}
+
+/// The state of an Application's dependencies, for its current release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DependencyState {
+    /// The Application waits for no dependency.
+    Met,
+    /// The agent has not started the sync, because a dependency is not ready yet.
+    Awaited,
+    /// A dependency was rolled back, or can never become ready without a user.
+    Blocked { is_unstarted: bool },
+}
+
+impl DependencyState {
+    /// Returns whether the agent delays the sync. The Application then shows nothing about its release.
+    #[must_use]
+    pub const fn delays_sync(self) -> bool {
+        matches!(self, Self::Awaited | Self::Blocked { is_unstarted: true })
+    }
 }
 
 /// The current facts about one Application.

@@ -33,7 +33,7 @@ pub use self::{
     action::{Action, Refusal, Request, refusal},
     checks::{CHECK_RESULTS_MAX, CheckOutcome, CheckProgress, CheckRules, CheckState},
     cursor::Cursor,
-    facts::{Comparison, Facts, Fleet, Link, Repetition, Report, SiteFacts},
+    facts::{Comparison, DependencyState, Facts, Fleet, Link, Repetition, Report, SiteFacts},
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
     member::{Failure, FailureReason, Hold, Member, MemberState},
     pass::{

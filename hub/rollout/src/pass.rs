@@ -5,6 +5,7 @@
 
 mod canaries;
 mod catch_up;
+mod dependencies;
 mod failures;
 mod guards;
 mod joining;

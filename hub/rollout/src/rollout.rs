@@ -113,6 +113,8 @@ pub enum Wait {
     Reports,
     /// The reports of all those members are overdue, and the policy has `unreachable: wait`.
     ReportsOverdue,
+    /// A dependency of an updated Application was rolled back, or can never become ready.
+    Dependency,
 }
 
 /// The reason why a step that has nothing left to do is no evidence for the change.
@@ -128,7 +130,10 @@ impl Wait {
     /// Returns whether the step cannot pass unless something outside the rollout changes.
     #[must_use]
     pub const fn is_blocked(&self) -> bool {
-        matches!(self, Self::Unhealthy | Self::Misconfigured | Self::Unverified(_) | Self::ReportsOverdue)
+        matches!(
+            self,
+            Self::Unhealthy | Self::Misconfigured | Self::Unverified(_) | Self::ReportsOverdue | Self::Dependency
+        )
     }
 }
 

@@ -104,6 +104,14 @@ impl ParentSync {
         self.dirty |= self.reconciler.handle_rules(rules);
     }
 
+    pub(super) const fn reconciler(&self) -> &Reconciler {
+        &self.reconciler
+    }
+
+    pub(super) fn set_dependencies(&mut self, statuses: windlass_engine::sync::DependencyStatuses) {
+        self.dirty |= self.reconciler.handle_dependencies(statuses);
+    }
+
     pub(super) fn end(&mut self, cascade: Cascade) {
         self.reconciler.end(cascade);
         self.dirty = true;

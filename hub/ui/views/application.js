@@ -30,6 +30,7 @@ import { define, every, View } from "../lib/view.js";
 import { formatMessage } from "../lib/words.js";
 import { clusterLink } from "./application-table.js";
 import { commits } from "./commit.js";
+import { dependencies } from "./dependencies.js";
 import { history, initiator } from "./history.js";
 import { logs } from "./logs.js";
 import { operationButtons } from "./operations.js";
@@ -50,6 +51,7 @@ const CONDITIONS = {
   StatusOutdated: ["The status is from the last contact with the site", ""],
   SyncError: ["A sync failed", "The Operation tab shows which resource failed. Push a fix, or sync again."],
   DeletionError: ["The deletion is blocked", ""],
+  DependencyError: ["The dependencies cannot be met", ""],
   Quarantined: [
     "The latest revision was rolled back",
     "It will not be synced automatically. Fix or revert the commit or edit that failed.",
@@ -86,6 +88,7 @@ class Application extends View {
           syncNotice(app, fullApp),
           deletionConfirmation(this, app, fullApp),
           conditions(fullApp),
+          dependencies(fullApp),
         ),
         tabs("tab", {
           Resources: () => tree({ app, fullApp }),

@@ -20,6 +20,7 @@ const WAITS = {
   Rollout: "another rollout",
   Health: "healthy Applications",
   ManualSync: "a manual sync",
+  Dependency: "a dependency",
   Reports: "reports of air-gapped sites",
   Soak: "its soak",
   Checks: "its checks",

@@ -47,6 +47,12 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
                     names](../how-to/troubleshoot.md#an-application-stays-in-terminating).",
     },
     CatalogueEntry {
+        name: conditions::DEPENDENCY_ERROR,
+        meaning: "`windlass.io/depends-on` is invalid, refers to a missing Application or forms a cycle, so new \
+                  revisions are not synced.",
+        next_step: "Create the dependency, or [correct the annotation](../how-to/order-applications.md#fix-a-dependencyerror).",
+    },
+    CatalogueEntry {
         name: conditions::EXCLUDED_RESOURCE_WARNING,
         meaning: "The source contains a resource that the resource exclusion settings ignore.",
         next_step: "Remove the resource from the source, or change `resource.exclusions` or `resource.inclusions` in \

@@ -38,7 +38,9 @@ impl Reconciler {
         self.decide_requested(now);
         self.drop_short_heal();
         if self.operation.is_some() {
-            self.decide_superseded();
+            if !self.heals_while_waiting() {
+                self.decide_superseded();
+            }
             return;
         }
         if self.assignment.policy.automated.is_some() && !self.rules.held {
@@ -47,7 +49,7 @@ impl Reconciler {
             } else if !self.is_blocked_by_signatures()
                 && !self.is_blocked_by_hold(self.has_unattempted_release() && !self.is_rolled_back_at_site())
             {
-                self.decide_automatic(now);
+                self.decide_after_dependencies(now);
             }
         }
         if self.operation.is_none() {
@@ -106,6 +108,10 @@ impl Reconciler {
             return;
         }
         if self.is_blocked_by_hold(!asked.dry_run) {
+            return;
+        }
+        if let Some(obstacle) = self.request_obstacle(&asked) {
+            self.blocked_reason = Some(obstacle);
             return;
         }
         let is_by_step = asked.sync_options.iter().any(|option| option == BY_STEP_OPTION);
@@ -291,9 +297,20 @@ impl Reconciler {
         if succeeded && !self.is_on_hold && !self.rules.observes && self.is_grace_over() {
             return self.prune_spared(&prunable, &released, now);
         }
-        if !automated.self_heal {
-            return;
+        if automated.self_heal {
+            self.decide_heal(released, &prunable, succeeded, now);
         }
+    }
+
+    /// Starts a self-heal of the resources that have drifted from `bundle`. `succeeded` is whether its sync succeeded.
+    pub(super) fn decide_heal(
+        &mut self,
+        bundle: BundleRef,
+        prunable: &BTreeSet<ResourceKey>,
+        succeeded: bool,
+        now: Millis,
+    ) {
+        let Some(comparison) = self.comparisons.get(&bundle.digest) else { return };
         let drifted = comparison
             .verdicts()
             .filter(|(_, verdict)| matches!(verdict, ResourceComparison::Missing | ResourceComparison::Different(_)))
@@ -312,7 +329,7 @@ impl Reconciler {
             self.wake(next);
         }
         if !keys.is_empty() {
-            self.begin(Cause::Heal(keys), released, now);
+            self.begin(Cause::Heal(keys), bundle, now);
         }
     }
 

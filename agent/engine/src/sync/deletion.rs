@@ -32,6 +32,8 @@ pub(super) struct DeletionState {
     kept: BTreeSet<ResourceKey>,
     failures: BTreeMap<ResourceKey, (u32, Millis, String)>,
     pub(super) state: DeletionProgress,
+    /// Whether `state` names the dependants that must be deleted first.
+    awaits_dependants: bool,
 }
 
 impl DeletionState {
@@ -41,6 +43,7 @@ impl DeletionState {
             requested: BTreeMap::new(),
             kept: BTreeSet::new(),
             failures: BTreeMap::new(),
+            awaits_dependants: false,
             state: DeletionProgress::Pending("waiting for the live resources to be read from the cluster".to_owned()),
         }
     }
@@ -75,6 +78,16 @@ impl Reconciler {
         // An apply that is still in flight could recreate a deleted resource.
         if running.is_none() && self.in_flight.values().any(|purpose| matches!(purpose, Purpose::Task { .. })) {
             return DeletionStep::Wait;
+        }
+        let obstacle = self.deletion_obstacle().filter(|_| running.is_none());
+        if let Some(ending) = &mut self.ending {
+            if let Some(obstacle) = obstacle {
+                (ending.state, ending.awaits_dependants) = (DeletionProgress::Failing(obstacle), true);
+                return DeletionStep::Wait;
+            }
+            if std::mem::take(&mut ending.awaits_dependants) {
+                ending.state = DeletionProgress::Pending(String::new());
+            }
         }
         if let Some(phase) = hooks {
             self.end_by_hooks(phase, now);

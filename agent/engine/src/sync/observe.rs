@@ -31,7 +31,8 @@ impl Reconciler {
         let asked = asked.and_then(|operation| operation.bundle.as_ref());
         let running = self.record.running.as_ref().map(|running| &running.bundle);
         let farewell = self.record.farewell.as_ref().filter(|_| self.ending.is_some());
-        let all = [assignment.target.as_ref(), assignment.released.as_ref(), asked, running, farewell];
+        let kept = self.bundle_kept_while_waiting();
+        let all = [assignment.target.as_ref(), assignment.released.as_ref(), asked, running, farewell, kept];
         all.into_iter().flatten().map(|bundle: &BundleRef| bundle.digest).collect()
     }
 

@@ -120,7 +120,11 @@ impl Reconciler {
     /// that awaits its rollout step or was rolled back does not affect health.
     pub(super) fn health(&self) -> Option<HealthStatus> {
         let bundle = self.assignment.released.as_ref().or(self.assignment.target.as_ref())?;
-        let comparison = self.comparisons.get(&bundle.digest)?;
+        self.health_with(self.comparisons.get(&bundle.digest)?)
+    }
+
+    /// Returns the worst health of one bundle's resources, or `None` while any is unknown.
+    pub(super) fn health_with(&self, comparison: &Comparison) -> Option<HealthStatus> {
         let items = &comparison.placed.items;
         let mut worst = HealthStatus::Healthy;
         for (item, known) in items.values().zip(self.world.find_all(items.keys())) {

@@ -5,6 +5,7 @@
 mod baseline_health;
 mod comparison;
 mod delete_hooks;
+mod dependencies;
 mod driver;
 mod dry_run;
 mod failure;

@@ -11,6 +11,7 @@ use windlass_protocol::{
     codec,
     ids::{Digest, Epoch, Generation, NamespacedName},
     message::{Assignment, BundleIndex, Tombstone},
+    rules::ClusterRules,
     session::{BLOB_BYTES_MAX, DesiredChange},
 };
 
@@ -24,6 +25,8 @@ pub(crate) struct Disk {
     pub(crate) assignments: BTreeMap<NamespacedName, (Assignment, bool)>,
     pub(crate) tombstones: BTreeMap<Key, Tombstone>,
     pub(crate) resume: BTreeMap<Key, ResumePoint>,
+    /// The rules that the hub last sent. Only their dependencies are used.
+    pub(crate) rules: ClusterRules,
     blobs: BTreeMap<Digest, Arc<Vec<u8>>>,
     staged: BTreeMap<Digest, Arc<Vec<u8>>>,
 }

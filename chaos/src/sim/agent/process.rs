@@ -8,11 +8,14 @@ use std::{
 
 use windlass_engine::{
     Action, ActionId, DeletionProgress, Environment, LiveChange, Outcome, Reconciler, ResumePoint, Work,
+    resume::RunningPoint, sync::dependency_statuses,
 };
 use windlass_protocol::{
+    dependencies::LogPosition,
     ids::{Digest, Incarnation, NamespacedName},
     manifest::{self, ResourceKey, TRACKING_ANNOTATION},
     message::{Assignment, Cascade, Tombstone},
+    rules::ApplicationRules,
     session::DesiredChange,
     time::Millis,
 };
@@ -222,6 +225,7 @@ impl Process {
         self.dirty.extend(due);
         let mut actions = Vec::new();
         for key in std::mem::take(&mut self.dirty) {
+            self.share_dependencies(&key, disk, plant);
             let Some(slot) = self.slots.get_mut(&key) else { continue };
             if plant == Some(Plant::PrunesAlways) {
                 prune_always(&mut slot.machine);
@@ -244,7 +248,33 @@ impl Process {
             }
             self.report(&key, now);
         }
+        for key in self.slots.keys().cloned().collect::<Vec<_>>() {
+            if self.share_dependencies(&key, disk, plant) {
+                self.dirty.insert(key);
+            }
+        }
         actions
+    }
+
+    /// Gives a reconciler its dependency rules and the status of the Applications that it waits for. Returns whether
+    /// either has changed.
+    fn share_dependencies(&mut self, key: &Key, disk: &Disk, plant: Option<Plant>) -> bool {
+        let mut dependencies = disk.rules.of(&key.0, &key.1).dependencies;
+        for rules in dependencies.iter_mut().filter(|_| plant == Some(Plant::AcceptsAnyCommit)) {
+            rules.positions.iter_mut().for_each(|(_, position)| *position = LogPosition::ANY);
+        }
+        let rules = ApplicationRules { dependencies, ..ApplicationRules::default() };
+        let is_new = self.slots.get_mut(key).is_some_and(|slot| slot.machine.handle_rules(rules));
+        let awaited = self.slots.get(key).map(|slot| slot.machine.awaited_applications()).unwrap_or_default();
+        let find = |name: &NamespacedName| self.slots.iter().find(|(key, _)| key.0 == *name).map(|it| &it.1.machine);
+        let statuses = dependency_statuses(awaited, &mut BTreeMap::new(), find);
+        self.slots.get_mut(key).is_some_and(|slot| slot.machine.handle_dependencies(statuses)) || is_new
+    }
+
+    /// Returns the operation that the Application with this name is running.
+    pub(in crate::sim) fn running(&self, name: &str) -> Option<RunningPoint> {
+        let (_, slot) = self.slots.iter().find(|(key, slot)| key.0.name == name && slot.machine.is_operating())?;
+        slot.machine.resume_point().running
     }
 
     fn report(&mut self, key: &Key, now: Millis) {
@@ -322,6 +352,7 @@ impl World {
                 self.invariants.operations.ended(&uid, &key);
             }
         }
+        self.check_dependency_order(name);
         self.upload(name);
         let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process.as_mut()) else { return };
         if let Some(at) = process.next_wake(now) {

@@ -234,6 +234,7 @@ fn complete_status(
     detail.merge(value);
     status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), wall_clock());
     status::derived::complete_application(value, state.control_namespace());
+    windlass_hub_core::dependencies::add_to_status(value, state, &key.name);
     show_refusal_as_reconciled(value);
 }
 

@@ -10,6 +10,7 @@ use windlass_protocol::{
 
 use super::{Explainer, MemberProgress};
 use crate::{
+    dependencies::Dependant,
     state::{AssignmentRecord, MemberState, ObjectKey, State, Wait, awaits_consent, failure_message},
     windows::{self, CHANGES_MAX, HORIZON, Moment},
 };
@@ -68,6 +69,10 @@ impl MemberExplainer<'_> {
         if let Some(closed) = self.closed(application) {
             let wait = Wait::new(format!("{closed}; the deadline of the rollout step does not run during this time"));
             return wait.or(format!("windlass proj windows list {}", self.project(application)), "shows the windows");
+        }
+        if let Some(reason) = Dependant::of(self.state, application).and_then(|dependant| dependant.wait_reason()) {
+            let why = format!("waiting for dependencies: {reason}; no deadline runs during this time");
+            return Wait::new(why).or(format!("windlass app get {application}"), "lists the dependencies").and(exits);
         }
         if awaits_consent(record) {
             let wait =

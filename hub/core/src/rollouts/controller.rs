@@ -93,7 +93,8 @@ impl Controller {
         self.read_applications(state);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
         let (policies, memory) = (&self.policies, &self.memory);
-        let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows };
+        let deadlocked = &std::cell::OnceCell::new();
+        let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked };
         let mut scopes: BTreeMap<&ScopeId, Vec<_>> = state.ledger().scopes().map(|(id, _)| (id, Vec::new())).collect();
         for (name, entry) in &self.applications {
             // An Application whose policy was removed stays in its scope until its rollouts have ended.

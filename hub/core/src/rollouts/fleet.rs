@@ -1,6 +1,10 @@
 //! Answers the questions of the rollout rules from the hub's state and the planner's renders.
 
-use std::{cell::OnceCell, collections::BTreeMap, sync::Arc};
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_protocol::{
     ids::{Digest, NamespacedName},
@@ -10,8 +14,8 @@ use windlass_protocol::{
     time::Millis,
 };
 use windlass_rollout::{
-    CheckProgress, CheckRules, CheckState, Comparison, Cursor, Facts, Fleet, Inputs, JoinRender, Link, Plan, Recipe,
-    Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
+    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, Inputs, JoinRender, Link,
+    Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
 };
 
 use super::{
@@ -22,6 +26,7 @@ use super::{
 };
 use crate::{
     app_of_apps,
+    dependencies::{self, Dependant},
     gating::{Opening, PolicyIndex},
     planner::Renders,
     rules::pause::PausedCluster,
@@ -40,6 +45,8 @@ pub(super) struct Surroundings<'a> {
     pub(super) new_uid: &'a dyn Fn() -> String,
     /// Whether any project has sync windows.
     pub(super) has_windows: bool,
+    /// The dependants that are in a deadlock, once a rule has needed them.
+    pub(super) deadlocked: &'a OnceCell<BTreeSet<NamespacedName>>,
 }
 
 /// The facts about one scope.
@@ -355,5 +362,20 @@ impl Fleet for HubFleet<'_> {
     fn joined(&self, rollout: RolloutId, application: &NamespacedName) -> Option<JoinRender> {
         let uid = self.applications.get(application)?.uid.clone();
         self.hub.memory.joins.get(&(uid, rollout)).cloned()
+    }
+
+    fn dependencies(&self, application: &NamespacedName) -> &[NamespacedName] {
+        Dependant::of(self.hub.state, application).map(|dependant| dependant.requires()).unwrap_or_default()
+    }
+
+    fn dependency_state(&self, application: &NamespacedName) -> DependencyState {
+        let Surroundings { state, deadlocked, .. } = self.hub;
+        let find = || dependencies::deadlocked(state).into_keys().cloned().collect();
+        match Dependant::of(state, application).map_or(DependencyState::Met, |dependant| dependant.rollout_state()) {
+            DependencyState::Awaited if deadlocked.get_or_init(find).contains(application) => {
+                DependencyState::Blocked { is_unstarted: true }
+            }
+            other => other,
+        }
     }
 }

@@ -163,6 +163,8 @@ impl RolloutView<'_> {
                 ),
                 None => Wait::new(format!("{step} is busy with another rollout, which must finish the step first")),
             },
+            Reason::Dependency => self.stopped_by_dependency(&step),
+            Reason::Updating if let Some(wait) = self.awaiting_dependencies(&step) => wait,
             Reason::EarlierStep | Reason::Updating => match unhealthy() {
                 Some(names) => {
                     let wait = self.offer(
@@ -453,7 +455,7 @@ const fn alone(cause: &Cause) -> &'static str {
 }
 
 /// Formats Applications as "NAME" or "NAME and N more", or returns `None` if there are none.
-fn some<'a>(mut names: impl Iterator<Item = &'a NamespacedName>) -> Option<String> {
+pub(super) fn some<'a>(mut names: impl Iterator<Item = &'a NamespacedName>) -> Option<String> {
     let first = names.next()?;
     Some(match names.count() {
         0 => first.to_string(),

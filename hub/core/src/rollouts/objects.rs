@@ -267,6 +267,7 @@ pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> &'static str {
         (_, Wait::ManualSync) => "ManualSync",
         (_, Wait::Soak(_)) => "Soak",
         (_, Wait::Checks) => "Checks",
+        (_, Wait::Dependency) => "Dependency",
         (_, Wait::Reports | Wait::ReportsOverdue) => "Reports",
         (_, Wait::Disconnected | Wait::Unverified(_)) => "Verification",
     }

@@ -4,6 +4,7 @@
 mod agents;
 mod air_gap;
 mod availability;
+mod dependencies;
 mod placement;
 mod scopes;
 mod site;

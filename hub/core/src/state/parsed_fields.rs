@@ -3,7 +3,12 @@
 use std::{any::Any, sync::OnceLock};
 
 use serde::Deserialize;
-use windlass_protocol::{ids::NamespacedName, manifest::TRACKING_ANNOTATION, resource::Kind};
+use windlass_protocol::{
+    dependencies::DEPENDS_ON_ANNOTATION,
+    ids::NamespacedName,
+    manifest::{self, TRACKING_ANNOTATION},
+    resource::Kind,
+};
 
 use super::{ObjectRecord, sites::SiteFields};
 use crate::{app_of_apps, summary};
@@ -12,6 +17,7 @@ use crate::{app_of_apps, summary};
 #[derive(Debug, Default)]
 pub struct ParsedFields {
     project: OnceLock<Box<str>>,
+    depends_on: OnceLock<Box<str>>,
     parent: OnceLock<Option<Box<NamespacedName>>>,
     summary: OnceLock<Option<Box<str>>>,
     site: OnceLock<Option<Box<SiteFields>>>,
@@ -33,6 +39,14 @@ impl ObjectRecord {
         self.known.project.get_or_init(|| {
             let named = serde_json::from_str::<Object>(&self.body).ok().map(|object| object.spec.project);
             named.filter(|name| !name.is_empty()).unwrap_or_else(|| "default".into())
+        })
+    }
+
+    /// Returns the value of `windlass.io/depends-on`, or an empty string.
+    pub(crate) fn depends_on(&self) -> &str {
+        self.known.depends_on.get_or_init(|| {
+            let value = self.body.contains(DEPENDS_ON_ANNOTATION).then(|| self.value()).unwrap_or_default();
+            manifest::annotation(&value, DEPENDS_ON_ANNOTATION).unwrap_or_default().trim().into()
         })
     }
 

@@ -78,6 +78,7 @@ impl Pass<'_> {
         for (name, _) in drawn.into_iter().filter_map(|index| candidates.get(index)) {
             self.edit_member(id, name, |member| member.step = step);
         }
+        self.draw_dependencies(id, step);
     }
 
     /// Returns the members that a step could draw now, best first.
@@ -90,7 +91,7 @@ impl Pass<'_> {
         candidates
     }
 
-    fn is_suitable(&self, application: &NamespacedName, member: &Member) -> bool {
+    pub(super) fn is_suitable(&self, application: &NamespacedName, member: &Member) -> bool {
         let is_reachable =
             self.facts(application).is_some_and(|facts| facts.link == Link::Connected && !facts.is_denied);
         member.state == MemberState::Waiting && is_reachable && !self.is_unchanged(application, member)

@@ -5,12 +5,12 @@ use std::{cell::LazyCell, collections::BTreeMap};
 use windlass_protocol::ids::NamespacedName;
 
 use super::Pass;
-use crate::{Link, Member, MemberState, RolloutId, Scope, Track};
+use crate::{Fleet, Link, Member, MemberState, RolloutId, Scope, Track};
 
 impl Pass<'_> {
     pub(super) fn catch_up(&mut self) {
-        let scope = self.scope.clone();
-        let mut updating = LazyCell::new(|| updating_by_step(&scope));
+        let (scope, fleet) = (self.scope.clone(), self.fleet);
+        let mut updating = LazyCell::new(|| updating_by_step(&scope, fleet));
         let mut sizes: BTreeMap<(RolloutId, usize), usize> = BTreeMap::new();
         for (name, track) in scope.tracks().filter(|(_, track)| track.is_deferred) {
             if self.deferring(name, track).next().is_none() {
@@ -84,12 +84,14 @@ impl Pass<'_> {
     }
 }
 
-/// Returns how many Applications are being updated in each step, by the step's name.
-fn updating_by_step(scope: &Scope) -> BTreeMap<String, usize> {
+/// Returns how many Applications are being updated in each step, by the step's name. Those that wait for a
+/// dependency are left out, because it may need their place.
+fn updating_by_step(scope: &Scope, fleet: &dyn Fleet) -> BTreeMap<String, usize> {
     let mut updating: BTreeMap<String, usize> = BTreeMap::new();
     for (id, rollout) in scope.rollouts().filter(|(_, it)| !it.is_finished() || it.has_late_members) {
         let members = scope.members(id).filter(|(_, member)| member.is_late || !rollout.is_finished());
-        for (_, member) in members.filter(|(_, member)| member.state == MemberState::Updating) {
+        let updating_members = members.filter(|(_, member)| member.state == MemberState::Updating);
+        for (_, member) in updating_members.filter(|(name, _)| !fleet.dependency_state(name).delays_sync()) {
             *updating
                 .entry(rollout.steps.get(member.step).map(|it| it.name.clone()).unwrap_or_default())
                 .or_default() += 1;

@@ -141,13 +141,16 @@ impl Pass<'_> {
             return self.fail(it, FailureReason::SyncFailed);
         }
         let is_connected = facts.link == Link::Connected;
-        let is_suspended =
-            facts.is_waiting || facts.is_denied && !report.is_applied || !is_connected && !rules.skips_unreachable;
+        let is_delayed = self.fleet.dependency_state(name).delays_sync();
+        let is_suspended = is_delayed
+            || facts.is_waiting
+            || facts.is_denied && !report.is_applied
+            || !is_connected && !rules.skips_unreachable;
         let started = member.since.filter(|_| member.state == MemberState::Updating);
         let since = (!is_suspended).then(|| started.unwrap_or(self.now));
         // An Application that was already unhealthy, or may not sync, shows nothing about an unapplied version.
         let is_degraded = report.new_health == HealthStatus::Degraded
-            && (report.is_applied || !member.was_unhealthy && !facts.is_denied);
+            && (report.is_applied || !member.was_unhealthy && !facts.is_denied && !is_delayed);
         let degraded_since = is_degraded.then(|| member.degraded_since.unwrap_or(self.now));
         let is_overdue = self.is_overdue(it, since);
         if is_overdue && !is_connected {

@@ -37,10 +37,10 @@ impl Pass<'_> {
             self.edit_rollout(id, |rollout| rollout.stage = Stage::Waiting);
             return true;
         }
-        let wait = match rollout.stage {
+        let wait = self.dependency_wait(id).or_else(|| match rollout.stage {
             Stage::Waiting => self.gate(id, &rollout, rules).or_else(|| self.obstacle(id, &rollout)),
             _ => self.release_step(id, &rollout, rules).or_else(|| self.verify_step(id, &rollout, rules)),
-        };
+        });
         match wait {
             Some(wait) => {
                 if wait != rollout.wait && (wait == Wait::Approval || wait.is_blocked() && !rollout.wait.is_blocked()) {
@@ -173,7 +173,8 @@ impl Pass<'_> {
             let Some((version, facts)) = member.version.as_ref().zip(self.facts(&name)) else { continue };
             let is_away = facts.link == Link::Paused || facts.link == Link::Lost && rules.skips_unreachable;
             let has_it = self.scope.track(&name).is_some_and(|track| track.runs(version));
-            let is_its_turn = member.is_first || has_led || !is_leading;
+            let is_its_turn =
+                (member.is_first || has_led || !is_leading) && !self.has_queued_dependency(id, &name, rollout.step);
             if self.scope.track(&name).is_some_and(|track| track.reached > id) {
                 self.set_state(id, &name, MemberState::Superseded);
             } else if self.is_unchanged(&name, &member) {

@@ -260,6 +260,14 @@ impl World {
 }
 
 impl Fleet for World {
+    fn dependencies(&self, _: &NamespacedName) -> &[NamespacedName] {
+        &[]
+    }
+
+    fn dependency_state(&self, _: &NamespacedName) -> windlass_rollout::DependencyState {
+        windlass_rollout::DependencyState::Met
+    }
+
     fn now(&self) -> Millis {
         self.now
     }

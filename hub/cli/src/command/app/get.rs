@@ -98,6 +98,7 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
         output.field("Being deleted since", deleted)?;
     }
     view::summary(output, &app)?;
+    super::dependencies::print(output, &app)?;
     view::conditions(output, &app)?;
     if options.show_operation {
         view::operation(output, &app)?;

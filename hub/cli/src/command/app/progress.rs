@@ -13,10 +13,11 @@ use crate::{
 };
 
 /// The condition types that explain why an Application is not reaching the awaited state.
-pub(super) const BLOCKING_CONDITIONS: [&str; 7] = [
+pub(super) const BLOCKING_CONDITIONS: [&str; 8] = [
     conditions::AGENT_UPGRADE_REQUIRED,
     conditions::COMPARISON_ERROR,
     conditions::DELETION_ERROR,
+    conditions::DEPENDENCY_ERROR,
     conditions::QUARANTINED,
     conditions::RENDERING_CHANGED,
     conditions::ROLLOUT_PENDING,

@@ -48,7 +48,7 @@ pub(crate) struct Sync {
     /// revision that the Application currently shows.
     #[arg(long)]
     approve_prune: bool,
-    /// Deploy the revision even if a rollout has rolled it back
+    /// Deploy the revision even if a rollout has rolled it back, or a dependency is not ready
     #[arg(long)]
     r#override: bool,
     /// Preview the sync with a server-side dry run, without changing the cluster

@@ -25,6 +25,7 @@ pub(super) fn awaited(waiting_for: &str) -> &str {
         "Rollout" => "another rollout",
         "Health" => "healthy Applications",
         "ManualSync" => "a manual sync",
+        "Dependency" => "a dependency",
         "Soak" => "its soak time",
         "Checks" => "its checks",
         "Reports" => "reports from air-gapped sites",

@@ -1,0 +1,301 @@
+//! Computes the stored dependency records of a cluster. `State::apply` calls this, so the result must not change within a
+//! state version.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use windlass_protocol::{
+    dependencies::{LogPosition, TargetPeriod, satisfies},
+    ids::{Digest, NamespacedName},
+    json,
+    message::{BundleRef, Cascade},
+    resource::{ApplicationSpec, Kind, parse},
+    sources,
+};
+
+use super::{
+    ClusterDependencies, DependencyRecord,
+    graph::{self, ClusterApplication},
+};
+use crate::{
+    app_of_apps, planner, rules,
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
+};
+
+/// The number of bundles that are remembered for each dependant and each dependency. The released one is always among them.
+const BUNDLES_MAX: usize = 12;
+
+/// The Applications without an assignment, by the cluster name or URL in their destination.
+pub(crate) type Unassigned<'a> = BTreeMap<String, Vec<(&'a NamespacedName, &'a ObjectRecord)>>;
+
+pub(crate) fn unassigned(state: &State) -> Unassigned<'_> {
+    let mut found = Unassigned::new();
+    let applications = state.objects(Kind::Application, None);
+    for (key, object) in applications.filter(|(key, it)| !it.deleting && state.assignment(&key.name).is_none()) {
+        let value = object.value();
+        let [name, server] = ["name", "server"].map(|field| json::text(&value, &["spec", "destination", field]));
+        found.entry(if name.is_empty() { server } else { name }.to_owned()).or_default().push((&key.name, object));
+    }
+    found
+}
+
+/// Returns the clusters whose records contain one of these Applications although it is not assigned to them.
+pub(crate) fn clusters_with_departures(state: &State, changed: &BTreeSet<NamespacedName>) -> Vec<String> {
+    // An Application that had no assignment before this envelope has no status report now.
+    if changed.iter().all(|name| state.assignment(name).is_some_and(|it| it.receipt.is_some())) {
+        return Vec::new();
+    }
+    let is_affected = |records: &ClusterDependencies| {
+        records.iter().any(|(name, it)| {
+            (it.is_unassigned || !it.deleted_after.is_empty()) && {
+                changed.contains(name) || it.deleted_after.iter().any(|dependant| changed.contains(dependant))
+            }
+        })
+    };
+    state.dependencies.iter().filter(|(_, records)| is_affected(records)).map(|(uid, _)| uid.clone()).collect()
+}
+
+/// Returns the dependants whose status changes with the records, or because a dependency is among `changed`.
+pub(crate) fn outdated_statuses(
+    state: &State,
+    (old, new): (&ClusterDependencies, &ClusterDependencies),
+    changed: &BTreeSet<NamespacedName>,
+) -> Vec<NamespacedName> {
+    let is_outdated = |name: &&NamespacedName| {
+        let shown = |records: &ClusterDependencies| {
+            let record = records.get(*name).filter(|record| record.is_dependant())?;
+            Some((record.requires.clone(), record.problems.clone(), record.unrendered.clone()))
+        };
+        let is_waiting = super::Dependant::of(state, name).is_some_and(|dependant| {
+            dependant.has_unstarted_release() && dependant.requires().iter().any(|it| changed.contains(it))
+        });
+        state.assignment(name).is_some() && (is_waiting || shown(old) != shown(new))
+    };
+    old.keys().chain(new.keys().filter(|name| !old.contains_key(*name))).filter(is_outdated).cloned().collect()
+}
+
+/// Returns the current records of a cluster.
+pub(crate) fn records<'a, 'u>(
+    state: &'a State,
+    cluster: &'a str,
+    old: &ClusterDependencies,
+    unassigned: impl FnOnce() -> &'u Unassigned<'a>,
+) -> ClusterDependencies
+where
+    'a: 'u,
+{
+    let mut objects = deployed(state, cluster);
+    let deployed: BTreeSet<&NamespacedName> = objects.keys().copied().collect();
+    // On a new cluster, a dependant can be rendered before its dependencies.
+    if objects.iter().any(|it| graph::may_refer_to_others(&describe(it), |name| deployed.contains(name))) {
+        let (unassigned, names) = (unassigned(), rules::names(state, cluster));
+        objects.extend(names.iter().filter_map(|name| unassigned.get(name)).flatten().copied());
+    }
+    let allows = |dependency: &str, dependant: &str| {
+        let project = state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), dependency));
+        project.is_some_and(|project| graph::allows_dependants(&project.value(), dependant))
+    };
+    let resolved = graph::resolve(&objects.iter().map(describe).collect::<Vec<_>>(), allows);
+    let required: BTreeSet<NamespacedName> = resolved.values().flat_map(|it| it.requires.clone()).collect();
+    let now = LogPosition(state.meta().applied.saturating_add(1));
+    let mut records = ClusterDependencies::new();
+    for (name, resolved) in resolved {
+        let Some(object) = objects.get(&name) else { continue };
+        let known = old.get(&name).filter(|known| known.uid == object.uid).cloned().unwrap_or_default();
+        let has_new_dependency = resolved.requires.iter().any(|it| !known.requires.contains(it));
+        let mut record = DependencyRecord {
+            uid: object.uid.clone(),
+            is_unassigned: !deployed.contains(&name),
+            requires: resolved.requires,
+            problems: resolved.problems,
+            deleted_after: resolved.deleted_after,
+            ..known
+        };
+        if let Some(assignment) = state.assignment(&name).filter(|it| it.cluster == cluster) {
+            record.note_target(assignment, required.contains(&name), now);
+            record.note_bundles(assignment, has_new_dependency);
+        }
+        records.insert(name, record);
+    }
+    let positioned: Vec<_> =
+        records.keys().filter_map(|name| Some((name.clone(), with_positions(state, &records, name, now)?))).collect();
+    records.extend(positioned);
+    records
+}
+
+/// Returns the Applications that a cluster runs, or whose resources it is deleting.
+fn deployed<'a>(state: &'a State, cluster: &'a str) -> BTreeMap<&'a NamespacedName, &'a ObjectRecord> {
+    // The agent's share of an app-of-apps is ordered by the hub.
+    let is_whole = |name: &NamespacedName| state.assignment(name).is_some_and(|it| it.cluster == cluster);
+    let assigned = state.assignments_of(cluster).filter(|(name, _)| is_whole(name)).map(|(name, it)| (name, &it.uid));
+    let tombstones = state.cluster(cluster).into_iter().flat_map(|record| record.tombstones.values());
+    let deleted = tombstones.filter(|it| it.cascade != Cascade::Orphan).map(|it| (&it.application, &it.uid));
+    let object = |(name, uid): (&'a NamespacedName, &String)| {
+        Some((name, &**state.object(&ObjectKey::application(name)).filter(|object| object.uid == *uid)?))
+    };
+    assigned.chain(deleted).filter_map(object).collect()
+}
+
+fn describe<'a>((name, object): (&&'a NamespacedName, &&'a ObjectRecord)) -> ClusterApplication<'a> {
+    ClusterApplication {
+        name,
+        project: object.project(),
+        labels: &object.labels,
+        depends_on: object.depends_on(),
+        is_deleting: object.deleting,
+    }
+}
+
+fn digest(bundle: Option<&BundleRef>) -> Option<Digest> {
+    bundle.map(|bundle| bundle.digest)
+}
+
+/// Removes the oldest entry other than that of the released bundle, if there are too many.
+fn trim<T>(entries: &mut Vec<T>, assignment: &AssignmentRecord, bundle: fn(&T) -> Digest) {
+    while entries.len() > BUNDLES_MAX {
+        let is_released = |entry: &T| Some(bundle(entry)) == digest(assignment.released.as_ref());
+        entries.remove(entries.iter().position(|entry| !is_released(entry)).unwrap_or_default());
+    }
+}
+
+impl DependencyRecord {
+    /// Starts a new period if the target of a dependency has changed.
+    fn note_target(&mut self, assignment: &AssignmentRecord, is_required: bool, now: LogPosition) {
+        let Some(bundle) = digest(assignment.target.as_ref()).filter(|_| is_required) else {
+            return self.targets.clear();
+        };
+        if self.targets.last().is_none_or(|last| last.bundle != bundle) {
+            self.targets.last_mut().into_iter().for_each(|last| last.until = Some(now));
+            self.targets.push(TargetPeriod { bundle, from: now, until: None });
+            trim(&mut self.targets, assignment, |period| period.bundle);
+        }
+    }
+
+    /// Adds the new bundles of a dependant, which have no position yet.
+    fn note_bundles(&mut self, assignment: &AssignmentRecord, has_new_dependency: bool) {
+        if !self.is_dependant() {
+            (self.target, self.positions, self.unrendered) = (None, Vec::new(), Vec::new());
+            return;
+        }
+        let target = digest(assignment.target.as_ref());
+        if std::mem::replace(&mut self.target, target) != target {
+            self.positions.retain(|(bundle, _)| Some(*bundle) != target);
+        }
+        for bundle in digest(assignment.released.as_ref()).into_iter().chain(target) {
+            if self.positions.iter().all(|(known, _)| *known != bundle) {
+                self.positions.push((bundle, None));
+            }
+        }
+        trim(&mut self.positions, assignment, |(bundle, _)| *bundle);
+        let applied = assignment.receipt.as_ref().and_then(|receipt| receipt.applied);
+        for (_, position) in self.positions.iter_mut().filter(|it| has_new_dependency && Some(it.0) != applied) {
+            *position = None;
+        }
+    }
+}
+
+/// Returns a dependant's record with the positions that are known now, or `None` if it needs none.
+fn with_positions(
+    state: &State,
+    records: &ClusterDependencies,
+    name: &NamespacedName,
+    now: LogPosition,
+) -> Option<DependencyRecord> {
+    let (known, assignment) = (records.get(name).filter(|it| it.is_dependant())?, state.assignment(name)?);
+    let (target, released) = (known.target?, digest(assignment.released.as_ref()));
+    // Git has reverted a dependency. If the dependant's target is the same at that commit, it belongs to the revert.
+    let is_reverted = known.position_of(target).is_some_and(|position| {
+        let mut all = known.requires.iter().filter_map(|it| records.get(it)).map(|it| &it.targets);
+        all.any(|targets| targets.last().is_some_and(|last| !satisfies(targets, last.bundle, position)))
+    });
+    let is_joining = is_joining(state, name, assignment, &known.requires);
+    if !is_reverted && !is_joining && known.unrendered.is_empty() && known.positions.iter().all(|it| it.1.is_some()) {
+        return None;
+    }
+    let own = RenderedSources::of(state, name);
+    let is_rendered = |dependency: &NamespacedName| {
+        let theirs = RenderedSources::of(state, dependency).filter(|it| it.is_planned);
+        own.as_ref().zip(theirs).is_some_and(|(own, theirs)| own.agrees_with(&theirs))
+    };
+    let mut record = known.clone();
+    record.unrendered = known.requires.iter().filter(|it| !is_rendered(it)).cloned().collect();
+    let is_same_commit = record.unrendered.is_empty() && record.problems.is_empty();
+    // A revert counts only once the dependant has been rendered from it too.
+    let follows_revert = is_reverted && own.is_some_and(|own| own.is_planned && own.agrees_with_newest(state, known));
+    for (bundle, position) in &mut record.positions {
+        if is_joining && Some(*bundle) == released {
+            *position = Some(LogPosition::ANY);
+        } else if is_same_commit && (position.is_none() || follows_revert && *bundle == target) {
+            *position = Some(now);
+        }
+    }
+    Some(record)
+}
+
+/// Returns whether a new cluster gets the dependant from a rollout that has passed its step. It then works with the
+/// versions that the rollouts of its dependencies give the cluster, unless one of them still lacks the same commit.
+fn is_joining(state: &State, name: &NamespacedName, own: &AssignmentRecord, requires: &[NamespacedName]) -> bool {
+    let is_late = state.ledger().track(name).is_some_and(|(_, scope, track)| {
+        track.history.len() == 1 && scope.member(track.reached, name).is_some_and(|member| member.is_late)
+    });
+    let lacks_commit = |dependency: &NamespacedName| {
+        let Some((other, target)) = state.assignment(dependency).and_then(|it| Some((it, it.target.as_ref()?))) else {
+            return true;
+        };
+        digest(other.released.as_ref()) != Some(target.digest)
+            && own.released.as_ref().is_some_and(|released| released.revision == target.revision)
+    };
+    is_late && !requires.iter().any(lacks_commit)
+}
+
+/// The sources of an Application, and the revisions that the planner has rendered them from.
+struct RenderedSources<'a> {
+    /// The repository, chart and target revision of each source, in the same spelling for all Applications.
+    references: Vec<[String; 3]>,
+    /// The revision that first produced the target.
+    first: &'a str,
+    newest: &'a str,
+    /// Whether the target belongs to the current spec and the newest revision.
+    is_planned: bool,
+}
+
+impl<'a> RenderedSources<'a> {
+    fn of(state: &'a State, name: &NamespacedName) -> Option<Self> {
+        let (assignment, value) = (state.assignment(name)?, state.object(&ObjectKey::application(name))?.value());
+        let inputs = state.status_inputs(name, &assignment.uid);
+        let spec = parse::<ApplicationSpec>("spec", value.get("spec")?).ok()?.value;
+        let parameters = planner::parameters(state, &spec, assignment.cluster == app_of_apps::CLUSTER);
+        Some(Self {
+            references: sources::of_application(&value).iter().map(reference).collect(),
+            first: &assignment.target.as_ref()?.revision,
+            newest: inputs.revision().unwrap_or_default(),
+            is_planned: !inputs.is_failing() && parameters.is_none_or(|it| it == assignment.policy.parameters),
+        })
+    }
+
+    /// Returns whether a dependency was rendered from a commit that produces this Application's target.
+    fn agrees_with(&self, dependency: &Self) -> bool {
+        self.is_at(self.first, dependency) || self.is_at(self.newest, dependency)
+    }
+
+    fn agrees_with_newest(&self, state: &State, record: &DependencyRecord) -> bool {
+        let is_same = |name| RenderedSources::of(state, name).is_some_and(|other| self.is_at(self.newest, &other));
+        record.requires.iter().all(is_same)
+    }
+
+    /// Returns whether each reference that both Applications follow has the same commit in `revision` and in the newest
+    /// revision of `other`.
+    fn is_at(&self, revision: &str, other: &RenderedSources<'_>) -> bool {
+        let (own, theirs) = (sources::split(revision), sources::split(other.newest));
+        self.references.iter().enumerate().all(|(index, reference)| {
+            let shared = other.references.iter().position(|it| it == reference);
+            shared.is_none_or(|shared| own.get(index) == theirs.get(shared))
+        })
+    }
+}
+
+fn reference(source: &Value) -> [String; 3] {
+    let [url, chart, revision] = ["repoURL", "chart", "targetRevision"].map(|field| json::text(source, &[field]));
+    let url = url.trim_end_matches('/').trim_end_matches(".git").to_ascii_lowercase();
+    [url, chart.to_owned(), if revision.is_empty() { "HEAD" } else { revision }.to_owned()]
+}

@@ -1,0 +1,52 @@
+//! Keeps rollouts in step with the dependencies between Applications, which the agents enforce.
+//!
+//! Invariant: a rollout updates nothing while a dependency of an Application that it has updated is rolled back, and it
+//! never gives a dependant the place that the dependency needs in order to be updated.
+
+use windlass_protocol::ids::NamespacedName;
+
+use super::Pass;
+use crate::{DependencyState, Member, MemberState, RolloutId, Wait};
+
+impl Pass<'_> {
+    /// Returns whether a member keeps its rollout from continuing, because of its dependencies.
+    pub(super) fn is_blocked_by_dependency(&self, application: &NamespacedName, member: &Member) -> bool {
+        // The facts describe the previous version until a release of this pass is stored.
+        member.may_block_by_dependency()
+            && !self.deploys.contains_key(application)
+            && matches!(self.fleet.dependency_state(application), DependencyState::Blocked { .. })
+    }
+
+    pub(super) fn dependency_wait(&self, id: RolloutId) -> Option<Wait> {
+        let mut members = self.scope.members(id);
+        members.any(|(name, member)| self.is_blocked_by_dependency(name, member)).then_some(Wait::Dependency)
+    }
+
+    /// Returns whether a dependency of a member still waits for its turn in the same step.
+    pub(super) fn has_queued_dependency(&self, id: RolloutId, application: &NamespacedName, step: usize) -> bool {
+        let mut members = self.fleet.dependencies(application).iter().filter_map(|it| self.scope.member(id, it));
+        members.any(|member| member.step == step && member.state == MemberState::Waiting)
+    }
+
+    /// Draws the changed dependencies of a step's members as further canaries, because the members cannot sync without them.
+    pub(super) fn draw_dependencies(&mut self, id: RolloutId, step: usize) {
+        let fleet = self.fleet;
+        let own = self.scope.members(id).filter(|(_, it)| it.step == step && it.state != MemberState::Verified);
+        let mut open: Vec<&NamespacedName> = own.flat_map(|(name, _)| fleet.dependencies(name)).collect();
+        while let Some(name) = open.pop() {
+            let member = self.scope.member(id, name).filter(|it| it.step > step && it.selection.contains(&step));
+            if member.is_some_and(|member| self.is_suitable(name, member)) {
+                self.edit_member(id, name, |member| member.step = step);
+                open.extend(fleet.dependencies(name));
+            }
+        }
+    }
+}
+
+impl Member {
+    /// Returns whether the member has the rollout's version, so that its dependencies can stop the rollout.
+    #[must_use]
+    pub const fn may_block_by_dependency(&self) -> bool {
+        matches!(self.state, MemberState::Updating | MemberState::Verified) && !self.is_late
+    }
+}
