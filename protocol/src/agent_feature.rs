@@ -35,10 +35,12 @@ pub enum AgentFeature {
     SecretMirror,
     /// The agent syncs and deletes Applications in the order of their dependencies.
     Dependencies,
+    /// The agent replaces references to SOPS files with the decrypted values.
+    Sops,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -47,6 +49,7 @@ impl AgentFeature {
         Self::ObserveMode,
         Self::SecretMirror,
         Self::Dependencies,
+        Self::Sops,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -61,6 +64,7 @@ impl AgentFeature {
             Self::ObserveMode => "observe-mode",
             Self::SecretMirror => "secret-mirror",
             Self::Dependencies => "dependencies",
+            Self::Sops => "sops",
         }
     }
 
@@ -77,6 +81,7 @@ impl AgentFeature {
             Self::ObserveMode => offers(OBSERVE_CAPABILITY),
             Self::SecretMirror => offers(MIRROR_CAPABILITY),
             Self::Dependencies => offers(DEPENDENCIES_CAPABILITY),
+            Self::Sops => offers(crate::sops::CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

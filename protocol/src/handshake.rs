@@ -28,6 +28,7 @@ pub const CAPABILITIES: &[&str] = &[
     ask::SEARCH_CAPABILITY,
     crate::terminal::TERMINAL_CAPABILITY,
     crate::dependencies::DEPENDENCIES_CAPABILITY,
+    crate::sops::CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

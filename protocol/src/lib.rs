@@ -51,6 +51,7 @@ pub mod semver;
 pub mod session;
 pub mod site;
 pub mod site_status;
+pub mod sops;
 pub mod sources;
 pub mod status;
 pub mod strategic;

@@ -45,6 +45,12 @@ pub struct ClusterRules {
     /// The settings of the projects that monitor orphaned resources, keyed by project name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub orphans: BTreeMap<String, crate::orphans::OrphanRules>,
+    /// The keys and kinds that each project may use for SOPS files, keyed by project name. Other projects may use no key.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sops: BTreeMap<String, crate::sops::SopsPolicy>,
+    /// The keys of the cluster's key groups, encrypted to the agent's age key, keyed by group name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub group_keys: BTreeMap<String, String>,
     /// Whether the Cluster is in observe mode.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub observes: bool,

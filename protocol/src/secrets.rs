@@ -2,11 +2,14 @@
 //!
 //! Every mask has the same length. A mask reveals at most that a desired value differs from the live value of the same key.
 
+mod decrypted;
+
 use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 
+pub use self::decrypted::has_decrypted_values;
 use crate::{
     ask::LiveObject,
     json,
@@ -41,8 +44,11 @@ pub fn annotation_names(setting: &str) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// Masks the values and the listed annotations of a Secret. Other objects are not changed.
+/// Masks the values and the listed annotations of a Secret. In other objects, only decrypted fields are masked.
 pub fn mask(object: &mut Value, annotations: &[String]) {
+    if !is_secret_key(&ResourceKey::of(object)) {
+        return decrypted::mask(object);
+    }
     mask_with(object, annotations, |_, _| MASK);
 }
 
@@ -52,7 +58,7 @@ pub fn mask(object: &mut Value, annotations: &[String]) {
 /// different. Otherwise a user could commit a guess and learn from the diff whether it is right. Masking is idempotent.
 pub fn mask_states(object: &mut LiveObject, is_managed: bool, annotations: &[String]) {
     if !is_secret_key(&object.key) {
-        return;
+        return decrypted::mask_states(object, is_managed);
     }
     let (live, target) = (object.live.clone().unwrap_or_default(), object.target.clone().unwrap_or_default());
     let desired_mask = |path: &[&str], value: &Value| match json::at(&live, path) {
@@ -72,6 +78,7 @@ fn mask_with(object: &mut Value, annotations: &[String], choose: impl Fn(&[&str]
     if !is_secret_key(&ResourceKey::of(object)) {
         return;
     }
+    json::remove(object, &[crate::sops::FILES_FIELD]);
     manifest::drop_stray_values(object);
     for field in ["data", "stringData"] {
         for (name, value) in object.get_mut(field).and_then(Value::as_object_mut).into_iter().flatten() {

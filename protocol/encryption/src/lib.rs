@@ -1,11 +1,15 @@
-//! Encryption to the age key of an agent. No other crate uses `age`.
+//! Encryption to the age key of an agent, and the private keys for SOPS files. No other crate uses `age`.
 //!
 //! Keys are age's hybrid post-quantum type (ML-KEM-768 and X25519), because an export can lie on a lost drive for years.
 //! A ciphertext is a binary age file. age does not authenticate the sender, so callers sign the ciphertext or its digest.
 
+mod keyring;
+
 use std::{fmt, str::FromStr};
 
 use age::secrecy::ExposeSecret as _;
+
+pub use crate::keyring::{Keyring, KeyringError, encrypt_armored};
 
 /// An error in parsing a key, or in encrypting or decrypting. It never contains a key or plaintext.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
