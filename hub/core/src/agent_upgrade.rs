@@ -41,6 +41,7 @@ fn restriction(
         }
         AgentFeature::ObserveMode => ObservedCluster::with_uid(state, cluster).map(|_| "observe mode"),
         AgentFeature::Dependencies => state.is_ordered(cluster, application).then_some("dependencies"),
+        AgentFeature::Sops => rules::sops::may_decrypt(state, application).then_some("SOPS"),
         // Withholding checks would block every gated rollout, including the one that upgrades the agents.
         AgentFeature::CompleteCheckResults => None,
         // No assignment needs these. The gateway refuses a user's request that needs a scope.
@@ -83,7 +84,8 @@ fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Optio
     let object = state.object(&ObjectKey::application(application)).filter(|object| object.deleting)?;
     // A paused cluster has its own condition, so no cluster is named here.
     if state.dependencies.is_empty() {
-        restriction(state, "", application, AgentFeature::ApplicationRules)?;
+        let restricting = [AgentFeature::ApplicationRules, AgentFeature::Sops];
+        restricting.into_iter().find_map(|feature| restriction(state, "", application, feature))?;
     }
     let ((cluster, _), _) = state.endings.iter().find(|(_, record)| record.uid == object.uid)?;
     state.cluster(cluster).map(|record| &**record)
@@ -104,7 +106,8 @@ pub(crate) fn conditions(
         object.body.contains(feature.name()) && feature.is_missing_in(&object.value())
     };
     let (name, mut found) = (&cluster.name, Vec::new());
-    let restricting = [AgentFeature::ObserveMode, AgentFeature::ApplicationRules, AgentFeature::Dependencies];
+    let restricting =
+        [AgentFeature::ObserveMode, AgentFeature::ApplicationRules, AgentFeature::Dependencies, AgentFeature::Sops];
     let mut lacked = restricting.into_iter().filter(|it| lacks(*it));
     if let Some(setting) = lacked.find_map(|it| restriction(state, &object.uid, application, it)) {
         let message = format!(

@@ -14,6 +14,7 @@ pub mod pause;
 pub mod redaction;
 mod same_repository;
 pub mod terminal;
+pub(crate) mod sops;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,6 +119,7 @@ impl CommonRules {
         let names = if needs_names { names(state, cluster) } else { Vec::new() };
         let observes = observe::ObservedCluster::with_uid(state, cluster).is_some();
         let orphans = orphans::of_cluster(state, cluster);
+        let sops = sops::policies(state, cluster);
         let of = |detail: WindowDetail| {
             let ClusterApplicationRules { applications, projects, checks } =
                 applications(state, cluster, moment, detail, &names);
@@ -127,6 +129,7 @@ impl CommonRules {
                 && !self.differs_by_cluster
                 && !observes
                 && orphans.is_empty()
+                && sops.is_empty()
             {
                 return self.document.clone();
             }
@@ -137,6 +140,8 @@ impl CommonRules {
                 checks,
                 observes,
                 orphans: orphans.clone(),
+                sops: sops.clone(),
+                group_keys: if sops.is_empty() { BTreeMap::new() } else { sops::group_keys(state, cluster) },
                 ..self.rules.clone()
             };
             if self.differs_by_cluster {
@@ -193,7 +198,9 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
         Kind::AppProject if !crate::projects::GlobalProjects::of(state).is_empty() => AffectedClusters::All,
         // The project may now forbid resources that are being deleted.
         Kind::AppProject => AffectedClusters::These(ending_clusters(state)),
-        Kind::Cluster if pause::is_toggled_by(change) || observe::is_toggled_by(change) => {
+        Kind::Cluster
+            if pause::is_toggled_by(change) || observe::is_toggled_by(change) || sops::changes_group_keys(change) =>
+        {
             AffectedClusters::These(BTreeSet::from([change.object.uid.clone()]))
         }
         Kind::Application => {
@@ -220,9 +227,9 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     }
 }
 
-/// Returns whether a project may have settings that agents need: sync windows, service accounts or orphaned resources.
+/// Returns whether a project may have settings that agents need: sync windows, service accounts, orphaned resources or SOPS keys.
 fn concerns_agents(project: &ObjectRecord) -> bool {
-    windows::has_any(project) || accounts::has_any(&project.body) || orphans::has_any(project)
+    windows::has_any(project) || accounts::has_any(&project.body) || orphans::has_any(project) || sops::has_any(project)
 }
 
 /// Returns whether an Application has the `skip-reconcile` annotation.

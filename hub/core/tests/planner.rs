@@ -338,6 +338,21 @@ fn write_cluster_secret(hub: &mut Hub, key: &ObjectKey, [name, server, ring]: [&
 }
 
 #[test]
+fn a_cluster_keeps_its_group_keys_when_its_secret_changes() {
+    let mut hub = Hub::new();
+    let (secret, east) = (ObjectKey::new(Kind::Secret, "argocd", "one"), ObjectKey::new(Kind::Cluster, "", "east"));
+    write_cluster_secret(&mut hub, &secret, ["east", "https://east", "a"]);
+    let (old, mut new) = (hub.value(&east), hub.value(&east));
+    new["metadata"]["annotations"]["key-group.windlass.io/prod"] = json!("wrapped");
+    assert_eq!(cluster_secrets::cluster_warning(&hub.state, &east, &old, &new), None);
+    let write = Write::Replace { key: east.clone(), part: Part::Main, body: new.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] });
+    write_cluster_secret(&mut hub, &secret, ["east", "https://east", "b"]);
+    let metadata = &hub.value(&east)["metadata"];
+    assert_eq!((&metadata["labels"]["ring"], &metadata["annotations"]), (&json!("b"), &new["metadata"]["annotations"]));
+}
+
+#[test]
 fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
     let mut hub = Hub::new();
     let [secret, second] = ["one", "two"].map(|name| ObjectKey::new(Kind::Secret, "argocd", name));

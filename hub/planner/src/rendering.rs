@@ -14,6 +14,7 @@ mod inputs;
 mod memo;
 mod plugin_jobs;
 mod plugins;
+mod sops;
 mod sources;
 mod timeouts;
 mod work;
@@ -244,8 +245,7 @@ impl Renderer {
         revision: &str,
     ) -> Result<Rendering, AttemptError> {
         let given_up = Arc::new(AtomicBool::new(false));
-        let work =
-            Work { renderer: self.clone(), parts, revision: revision.to_owned(), given_up: Arc::clone(&given_up) };
+        let work = Work::new(self, application, parts, revision, &given_up);
         let _waiter = CancelOnDrop(given_up);
         let place = tokio::time::timeout(WORKER_WAIT_TIMEOUT, Arc::clone(&self.workers).acquire_owned()).await;
         let permit = match place {

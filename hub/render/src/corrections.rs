@@ -31,6 +31,8 @@ pub(crate) enum Correction {
     LiteralComponents,
     /// A list whose `items` is null contains no resources.
     NullLists,
+    /// The encrypted values of SOPS files become references, which the agent resolves.
+    Sops,
 }
 
 impl Correction {
@@ -46,7 +48,8 @@ impl Correction {
             | Self::DefaultReleaseNamespace
             | Self::QualifiedAppName
             | Self::LiteralComponents
-            | Self::NullLists => 7,
+            | Self::NullLists
+            | Self::Sops => 7,
         }
     }
 }

@@ -172,8 +172,9 @@ fn read(
     if file.ends_with(".jsonnet") {
         return jsonnet.render(reader, &File { path: file.to_owned(), content: content[..].into() }, manifests);
     }
+    let replaced = reader.sops.manifests(file, &content)?;
     let before = manifests.len();
-    match documents(reader, file, &content, manifests) {
+    match documents(reader, file, replaced.as_deref().unwrap_or(&content), manifests) {
         Ok(()) => Ok(()),
         Err(problem) if manifests.len() > before || must_be_manifest(&content, &problem) => Err(problem),
         Err(problem) => {

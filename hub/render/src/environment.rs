@@ -8,6 +8,7 @@ use windlass_protocol::{json, jsonnet::Evaluator, resource::ApplicationSource};
 use crate::{
     corrections::{Correction, Corrections},
     helm::Randomness,
+    sops::SopsOptions,
 };
 
 /// The Application details, destination cluster details and hub settings that affect rendering.
@@ -46,6 +47,8 @@ pub struct BuildEnvironment {
     /// Whether the Application has the annotation that allows deploying SOPS ciphertext and secret placeholders
     /// unchanged.
     pub allows_unresolved_secrets: bool,
+    /// The settings for SOPS files. The default decrypts nothing.
+    pub sops: SopsOptions,
     /// The documents that a config management plugin returned for the source. They replace the built-in tools.
     pub plugin_output: Option<Arc<[String]>>,
 }

@@ -27,6 +27,7 @@ mod hash;
 pub(crate) mod id;
 mod json_patch;
 mod json_text;
+mod ksops;
 mod merge;
 mod name_reference;
 mod origin;

@@ -28,6 +28,7 @@ mod reader;
 mod remote;
 mod request;
 mod secrets;
+mod sops;
 mod tree;
 
 pub use windlass_template::go::TimeAndSeed;
@@ -51,5 +52,6 @@ pub use crate::{
     remote::{GitDirectory, is_web_address},
     request::{RenderedSource, Request, render, render_all},
     secrets::find_unresolved_secret,
+    sops::{HelmSecrets, SopsOptions},
     tree::{Entry, EntryKind, MemoryTree, Remote, Tree, TreeError},
 };

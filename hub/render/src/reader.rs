@@ -18,6 +18,7 @@ use crate::{
     limits::Limits,
     path,
     secrets::EncryptedInputs,
+    sops::SopsFiles,
     tree::{Entry, Tree, TreeError},
 };
 
@@ -47,6 +48,7 @@ pub(crate) struct Reader<'t> {
     pub(crate) has_charts: bool,
     /// Ciphertext in the Helm values and generator inputs that were read.
     pub(crate) encrypted: EncryptedInputs,
+    pub(crate) sops: SopsFiles,
     pub(crate) usage: ReadUsage,
     steps: usize,
     /// The mount root of each remote URL that was referenced. The root is empty if the URL has not been fetched.
@@ -68,6 +70,7 @@ impl<'t> Reader<'t> {
             unreadable: Vec::new(),
             has_charts: false,
             encrypted: EncryptedInputs::default(),
+            sops: SopsFiles::default(),
             usage: ReadUsage::default(),
             steps: 0,
             parsed: BTreeMap::new(),
@@ -175,6 +178,8 @@ impl<'t> Reader<'t> {
 
     /// Parses the file at `path` as Kustomize does. Results are cached, so no file is parsed more than twice.
     pub(crate) fn documents(&mut self, path: &str, content: &[u8]) -> Result<Vec<Node>, Problem> {
+        let replaced = self.sops.manifests(path, content)?;
+        let content = replaced.as_deref().unwrap_or(content);
         match self.parsed.get(path) {
             Some(Some(known)) => Ok(known.to_vec()),
             Some(None) => {

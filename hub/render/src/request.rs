@@ -17,6 +17,7 @@ use crate::{
     overrides, path,
     reader::{ReadUsage, Reader},
     secrets,
+    sops::{self, SopsFiles},
     tree::Tree,
 };
 
@@ -71,6 +72,7 @@ pub struct RenderedSource {
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let mut reader = Reader::new(request.tree, request.limits);
     reader.corrections = request.environment.corrections;
+    reader.sops = SopsFiles::new(request.environment);
     let root = path::join("", request.source.path.trim_matches('/'))
         .map_err(|problem| problem.in_field("spec.source.path"))?;
     check_root(&mut reader, &root)?;
@@ -94,11 +96,15 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     };
     // A plugin resolves secrets itself, and leaves its annotations in the output.
     let checks_secrets = !environment.allows_unresolved_secrets && source_type != SourceType::Plugin;
-    let manifests = manifests.map_err(|error| if checks_secrets { reader.encrypted.explain(error) } else { error })?;
+    let manifests = manifests.map_err(|error| reader.sops.redact_error(error));
+    let mut manifests =
+        manifests.map_err(|error| if checks_secrets { reader.encrypted.explain(error) } else { error })?;
     if checks_secrets {
         secrets::check(&manifests, &reader.encrypted, &mut reader.warnings)?;
     }
-    manifests.iter().try_for_each(check_name)?;
+    sops::attach_files(&mut reader, &mut manifests)?;
+    manifests.iter().try_for_each(check_name).map_err(|problem| reader.sops.redact_error(problem.into()))?;
+    reader.warnings.iter_mut().for_each(|warning| reader.sops.redact(warning));
     check_limits(&manifests, request.limits)?;
     let read = reader.object_ids()?;
     let Reader { warnings, unreadable, has_charts, usage, .. } = reader;

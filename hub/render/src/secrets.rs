@@ -1,7 +1,7 @@
-//! Refuses sources whose secrets another tool is meant to resolve: SOPS, helm-secrets or argocd-vault-plugin.
+//! Refuses sources with secrets that nothing would resolve: SOPS ciphertext that [`crate::sops`] has not replaced, and the
+//! placeholders of argocd-vault-plugin.
 //!
-//! Windlass runs none of these tools, and an Application does not have to name them. The invariant is that no ciphertext and no
-//! placeholder is deployed in place of a value:
+//! The invariant is that no ciphertext and no placeholder is deployed in place of a value:
 //!
 //! - Ciphertext may appear only in custom resources, whose controllers may decrypt it.
 //! - Ciphertext in Helm values or generator inputs must arrive unchanged in a resource that is meant to carry it. A chart may hash or
@@ -30,7 +30,7 @@ const VAULT_IGNORE_ANNOTATION: &str = "avp.kubernetes.io/ignore";
 /// The maximum number of problems reported for one source. Each becomes a condition of the Application.
 const PROBLEMS_MAX: usize = 10;
 
-const CIPHERTEXT: &str = "SOPS ciphertext, which Windlass does not decrypt";
+const CIPHERTEXT: &str = "SOPS ciphertext in a place where Windlass cannot decrypt it (how-to/use-sops.md)";
 const PLACEHOLDER: &str = "an argocd-vault-plugin placeholder, which Windlass does not replace";
 
 /// The ciphertext that a rendering has read from Helm values and generator inputs.
@@ -190,12 +190,12 @@ fn has_ciphertext(text: &str) -> bool {
 }
 
 /// Returns whether an API group belongs to Kubernetes itself, where nothing decrypts.
-fn is_built_in(group: &str) -> bool {
+pub(crate) fn is_built_in(group: &str) -> bool {
     !group.contains('.') || group.ends_with(".k8s.io")
 }
 
 /// Returns whether a resource is meant to carry ciphertext.
-fn is_carrier(resource: &Value) -> bool {
+pub(crate) fn is_carrier(resource: &Value) -> bool {
     let has_metadata = resource.get("sops").is_some() && !is_built_in(manifest::group_version(resource).0);
     has_metadata || has_sops_kind(resource) || allows_unresolved_secrets(resource)
 }
@@ -213,7 +213,7 @@ fn has_vault_path(resource: &Value) -> bool {
     manifest::annotation(resource, VAULT_PATH_ANNOTATION).is_some() && !is_ignored_by_vault(resource)
 }
 
-fn title(resource: &Value) -> String {
+pub(crate) fn title(resource: &Value) -> String {
     format!("{} '{}'", shown(manifest::kind(resource)), shown(manifest::name(resource)))
 }
 

@@ -62,6 +62,10 @@ impl Repositories {
     pub fn new(state: &State, sealer: &Sealer) -> Self {
         let (mut exact, mut templates, mut revisions) = (Vec::<Arc<RepositorySecret>>::new(), Vec::new(), Vec::new());
         for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
+            // Keys for Helm value files are an input of rendering too.
+            revisions.extend(
+                record.labels.contains_key(windlass_protocol::sops::HELM_KEYS_LABEL).then_some(record.revision.0),
+            );
             let kind = record.labels.get(SECRET_TYPE_LABEL).map(String::as_str);
             let (Some(kind @ ("repository" | "repo-creds")), Some(sealed)) = (kind, &record.sealed) else { continue };
             let mut secret = record.value();

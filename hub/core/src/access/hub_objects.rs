@@ -199,7 +199,7 @@ fn check_followers(state: &State, ours: String, policy: &ObjectKey) -> Result<()
 
 /// Checks that an AppProject gains no privilege, through its annotations, that the parent's project lacks.
 fn check_no_escalation(state: &State, ours: String, key: &ObjectKey, wanted: &Value) -> Result<(), HubObjectDenied> {
-    for annotation in [CHILD_PROJECTS, HUB_OBJECTS] {
+    for annotation in [CHILD_PROJECTS, HUB_OBJECTS].into_iter().chain(windlass_protocol::sops::PRIVILEGED_ANNOTATIONS) {
         let held =
             [annotation_patterns(state, &ours, annotation), annotation_patterns(state, &key.name.name, annotation)]
                 .concat();

@@ -10,6 +10,7 @@ use windlass_protocol::{
         AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision,
         IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, OWN_SCHEME, SECRET_TYPE_LABEL,
     },
+    sops::PRIVILEGED_ANNOTATIONS,
 };
 
 use super::{
@@ -184,7 +185,8 @@ impl Authorizer<'_> {
                          deleting the owner would delete this object",
             ));
         }
-        for annotation in [CHILD_PROJECTS, HUB_OBJECTS, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION] {
+        let privileged = [CHILD_PROJECTS, HUB_OBJECTS, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION];
+        for annotation in privileged.into_iter().chain(PRIVILEGED_ANNOTATIONS) {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
                 all.push(
                     Permission::administrators().because(format!("the write changes the annotation {annotation}")),

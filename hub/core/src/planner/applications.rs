@@ -316,6 +316,12 @@ impl RenderableApplication {
         self.change.cluster.as_deref()
     }
 
+    /// Returns whether the destination is `in-cluster`, where the hub applies some manifests to its own API.
+    #[must_use]
+    pub const fn is_in_cluster(&self) -> bool {
+        self.in_cluster.is_some()
+    }
+
     pub(super) const fn change(&self) -> &TargetChange {
         &self.change
     }

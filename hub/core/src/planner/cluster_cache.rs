@@ -112,6 +112,9 @@ impl ClusterCache {
         for (key, record) in state.objects(Kind::AppProject, None) {
             // Labels select global projects, and do not change the generation.
             text.push_str(&format!("{key} {} {} {:?}\n", record.uid, record.generation, record.labels));
+            if crate::rules::sops::has_any(record) {
+                text.push_str(&format!("{:?}\n", windlass_protocol::sops::SopsPolicy::of_project(&record.value())));
+            }
             if record.body.contains(crate::projects::PLUGINS_ANNOTATION) {
                 text.push_str(&format!("{:?}\n", crate::projects::PermittedPlugins::of(&record.value())));
             }

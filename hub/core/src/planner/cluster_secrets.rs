@@ -159,15 +159,24 @@ pub fn secret_warning(state: &State, key: &ObjectKey, value: &Value) -> Option<S
 /// Returns a warning if a write changes a Cluster that a Secret describes.
 #[must_use]
 pub fn cluster_warning(state: &State, key: &ObjectKey, old: &Value, new: &Value) -> Option<String> {
-    let paths = [&["metadata", "labels"][..], &["metadata", "annotations"], &["spec", "servers"], &["spec", "project"]];
+    let paths = [&["metadata", "labels"][..], &["spec", "servers"], &["spec", "project"]];
     let mut paths = paths.into_iter().chain([&["spec", "namespaces"][..], &["spec", "clusterResources"][..]]);
-    let is_changed = paths.any(|path| json::at(old, path) != json::at(new, path));
+    let is_changed = paths.any(|path| json::at(old, path) != json::at(new, path))
+        || annotations_where(old, false) != annotations_where(new, false);
     let cluster = state.object(key).filter(|_| is_changed)?;
     let secret = &secret_of(state, cluster)?.name;
     Some(format!(
         "this change will be overwritten: the labels, annotations and spec of {key} come from the Secret {secret}. Edit that Secret \
          instead"
     ))
+}
+
+/// Returns either the annotations of a Cluster that contain the keys of key groups, or all others.
+fn annotations_where(cluster: &Value, is_group_key: bool) -> BTreeMap<String, String> {
+    let all = json::at(cluster, &["metadata", "annotations"]).and_then(Value::as_object).into_iter().flatten();
+    let chosen =
+        all.filter(|(key, _)| key.starts_with(windlass_protocol::sops::GROUP_ANNOTATION_PREFIX) == is_group_key);
+    chosen.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
 /// Returns whether an object has the label of cluster Secrets. A Cluster inherits it from its Secret.
@@ -223,8 +232,10 @@ pub fn object_name(secret: &ClusterSecret) -> String {
 fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
     // A renamed Secret does not rename its Cluster, so the Applications that name the Cluster keep their destination.
     let alias = if object_name(secret) == name { secret.name.clone() } else { json::text(&value, &ALIAS).to_owned() };
+    // The CLI writes the keys of key groups to the Cluster, not to its Secret.
+    let group_keys = annotations_where(&value, true);
     let mut annotations: BTreeMap<&str, &str> =
-        secret.annotations.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        secret.annotations.iter().chain(&group_keys).map(|(key, value)| (key.as_str(), value.as_str())).collect();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     annotations.remove(CLUSTER_MADE_ANNOTATION);
     if !alias.is_empty() && alias != name {

@@ -8,6 +8,7 @@ use windlass_protocol::{
     glob::{Dialect, Glob},
     json, percent,
     resource::{Kind, parse},
+    sops::{SopsPolicy, SopsPolicyError},
 };
 
 use super::{is_source_permitted, normalize_url};
@@ -20,6 +21,8 @@ pub struct SourceRules {
     pub project: String,
     /// The config management plugins that the project permits.
     pub plugins: super::PermittedPlugins,
+    /// The keys and kinds that the project may use for SOPS files.
+    pub sops: Result<SopsPolicy, SopsPolicyError>,
     source_repos: Vec<String>,
     policies: Result<Vec<Policy>, IntegrityError>,
 }
@@ -96,6 +99,7 @@ impl SourceRules {
         Self {
             project: json::text(project, &["metadata", "name"]).to_owned(),
             plugins: super::PermittedPlugins::of(project),
+            sops: SopsPolicy::of_project(project),
             source_repos,
             policies: policies(project),
         }

@@ -53,6 +53,7 @@ impl EnvironmentBuilder {
             corrections: Corrections::at(application.state_version),
             is_listed_source: application.has_listed_sources,
             allows_unresolved_secrets: application.allows_unresolved_secrets,
+            sops: super::sops::options(&state, &self.sealer, application),
             ..BuildEnvironment::default()
         }
         .on_cluster(&facts)

@@ -20,6 +20,7 @@ use windlass_rollout::Input;
 use super::{
     AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, build_environment,
     inputs::{self, ReadSource},
+    sops,
     timeouts::CancellableTree,
 };
 
@@ -27,6 +28,7 @@ pub(super) struct Work {
     pub(super) renderer: Renderer,
     pub(super) parts: Vec<SourceInput>,
     pub(super) revision: String,
+    pub(super) is_in_cluster: bool,
     pub(super) given_up: Arc<AtomicBool>,
 }
 
@@ -58,6 +60,17 @@ pub(super) struct UnstoredBundle {
 }
 
 impl Work {
+    pub(super) fn new(
+        renderer: &Renderer,
+        application: &RenderableApplication,
+        parts: Vec<SourceInput>,
+        revision: &str,
+        given_up: &Arc<AtomicBool>,
+    ) -> Self {
+        let (renderer, revision, given_up) = (renderer.clone(), revision.to_owned(), Arc::clone(given_up));
+        Self { renderer, parts, revision, is_in_cluster: application.is_in_cluster(), given_up }
+    }
+
     pub(super) fn run(self) -> Result<Attempt, AttemptError> {
         let (key, depends) = (self.key(), !self.parts.iter().any(SourceInput::sees_commit));
         if let Some(mut known) = self.cached(&key) {
@@ -82,12 +95,17 @@ impl Work {
             read.push(paths);
             unreadable.push(files);
         }
+        let namespace = self.parts.first().map_or("", |part| &part.environment.app_namespace);
+        if self.is_in_cluster {
+            let state = (self.renderer.surroundings.now.0)();
+            let checked = sops::check_hub_objects(&manifests, namespace, state.control_namespace());
+            checked.map_err(|problem| AttemptError::Problems(vec![problem]))?;
+        }
         warnings.extend(settings::manifest_warnings(&manifests));
         warnings.extend(windlass_hub_core::app_of_apps::installs_argo_cd(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
         let bundle = encoded.map_err(|error| AttemptError::Problems(vec![error.to_string()]))?;
         metrics.peaks.observe_bundle(bundle.sizes);
-        let namespace = self.parts.first().map_or("", |part| &part.environment.app_namespace);
         let stored = BundleRef { digest: bundle.digest, revision: self.revision.clone() };
         let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
         let told = if has_charts { self.chart_inputs() } else { None };
@@ -178,6 +196,7 @@ impl Work {
             text.extend(
                 format!("{tracking_name} {corrections:?} {is_listed_source} {allows_unresolved_secrets}").bytes(),
             );
+            text.extend(format!("{:?} {}", part.environment.sops, self.is_in_cluster).bytes());
         }
         Digest::of(&text)
     }

@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use windlass_protocol::yaml::{Node, Scalar, Tag};
+use windlass_protocol::{
+    resource::ALLOW_UNRESOLVED_SECRETS_ANNOTATION,
+    yaml::{Node, Scalar, Tag},
+};
+use windlass_sops::{Encoding, Format, Reference, Selection};
 
 use super::{
     build::Build,
@@ -21,6 +25,15 @@ use crate::{
 pub(super) enum Kind {
     ConfigMap,
     Secret,
+    /// A Secret of a ksops generator, which reads any file of the repository and removes the quotes in env files.
+    KsopsSecret,
+}
+
+/// The value of one key of a generated resource.
+enum Content {
+    Bytes(Vec<u8>),
+    /// A value that the agent decrypts and encodes.
+    Encrypted(Reference),
 }
 
 /// Merges a generator's own options over the kustomization's `generatorOptions`.
@@ -47,31 +60,32 @@ pub(super) fn generate(
     if generator.name.is_empty() {
         return Err(Problem::field("a configmap must have a name"));
     }
-    let data = load_data(build, root, generator)?;
+    let data = load_data(build, root, kind, generator, options)?;
     let mut node = base(kind, generator);
     match kind {
         Kind::ConfigMap => {
-            let (text, binary): (Vec<_>, Vec<_>) =
-                data.into_iter().partition(|(_, content)| std::str::from_utf8(content).is_ok());
-            push(
-                &mut node,
-                "data",
-                text.into_iter()
-                    .map(|(key, content)| entry(&key, String::from_utf8_lossy(&content).into_owned()))
-                    .collect(),
-            );
-            push(
-                &mut node,
-                "binaryData",
-                binary.into_iter().map(|(key, content)| entry(&key, encode(&content))).collect(),
-            );
+            let (mut text, mut binary) = (Vec::new(), Vec::new());
+            for (key, content) in data {
+                match content {
+                    Content::Encrypted(reference) => text.push(entry(&key, reference.to_string())),
+                    Content::Bytes(bytes) => match String::from_utf8(bytes) {
+                        Ok(value) => text.push(entry(&key, value)),
+                        Err(error) => binary.push(entry(&key, encode(error.as_bytes()))),
+                    },
+                }
+            }
+            push(&mut node, "data", text);
+            push(&mut node, "binaryData", binary);
         }
-        Kind::Secret => {
+        Kind::Secret | Kind::KsopsSecret => {
             let secret_type = if generator.secret_type.is_empty() { "Opaque" } else { &generator.secret_type };
             if let Node::Mapping(fields) = &mut node {
                 fields.push((Scalar::untyped("type"), quoted_string(secret_type)));
-                let entries = data.into_iter().map(|(key, content)| entry(&key, encode(&content))).collect();
-                fields.push((Scalar::untyped("data"), Node::Mapping(entries)));
+                let entries = data.into_iter().map(|(key, content)| match content {
+                    Content::Bytes(bytes) => entry(&key, encode(&bytes)),
+                    Content::Encrypted(reference) => entry(&key, reference.to_string()),
+                });
+                fields.push((Scalar::untyped("data"), Node::Mapping(entries.collect())));
             }
         }
     }
@@ -100,7 +114,7 @@ pub(super) fn data_key(key: &str) -> Scalar {
 fn base(kind: Kind, generator: &Generator) -> Node {
     let kind = match kind {
         Kind::ConfigMap => "ConfigMap",
-        Kind::Secret => "Secret",
+        Kind::Secret | Kind::KsopsSecret => "Secret",
     };
     let mut metadata = vec![(Scalar::untyped("name"), quoted_string(generator.name.as_str()))];
     if !generator.namespace.is_empty() {
@@ -154,10 +168,20 @@ fn encode(content: &[u8]) -> String {
 fn load_data(
     build: &mut Build<'_, '_>,
     root: &str,
+    kind: Kind,
     generator: &Generator,
-) -> Result<BTreeMap<String, Vec<u8>>, Problem> {
+    options: &GeneratorOptions,
+) -> Result<BTreeMap<String, Content>, Problem> {
+    let encoding = if kind == Kind::ConfigMap { Encoding::Plain } else { Encoding::Base64 };
+    let keeps_ciphertext = options.annotations.get(ALLOW_UNRESOLVED_SECRETS_ANNOTATION).is_some_and(|it| it == "true");
+    let load = |build: &mut Build<'_, '_>, path: &str| {
+        let is_ksops = kind == Kind::KsopsSecret;
+        let (file, content) = if is_ksops { build.load_anywhere(root, path) } else { build.load(root, path) }?;
+        let encrypted = if keeps_ciphertext { None } else { build.reader.sops.generator_input(&file, &content)? };
+        Ok::<_, Problem>((file, content, encrypted))
+    };
     let mut data = BTreeMap::new();
-    let mut add = |key: String, value: Vec<u8>| {
+    let mut add = |key: String, value: Content| {
         if data.insert(key.clone(), value).is_some() {
             let name = &generator.name;
             return Err(Problem::conflict(format!("configmap {name} illegally repeats the key `{key}`")));
@@ -165,11 +189,27 @@ fn load_data(
         Ok(())
     };
     for path in &generator.envs {
-        let (file, content) = build.load(root, path).map_err(|problem| problem.with_context("env source files"))?;
+        let (file, content, encrypted) =
+            load(build, path).map_err(|problem| problem.with_context("env source files"))?;
+        if let Some(encrypted) = encrypted {
+            if encrypted.format() != Format::Dotenv {
+                let message = "an env file must be encrypted as dotenv: use `sops encrypt --input-type dotenv --output-type dotenv`";
+                return Err(Problem::new(ProblemKind::UnresolvedSecret, message).in_file(&file));
+            }
+            for (key, index) in encrypted.variables() {
+                let (key, selection) = match kind {
+                    Kind::KsopsSecret => (key.trim().trim_start_matches("export "), Selection::Unquoted(index)),
+                    Kind::ConfigMap | Kind::Secret => (key.trim_start(), Selection::Value(index)),
+                };
+                let value = Content::Encrypted(encrypted.reference(selection, encoding));
+                add(key.to_owned(), value).map_err(|problem| problem.in_file(&file))?;
+            }
+            continue;
+        }
         let input = Input::File(file.clone());
         for (line, (key, value)) in env_lines(&file, &content)? {
             build.reader.encrypted.record_value(&input, &key, value.as_bytes());
-            add(key, value.into_bytes()).map_err(|problem| problem.in_file(&file).at_line(line))?;
+            add(key, Content::Bytes(value.into_bytes())).map_err(|problem| problem.in_file(&file).at_line(line))?;
         }
     }
     for (literal, number) in generator.literals.iter().zip(1..) {
@@ -178,14 +218,18 @@ fn load_data(
         let (key, value) = literal_pair(literal).ok_or_else(|| Problem::field(refusal()))?;
         let input = Input::Inline(format!("literals of the generator '{}'", generator.name));
         build.reader.encrypted.record_value(&input, &key, value.as_bytes());
-        add(key, value.into_bytes())?;
+        add(key, Content::Bytes(value.into_bytes()))?;
     }
     for source in &generator.files {
         let (key, path) = file_pair(source)?;
-        let (file, content) = build.load(root, path).map_err(|problem| problem.with_context("file sources"))?;
+        let (file, content, encrypted) = load(build, path).map_err(|problem| problem.with_context("file sources"))?;
+        if let Some(encrypted) = encrypted {
+            add(key.to_owned(), Content::Encrypted(encrypted.reference(Selection::File, encoding)))?;
+            continue;
+        }
         crate::encoding::refuse_pointer(&file, &content)?;
         build.reader.encrypted.record_value(&Input::File(file), key, &content);
-        add(key.to_owned(), content.to_vec())?;
+        add(key.to_owned(), Content::Bytes(content.to_vec()))?;
     }
     Ok(data)
 }

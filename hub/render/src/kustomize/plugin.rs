@@ -11,7 +11,7 @@ use super::{
     decode::Decoder,
     fieldspec::{FieldSpec, FieldSpecs},
     file::{Generator, HelmChart, Image, Patch, PatchOptions, Replacement, ReplacementField, Replica, Selector},
-    generator,
+    generator, ksops,
     origin::{ConfiguredBy, Origin},
     resource::Resource,
     transform::{ConfiguredTransformer, PatchSet, Subjects, Transformer, ValueTarget},
@@ -26,8 +26,15 @@ pub(super) fn generators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result
     let mut made = Vec::new();
     for config in configurations(build, level, &level.kustomization.generators, "generators")? {
         let here = |problem: Problem| problem.in_file(&level.file).in_field("generators");
-        check_built_in(&config).map_err(here)?;
         let origin = plugin_origin(&config).map(|origin| Origin::clone(&origin));
+        if ksops::is_ksops(&config) && build.reader.sops.is_enabled() {
+            for mut resource in ksops::generate(build, &level.root, &config.node).map_err(here)? {
+                resource.origin.clone_from(&origin);
+                made.push(resource);
+            }
+            continue;
+        }
+        check_built_in(&config).map_err(here)?;
         let kind = match config.id.gvk.kind.as_str() {
             "IAMPolicyGenerator" => {
                 for mut resource in build.parse("generator", service_account(&config.node).map_err(here)?.as_bytes())? {
@@ -50,7 +57,9 @@ pub(super) fn generators(build: &mut Build<'_, '_>, level: &Level<'_>) -> Result
         let mut decoder = Decoder::lenient(&level.file);
         let mut generator = match kind {
             generator::Kind::ConfigMap => Generator::read_config_map(&mut decoder, &config.node, ""),
-            generator::Kind::Secret => Generator::read_secret(&mut decoder, &config.node, ""),
+            generator::Kind::Secret | generator::Kind::KsopsSecret => {
+                Generator::read_secret(&mut decoder, &config.node, "")
+            }
         };
         decoder.finish()?;
         if generator.name.is_empty() {

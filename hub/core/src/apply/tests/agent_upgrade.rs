@@ -179,3 +179,22 @@ fn a_deletion_in_observe_mode_keeps_the_resources_after_the_mode_ends() {
     let orphans: Vec<_> = tombstones.map(|it| (it.uid.as_str(), it.cascade == Cascade::Orphan)).collect();
     assert_eq!(orphans, [("cart", true), ("shop", false)]);
 }
+
+#[test]
+fn a_project_with_sops_keys_waits_for_the_upgrade() {
+    let (mut hub, mut agent, old) = (Hub::new(), AgentModel::default(), &[AgentFeature::Sops]);
+    hub.application("shop", "shop", &[]);
+    hub.target("shop", "shop", "v1", true).unwrap();
+    report_missing(&mut hub, old);
+    assert_eq!(agent.pull(&hub, old), ["shop"]);
+
+    let metadata = json!({"name": "default", "annotations": {"windlass.io/sops-keys": "cluster"}});
+    let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": metadata, "spec": {}});
+    let key = ObjectKey::new(Kind::AppProject, "argocd", "default");
+    let write = Write::Replace { key, part: Part::Main, body: project.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    hub.target("shop", "shop", "v2", true).unwrap();
+    assert_eq!(agent.pull(&hub, old), [""; 0]);
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
+    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use windlass_protocol::{
     glob::{Dialect, Glob},
     resource::{ALLOW_UNRESOLVED_SECRETS_ANNOTATION, ApplicationSource},
+    sops::HELM_KEYS_LABEL,
     sources,
 };
 
@@ -104,6 +105,10 @@ impl FileResolver<'_> {
                 // Argo CD resolves symbolic links in names, but not in the matches of a pattern.
                 let target = if is_unique && !entry.is_pattern { reader.without_links(&file)? } else { None };
                 if seen.insert(target.unwrap_or_else(|| file.clone())) || !is_unique {
+                    let content = match entry.is_encrypted {
+                        true => reader.sops.helm_values(&file, content, &self.environment.app_namespace)?,
+                        false => content,
+                    };
                     contents.push((file, content));
                 }
             }
@@ -123,7 +128,9 @@ impl FileResolver<'_> {
         for (index, written) in listed.iter().enumerate() {
             let name = self.environment.expand(written, self.source);
             if is_web_address(&name) {
-                entries.push(ListedFile { path: reader.remote(&name)?, is_pattern: false });
+                entries.push(ListedFile { path: reader.remote(&name)?, is_pattern: false, is_encrypted: false });
+            } else if let Some(file) = encrypted_file(written).filter(|_| reader.sops.reads_helm_values()) {
+                entries.push(ListedFile { path: self.locate(&file)?, is_pattern: false, is_encrypted: true });
             } else if let Some(scheme) = self.url_scheme(reader, written)? {
                 let field = format!("{FIELD}[{index}]");
                 if !(ignores_missing && self.environment.allows_unresolved_secrets) {
@@ -131,7 +138,11 @@ impl FileResolver<'_> {
                 }
                 reader.warnings.push(format!("{field} is skipped: the URL scheme '{scheme}' is not supported"));
             } else {
-                entries.push(ListedFile { path: self.locate(written)?, is_pattern: name.contains(marks) });
+                entries.push(ListedFile {
+                    path: self.locate(written)?,
+                    is_pattern: name.contains(marks),
+                    is_encrypted: false,
+                });
             }
         }
         Ok(entries)
@@ -143,15 +154,35 @@ struct ListedFile {
     /// The path or pattern, relative to the repository root.
     path: String,
     is_pattern: bool,
+    is_encrypted: bool,
+}
+
+/// Returns the file in a URL of helm-secrets. The key that such a URL may name is not used, because only the project's keys are.
+fn encrypted_file(written: &str) -> Option<String> {
+    let (start, rest) = written.split_once("://")?;
+    // The scheme can follow a source's `ref`, as in `$values/secrets://a.yaml`.
+    let (prefix, scheme) = start.split_at_checked(start.rfind('/').map_or(0, |slash| slash + 1))?;
+    let file = match scheme.strip_suffix("-kubernetes").unwrap_or(scheme) {
+        "secrets" => rest,
+        "secrets+age-import" | "secrets+gpg-import" => rest.split_once('?')?.1,
+        _ => return None,
+    };
+    Some(format!("{prefix}{file}"))
 }
 
 /// Returns the error for a file that a Helm plugin would download or decrypt. The URL is not quoted, because it may
 /// contain a key.
 pub(super) fn unsupported_scheme(scheme: &str, can_be_skipped: bool) -> Problem {
-    let mut message = format!(
-        "the URL scheme '{scheme}' is not allowed: Windlass runs no Helm plugins, such as helm-secrets, and cannot read {scheme}:// \
-         files. Use a plain file, and let a controller in the cluster provide secrets (SopsSecret, SealedSecret, ExternalSecret)"
-    );
+    let mut message = match can_be_skipped && encrypted_file(&format!("{scheme}://?")).is_some() {
+        true => format!(
+            "the URL scheme '{scheme}' needs a key: only a hub decrypts Helm values, with a Secret that has the label \
+             {HELM_KEYS_LABEL} for the Application's project (how-to/use-sops.md)"
+        ),
+        false => format!(
+            "the URL scheme '{scheme}' is not allowed: Windlass runs no Helm plugins, and cannot read {scheme}:// files. Use a \
+             plain file, or a SOPS file as secrets://FILE in valueFiles"
+        ),
+    };
     if can_be_skipped {
         message.push_str(&format!(
             ". To deploy without this file, set ignoreMissingValueFiles and the annotation {ALLOW_UNRESOLVED_SECRETS_ANNOTATION}: \

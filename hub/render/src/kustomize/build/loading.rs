@@ -143,6 +143,19 @@ impl Build<'_, '_> {
         }
     }
 
+    /// Reads a file of the repository without load restrictions, which do not apply to generator plugins.
+    pub(in crate::kustomize) fn load_anywhere(
+        &mut self,
+        root: &str,
+        entry: &str,
+    ) -> Result<(String, Arc<[u8]>), Problem> {
+        let target = self.within_repository(root, entry)?;
+        let content = self.reader.file(&target)?;
+        let content =
+            content.ok_or_else(|| Problem::new(ProblemKind::NotFound, format!("'{target}' doesn't exist")))?;
+        Ok((target, content))
+    }
+
     /// Returns whether the kustomization in `root` may read only files below it. Fetched repositories are always
     /// restricted, regardless of the flags.
     fn is_restricted(&self, root: &str) -> bool {
@@ -156,7 +169,8 @@ impl Build<'_, '_> {
 
     /// Parses resources or patches from `text`. `name` identifies the text in error messages.
     pub(in crate::kustomize) fn parse(&mut self, name: &str, text: &[u8]) -> Result<Vec<Resource>, Problem> {
-        let nodes = reader::parse(name, text, &mut self.reader.warnings)?;
+        let replaced = self.reader.sops.manifests(name, text)?;
+        let nodes = reader::parse(name, replaced.as_deref().unwrap_or(text), &mut self.reader.warnings)?;
         resources_from(nodes, &self.schema)
     }
 }

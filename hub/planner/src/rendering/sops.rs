@@ -1,0 +1,52 @@
+//! The hub's part in SOPS: it decrypts only Helm value files, and only with keys that belong to the Application's project.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use windlass_encryption::Keyring;
+use windlass_hub_core::{State, app_of_apps::is_hub_object, planner::RenderableApplication};
+use windlass_hub_state::sealing::Sealer;
+use windlass_protocol::{
+    manifest::ResourceKey,
+    resource::Kind,
+    sops::{FILES_FIELD, HELM_KEYS_LABEL},
+};
+use windlass_render::{HelmSecrets, SopsOptions};
+
+/// Returns the SOPS settings for rendering an Application.
+pub(super) fn options(state: &State, sealer: &Sealer, application: &RenderableApplication) -> SopsOptions {
+    let mut files =
+        application.sources.iter().filter_map(|it| it.helm.as_ref()?.0.get("valueFiles")?.as_array()).flatten();
+    let needs_keys =
+        files.any(|file| file.as_str().is_some_and(|name| name.contains("secrets") && name.contains("://")));
+    let helm = if needs_keys { helm_keys(state, sealer, &application.project) } else { HelmSecrets::Refuse };
+    SopsOptions { project: Some(application.rules.sops.clone()), helm }
+}
+
+fn helm_keys(state: &State, sealer: &Sealer, project: &str) -> HelmSecrets {
+    let (mut keyring, mut version) = (Keyring::default(), String::new());
+    let secrets = state.objects(Kind::Secret, Some(state.control_namespace()));
+    for (key, record) in secrets.filter(|(_, it)| it.labels.get(HELM_KEYS_LABEL).is_some_and(|name| name == project)) {
+        let mut secret = record.value();
+        let opened = record.sealed.as_ref().map_or(Ok(()), |sealed| sealer.join_secret(&mut secret, sealed));
+        let opened = opened.map_err(|error| error.to_string());
+        if let Err(error) = opened.and_then(|()| keyring.add_secret(&secret).map_err(|error| error.to_string())) {
+            return HelmSecrets::Unavailable(format!("cannot read the project's keys from {key}: {error}"));
+        }
+        version.push_str(&format!("{} ", record.revision.0));
+    }
+    if version.is_empty() { HelmSecrets::Refuse } else { HelmSecrets::Decrypt { keys: Arc::new(keyring), version } }
+}
+
+/// Refuses an encrypted manifest of an Application for `in-cluster` that the hub would apply to its own API.
+pub(super) fn check_hub_objects(manifests: &[Value], namespace: &str, control_namespace: &str) -> Result<(), String> {
+    let is_refused = |it: &&Value| it.get(FILES_FIELD).is_some() && is_hub_object(it, namespace, control_namespace);
+    let message = |manifest: &Value| {
+        format!(
+            "{} is encrypted with SOPS, but belongs to the hub's own API, and the hub does not decrypt manifests. Deploy it \
+             to another namespace, and let the hub mirror it from there (how-to/private-repositories.md)",
+            ResourceKey::of(manifest)
+        )
+    };
+    manifests.iter().find(is_refused).map(message).map_or(Ok(()), Err)
+}
