@@ -114,12 +114,12 @@ async fn assemble(
     let site = Site {
         config: config.clone(),
         checkpoint: checkpoint.clone(),
-        identity: place,
+        identity: Arc::clone(&place),
         hold: hold.clone(),
         staged: StagedIndex::default(),
         running: Some(running),
     };
-    let terms = TermRunner { config, port, checkpoint, writer: writer.clone(), time, hold, current };
+    let terms = TermRunner { config, port, checkpoint, identity: place, writer: writer.clone(), time, hold, current };
     let limits = terms.config.limits.clone();
     let connection = (!terms.config.air_gapped).then(|| uplink.metrics());
     let metrics = AgentExporter { limits, port: ungated, uplink: connection, term: terms.current.subscribe() };

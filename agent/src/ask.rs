@@ -299,7 +299,7 @@ fn line<T: serde::Serialize>(record: &T) -> Result<Vec<u8>, AskError> {
 
 /// Returns the error without the values in `sources` if the object is a Secret.
 fn redacted(error: AskError, key: &ResourceKey, sources: &[&serde_json::Value]) -> AskError {
-    if secrets::is_secret_key(key) {
+    if secrets::is_secret_key(key) || sources.iter().any(|source| secrets::has_decrypted_values(source)) {
         AskError::new(error.reason, secrets::redact(&error.message, sources))
     } else {
         error

@@ -6,6 +6,7 @@
 
 mod cgroup;
 mod conflicting_fields;
+mod decryption;
 mod dependencies;
 mod interest;
 mod loading;
@@ -67,6 +68,7 @@ use crate::{
     checks::{self, RequestedChecks},
     clock::{Clock, SharedTime},
     cluster::{Change, ClusterError, ClusterPort, Discovery, Freshness},
+    identity::IdentityStorage,
     limits::Limits,
     reporter::Reporter,
 };
@@ -160,6 +162,7 @@ type Key = (NamespacedName, String);
 pub(crate) struct Executor {
     port: Arc<dyn ClusterPort>,
     checkpoint: Checkpoint,
+    identity: Arc<IdentityStorage>,
     shared: Arc<ExecutorShared>,
     limits: Limits,
     clock: Clock,
@@ -229,6 +232,7 @@ impl Executor {
     pub(crate) fn new(
         port: Arc<dyn ClusterPort>,
         checkpoint: Checkpoint,
+        identity: Arc<IdentityStorage>,
         shared: Arc<ExecutorShared>,
         limits: Limits,
         environment: Environment,
@@ -245,6 +249,7 @@ impl Executor {
             write_budget: Arc::new(WriteBudget::new()),
             port,
             checkpoint,
+            identity,
             shared,
             limits,
             environment: Arc::new(environment),

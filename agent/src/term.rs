@@ -22,6 +22,7 @@ use crate::{
     config::Config,
     executor::{Command, Executor, ExecutorShared},
     hold::HoldKeeper,
+    identity::IdentityStorage,
     journal::recorder,
     writer::SharedWriter,
 };
@@ -60,6 +61,7 @@ pub(crate) struct TermRunner {
     /// The cluster client, whose writes require a write permit.
     pub(crate) port: Arc<dyn ClusterPort>,
     pub(crate) checkpoint: Checkpoint,
+    pub(crate) identity: Arc<IdentityStorage>,
     pub(crate) writer: SharedWriter,
     pub(crate) time: SharedTime,
     pub(crate) hold: HoldKeeper,
@@ -127,6 +129,7 @@ impl TermRunner {
         let (mut executor, changes) = Executor::new(
             Arc::clone(&self.port),
             self.checkpoint.clone(),
+            Arc::clone(&self.identity),
             Arc::clone(&shared),
             self.config.limits.clone(),
             Environment { settings, extension: Arc::new(shared.scripts()), ..Environment::default() },

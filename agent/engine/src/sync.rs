@@ -401,6 +401,18 @@ impl Reconciler {
         }
     }
 
+    /// Discards the manifests of a bundle, so that nothing of it is applied until they are supplied again.
+    pub fn unload_bundle(&mut self, digest: Digest) {
+        self.bundles.remove(&digest);
+        self.comparisons.remove(&digest);
+    }
+
+    /// Returns whether a bundle is still needed and was supplied as an error.
+    #[must_use]
+    pub fn has_failed_to_load(&self, digest: Digest) -> bool {
+        self.bundles.get(&digest).is_some_and(Result::is_err)
+    }
+
     /// Marks the bundles that failed to load as missing again. Call this when new bundle content has arrived.
     pub fn retry_bundles(&mut self) {
         self.bundles.retain(|digest, manifests| manifests.is_ok() || self.oversized.contains_key(digest));

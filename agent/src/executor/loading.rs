@@ -3,7 +3,7 @@
 //! One batch is loaded at a time, in an order that does not depend on timing. After a restart, the bundles that were applied come
 //! first, so an Application that was refused before cannot displace one that was running.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_engine::{
     Packed,
@@ -13,6 +13,7 @@ use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef
 
 use super::{
     Executor, Key, TaskResult, cgroup,
+    decryption::{self, Decrypter, DecryptionContext},
     memory::{BundleSize, MemoryExceeded, MemoryLedger, MemoryUse},
 };
 use crate::{
@@ -82,6 +83,9 @@ struct LoadRequest {
     is_ending: bool,
     /// [`BundleSize::largest_tree`] as found by an earlier attempt, which saves reading the manifests again.
     known_tree: u64,
+    context: DecryptionContext,
+    /// Whether the bundle turned out to have encrypted values.
+    is_encrypted: bool,
 }
 
 #[derive(Debug)]
@@ -89,6 +93,7 @@ enum LoadResult {
     Whole(Vec<Packed>),
     HooksOnly(Vec<Packed>),
     Refused { error: MemoryExceeded, keys: Vec<ResourceKey>, largest_tree: u64 },
+    Undecryptable(String),
     Failed(BundleError),
 }
 
@@ -99,9 +104,45 @@ pub(super) struct LoadedBatch {
     results: Vec<(LoadRequest, LoadResult)>,
 }
 
+impl LoadedBatch {
+    async fn decrypt(mut self, mut decrypter: Decrypter) -> Self {
+        for (request, result) in &mut self.results {
+            let (LoadResult::Whole(manifests) | LoadResult::HooksOnly(manifests)) = result else { continue };
+            request.is_encrypted = manifests.iter().any(decryption::is_encrypted);
+            if request.is_encrypted {
+                match decrypter.decrypt(std::mem::take(manifests), &request.context).await {
+                    Ok(decrypted) => *manifests = decrypted,
+                    Err(message) => *result = LoadResult::Undecryptable(message),
+                }
+            }
+        }
+        self
+    }
+}
+
 impl Executor {
+    /// Discards the decrypted bundles of an assignment whose keys or namespace have changed, and retries those that failed.
+    fn review_encrypted_bundles(&mut self, key: &Key) {
+        let Some(slot) = self.slots.get_mut(key) else { return };
+        let (encrypted, reconciler) = (&mut slot.encrypted, &mut slot.reconciler);
+        let is_due = encrypted.retry_at.take_if(|at| *at <= self.clock.now()).is_some();
+        encrypted.digests.retain(|digest| reconciler.has_loaded(*digest) || reconciler.has_failed_to_load(*digest));
+        if encrypted.digests.is_empty() {
+            return;
+        }
+        if encrypted.context != DecryptionContext::new(&self.rules, reconciler.assignment()) {
+            std::mem::take(&mut encrypted.digests).into_iter().for_each(|digest| reconciler.unload_bundle(digest));
+        }
+        for digest in encrypted.digests.iter().filter(|digest| is_due && reconciler.has_failed_to_load(**digest)) {
+            if slot.loading.insert(*digest) {
+                self.loader.queue.push((key.clone(), *digest));
+            }
+        }
+    }
+
     /// Queues the bundles that an assignment needs. Its live objects are not read until one of them is known to fit.
     pub(super) fn request_bundles(&mut self, key: &Key) {
+        self.review_encrypted_bundles(key);
         let Some(slot) = self.slots.get_mut(key) else { return };
         for digest in slot.reconciler.missing_bundles() {
             if !slot.failed.contains(&digest) && slot.loading.insert(digest) {
@@ -134,13 +175,15 @@ impl Executor {
         let is_loaded = |key: &Key, digest| slots.get(key).is_some_and(|slot| slot.reconciler.has_loaded(digest));
         self.loader.ledger.retain(|key| slots.contains_key(key), is_loaded);
         let (checkpoint, limits, ledger) = (self.checkpoint.clone(), self.limits.clone(), self.loader.ledger.clone());
+        let decrypter = Decrypter::new(Arc::clone(&self.port), Arc::clone(&self.identity));
         self.tasks.spawn(async move {
             let (batch, before) = (requests.clone(), ledger.clone());
             let loaded = checkpoint.run(move |disk| Ok(load_batch(disk, &limits, ledger, batch))).await;
-            TaskResult::Bundles(loaded.unwrap_or_else(|_| {
+            let loaded = loaded.unwrap_or_else(|_| {
                 let stopping = || LoadResult::Failed(CheckpointError::Stopping.into());
                 LoadedBatch { ledger: before, results: requests.into_iter().map(|it| (it, stopping())).collect() }
-            }))
+            });
+            TaskResult::Bundles(loaded.decrypt(decrypter).await)
         });
     }
 
@@ -154,7 +197,9 @@ impl Executor {
         } else {
             Priority::New
         };
-        Some(LoadRequest { key, digest, priority, is_ending: slot.ending, known_tree: known_tree.unwrap_or(0) })
+        let (context, known_tree) =
+            (DecryptionContext::new(&self.rules, slot.reconciler.assignment()), known_tree.unwrap_or(0));
+        Some(LoadRequest { key, digest, priority, is_ending: slot.ending, known_tree, context, is_encrypted: false })
     }
 
     pub(super) fn handle_bundles(&mut self, batch: LoadedBatch) {
@@ -166,9 +211,20 @@ impl Executor {
         }
     }
 
-    fn handle_bundle(&mut self, LoadRequest { key, digest, .. }: LoadRequest, result: LoadResult) {
+    fn handle_bundle(&mut self, request: LoadRequest, result: LoadResult) {
+        let LoadRequest { key, digest, context, is_encrypted, .. } = request;
+        self.review_encrypted_bundles(&key);
         let Some(slot) = self.slots.get_mut(&key) else { return };
         slot.loading.remove(&digest);
+        if is_encrypted {
+            if context != DecryptionContext::new(&self.rules, slot.reconciler.assignment()) {
+                // The bundle is still missing, so it is loaded again.
+                self.dirty.insert(key);
+                return;
+            }
+            slot.encrypted.context = context;
+            slot.encrypted.digests.insert(digest);
+        }
         slot.is_admitted |= matches!(result, LoadResult::Whole(_));
         match result {
             LoadResult::Whole(manifests) | LoadResult::HooksOnly(manifests) => {
@@ -180,6 +236,13 @@ impl Executor {
                     tracing::error!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests into memory");
                 }
                 slot.reconciler.handle_oversized(digest, keys, error.to_string());
+            }
+            LoadResult::Undecryptable(error) => {
+                if !slot.reconciler.has_failed_to_load(digest) {
+                    tracing::warn!(application = %key.0, bundle = %digest.short(), error, "cannot decrypt the Application's SOPS files");
+                }
+                slot.encrypted.retry_at = Some(self.clock.now().plus(decryption::RETRY_INTERVAL));
+                slot.reconciler.handle_packed_desired(digest, Err(error));
             }
             LoadResult::Failed(error) => {
                 tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests from the agent's disk");

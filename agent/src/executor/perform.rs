@@ -18,7 +18,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
-use super::{conflicting_fields, merge, write_budget::WriteBudget};
+use super::{conflicting_fields, decryption, merge, write_budget::WriteBudget};
 use crate::cluster::{
     ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ResourceType, Target, Write, WriteOptions,
 };
@@ -104,7 +104,7 @@ impl Performer {
             Ok(object) => Outcome::Applied(object),
             Err(error) => {
                 let mut failure = failure(&error);
-                if secrets::is_secret_key(&apply.key) {
+                if secrets::is_secret_key(&apply.key) || decryption::is_encrypted(&apply.manifest) {
                     failure.message = secrets::redact(&failure.message, &[&apply.manifest.parse()]);
                 }
                 Outcome::Failed(failure)

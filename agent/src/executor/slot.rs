@@ -18,6 +18,7 @@ use windlass_protocol::{
     time::Millis,
 };
 
+use super::decryption::EncryptedBundles;
 use crate::cluster::ResourceType;
 
 /// The delay between a change and its status report, so that a burst of changes produces one report.
@@ -42,6 +43,7 @@ pub(super) struct Slot {
     pub(super) loading: BTreeSet<Digest>,
     /// The bundles that failed to load. They are retried after the assignment next changes.
     pub(super) failed: BTreeSet<Digest>,
+    pub(super) encrypted: EncryptedBundles,
     /// The number of times that each missing or damaged bundle was requested from the hub again.
     pub(super) repairs: BTreeMap<Digest, u8>,
     /// The parsed size of the largest manifest of each bundle that did not fit into memory, or zero where it was not read.
@@ -103,6 +105,7 @@ impl Slot {
             observing: BTreeMap::new(),
             loading: BTreeSet::new(),
             failed: BTreeSet::new(),
+            encrypted: EncryptedBundles::default(),
             repairs: BTreeMap::new(),
             refused_trees: BTreeMap::new(),
             is_admitted: false,
@@ -212,7 +215,7 @@ impl Slot {
 
     /// Returns the time of this assignment's earliest timer.
     pub(super) fn next_wake(&self) -> Option<Millis> {
-        let timers = [self.reconciler.poll_timeout(), self.report_at, Some(self.resync_at)];
+        let timers = [self.reconciler.poll_timeout(), self.report_at, Some(self.resync_at), self.encrypted.retry_at];
         timers.into_iter().flatten().min()
     }
 }

@@ -30,7 +30,7 @@ impl Executor {
         for key in &due {
             let Some(slot) = self.slots.get_mut(key) else { continue };
             let is_timed = slot.reconciler.poll_timeout().is_some_and(|at| at <= now);
-            if slot.resync(now) || is_timed {
+            if slot.resync(now) || is_timed || slot.encrypted.retry_at.is_some_and(|at| at <= now) {
                 self.dirty.insert(key.clone());
             }
         }

@@ -123,7 +123,10 @@ pub(super) fn selected(expression: &str, object: &Value, extension: &dyn Extensi
     let mut pointers = match extension.paths(expression, object) {
         Ok(pointers) => pointers,
         // jq quotes its input, and the expression can put any part of the object into the error.
-        Err(_) if windlass_protocol::manifest::is_secret(object) => {
+        Err(_)
+            if windlass_protocol::manifest::is_secret(object)
+                || windlass_protocol::secrets::has_decrypted_values(object) =>
+        {
             return Err(format!(
                 "{IGNORE_FAILED}{expression:?}: the jq expression failed; its error is hidden because \
                  the resource is a Secret"

@@ -1,0 +1,161 @@
+//! Decrypts the SOPS values of a bundle after it is read from the checkpoint. Plaintext exists only in memory.
+//!
+//! Invariant: a reconciler has decrypted manifests only while the [`DecryptionContext`] that permitted them is current.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::time::timeout;
+use windlass_encryption::{AgeKey, Keyring};
+use windlass_engine::{Metadata as _, Packed};
+use windlass_protocol::{
+    ids::Digest,
+    message::Assignment,
+    rules::ClusterRules,
+    sops::{FIELDS_ANNOTATION, KeySource, SopsPolicy},
+    time::Millis,
+};
+use windlass_sops::{DataKeys, FileError, Resolver, ResourceError, SopsError};
+
+use crate::{
+    cluster::{ClusterPort, Freshness, Target},
+    identity::IdentityStorage,
+};
+
+/// The interval at which a bundle that could not be decrypted is tried again, because its key Secret may appear at any time.
+pub(super) const RETRY_INTERVAL: Millis = Millis::from_secs(10);
+/// The time allowed for reading one source of keys. Other bundles wait meanwhile.
+const KEY_DEADLINE: Duration = Duration::from_secs(10);
+
+/// The inputs that decide whether the values of an Application may be decrypted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct DecryptionContext {
+    policy: SopsPolicy,
+    namespace: String,
+    /// The wrapped keys of the groups that `policy` names.
+    groups: BTreeMap<String, String>,
+}
+
+impl DecryptionContext {
+    pub(super) fn new(rules: &ClusterRules, assignment: &Assignment) -> Self {
+        let policy = rules.sops.get(&assignment.policy.permitted.project).cloned().unwrap_or_default();
+        let groups = policy.sources().filter_map(|(source, _)| match source {
+            KeySource::Group(name) => rules.group_keys.get(&name).map(|wrapped| (name, wrapped.clone())),
+            KeySource::Cluster | KeySource::Secret { .. } => None,
+        });
+        Self { groups: groups.collect(), namespace: assignment.namespace.clone(), policy }
+    }
+}
+
+/// The state of the encrypted bundles of one assignment.
+#[derive(Debug, Default)]
+pub(super) struct EncryptedBundles {
+    /// The context in which `digests` were loaded.
+    pub(super) context: DecryptionContext,
+    pub(super) digests: BTreeSet<Digest>,
+    /// The time at which the bundles that failed are tried again.
+    pub(super) retry_at: Option<Millis>,
+}
+
+/// Returns whether a manifest refers to encrypted values, without parsing it.
+pub(super) fn is_encrypted(manifest: &Packed) -> bool {
+    manifest.control_annotation(FIELDS_ANNOTATION).is_some()
+}
+
+/// The decrypter for one batch of bundles. It reads each source of keys once.
+pub(super) struct Decrypter {
+    port: Arc<dyn ClusterPort>,
+    identity: Arc<IdentityStorage>,
+    age_key: Option<Result<AgeKey, String>>,
+    keyrings: BTreeMap<KeySource, Result<Arc<Keyring>, String>>,
+}
+
+impl Decrypter {
+    pub(super) const fn new(port: Arc<dyn ClusterPort>, identity: Arc<IdentityStorage>) -> Self {
+        Self { port, identity, age_key: None, keyrings: BTreeMap::new() }
+    }
+
+    /// Returns the manifests with their decrypted values, or the message for the Application's condition.
+    pub(super) async fn decrypt(
+        &mut self,
+        manifests: Vec<Packed>,
+        context: &DecryptionContext,
+    ) -> Result<Vec<Packed>, String> {
+        let (mut keyrings, mut unavailable) = (Vec::new(), String::new());
+        for (source, is_shared) in context.policy.sources().collect::<Vec<_>>() {
+            match self.keyring(&source, context).await {
+                Ok(keyring) => keyrings.push((keyring, is_shared)),
+                Err(reason) => unavailable.push_str(&format!(". The key {source} is unavailable: {reason}")),
+            }
+        }
+        let context = context.clone();
+        let work = move || resolve(manifests, &context, &keyrings, &unavailable);
+        tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err("decryption ended abnormally".to_owned()))
+    }
+
+    async fn keyring(&mut self, source: &KeySource, context: &DecryptionContext) -> Result<Arc<Keyring>, String> {
+        if let Some(known) = self.keyrings.get(source) {
+            return known.clone();
+        }
+        let read = timeout(KEY_DEADLINE, self.read(source, context)).await;
+        let read = read.unwrap_or_else(|_| Err("the API server did not respond".to_owned())).map(Arc::new);
+        self.keyrings.insert(source.clone(), read.clone());
+        read
+    }
+
+    async fn read(&mut self, source: &KeySource, context: &DecryptionContext) -> Result<Keyring, String> {
+        match source {
+            KeySource::Cluster => self.age_key().await.map(Keyring::from),
+            KeySource::Group(name) => {
+                let advice = format!("run `windlass key-group add {name}` for this cluster");
+                let wrapped = context.groups.get(name);
+                let wrapped = wrapped.ok_or_else(|| format!("the cluster is not a member of the group; {advice}"))?;
+                let keys = self.age_key().await?.decrypt(wrapped.as_bytes());
+                let keys = keys.map_err(|error| format!("{error}; {advice}"))?;
+                Keyring::from_identity_file(&String::from_utf8_lossy(&keys)).map_err(|error| error.to_string())
+            }
+            KeySource::Secret { namespace, name } => {
+                let discovery = self.port.discovery(Freshness::Cached).await.map_err(|error| error.to_string())?;
+                let resource = discovery.find("", "Secret", None).map_err(|error| error.to_string())?.clone();
+                let target = Target { resource, namespace: namespace.clone(), name: name.clone() };
+                let secret = self.port.get(&target).await.map_err(|error| error.to_string())?;
+                let secret = secret.ok_or("the Secret does not exist")?;
+                let mut keyring = Keyring::default();
+                keyring.add_secret(&secret).map_err(|error| error.to_string())?;
+                Ok(keyring)
+            }
+        }
+    }
+
+    async fn age_key(&mut self) -> Result<AgeKey, String> {
+        let key = match self.age_key.take() {
+            Some(known) => known,
+            None => self.identity.age_key().await.map_err(|error| format!("{:#}", anyhow::Error::from(error))),
+        };
+        self.age_key.insert(key).clone()
+    }
+}
+
+fn resolve(
+    manifests: Vec<Packed>,
+    context: &DecryptionContext,
+    keyrings: &[(Arc<Keyring>, bool)],
+    unavailable: &str,
+) -> Result<Vec<Packed>, String> {
+    let keys: Vec<_> = keyrings.iter().map(|(keyring, is_shared)| (&**keyring as &dyn DataKeys, *is_shared)).collect();
+    let mut resolver = Resolver::new(&context.policy, &keys);
+    let resolve = |manifest: Packed| {
+        if !is_encrypted(&manifest) {
+            return Ok(manifest);
+        }
+        resolver.resolve(manifest.parse(), &context.namespace).map(|resolved| Packed::of(&resolved)).map_err(|error| {
+            let lacks_key = matches!(error, ResourceError::File(FileError { error: SopsError::NoKey(_), .. }));
+            let (kind, name) = (manifest.kind(), manifest.name());
+            format!("cannot decrypt {kind} '{name}': {error}{}", if lacks_key { unavailable } else { "" })
+        })
+    };
+    manifests.into_iter().map(resolve).collect()
+}
