@@ -117,6 +117,9 @@ pub(crate) enum Command {
     /// Manage clusters and the join tokens of their agents
     #[command(subcommand, visible_alias = "clusters")]
     Cluster(command::cluster::Cluster),
+    /// Manage keys that several clusters share to decrypt SOPS files
+    #[command(subcommand, visible_alias = "key-groups")]
+    KeyGroup(command::key_group::KeyGroupCommand),
     /// Exchange exports and reports with clusters that have no link to the hub
     #[command(subcommand)]
     Airgap(command::airgap::AirgapCommand),

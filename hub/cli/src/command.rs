@@ -14,6 +14,7 @@ pub(crate) mod context;
 pub(crate) mod gpg;
 pub(crate) mod helm;
 pub(crate) mod hub;
+pub(crate) mod key_group;
 pub(crate) mod lint;
 pub(crate) mod login;
 pub(crate) mod migrate;
@@ -70,6 +71,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Appset(command) => appset::run(&client().await?, command, output).await,
         Command::Proj(command) => proj::run(&client().await?, command, output).await,
         Command::Cluster(command) => cluster::run(&client().await?, command, output).await,
+        Command::KeyGroup(command) => Box::pin(key_group::run(&client().await?, command, output)).await,
         Command::Airgap(command) => Box::pin(airgap::run(&client().await?, command, output)).await,
         Command::Rollout(command) => rollout::run(&client().await?, command, output).await,
         Command::Audit(command) => audit::run(&global, command, output).await,

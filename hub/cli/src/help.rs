@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use clap::Command;
 
 /// The contents of the example files.
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     include_str!("help/access.txt"),
     include_str!("help/admin.txt"),
     include_str!("help/airgap.txt"),
@@ -22,6 +22,7 @@ const FILES: [&str; 11] = [
     include_str!("help/appset.txt"),
     include_str!("help/cluster.txt"),
     include_str!("help/general.txt"),
+    include_str!("help/key_group.txt"),
     include_str!("help/migrate.txt"),
     include_str!("help/proj.txt"),
     include_str!("help/repo.txt"),

@@ -123,7 +123,11 @@ impl<'r> Fleet<'r> {
         }
         let build_options = build_options(repository);
         for application in &mut applications {
-            application.render(repository.tree, control_namespace, build_options, jsonnet);
+            let project = projects.get(application.spec.project_name());
+            let project =
+                project.map(|project| windlass_protocol::sops::SopsPolicy::of_project(project.document.value));
+            let sops = windlass_render::SopsOptions { project, helm: windlass_render::HelmSecrets::Placeholders };
+            application.render(repository.tree, control_namespace, build_options, jsonnet, &sops);
         }
         Self { control_namespace, projects, applications, failed_sets, policies }
     }
@@ -213,6 +217,7 @@ impl<'r> Application<'r> {
         control_namespace: &str,
         build_options: &str,
         jsonnet: Option<&'static dyn Evaluator>,
+        sops: &windlass_render::SopsOptions,
     ) {
         let mut sources = Vec::new();
         for (field, source) in self.declared_sources().filter(|(_, source)| !source.repo_url.starts_with("oci://")) {
@@ -231,6 +236,7 @@ impl<'r> Application<'r> {
                 jsonnet,
                 is_listed_source: !self.spec.sources.is_empty(),
                 allows_unresolved_secrets: self.allows_unresolved_secrets,
+                sops: sops.clone(),
                 ..BuildEnvironment::default()
             };
             let limits = windlass_render::Limits::default();

@@ -14,6 +14,7 @@ mod schema;
 mod secrets;
 mod sets;
 mod settings;
+mod sops;
 mod sync;
 mod workloads;
 mod yaml;
@@ -79,6 +80,7 @@ pub(crate) fn check(
     monitoring::check(repository, findings);
     policy::check(repository, moment, findings);
     secrets::check(repository, fleet, findings);
+    sops::check(repository, fleet, findings);
 }
 
 /// Joins up to three names for a message and counts the rest, as in "a, b, c and 3 more".

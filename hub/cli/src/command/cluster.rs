@@ -5,6 +5,7 @@ pub(crate) mod approve;
 mod fleet_token;
 mod install;
 pub(crate) mod join;
+pub(crate) mod recipients;
 mod set;
 
 use anyhow::Result;
@@ -16,6 +17,7 @@ use windlass_protocol::{
     message::{DOWNLOAD_FACT, DownloadProgress},
     resource::{ClusterMode, Kind, own_server},
     site::LocalHold,
+    sops::GroupMembership,
     status::{API_SERVER_ERROR, DISK_ERROR, LEASE_WARNING, WRITES_BLOCKED},
     time::Millis,
 };
@@ -47,6 +49,10 @@ pub(crate) enum Cluster {
     Set(set::Set),
     /// Create a new join token for a cluster and print the command that starts its agent
     Token(add::Token),
+    /// Print a .sops.yaml that encrypts to the age keys of clusters
+    ///
+    /// Without names or a selector, all clusters are included. For many clusters, use `windlass key-group`.
+    Recipients(recipients::ClusterSelection),
     /// Manage fleet tokens, with which agents register new clusters
     #[command(subcommand, visible_alias = "fleet-tokens")]
     FleetToken(fleet_token::FleetTokenCommand),
@@ -93,6 +99,7 @@ pub(crate) async fn run(client: &Client, command: Cluster, output: &mut Output) 
         }
         Cluster::Get(options) => get(client, options, output).await,
         Cluster::Add(options) => add::run(client, *options, output).await,
+        Cluster::Recipients(selection) => recipients::run(client, &selection, output).await,
         Cluster::FleetToken(command) => fleet_token::run(client, command, output).await,
         Cluster::Requests(options) => approve::list(client, &options, output).await,
         Cluster::Approve(options) => approve::decide(client, &options, ("approve", "approved"), output).await,
@@ -178,7 +185,15 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
             continue;
         }
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-        client.delete(&path(Kind::Cluster, None, Some(name)), &body).await?;
+        let address = path(Kind::Cluster, None, Some(name));
+        // A user may be allowed to delete a cluster but not to read it.
+        let groups = GroupMembership::of_cluster(&client.get(&address).await.unwrap_or_default());
+        client.delete(&address, &body).await?;
+        for group in groups.keys() {
+            output.print_message(format!(
+                "The cluster had the keys of a key group. Run `windlass key-group rotate {group}`."
+            ));
+        }
         output.line(format!("cluster '{name}' removed"))?;
         output.print_message(
             "The cluster's agent stops applying changes when it next reaches a hub. Resources in the cluster are \

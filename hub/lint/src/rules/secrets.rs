@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_protocol::{json, manifest, resource::ApplicationSource};
-use windlass_render::{BuildEnvironment, Limits, MemoryTree, ProblemKind, Request, find_unresolved_secret, render};
+use windlass_render::{
+    BuildEnvironment, HelmSecrets, Limits, MemoryTree, ProblemKind, Request, SopsOptions, find_unresolved_secret,
+    render,
+};
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
@@ -15,8 +18,7 @@ use crate::{
 static PLAIN: Rule = Rule::new(
     "secrets/plain",
     Severity::Warning,
-    "Anyone who can read the repository or its history can read the secret. Base64 is not encryption, and a \
-     `secretGenerator` needs its files in plain text.",
+    "Anyone who can read the repository or its history can read the secret. Base64 is not encryption.",
 );
 static NEWLINE: Rule = Rule::new(
     "secrets/trailing-newline",
@@ -33,12 +35,12 @@ static SHAPE: Rule = Rule::new(
 pub(super) static UNRESOLVED: Rule = Rule::new(
     "secrets/unresolved",
     Severity::Error,
-    "Windlass runs neither SOPS, helm-secrets nor argocd-vault-plugin. It refuses the Application (ComparisonError) rather than deploy \
-     ciphertext, a placeholder or a chart's default in place of a secret.",
+    "Windlass refuses an Application (ComparisonError) rather than deploy ciphertext, a placeholder or a chart's default in place of a \
+     secret. A SOPS file must be complete and have an age or PGP recipient, and the project must name a key.",
 );
-pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE, &SHAPE, &UNRESOLVED];
+pub(super) static RULES: &[&Rule] = &[&PLAIN, &NEWLINE, &SHAPE, &UNRESOLVED, &super::sops::UNDECRYPTABLE];
 
-const HELP: &str = "commit the secret encrypted (SealedSecret, SopsSecret) or as a reference (ExternalSecret), and rotate the \
+const HELP: &str = "commit the secret encrypted (SOPS, SealedSecret) or as a reference (ExternalSecret), and rotate the \
      committed values";
 
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
@@ -73,7 +75,12 @@ fn unrendered_resources(repository: &Repository<'_>, fleet: &Fleet<'_>, findings
     for document in repository.documents().filter(|document| document.value.get("apiVersion").is_some()) {
         let path = document.file.path.as_str();
         let is_rendered = rendered.contains(path) || rendered.contains(parent(path));
-        if !is_rendered && let Some(problem) = find_unresolved_secret(document.value) {
+        // An agent decrypts a complete SOPS file.
+        let is_encrypted = json::at(document.value, &["sops", "mac"]).is_some();
+        if !is_rendered
+            && !is_encrypted
+            && let Some(problem) = find_unresolved_secret(document.value)
+        {
             let finding = Finding::new(&UNRESOLVED, document.file, document.at(&["kind"]).place(), problem.message);
             findings.push(finding.severity(Severity::Warning));
         }
@@ -95,6 +102,7 @@ fn unrendered_charts(application: &Application<'_>, findings: &mut Findings) {
         let environment = BuildEnvironment {
             app_name: "lint".to_owned(),
             references: references.collect(),
+            sops: SopsOptions { project: None, helm: HelmSecrets::Placeholders },
             ..BuildEnvironment::default()
         };
         let tree = MemoryTree::new([("Chart.yaml", "{apiVersion: v2, name: empty, version: 1.0.0}")]);
@@ -118,7 +126,13 @@ fn generators(repository: &Repository<'_>, document: Document<'_>, findings: &mu
             generator.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
         };
         let files: Vec<&str> = list("files").collect();
-        if files.is_empty() && list("literals").next().is_none() && list("envs").next().is_none() {
+        let read = |entry: &str| {
+            let path = entry.split_once('=').map_or(entry, |(_, path)| path);
+            repository.tree.read(&join(parent(&document.file.path), path)).ok().flatten().unwrap_or_default()
+        };
+        let is_encrypted =
+            |entry: &str| String::from_utf8_lossy(&read(entry)).contains(windlass_sops::CIPHERTEXT_START);
+        if list("literals").next().is_none() && list("files").chain(list("envs")).all(is_encrypted) {
             continue;
         }
         let at = |field: &str, item: &str| document.at(&["secretGenerator", &index.to_string(), field, item]).place();
@@ -128,8 +142,7 @@ fn generators(repository: &Repository<'_>, document: Document<'_>, findings: &mu
         findings.push(Finding::new(&PLAIN, document.file, at("name", ""), message).help(HELP));
         for (number, file) in files.iter().enumerate() {
             let path = file.split_once('=').map_or(*file, |(_, path)| path);
-            let content = repository.tree.read(&join(parent(&document.file.path), path)).ok().flatten();
-            let content = content.unwrap_or_default();
+            let content = read(file);
             let one_line = content.iter().filter(|byte| **byte == b'\n').count() == 1 && content.ends_with(b"\n");
             if one_line {
                 let message = format!("{path} ends with a newline, which becomes part of the secret value");

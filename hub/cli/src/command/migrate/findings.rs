@@ -199,8 +199,11 @@ fn of_sources(application: &Value) -> Vec<Finding> {
     let mut value_files = sources.iter().flat_map(|source| view::items(source, &["helm", "valueFiles"]));
     let is_encrypted = |file: &Value| file.as_str().is_some_and(|it| it.starts_with("secrets") && it.contains("://"));
     let mut findings = Vec::new();
-    if plugins.iter().any(|name| is_sops(name)) || value_files.any(is_encrypted) {
-        findings.push(action("uses SOPS, which Windlass does not support natively: run the tool as a plugin sidecar (how-to/use-plugins.md)"));
+    if plugins.iter().any(|name| is_sops(name)) {
+        findings.push(action("uses SOPS through a plugin: remove spec.source.plugin and let the agent decrypt (how-to/use-sops.md), or run the plugin's sidecar (how-to/use-plugins.md)"));
+    }
+    if value_files.any(is_encrypted) {
+        findings.push(action("uses SOPS for Helm values: store the project's key in the hub (how-to/use-sops.md)"));
     }
     for name in plugins.into_iter().filter(|name| !is_sops(name)) {
         let plugin = if name.is_empty() { "a discovered plugin".to_owned() } else { format!("the plugin {name}") };

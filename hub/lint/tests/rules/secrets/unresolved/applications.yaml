@@ -22,5 +22,5 @@ spec:
     repoURL: https://charts.example.com/stable
     chart: redis
     targetRevision: 17.x
-    helm: {valueFiles: [east.yaml, 'secrets://secrets.yaml']}
+    helm: {valueFiles: [east.yaml, 'secrets://secrets.yaml', 's3://bucket/values.yaml']}
   destination: {name: east, namespace: redis}

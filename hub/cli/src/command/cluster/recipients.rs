@@ -1,0 +1,72 @@
+//! `windlass cluster recipients`: prints the public keys of agents as a rule for `.sops.yaml`.
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use serde_json::Value;
+use windlass_encryption::Recipient;
+use windlass_protocol::{json, manifest, resource::Kind, status::RECIPIENT};
+
+use crate::{
+    client::{Client, Query, path},
+    output::Output,
+};
+
+/// The arguments that select clusters by name or by label.
+#[derive(Args, Debug)]
+pub(crate) struct ClusterSelection {
+    /// Names of the clusters
+    #[arg(value_name = "CLUSTER", conflicts_with = "selector")]
+    clusters: Vec<String>,
+    /// Select the clusters that match this label selector, such as env=prod,tier!=edge
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    selector: Option<String>,
+}
+
+impl ClusterSelection {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.clusters.is_empty() && self.selector.is_none()
+    }
+
+    /// Returns the selected Clusters, or all of them if nothing is selected. Fails if there is none.
+    pub(crate) async fn fetch(&self, client: &Client) -> Result<Vec<Value>> {
+        let mut found = Vec::new();
+        for name in &self.clusters {
+            found.push(client.get(&path(Kind::Cluster, None, Some(name))).await?);
+        }
+        if self.clusters.is_empty() {
+            found = client.list(Kind::Cluster, None, &Query { selector: self.selector.clone() }).await?;
+        }
+        ensure!(!found.is_empty(), "no cluster is selected; run `windlass cluster list -o wide` to see the labels");
+        Ok(found)
+    }
+}
+
+/// Returns the public age key of a Cluster's agent. It is validated, because an agent can report any string.
+pub(crate) fn recipient_of(cluster: &Value) -> Result<String> {
+    let recipient = json::text(cluster, &["status", RECIPIENT]).parse::<Recipient>().ok();
+    recipient.map(|recipient| recipient.to_string()).with_context(|| {
+        let name = manifest::name(cluster);
+        format!("cluster {name} has no valid age key in status.recipient: connect or upgrade its agent first")
+    })
+}
+
+/// Prints a `.sops.yaml` for recipients with their labels, which `windlass lint` reads.
+pub(crate) fn print_rule(recipients: &[(String, String)], output: &mut Output) -> Result<()> {
+    output.line("creation_rules:")?;
+    // Manifests keep their kind and metadata readable. Other files are encrypted as a whole.
+    for rule in [r"  - path_regex: \.enc\.ya?ml$", "    encrypted_regex: ^(data|stringData)$", "    key_groups: &keys"]
+    {
+        output.line(rule)?;
+    }
+    output.line("      - age:")?;
+    for (recipient, label) in recipients {
+        output.line(format!("          - {recipient} # {label}"))?;
+    }
+    output.line("  - key_groups: *keys")
+}
+
+pub(super) async fn run(client: &Client, selection: &ClusterSelection, output: &mut Output) -> Result<()> {
+    let clusters = selection.fetch(client).await?;
+    let labelled = |cluster: &Value| Ok((recipient_of(cluster)?, format!("cluster:{}", manifest::name(cluster))));
+    print_rule(&clusters.iter().map(labelled).collect::<Result<Vec<_>>>()?, output)
+}

@@ -1,0 +1,343 @@
+//! `windlass key-group`: manages age keys that several clusters share for SOPS files.
+//!
+//! Private keys never reach the hub unencrypted. A ConfigMap records the group's public key, and an annotation of each member
+//! Cluster contains the private keys, encrypted to that cluster's agent.
+
+mod key_file;
+
+use std::{fs, path::PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use windlass_encryption::{Keyring, Recipient, encrypt_armored};
+use windlass_protocol::{
+    json, manifest,
+    resource::Kind,
+    sops::{GROUP_ANNOTATION_PREFIX, GroupMembership, KeySource},
+    status::RECIPIENT,
+};
+use windlass_sops::fingerprint;
+
+use self::key_file::GroupKeys;
+use super::cluster::recipients::{ClusterSelection, print_rule, recipient_of};
+use crate::{
+    client::{Client, Query, path},
+    output::{Output, Table},
+};
+
+/// The label of a group's ConfigMap, with the group's name.
+const GROUP_LABEL: &str = "windlass.io/key-group";
+/// The maximum length of a group's name, which is a label value and part of an annotation's name.
+const NAME_CHARS_MAX: usize = 63;
+/// The key in a group's ConfigMap that is set from the removal of a member until the next rotation.
+const ROTATION_DUE: &str = "rotationDue";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeyGroupCommand {
+    /// Create a key group, and write its private key to a new key file
+    ///
+    /// Keep the key file safe. You need it to add members and to rotate the key, and the hub has no readable copy.
+    Create(Members),
+    /// List the key groups and their members
+    #[command(visible_alias = "ls")]
+    List,
+    /// Print a .sops.yaml that encrypts to the current key of a group
+    Recipients(GroupName),
+    /// Give clusters the keys of a group
+    ///
+    /// The clusters can then decrypt every file of the group, without a commit.
+    Add(Members),
+    /// Take the keys of a group from clusters
+    ///
+    /// A removed cluster may have kept the keys. Rotate the group's key and change the secrets afterwards.
+    Remove {
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        clusters: ClusterSelection,
+    },
+    /// Add a new key to a group, and give it to the current members
+    ///
+    /// Members keep the earlier keys, so that existing files and rollbacks keep working.
+    Rotate(GroupWithKeys),
+    /// Print the keys of a group, encrypted to an age recipient
+    Backup {
+        #[command(flatten)]
+        group: GroupWithKeys,
+        /// Public age key that can decrypt the backup
+        #[arg(long, value_name = "RECIPIENT")]
+        to: String,
+    },
+    /// Restore a key file from a backup, or a group from its key file
+    ///
+    /// The command registers the group if the hub lacks it, and updates members that lack the newest key.
+    Restore(Restore),
+    /// Delete a key group that has no members
+    Delete(GroupName),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct GroupName {
+    /// Name of the key group
+    #[arg(value_parser = parse_name)]
+    name: String,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct GroupWithKeys {
+    #[command(flatten)]
+    group: GroupName,
+    /// File with the private keys of the group
+    #[arg(long, value_name = "FILE")]
+    key_file: PathBuf,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Members {
+    #[command(flatten)]
+    group: GroupWithKeys,
+    #[command(flatten)]
+    clusters: ClusterSelection,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    group: GroupWithKeys,
+    /// Backup from which to create the key file
+    #[arg(long, value_name = "FILE", requires = "identity")]
+    from: Option<PathBuf>,
+    /// File with the private age key that decrypts the backup
+    #[arg(long, value_name = "FILE", requires = "from")]
+    identity: Option<PathBuf>,
+}
+
+fn parse_name(name: &str) -> Result<String, String> {
+    let is_valid = KeySource::parse(&format!("group:{name}")).is_some()
+        && name.len() <= NAME_CHARS_MAX
+        && !name.ends_with(['-', '.']);
+    let expected = || format!("expected up to {NAME_CHARS_MAX} lower-case letters, digits and inner hyphens");
+    is_valid.then(|| name.to_owned()).ok_or_else(expected)
+}
+
+pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut Output) -> Result<()> {
+    match command {
+        KeyGroupCommand::Create(options) => create(client, &options, output).await,
+        KeyGroupCommand::List => list(client, output).await,
+        KeyGroupCommand::Recipients(group) => {
+            let recipient: Recipient = json::text(&group.get(client).await?, &["data", RECIPIENT]).parse()?;
+            print_rule(&[(recipient.to_string(), format!("group:{}", group.name))], output)
+        }
+        KeyGroupCommand::Add(Members { group, clusters }) => {
+            let keys = group.keys(client).await?;
+            group.group.add(client, &keys, &selected(client, &clusters).await?, output).await
+        }
+        KeyGroupCommand::Remove { group, clusters } => remove(client, &group, &clusters, output).await,
+        KeyGroupCommand::Rotate(group) => {
+            let mut keys = group.keys(client).await?;
+            keys.rotate(&group.key_file)?;
+            group.group.distribute(client, &keys, output).await?;
+            output.print_message(format!(
+                "Back up the key file. Put the output of `windlass key-group recipients {}` into .sops.yaml, then run `sops \
+                 updatekeys` and `sops rotate --in-place` on each file.",
+                group.group.name
+            ));
+            Ok(())
+        }
+        KeyGroupCommand::Backup { group, to } => {
+            output.raw(&encrypt_armored(&to, group.keys(client).await?.text().as_bytes()).context("invalid --to")?)
+        }
+        KeyGroupCommand::Restore(options) => restore(client, &options, output).await,
+        KeyGroupCommand::Delete(group) => {
+            let (name, count) = (&group.name, group.members(client).await?.len());
+            ensure!(count == 0, "key group {name} has {count} members; run `windlass key-group remove {name}` first");
+            client.delete(&group.path(client).await?, &json!({"kind": "DeleteOptions", "apiVersion": "v1"})).await?;
+            output.line(format!("key group '{name}' deleted"))
+        }
+    }
+}
+
+async fn selected(client: &Client, clusters: &ClusterSelection) -> Result<Vec<Value>> {
+    ensure!(!clusters.is_empty(), "name the clusters, or select them with --selector");
+    clusters.fetch(client).await
+}
+
+fn generation(record: &Value) -> usize {
+    json::text(record, &["data", "generation"]).parse().unwrap_or_default()
+}
+
+impl GroupName {
+    fn record_name(&self) -> String {
+        format!("windlass-key-group-{}", self.name)
+    }
+
+    async fn path(&self, client: &Client) -> Result<String> {
+        Ok(client.control_path(Kind::ConfigMap, Some(&self.record_name())).await?)
+    }
+
+    async fn find(&self, client: &Client) -> Result<Option<Value>> {
+        Ok(client.find(&self.path(client).await?).await?)
+    }
+
+    async fn get(&self, client: &Client) -> Result<Value> {
+        let missing = || format!("key group {} does not exist; run `windlass key-group list`", self.name);
+        self.find(client).await?.with_context(missing)
+    }
+
+    /// Records the newest public key. `existing` is the group's ConfigMap, if it has one.
+    async fn publish(&self, client: &Client, keys: &GroupKeys, existing: Option<Value>) -> Result<()> {
+        let data = json!({RECIPIENT: keys.recipient(keys.generation()), "generation": keys.generation().to_string()});
+        match existing {
+            Some(record) if generation(&record) == keys.generation() => {}
+            Some(mut record) => {
+                json::set(&mut record, &["data"], data);
+                client.replace(&self.path(client).await?, &record).await?;
+            }
+            None => {
+                let metadata = json!({"name": self.record_name(), "labels": {GROUP_LABEL: self.name}});
+                let record = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
+                client.create(&client.control_path(Kind::ConfigMap, None).await?, &record).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn members(&self, client: &Client) -> Result<Vec<(Value, GroupMembership)>> {
+        let clusters = client.list(Kind::Cluster, None, &Query { selector: None }).await?;
+        let member = |cluster: Value| GroupMembership::of_cluster(&cluster).remove(&self.name).map(|it| (cluster, it));
+        Ok(clusters.into_iter().filter_map(member).collect())
+    }
+
+    async fn annotate(&self, client: &Client, cluster: &str, value: Option<String>) -> Result<()> {
+        let patch = json!({"metadata": {"annotations": {format!("{GROUP_ANNOTATION_PREFIX}{}", self.name): value}}});
+        let patched = client.patch_without_response(&path(Kind::Cluster, None, Some(cluster)), &patch).await;
+        patched.with_context(|| format!("cannot update cluster {cluster}"))
+    }
+
+    async fn add(&self, client: &Client, keys: &GroupKeys, clusters: &[Value], output: &mut Output) -> Result<()> {
+        let recipients = clusters.iter().map(recipient_of).collect::<Result<Vec<_>>>()?;
+        for (cluster, recipient) in clusters.iter().map(manifest::name).zip(recipients) {
+            self.annotate(client, cluster, Some(serde_json::to_string(&keys.wrap(cluster, &recipient)?)?)).await?;
+            output.line(format!("cluster '{cluster}' has key {} of group '{}'", keys.generation(), self.name))?;
+        }
+        Ok(())
+    }
+
+    /// Gives the newest key to the members that were added with these keys, and then publishes it.
+    async fn distribute(&self, client: &Client, keys: &GroupKeys, output: &mut Output) -> Result<()> {
+        let (mut outdated, mut unverified) = (Vec::new(), Vec::new());
+        for (cluster, membership) in self.members(client).await? {
+            let name = manifest::name(&cluster);
+            if !keys.has_admitted(&membership, name, json::text(&cluster, &["status", RECIPIENT])) {
+                unverified.push(name.to_owned());
+            } else if membership.generation < keys.generation() {
+                outdated.push(cluster);
+            }
+        }
+        let name = &self.name;
+        let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
+        self.add(client, keys, &outdated, output).await.with_context(unfinished)?;
+        self.publish(client, keys, self.find(client).await?).await.with_context(unfinished)?;
+        ensure!(
+            unverified.is_empty(),
+            "these clusters did not get the newest key, because their age key has changed or they were not added with this \
+             key file: {}. Verify them, then run `windlass key-group add {name}` or `windlass key-group remove {name}`",
+            unverified.join(", ")
+        );
+        Ok(())
+    }
+}
+
+impl GroupWithKeys {
+    /// Reads the key file, and checks that it has the group's current key.
+    async fn keys(&self, client: &Client) -> Result<GroupKeys> {
+        let keys = GroupKeys::read(&self.key_file)?;
+        self.check(&keys, &self.group.get(client).await?)?;
+        Ok(keys)
+    }
+
+    fn check(&self, keys: &GroupKeys, record: &Value) -> Result<()> {
+        ensure!(
+            keys.recipient(generation(record)) == json::text(record, &["data", RECIPIENT]),
+            "{} lacks the current key of group {}: it belongs to another group, or predates a rotation",
+            self.key_file.display(),
+            self.group.name
+        );
+        Ok(())
+    }
+}
+
+async fn create(client: &Client, Members { group, clusters }: &Members, output: &mut Output) -> Result<()> {
+    let GroupWithKeys { group, key_file } = group;
+    ensure!(group.find(client).await?.is_none(), "key group {} already exists", group.name);
+    let members = if clusters.is_empty() { Vec::new() } else { clusters.fetch(client).await? };
+    members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
+    let keys = GroupKeys::generate();
+    keys.create(key_file)?;
+    let retry = || format!("the key file was written; run `windlass key-group restore {}` to register it", group.name);
+    group.publish(client, &keys, None).await.with_context(retry)?;
+    output.line(format!("key group '{}' created", group.name))?;
+    output.print_message(format!("Back up {}: the hub has no readable copy of the key.", key_file.display()));
+    group.add(client, &keys, &members, output).await
+}
+
+async fn remove(client: &Client, group: &GroupName, clusters: &ClusterSelection, output: &mut Output) -> Result<()> {
+    let (name, mut members) = (&group.name, selected(client, clusters).await?);
+    members.retain(|cluster| GroupMembership::of_cluster(cluster).contains_key(name));
+    ensure!(!members.is_empty(), "none of the selected clusters is a member of key group {name}");
+    if group.find(client).await?.is_some() {
+        client.patch(&group.path(client).await?, &json!({"data": {ROTATION_DUE: "true"}})).await?;
+    }
+    for cluster in members.iter().map(manifest::name) {
+        group.annotate(client, cluster, None).await?;
+        output.line(format!("cluster '{cluster}' removed from group '{name}'"))?;
+    }
+    output.print_message(format!(
+        "A removed cluster may have kept the keys and the decrypted values. Run `windlass key-group rotate {name}`, then change \
+         the secrets in the group's files."
+    ));
+    Ok(())
+}
+
+async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Result<()> {
+    let Restore { group, from, identity } = options;
+    let keys = match from.as_ref().zip(identity.as_ref()) {
+        None => GroupKeys::read(&group.key_file)?,
+        Some((backup, identity)) => {
+            let decrypt = || {
+                let keyring = Keyring::from_identity_file(&fs::read_to_string(identity)?)?;
+                GroupKeys::parse(&String::from_utf8(keyring.decrypt(&fs::read(backup)?)?)?)
+            };
+            decrypt().with_context(|| format!("cannot decrypt {} with {}", backup.display(), identity.display()))?
+        }
+    };
+    if let Some(record) = group.group.find(client).await? {
+        group.check(&keys, &record)?;
+    }
+    if from.is_some() {
+        keys.create(&group.key_file)?;
+    }
+    group.group.distribute(client, &keys, output).await?;
+    output.line(format!("key group '{}' restored", group.group.name))
+}
+
+async fn list(client: &Client, output: &mut Output) -> Result<()> {
+    let query = Query { selector: Some(GROUP_LABEL.to_owned()) };
+    let records = client.list(Kind::ConfigMap, Some(client.control_namespace().await?), &query).await?;
+    let clusters = client.list(Kind::Cluster, None, &Query { selector: None }).await?;
+    let memberships: Vec<_> = clusters.iter().map(|cluster| (cluster, GroupMembership::of_cluster(cluster))).collect();
+    let mut table = Table::new(&["NAME", "KEYS", "STATUS", "MEMBERS"]);
+    for record in &records {
+        let name = manifest::label(record, GROUP_LABEL).unwrap_or_default();
+        let describe = |cluster: &Value, membership: &GroupMembership| {
+            let is_current = membership.generation >= generation(record)
+                && membership.cluster_key == fingerprint(json::text(cluster, &["status", RECIPIENT]));
+            format!("{}{}", manifest::name(cluster), if is_current { "" } else { " (outdated)" })
+        };
+        let members = memberships.iter().filter_map(|(cluster, groups)| Some(describe(cluster, groups.get(name)?)));
+        let status = if json::at(record, &["data", ROTATION_DUE]).is_some() { "RotationDue" } else { "Ready" };
+        table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);
+    }
+    output.table(&table)
+}
