@@ -65,6 +65,7 @@ mod sealed_secrets;
 mod sets;
 mod sign_in;
 mod size;
+mod sops;
 mod sources;
 mod tcp_fallback;
 mod tidy;

@@ -12,7 +12,7 @@ pub(crate) struct Site {
     pub(crate) agent: Process,
     pub(crate) look: ObjectReader,
     pub(crate) plane: ControlPlane,
-    _data: Workdir,
+    data: Workdir,
 }
 
 /// Options for starting an agent process.
@@ -48,7 +48,12 @@ impl Site {
         }
         command.env("WINDLASS_AGENT_TOKEN", &join.token).env("RUST_LOG", "warn,windlass=debug");
         let agent = Process::start(&format!("agent-{}", plane.name()), data.path(), command)?;
-        Ok(Self { agent, look: ObjectReader::new(plane.client()), plane, _data: data })
+        Ok(Self { agent, look: ObjectReader::new(plane.client()), plane, data })
+    }
+
+    /// Returns the directory with the agent's data and log.
+    pub(crate) fn directory(&self) -> &std::path::Path {
+        self.data.path()
     }
 
     /// Returns the name of the cluster.

@@ -15,7 +15,7 @@ struct Adapter {
     places: &'static [&'static str],
 }
 
-const ADAPTERS: [Adapter; 16] = [
+const ADAPTERS: [Adapter; 18] = [
     Adapter { crates: &["quinn", "rustls", "rcgen", "tokio_rustls", "x509_parser"], places: &["protocol/transport"] },
     Adapter { crates: &["prometheus_client"], places: &["protocol/metrics"] },
     Adapter { crates: &["zstd"], places: &["protocol/compression"] },
@@ -27,7 +27,9 @@ const ADAPTERS: [Adapter; 16] = [
     },
     Adapter { crates: &["mlua", "jaq_core", "jaq_std", "jaq_json", "rsjsonnet_lang"], places: &["agent/interpreter"] },
     Adapter { crates: &["sled"], places: &["agent/src/checkpoint"] },
-    Adapter { crates: &["gix", "pgp", "russh"], places: &["hub/source"] },
+    Adapter { crates: &["gix", "russh"], places: &["hub/source"] },
+    Adapter { crates: &["pgp"], places: &["hub/source", "protocol/encryption"] },
+    Adapter { crates: &["aes_gcm"], places: &["protocol/sops"] },
     Adapter { crates: &["object_store"], places: &["hub/src/backup"] },
     Adapter { crates: &["openidconnect"], places: &["hub/api/src/authentication/accounts/oidc"] },
     Adapter {
@@ -47,8 +49,9 @@ const ADAPTERS: [Adapter; 16] = [
 ];
 
 /// The source directories of the pure crates, which must do no I/O. Nested crates are not included.
-const PURE_PLACES: [&str; 9] = [
+const PURE_PLACES: [&str; 10] = [
     "protocol/src",
+    "protocol/sops",
     "hub/expr",
     "hub/fields",
     "hub/generate",

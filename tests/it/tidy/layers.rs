@@ -12,7 +12,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("windlass-metrics", &["windlass-transport"]),
     ("windlass-compression", &["windlass-protocol"]),
     ("windlass-calendar", &["windlass-protocol"]),
-    ("windlass-encryption", &[]),
+    ("windlass-sops", &["windlass-protocol"]),
+    ("windlass-encryption", &["windlass-sops"]),
     ("windlass-airgap", &["windlass-protocol", "windlass-transport", "windlass-compression", "windlass-encryption"]),
     ("windlass-images", &["windlass-protocol", "windlass-transport"]),
     ("windlass-hub-metrics", &["windlass-protocol", "windlass-metrics", "windlass-hub-core", "windlass-rollout"]),
@@ -27,10 +28,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("windlass-outgoing", &["windlass-protocol", "windlass-transport"]),
     ("windlass-delivery", &["windlass-protocol", "windlass-transport", "windlass-outgoing", "windlass-notify"]),
     ("windlass-hub-core", &["windlass-protocol", "windlass-generate", "windlass-rollout"]),
-    ("windlass-render", &["windlass-protocol", "windlass-template"]),
+    ("windlass-render", &["windlass-protocol", "windlass-template", "windlass-sops"]),
     (
         "windlass-lint",
-        &["windlass-protocol", "windlass-generate", "windlass-hub-core", "windlass-notify", "windlass-render"],
+        &[
+            "windlass-protocol",
+            "windlass-generate",
+            "windlass-hub-core",
+            "windlass-notify",
+            "windlass-render",
+            "windlass-sops",
+        ],
     ),
     ("windlass-engine", &["windlass-protocol"]),
     ("windlass-interpreter", &["windlass-protocol", "windlass-engine"]),
@@ -66,6 +74,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-hub-planner",
         &[
+            "windlass-encryption",
             "windlass-plugin",
             "windlass-metrics",
             "windlass-rollout",
@@ -125,6 +134,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-agent",
         &[
+            "windlass-sops",
             "windlass-calendar",
             "windlass-airgap",
             "windlass-compression",
@@ -140,6 +150,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass",
         &[
+            "windlass-encryption",
+            "windlass-sops",
             "windlass-calendar",
             "windlass-airgap",
             "windlass-images",
@@ -169,7 +181,8 @@ const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
 const ANYTHING: &[&str] = &["*"];
 
 /// The pure crates, which contain deterministic logic and do no I/O.
-pub(super) const PURE: [&str; 12] = [
+pub(super) const PURE: [&str; 13] = [
+    "windlass-sops",
     "windlass-grpc",
     "windlass-notify",
     "windlass-expr",
