@@ -15,7 +15,12 @@ use windlass_hub_api::{
     JoinToken, RepositoryFields, ScopedRequest,
 };
 use windlass_hub_core::{Command, ObjectKey, planner::Applications, projects::SourceRules, validate::OBJECT_BYTES_MAX};
+use windlass_hub_core::{
+    State,
+    change_plan::{ChangePlan, PlanAccess, PlanRequest},
+};
 use windlass_hub_planner::{
+    change_plan::{ChangePlanner, PlanError},
     generator_trees::{self, Trees},
     polls::Polls,
     previews::Previews,
@@ -71,6 +76,7 @@ pub(crate) struct NodeBackend {
     pub(crate) webhook_secret: Option<Vec<u8>>,
     pub(crate) backups: OnDemandBackups,
     pub(crate) previews: Previews,
+    pub(crate) plans: ChangePlanner,
     pub(crate) exporter: Exporter,
 }
 
@@ -334,6 +340,20 @@ impl Backend for NodeBackend {
             let writing = tokio::task::spawn_blocking(move || reservation.attach(application_list(generated)));
             let list = writing.await.map_err(|error| BackendError::Internal(error.to_string()))?;
             Ok(ApplicationSetPreview { list, warnings })
+        })
+    }
+
+    fn plan(
+        &self,
+        live: Arc<State>,
+        request: PlanRequest,
+        access: PlanAccess,
+    ) -> BoxFuture<'_, Result<ChangePlan, BackendError>> {
+        Box::pin(async move {
+            self.plans.plan(live, request, access).await.map_err(|error| match error {
+                PlanError::Invalid(message) => BackendError::Invalid(message),
+                PlanError::Unavailable(message) => BackendError::Unavailable(message),
+            })
         })
     }
 

@@ -10,6 +10,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_hub_api::TrustedProxies;
 use windlass_hub_planner::{
     Planner,
+    change_plan::ChangePlanner,
     previews::Previews,
     providers::{CurrentState, Providers},
     rendering::{EnvironmentBuilder, Renderer},
@@ -262,6 +263,13 @@ impl Components {
         let backend = Arc::new(NodeBackend {
             backups: OnDemandBackups::new(backup_source),
             previews: Previews::new(limits.generation()),
+            plans: ChangePlanner::new(
+                renderer.clone(),
+                sources.clone(),
+                providers.clone(),
+                Arc::clone(sealer),
+                limits.generation(),
+            ),
             exporter: Exporter::new(replica.clone(), bundles.clone(), Arc::clone(trust)),
             replica: replica.clone(),
             bundles: bundles.clone(),

@@ -417,6 +417,46 @@ declare namespace Api {
     rollouts: { rollout: string; revision: string; started: boolean; waitingFor: string }[];
   }
 
+  interface Plan {
+    base: string;
+    baseCommit: string;
+    revision: string;
+    commit: string;
+    partial: boolean;
+    summary: Record<"created" | "updated" | "deleted" | "dataDeletions" | "errors" | "approvalsRequired" | "notPlanned", number>;
+    problems: PlanProblem[];
+    applications: PlannedApplication[];
+    groups: PlanGroup[];
+    rollouts: PlanRollout[];
+    omitted: Record<string, number>;
+  }
+  interface PlanProblem {
+    type: "Error" | "Denied" | "ApprovalRequired" | "NotPlanned" | "Existing" | "Warning";
+    message: string;
+    objects: string[];
+    count: number;
+  }
+  interface PlannedApplication {
+    name: string;
+    action: "Create" | "Update" | "Delete";
+    cluster: string;
+    manualSync: boolean;
+    group: number | null;
+    step: string | null;
+    resources: { kind: string; namespace: string; name: string; action: string; mayHoldData: boolean }[];
+  }
+  interface PlanGroup {
+    applications: number;
+    clusters: number;
+    example: string;
+    diffs: { kind: string; name: string; before: Manifest | null; after: Manifest | null }[];
+    omittedDiffs: number;
+  }
+  interface PlanRollout {
+    owner: string;
+    steps: { name: string; applications: number; canaries: string[]; gates: string[] }[];
+  }
+
   /** The changes that an approval would deploy. */
   interface RolloutDiff {
     groups: DiffGroup[];

@@ -32,6 +32,7 @@ const rollouts = lazy(async () => (await import("./views/rollouts.js")).rollouts
 const rollout = lazy(async () => (await import("./views/rollout.js")).rollout);
 const sets = lazy(async () => (await import("./views/sets.js")).sets);
 const set = lazy(async () => (await import("./views/sets.js")).set);
+const plan = lazy(async () => (await import("./views/plan.js")).plan);
 const hubs = lazy(async () => (await import("./views/hubs.js")).hubs);
 const settings = lazy(async () => (await import("./views/settings.js")).settings);
 const notifications = lazy(async () => (await import("./views/notifications.js")).notifications);
@@ -83,6 +84,7 @@ const SECTIONS = [
       items: () => live.sets.all.filter(({ object }) => pendingApprovalId(object)),
     },
   },
+  { path: "plan", title: "Plan", key: "p", icon: icon("plan"), listView: plan },
   { path: "hubs", title: "Hubs", key: "h", icon: icon("hubs"), listView: hubs },
   { path: "notifications", title: "Notifications", key: "n", icon: icon("notifications"), listView: notifications },
   { path: "settings", title: "Settings", key: "c", icon: icon("settings"), listView: settings },

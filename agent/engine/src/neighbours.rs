@@ -189,7 +189,8 @@ fn wait_for_new_application<'a>(
 
 /// Returns whether deleting the resource may destroy data that Git cannot restore. This applies to volumes, Namespaces,
 /// CRDs and all custom resources.
-pub(crate) fn may_hold_data(object: &ResourceKey) -> bool {
+#[must_use]
+pub fn may_hold_data(object: &ResourceKey) -> bool {
     let is_built_in = !object.group.contains('.') || object.group.ends_with(".k8s.io");
     let is_listed = matches!(
         (object.group.as_str(), object.kind.as_str()),

@@ -235,7 +235,7 @@ fn is_audited(route: &Route, request: &ApiRequest) -> bool {
             target.kind == Kind::Secret && request.method != Method::POST && !request.is_for_argo
         }
         Route::Live { .. } | Route::Credential(_) | Route::Export { .. } => request.method != Method::GET,
-        Route::HubBackup | Route::HubAction { action: HubAction::Lead, .. } => true,
+        Route::Plan | Route::HubBackup | Route::HubAction { action: HubAction::Lead, .. } => true,
         _ => false,
     }
 }
@@ -270,6 +270,7 @@ fn audit_event(route: &Route, request: &ApiRequest, content: &Value, lack: Optio
             request.audit_event("exec", format!("{object}: {}", live::terminal::pod_of(&request.query)), lack)
         }
         Route::Export { .. } => request.audit_event("export", object, lack),
+        Route::Plan => request.audit_event("plan", "applications".to_owned(), lack),
         Route::HubBackup => request.audit_event("backup", "hubs".to_owned(), lack),
         _ => request.audit_event(&request.method.as_str().to_lowercase(), object, lack),
     }

@@ -10,6 +10,7 @@ pub(crate) mod join_token;
 pub(crate) mod live;
 pub(crate) mod manifests;
 pub(crate) mod notifications;
+pub(crate) mod plan;
 pub(crate) mod repository_check;
 pub(crate) mod rollout_diff;
 pub(crate) mod site_report;

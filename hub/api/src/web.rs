@@ -71,6 +71,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/node-facts.js",
     "views/notifications.js",
     "views/operations.js",
+    "views/plan.js",
     "views/pod-summary.js",
     "views/repositories.js",
     "views/resource.js",
@@ -87,7 +88,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
 
 /// The first path segments that the web UI routes on the client side, including those of Argo CD's links. These paths
 /// get `index.html`.
-const VIEWS: [&str; 11] = [
+const VIEWS: [&str; 12] = [
     "",
     "applications",
     "applicationsets",
@@ -96,6 +97,7 @@ const VIEWS: [&str; 11] = [
     "hubs",
     "login",
     "notifications",
+    "plan",
     "rollouts",
     "settings",
     "user-info",

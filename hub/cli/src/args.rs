@@ -153,6 +153,11 @@ pub(crate) enum Command {
     /// Like `kubectl apply`, this command does a three-way merge, so you can use both tools on the same object. It
     /// accepts only the kinds that the hub stores, such as Applications and AppProjects.
     Apply(command::apply::Apply),
+    /// Show what merging a branch would do to the fleet
+    ///
+    /// The hub follows the change through app-of-apps and ApplicationSets, and changes nothing. The command exits with
+    /// 0 if nothing changes, 1 if something changes or cannot be planned, and 20 on errors.
+    Plan(command::plan::Plan),
     /// Find and fix misconfigurations in a GitOps repository
     ///
     /// The command runs locally and needs no hub. It reads the whole repository, but reports only findings in the

@@ -19,6 +19,7 @@ pub(crate) mod lint;
 pub(crate) mod login;
 pub(crate) mod migrate;
 pub(crate) mod notifications;
+pub(crate) mod plan;
 pub(crate) mod proj;
 pub(crate) mod render;
 pub(crate) mod repo;
@@ -81,6 +82,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Hub(hub::Hub::UpdateKubeconfig) => Box::pin(hub::update_kubeconfig(&global, output)).await,
         Command::Hub(command) => hub::run(&client().await?, command, output).await,
         Command::Apply(command) => apply::run(&client().await?, command, output).await,
+        Command::Plan(command) => Box::pin(plan::run(&global, command, output)).await,
         Command::Lint(command) => lint::run(&command, output),
         Command::Render(command) => render::run(&command, output).await,
         Command::Helm(command) => helm::run(&command, &global, output),

@@ -15,6 +15,7 @@ pub mod air_gap;
 pub mod app_of_apps;
 pub mod apply;
 pub mod audit;
+pub mod change_plan;
 mod changes;
 pub mod command;
 pub mod deletion_safeguard;

@@ -18,12 +18,15 @@ mod refusals;
 mod sites;
 mod view;
 
+use std::sync::Arc;
+
 use windlass_protocol::{ids::NamespacedName, resource::Kind};
 pub use windlass_rollout::{Action, Comparison, JoinRender, Ledger, Recipe, Repetition, RolloutId, ScopeId, Version};
 
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, requested_checks, site_rules},
     applications::{condition, is_rolling_out, keep_placement, placement},
+    diff::diff_identity,
     explain::explain,
     records::{MIGRATED_INPUTS_END, NOT_COMPARED, RolloutState, needed_bundles},
 };
@@ -48,6 +51,17 @@ impl State {
     #[must_use]
     pub fn is_tracked(&self, application: &NamespacedName) -> bool {
         self.ledger().track(application).is_some()
+    }
+
+    /// Returns the newest version that was rendered for an Application, even if a rollout has not deployed it yet.
+    #[must_use]
+    pub fn newest_version(&self, application: &NamespacedName) -> Option<Arc<Version>> {
+        let record = self.assignment(application)?;
+        let track = self.ledger().track(application).map(|(.., track)| track).filter(|track| track.uid == record.uid);
+        track.and_then(|track| track.target.clone()).or_else(|| {
+            let (bundle, inputs) = (record.target.clone()?, windlass_rollout::Inputs::default());
+            Some(Arc::new(Version { bundle, placement: placement(record), inputs }))
+        })
     }
 }
 

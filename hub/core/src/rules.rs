@@ -13,8 +13,8 @@ mod orphans;
 pub mod pause;
 pub mod redaction;
 mod same_repository;
-pub mod terminal;
 pub(crate) mod sops;
+pub mod terminal;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -43,6 +43,8 @@ pub struct Trees {
     secret: [u8; 32],
     /// Set only for a preview: the runtime on which it waits for providers, and its memory reservation.
     preview: Option<(Handle, Arc<Reservation>)>,
+    /// Set only for a plan: the keys of the provider queries that may be sent. Any other query stays pending.
+    pub(crate) permitted_queries: Option<BTreeSet<String>>,
     asked: Mutex<RequestedInputs>,
 }
 
@@ -71,7 +73,15 @@ impl Trees {
     /// derived.
     pub fn new(state: Arc<State>, providers: Providers) -> Result<Self, SealError> {
         let secret = providers.secret()?;
-        Ok(Self { state, trees: BTreeMap::new(), providers, secret, preview: None, asked: Mutex::default() })
+        Ok(Self {
+            state,
+            trees: BTreeMap::new(),
+            providers,
+            secret,
+            preview: None,
+            permitted_queries: None,
+            asked: Mutex::default(),
+        })
     }
 
     /// Configures these inputs for a preview, which waits for providers that have no cached result and stops when it is
@@ -159,6 +169,14 @@ impl GeneratorSources for Trees {
 
     fn provider(&self, request: &Request) -> Result<ProviderResponse, ProviderError> {
         if let Some((runtime, reservation)) = &self.preview {
+            let is_refused = self.permitted_queries.as_ref().is_some_and(|keys| !keys.contains(&request.key()));
+            let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+            asked.queries.insert(request.key(), 0);
+            asked.is_pending |= is_refused;
+            drop(asked);
+            if is_refused {
+                return Ok(ProviderResponse::default());
+            }
             let answer = runtime.block_on(reservation.cancelled().run_until_cancelled(self.providers.now(request)));
             return answer.unwrap_or(Err(ProviderError::Pending));
         }

@@ -43,6 +43,7 @@ use windlass_protocol::{
 use windlass_render::Tree;
 use windlass_source::{RefState, Repository, Sources};
 
+pub(crate) use self::applications::damaged;
 use self::{
     requests::WaitingRequests,
     tracked_refs::{COMPARED_MIN, Polled},

@@ -17,6 +17,7 @@ mod plugins;
 mod sops;
 mod sources;
 mod timeouts;
+mod unreviewed;
 mod work;
 
 use std::{
@@ -46,6 +47,7 @@ use self::{
 use crate::metrics::{PlannerMetrics, RenderResult};
 
 pub(crate) use self::plugin_jobs::Purpose;
+pub(crate) use self::unreviewed::{Captured, PlanRenderer, is_within_project};
 pub use self::{
     build_environment::EnvironmentBuilder,
     sources::{OpenedSource, SourceRef, revision},
@@ -68,6 +70,12 @@ pub struct Renderer {
     memo: Arc<Mutex<Memo<CachedRender>>>,
     metrics: Arc<PlannerMetrics>,
     plugins: Option<Arc<plugins::PluginRenders>>,
+    /// The files that each Application's last render read, by the digest of its UID.
+    reads: Arc<Mutex<Memo<unreviewed::KnownReads>>>,
+    /// The metrics of renders for plans, which are not exported.
+    unreported: Arc<PlannerMetrics>,
+    /// Set only for a render of a plan.
+    captured: Option<Arc<Mutex<Captured>>>,
 }
 
 /// The paths that a render read from a tree, each with its object ID, or `None` if the path did not exist.
@@ -173,6 +181,9 @@ impl Renderer {
             memo: Arc::new(Mutex::new(Memo::new())),
             metrics: Arc::default(),
             plugins: None,
+            reads: Arc::new(Mutex::new(Memo::new())),
+            unreported: Arc::default(),
+            captured: None,
         }
     }
 
@@ -214,6 +225,7 @@ impl Renderer {
         for (part, output) in parts.iter_mut().zip(outputs) {
             part.environment.plugin_output.clone_from(output);
         }
+        self.withhold_secrets(&mut parts);
         let revision = revision(opened.iter().map(|opened| &opened.commit));
         let mut charts = FetchedCharts::default();
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
@@ -292,6 +304,9 @@ impl Renderer {
                 }
                 Attempt::New(rendered) => *rendered,
             };
+        if self.captured.is_some() {
+            return Ok(Rendering { observed, unreadable, lease: None, read: depends.then_some(read), inputs });
+        }
         let stored = self.bundles.save_releasing(bundle, permit).await;
         let lease = stored.map_err(|error| AttemptError::Hub(error.to_string()))?;
         self.metrics.count_render(RenderResult::Rendered);

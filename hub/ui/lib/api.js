@@ -289,6 +289,9 @@ export const hubStatus = () => call("GET", `${WINDLASS_API}/hubstatus`);
 /** @param {Query} query @returns {Promise<Api.List<Api.NotificationDelivery>>} */
 export const notificationDeliveries = (query) => call("GET", `${WINDLASS_API}/notificationdeliveries`, { query });
 
+/** @param {{repoURL: string, revision: string, base: string}} spec @returns {Promise<{status: Api.Plan}>} */
+export const plan = (spec) => call("POST", `${WINDLASS_API}/plans`, { body: { spec } });
+
 /** Tests the connection to a repository, and throws if it fails. @param {Api.RepositoryCheckSpec} spec */
 export async function checkRepository(spec) {
   /** @type {{status: {connection: string, message: string}}} */

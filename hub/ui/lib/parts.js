@@ -18,6 +18,7 @@ const ICONS = {
   rollouts: "M2 13h4V9h4V5h4",
   applications: "M8 1.5l5.5 3v7l-5.5 3-5.5-3v-7zM2.5 4.5l5.5 3 5.5-3M8 7.5v7",
   sets: "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3",
+  plan: "M3.5 1.5h9v13h-9zM8 4v4M6 6h4M6 11h4",
   hubs: "M2.5 2.5h11v4h-11zM2.5 9.5h11v4h-11zM5 4.5h.1M5 11.5h.1",
   notifications: "M2.5 11.5h11L12 9.5v-3a4 4 0 0 0-8 0v3zM6.5 14h3",
   settings: "M2 5h12M2 11h12M6 3v4M10 9v4",

@@ -75,6 +75,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "windlass-hub-planner",
         &[
             "windlass-encryption",
+            "windlass-engine",
             "windlass-plugin",
             "windlass-metrics",
             "windlass-rollout",

@@ -92,6 +92,7 @@ impl Route {
             Self::Undelete { namespace, name } => {
                 named(if is_read { Verb::Get } else { Verb::Update }, Kind::ApplicationSet, namespace, name)
             }
+            Self::Plan => windlass_hub_core::change_plan::PlanAccess::permission(),
             Self::RepositoryCheck => objects
                 .on_repository_check(input.body.get("spec").filter(|spec| spec.is_object()).unwrap_or(input.body)),
         }

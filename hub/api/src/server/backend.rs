@@ -1,6 +1,6 @@
 //! The [`Backend`] trait, through which the API reaches blobs, Git repositories, agents, keys and backups.
 
-use std::{fmt, io, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
@@ -8,7 +8,10 @@ use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_engine::sync::ManagedObject;
-use windlass_hub_core::ObjectKey;
+use windlass_hub_core::{
+    ObjectKey, State,
+    change_plan::{ChangePlan, PlanAccess, PlanRequest},
+};
 use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{
     ask::{AskError, AskRequest, AskScope},
@@ -88,6 +91,14 @@ pub trait Backend: Send + Sync {
         namespace: &'a str,
         set: Value,
     ) -> BoxFuture<'a, Result<ApplicationSetPreview, BackendError>>;
+
+    /// Returns the effect that merging a change would have on `live`, without storing anything.
+    fn plan(
+        &self,
+        live: Arc<State>,
+        request: PlanRequest,
+        access: PlanAccess,
+    ) -> BoxFuture<'_, Result<ChangePlan, BackendError>>;
 
     /// Tests the connection to a repository. Returns the problem, or `None` if the connection works.
     fn check_repository<'a>(

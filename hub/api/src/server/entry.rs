@@ -280,6 +280,7 @@ impl ApiServer {
             Route::HubStatus => self.hub_status(&request).await,
             Route::HubToken => self.hub_token(&request, body).await,
             Route::RepositoryCheck => self.repository_check(&request, body).await,
+            Route::Plan => self.plan(&request, body).await,
             Route::RolloutDecisions => self.rollout_decisions(&request).await,
             Route::AuditRecords => self.audit_records(&request).await,
             Route::NotificationDeliveries => self.notification_deliveries(&request).await,
@@ -407,6 +408,7 @@ fn refuse_unsupported_dry_run(route: &Route, request: &ApiRequest) -> Result<(),
             | Route::Generate { .. }
             | Route::Manifests { .. }
             | Route::RepositoryCheck
+            | Route::Plan
     );
     if is_safe || request.method == Method::GET || request.query.get("dryRun").is_none() {
         return Ok(());

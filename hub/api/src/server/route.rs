@@ -93,6 +93,8 @@ pub(crate) enum Route {
     },
     /// The repository connection test, at `/apis/windlass.io/v1alpha1/repositorychecks`.
     RepositoryCheck,
+    /// The plan of an unmerged change, at `/apis/windlass.io/v1alpha1/plans`.
+    Plan,
     /// The audit records about Rollouts, at `/apis/windlass.io/v1alpha1/rolloutdecisions`.
     RolloutDecisions,
     /// The audit log, at `/apis/windlass.io/v1alpha1/auditrecords`.
@@ -240,6 +242,7 @@ impl Route {
             ["apis", "windlass.io", "v1alpha1", "hubbackup"] => Some(Self::HubBackup),
             ["apis", "windlass.io", "v1alpha1", "hubtokens"] => Some(Self::HubToken),
             ["apis", "windlass.io", "v1alpha1", "repositorychecks"] => Some(Self::RepositoryCheck),
+            ["apis", "windlass.io", "v1alpha1", "plans"] => Some(Self::Plan),
             ["apis", "windlass.io", "v1alpha1", "rolloutdecisions"] => Some(Self::RolloutDecisions),
             ["apis", "windlass.io", "v1alpha1", "auditrecords"] => Some(Self::AuditRecords),
             ["apis", "windlass.io", "v1alpha1", "notificationdeliveries"] => Some(Self::NotificationDeliveries),

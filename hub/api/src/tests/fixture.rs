@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use windlass_engine::sync::ManagedObject;
+use windlass_hub_core::change_plan::{ChangePlan, PlanAccess, PlanRequest};
 use windlass_hub_core::{Command, ObjectKey};
 use windlass_hub_state::{
     live::LiveState,
@@ -183,6 +184,17 @@ async fn initialize(replica: &Replica, sealer: &Sealer) {
 struct Stub;
 
 impl Backend for Stub {
+    fn plan(
+        &self,
+        _: Arc<windlass_hub_core::State>,
+        request: PlanRequest,
+        access: PlanAccess,
+    ) -> BoxFuture<'_, Result<ChangePlan, BackendError>> {
+        Box::pin(async move {
+            Ok(ChangePlan { repo_url: request.repo_url, partial: access.is_partial(), ..ChangePlan::default() })
+        })
+    }
+
     fn hub_objects<'a>(
         &'a self,
         _application: &'a NamespacedName,

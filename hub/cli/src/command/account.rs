@@ -81,7 +81,7 @@ pub(crate) struct Info {
 
 #[derive(Args, Debug)]
 pub(crate) struct CanI {
-    /// Action to check: get, create, update, delete, sync, override or action/GROUP/KIND/NAME
+    /// Action to check: get, create, update, delete, sync, override, plan or action/GROUP/KIND/NAME
     action: String,
     /// Resource type to check, such as applications, projects or clusters
     resource: String,

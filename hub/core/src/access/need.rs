@@ -69,9 +69,10 @@ impl Resource {
     #[must_use]
     pub const fn actions(self) -> &'static [&'static str] {
         match self {
-            Self::Applications => {
-                &["get", "create", "update", "delete", "sync", "rollback", "override", "action/", "update/", "delete/"]
-            }
+            Self::Applications => &[
+                "get", "create", "update", "delete", "sync", "rollback", "override", "plan", "action/", "update/",
+                "delete/",
+            ],
             Self::Accounts | Self::Hubs => &["get", "update"],
             Self::Audit | Self::Logs => &["get"],
             Self::Exec => &["create"],

@@ -108,7 +108,9 @@ impl Rights {
             (Resource::Applications, _) if need.action == "rollback" => {
                 to("get") && self.have(&self.policy.on_rollback(&need.object))
             }
-            (Resource::Applications, None) if !matches!(need.action.as_str(), "sync" | "override") => self.allow(need),
+            (Resource::Applications, None) if !matches!(need.action.as_str(), "sync" | "override" | "plan") => {
+                self.allow(need)
+            }
             (Resource::Applications | Resource::Logs, _) => to("get") && self.allow(need),
             _ => self.allow(need),
         }

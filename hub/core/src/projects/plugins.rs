@@ -5,24 +5,34 @@ use windlass_protocol::json;
 
 /// The annotation of an AppProject that lists the permitted plugins, separated by commas.
 pub const PLUGINS_ANNOTATION: &str = "windlass.io/plugins";
+/// The annotation of an AppProject that lists the plugins that may also run on unreviewed files, for a plan.
+pub const PLAN_PLUGINS_ANNOTATION: &str = "windlass.io/plan-plugins";
 
-/// The value of a project's [`PLUGINS_ANNOTATION`]. Without the annotation, every plugin is permitted.
+/// The lists that must all contain a plugin. Without [`PLUGINS_ANNOTATION`], every plugin is permitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PermittedPlugins(Option<String>);
+pub struct PermittedPlugins(Vec<String>);
 
 impl PermittedPlugins {
     /// Reads the annotation of an AppProject.
     #[must_use]
     pub fn of(project: &Value) -> Self {
         let listed = json::at(project, &["metadata", "annotations", PLUGINS_ANNOTATION]);
-        Self(listed.map(|listed| listed.as_str().unwrap_or_default().to_owned()))
+        Self(listed.map(|listed| listed.as_str().unwrap_or_default().to_owned()).into_iter().collect())
+    }
+
+    /// Returns the plugins that a plan may run. Without [`PLAN_PLUGINS_ANNOTATION`], there are none.
+    #[must_use]
+    pub fn for_plans(project: &Value) -> Self {
+        let Self(mut lists) = Self::of(project);
+        lists.push(json::text(project, &["metadata", "annotations", PLAN_PLUGINS_ANNOTATION]).to_owned());
+        Self(lists)
     }
 
     /// Returns whether a plugin is permitted. An entry that ends in `*` matches every name that starts like it.
     #[must_use]
     pub fn contains(&self, plugin: &str) -> bool {
         let matches = |entry: &str| entry.strip_suffix('*').map_or(entry == plugin, |start| plugin.starts_with(start));
-        self.0.as_ref().is_none_or(|listed| listed.split(',').map(str::trim).any(matches))
+        self.0.iter().all(|listed| listed.split(',').map(str::trim).any(matches))
     }
 }
 

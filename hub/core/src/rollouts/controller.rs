@@ -1,5 +1,7 @@
 //! The leader's loop for gated rollouts, without its I/O: it evaluates every scope and returns the work to do.
 
+mod preview;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_protocol::{ids::NamespacedName, message::ResourceRef, resource::Kind, time::Millis};

@@ -77,6 +77,13 @@ pub struct ResourceDiff {
     bytes: usize,
 }
 
+impl ResourceDiff {
+    /// Returns the size of both manifests as JSON.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
 /// Returns the resources that differ between two bundles. `masked` names the annotations of Secrets that are secret.
 #[must_use]
 pub fn changed_resources(before: Vec<Value>, after: Vec<Value>, masked: &[String]) -> Vec<ResourceDiff> {
@@ -144,9 +151,7 @@ impl DiffBuilder {
     /// Adds an Application. `resources` is the result of [`changed_resources`] for its two bundles.
     pub fn add(&mut self, state: &State, change: &PendingChange, resources: &[ResourceDiff]) {
         let to = &change.to.placement;
-        let before = change.from.as_ref().map(|from| destination(state, &from.placement)).unwrap_or_default();
-        let states = States { before, after: destination(state, to) };
-        let key = group_key(change, &states, resources);
+        let (key, states) = diff_identity(state, change, resources);
         if !self.groups.contains_key(&key) && self.groups.len() >= GROUPS_MAX {
             return self.omit(1);
         }
@@ -191,6 +196,13 @@ impl DiffBuilder {
         groups.sort_by_cached_key(|it| (std::cmp::Reverse(it.applications.len() + it.more), it.example.clone()));
         RolloutDiff { groups, omitted: self.omitted }
     }
+}
+
+/// Returns the digest by which a diff is grouped, and the Application's destination before and after the change.
+pub(crate) fn diff_identity(state: &State, change: &PendingChange, resources: &[ResourceDiff]) -> (Digest, States) {
+    let before = change.from.as_ref().map(|from| destination(state, &from.placement)).unwrap_or_default();
+    let states = States { before, after: destination(state, &change.to.placement) };
+    (group_key(change, &states, resources), states)
 }
 
 /// Returns a digest that two Applications share if their diffs are equal.

@@ -74,6 +74,20 @@ impl<'a> HubFleet<'a> {
         Self { hub, scope, applications: facts.collect(), is_consistent: OnceCell::new() }
     }
 
+    /// Returns the fleet as it will be once the planner has committed its results, and rendered nothing else.
+    pub(super) fn assume_committed(mut self) -> Self {
+        for (name, facts) in &mut self.applications {
+            match &facts.render {
+                Render::Pending => {
+                    facts.render = self.hub.state.newest_version(name).map_or(Render::Failed, Render::Done)
+                }
+                Render::Done(_) if self.hub.state.assignment(name).is_none() => facts.is_held = false,
+                Render::Done(_) | Render::Failed => {}
+            }
+        }
+        Self { is_consistent: OnceCell::from(true), ..self }
+    }
+
     /// Returns the Applications that the planner renders for this scope.
     fn planned(&self) -> Vec<NamespacedName> {
         let planned = self.applications.iter().filter(|(_, facts)| facts.is_governed && facts.link != Link::Paused);

@@ -309,6 +309,7 @@ impl RenderJob {
         if let Some(problem) = self.damaged(&rendering.unreadable).await {
             return self.finish(RenderAttempt::Failed { problems: vec![problem], is_transient: false });
         }
+        renderer.note_reads(&self.record, &rendering);
         let rerendered = self.compare_versions(&rendering.observed.bundle, &opened, renderer).await;
         let read =
             rendering.read.as_ref().map(|read| read.iter().flat_map(ReadPaths::keys).map(String::as_str).collect());
@@ -357,7 +358,12 @@ impl RenderJob {
 
 /// Returns an error message if one of the unparsable `files` contained manifests at the deployed revision `last`.
 /// Skipping such a file would prune its resources.
-async fn damaged(sources: &Sources, repository: &Repository, last: &str, files: &[String]) -> Option<String> {
+pub(crate) async fn damaged(
+    sources: &Sources,
+    repository: &Repository,
+    last: &str,
+    files: &[String],
+) -> Option<String> {
     let last = sources.resolve_pinned(repository, last).await.ok()?;
     // If the old revision is not in this repository, there is nothing to compare with.
     let tree = sources.tree(repository, &last).await.ok()?;

@@ -108,6 +108,7 @@ impl Work {
         metrics.peaks.observe_bundle(bundle.sizes);
         let stored = BundleRef { digest: bundle.digest, revision: self.revision.clone() };
         let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
+        self.renderer.capture(manifests, has_charts);
         let told = if has_charts { self.chart_inputs() } else { None };
         let inputs = self.inputs(&read);
         let (read, unreadable) = (read.into(), unreadable.into());

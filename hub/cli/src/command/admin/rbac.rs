@@ -43,7 +43,7 @@ pub(crate) struct Source {
 pub(crate) struct Can {
     /// Role, user or group to check
     subject: String,
-    /// Action to check: get, create, update, delete, sync, rollback, override or action/GROUP/KIND/NAME
+    /// Action to check: get, create, update, delete, sync, rollback, override, plan or action/GROUP/KIND/NAME
     action: String,
     /// Resource type to check, such as applications, applicationsets, clusters, projects, repositories or logs
     resource: String,

@@ -90,7 +90,7 @@ pub(crate) struct Policy {
     project: String,
     /// Name of the role
     role: String,
-    /// Action that the policy covers: get, create, update, delete, sync, override or action/GROUP/KIND/NAME
+    /// Action that the policy covers: get, create, update, delete, sync, override, plan or action/GROUP/KIND/NAME
     #[arg(short, long)]
     action: String,
     /// Whether the policy allows or denies the action

@@ -34,6 +34,12 @@ pub struct ApplicationRender {
 }
 
 impl ApplicationRender {
+    /// Returns the rendered version, or `None` if the Application has no manifests.
+    #[must_use]
+    pub const fn version(&self) -> Option<&Arc<Version>> {
+        self.version.as_ref()
+    }
+
     /// Returns the result for an Application that is blocked, skipped or cannot be rendered.
     #[must_use]
     pub fn failed(record: &ObjectRecord) -> Self {

@@ -1,0 +1,223 @@
+//! The wording of a plan, which the text and Markdown output share.
+
+use windlass_hub_core::change_plan::{
+    ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, PlanOmissions, PlanProblem, PlanStep,
+    PlanSummary, ProblemType, ResourceAction,
+};
+
+/// The maximum number of names in one line.
+const NAMES_MAX: usize = 10;
+/// The maximum number of lines in one section. The JSON output has all entries.
+const LINES_MAX: usize = 200;
+/// The length to which commit IDs are shortened.
+const COMMIT_CHARS: usize = 7;
+
+/// A line of text. Parts that come from Git or from the hub are kept apart, so that each format can quote them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Line(Vec<Part>);
+
+#[derive(Clone, Debug)]
+enum Part {
+    Own(String),
+    Quoted(String),
+}
+
+impl Line {
+    fn text(mut self, text: impl Into<String>) -> Self {
+        self.0.push(Part::Own(text.into()));
+        self
+    }
+
+    fn quote(mut self, text: impl Into<String>) -> Self {
+        self.0.push(Part::Quoted(text.into()));
+        self
+    }
+
+    /// Appends the first names of a list with `total` entries.
+    fn names<'a>(mut self, names: impl Iterator<Item = &'a String>, total: usize) -> Self {
+        let mut shown = 0;
+        for name in names.take(NAMES_MAX) {
+            self = self.text(if shown == 0 { "" } else { ", " }).quote(name);
+            shown += 1;
+        }
+        if total > shown { self.text(format!(" and {} more", total - shown)) } else { self }
+    }
+
+    pub(super) fn render(&self, quote: impl Fn(&str) -> String) -> String {
+        let part = |part: &Part| match part {
+            Part::Own(text) => text.clone(),
+            Part::Quoted(text) => quote(text),
+        };
+        self.0.iter().map(part).collect()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Section {
+    pub(super) title: &'static str,
+    pub(super) lines: Vec<Line>,
+}
+
+/// A plan without its diffs.
+#[derive(Debug)]
+pub(super) struct Outline {
+    pub(super) subject: Line,
+    pub(super) verdict: String,
+    /// The reasons why the plan may be incomplete.
+    pub(super) notes: Vec<String>,
+    /// The sections that are not empty, with the most important one first.
+    pub(super) sections: Vec<Section>,
+    /// The title and the Applications of each diff.
+    pub(super) groups: Vec<(String, Line)>,
+}
+
+pub(super) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+impl Outline {
+    pub(super) fn of(plan: &ChangePlan) -> Self {
+        let problems = |kind| plan.problems.iter().filter(|problem| problem.kind == kind).map(problem).collect();
+        let applications =
+            |action| plan.applications.iter().filter(|it| it.action == action).map(application).collect();
+        let is_updated = |application: &ChangedApplication| application.action == ApplicationAction::Update;
+        let steps =
+            plan.rollouts.iter().flat_map(|it| (1..).zip(&it.steps).map(|(number, one)| step(&it.owner, number, one)));
+        let sections: [(&'static str, Vec<Line>); 13] = [
+            ("Errors", problems(ProblemType::Error)),
+            ("Denied", problems(ProblemType::Denied)),
+            ("Deleted resources that may contain data", resources(plan, |_, it| it.endangers_data())),
+            ("Blocked by the deletion safeguard until approved", problems(ProblemType::ApprovalRequired)),
+            ("Not planned, and may change", problems(ProblemType::NotPlanned)),
+            ("Deleted Applications", applications(ApplicationAction::Delete)),
+            ("Created Applications", applications(ApplicationAction::Create)),
+            ("Rollout steps", steps.collect()),
+            ("Deleted resources", resources(plan, |_, it| it.action.is_deletion() && !it.may_hold_data)),
+            (
+                "Removed but not deleted",
+                resources(plan, |_, it| matches!(it.action, ResourceAction::Keep | ResourceAction::Move)),
+            ),
+            ("Created resources", resources(plan, |of, it| is_updated(of) && it.action == ResourceAction::Create)),
+            ("Warnings", problems(ProblemType::Warning)),
+            ("Problems that exist without this change", problems(ProblemType::Existing)),
+        ];
+        let section = |(title, mut lines): (&'static str, Vec<Line>)| {
+            let more = lines.len().saturating_sub(LINES_MAX);
+            lines.truncate(LINES_MAX);
+            lines.extend((more > 0).then(|| Line::default().text(format!("and {more} more (see -o json)"))));
+            (!lines.is_empty()).then_some(Section { title, lines })
+        };
+        Self {
+            subject: subject(plan),
+            verdict: verdict(&plan.summary),
+            notes: notes(plan),
+            sections: sections.into_iter().filter_map(section).collect(),
+            groups: groups(plan),
+        }
+    }
+}
+
+fn subject(plan: &ChangePlan) -> Line {
+    let short = |commit: &str| commit.chars().take(COMMIT_CHARS).collect::<String>();
+    let line = Line::default().text("Plan for ");
+    let line = match plan.local_files {
+        0 => line.quote(&plan.revision).text(" at ").quote(short(&plan.commit)),
+        files => line.text(count(files, "local file")),
+    };
+    line.text(", merged into ")
+        .quote(&plan.base)
+        .text(" at ")
+        .quote(short(&plan.base_commit))
+        .text(" of ")
+        .quote(&plan.repo_url)
+}
+
+fn verdict(summary: &PlanSummary) -> String {
+    let PlanSummary { created, updated, deleted, data_deletions, errors, approvals_required, not_planned } = *summary;
+    if !summary.may_change() && errors == 0 {
+        return "No changes.".to_owned();
+    }
+    let extras = [
+        (errors, format!(" {}.", count(errors, "error"))),
+        (data_deletions, format!(" {} may contain data.", count(data_deletions, "deleted resource"))),
+        (approvals_required, format!(" {} required.", count(approvals_required, "approval"))),
+        (not_planned, format!(" {} not planned.", count(not_planned, "object"))),
+    ];
+    let extras: String = extras.into_iter().filter(|(number, _)| *number > 0).map(|(_, text)| text).collect();
+    format!("Applications: {created} to create, {updated} to update, {deleted} to delete.{extras}")
+}
+
+fn notes(plan: &ChangePlan) -> Vec<String> {
+    let PlanOmissions { applications, resources, problems, diffs } = plan.omitted;
+    let omitted = [(applications, "Application"), (resources, "resource"), (problems, "problem"), (diffs, "diff")];
+    let omitted: Vec<String> =
+        omitted.into_iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(number, noun)).collect();
+    let manual = plan.applications.iter().filter(|application| application.manual_sync).count();
+    let notes = [
+        plan.partial.then(|| "This plan covers only the Applications that you may read and plan.".to_owned()),
+        (!omitted.is_empty()).then(|| format!("The hub's size limits omit {}.", omitted.join(", "))),
+        (manual > 0).then(|| format!("A manual sync is needed for {}.", count(manual, "Application"))),
+    ];
+    notes.into_iter().flatten().collect()
+}
+
+fn groups(plan: &ChangePlan) -> Vec<(String, Line)> {
+    let describe = |(index, group): (usize, &windlass_hub_core::change_plan::PlanGroup)| {
+        let (applications, clusters) = (count(group.applications, "Application"), count(group.clusters, "cluster"));
+        let members = plan.applications.iter().filter(|it| it.group == Some(index)).map(|it| &it.name);
+        let mut line = Line::default().names(members, group.applications);
+        if group.applications > 1 {
+            line = line.text(". Names and unchanged lines are from ").quote(&group.example);
+        }
+        if group.omitted_diffs > 0 {
+            line = line.text(format!(". The size limit omits {}", count(group.omitted_diffs, "changed resource")));
+        }
+        (format!("Diff {} of {}: {applications} on {clusters}", index + 1, plan.groups.len()), line)
+    };
+    plan.groups.iter().enumerate().map(describe).collect()
+}
+
+fn problem(problem: &PlanProblem) -> Line {
+    Line::default().names(problem.objects.iter(), problem.count).text(": ").quote(&problem.message)
+}
+
+fn application(application: &ChangedApplication) -> Line {
+    let line = Line::default().quote(&application.name).text(" on ").quote(&application.cluster);
+    line.text(format!(" ({})", count(application.resources.len(), "resource")))
+}
+
+fn step(owner: &str, number: usize, PlanStep { name, applications, canaries, gates }: &PlanStep) -> Line {
+    let mut line = Line::default().quote(owner).text(format!(", step {number}, ")).quote(name);
+    line = line.text(format!(": {}", count(*applications, "Application")));
+    if !gates.is_empty() {
+        line = line.text("; gates: ").names(gates.iter(), gates.len());
+    }
+    if canaries.is_empty() {
+        line
+    } else {
+        line.text("; canaries: ").names(canaries.iter(), *applications.max(&canaries.len()))
+    }
+}
+
+/// Returns one line for each selected resource and action, with the clusters that it applies to.
+fn resources(plan: &ChangePlan, is_selected: impl Fn(&ChangedApplication, &ChangedResource) -> bool) -> Vec<Line> {
+    let mut clusters = std::collections::BTreeMap::<_, Vec<&String>>::new();
+    for application in &plan.applications {
+        for resource in application.resources.iter().filter(|resource| is_selected(application, resource)) {
+            let condition = match resource.action {
+                ResourceAction::DeleteAfterConfirmation => " (after a confirmation)",
+                ResourceAction::DeleteWhenPruned => " (by a manual sync with pruning)",
+                ResourceAction::Keep => " (stays in the cluster)",
+                ResourceAction::Move => " (moves to another Application)",
+                ResourceAction::Create | ResourceAction::Update | ResourceAction::Delete => "",
+            };
+            clusters.entry((&resource.key, condition)).or_default().push(&application.cluster);
+        }
+    }
+    let lines = clusters.into_iter().map(|((key, condition), clusters)| {
+        let name = [key.namespace.as_str(), &key.name].join("/");
+        let line = Line::default().quote(format!("{} {}", key.kind, name.trim_start_matches('/'))).text(" on ");
+        line.names(clusters.iter().copied(), clusters.len()).text(condition)
+    });
+    lines.collect()
+}

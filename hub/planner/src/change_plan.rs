@@ -1,0 +1,238 @@
+//! Computes what merging a revision would do to the fleet, for `windlass plan`. It runs on any hub.
+//!
+//! A plan first selects the Applications and ApplicationSets that read a changed file. It then follows the change from
+//! parents to children on a [`Draft`], with the generators and checks of a real pass. Finally it renders each affected
+//! Application, compares it with the hub's manifests, and evaluates the rollout rules.
+
+mod applications;
+mod hierarchy;
+mod impact;
+mod overlay;
+mod resources;
+mod revisions;
+mod sets;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt as _, stream};
+use tokio::sync::Semaphore;
+use windlass_generate::GenerateLimits;
+use windlass_hub_core::{
+    ObjectKey, State,
+    change_plan::{ChangePlan, Draft, PlanAccess, PlanBuilder, PlanRequest},
+    planner::Applications,
+    projects::{PermittedPlugins, SourceRules},
+    rules::access::masked_annotations,
+};
+use windlass_hub_state::{calendar::CronCalendar, repositories::Repositories, sealing::Sealer};
+use windlass_protocol::resource::Kind;
+use windlass_source::Sources;
+
+use self::{hierarchy::Followed, revisions::ProposedChange};
+use crate::{
+    previews::Previews,
+    providers::Providers,
+    rendering::{PlanRenderer, Renderer},
+};
+
+/// The maximum number of plans that one hub computes at the same time. Others wait.
+const RUNNING_MAX: usize = 2;
+/// The maximum duration of a plan, including its wait for other plans.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(300);
+/// The maximum number of Applications that one plan renders or compares at the same time.
+const IN_FLIGHT: usize = 32;
+
+/// The reason why no plan could be made. Problems of single objects are part of the plan instead.
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    #[error("{0}")]
+    Invalid(String),
+    /// A later attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Computes plans. Cheap to clone.
+#[derive(Clone)]
+pub struct ChangePlanner(Arc<PlanServices>);
+
+struct PlanServices {
+    renderer: PlanRenderer,
+    sources: Sources,
+    providers: Providers,
+    sealer: Arc<Sealer>,
+    previews: Previews,
+    running: Semaphore,
+}
+
+impl std::fmt::Debug for ChangePlanner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ChangePlanner").finish_non_exhaustive()
+    }
+}
+
+/// The inputs of one plan. Credentials, permissions and source rules come only from the live state.
+struct PlanRun {
+    services: Arc<PlanServices>,
+    live: PlanState,
+    access: PlanAccess,
+    repositories: Repositories,
+    change: ProposedChange,
+    /// The source rules of each live project, with only the plugins that it permits for plans.
+    rules: BTreeMap<String, Arc<SourceRules>>,
+    /// The annotations of Secrets that are masked.
+    masked: Vec<String>,
+}
+
+/// A live or draft state, with its projects and clusters prepared for checking Applications.
+#[derive(Clone)]
+struct PlanState {
+    state: Arc<State>,
+    applications: Arc<Applications>,
+    /// Whether the projects or settings may differ from the live ones.
+    has_new_settings: bool,
+}
+
+/// The files that an evaluation reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Side {
+    /// The head of the base branch.
+    Base,
+    /// The unreviewed change.
+    Proposed,
+}
+
+impl ChangePlanner {
+    /// Creates a planner that reads the cache of `renderer`. Call this before the renderer is used.
+    #[must_use]
+    pub fn new(
+        renderer: Renderer,
+        sources: Sources,
+        providers: Providers,
+        sealer: Arc<Sealer>,
+        limits: GenerateLimits,
+    ) -> Self {
+        let (renderer, previews) = (PlanRenderer::new(renderer), Previews::new(limits));
+        Self(Arc::new(PlanServices {
+            renderer,
+            sources,
+            providers,
+            sealer,
+            previews,
+            running: Semaphore::new(RUNNING_MAX),
+        }))
+    }
+
+    /// Returns the effect of a change on `live`. Dropping the future cancels the plan.
+    ///
+    /// # Errors
+    /// Returns [`PlanError`] if the request is invalid, the repository cannot be read, or the plan times out.
+    pub async fn plan(
+        &self,
+        live: Arc<State>,
+        request: PlanRequest,
+        access: PlanAccess,
+    ) -> Result<ChangePlan, PlanError> {
+        let planning = async {
+            let _turn = self.0.running.acquire().await;
+            Box::pin(self.start(live, request, access)).await?.finish().await
+        };
+        tokio::time::timeout(PLAN_TIMEOUT, Box::pin(planning)).await.unwrap_or_else(|_| {
+            Err(PlanError::Unavailable(format!(
+                "the plan did not finish within {} s; a hub computes {RUNNING_MAX} plans at a time. Try again later",
+                PLAN_TIMEOUT.as_secs()
+            )))
+        })
+    }
+
+    async fn start(
+        &self,
+        state: Arc<State>,
+        request: PlanRequest,
+        access: PlanAccess,
+    ) -> Result<Arc<PlanRun>, PlanError> {
+        let repositories = Repositories::new(&state, &self.0.sealer);
+        let (live, all, rights, url) =
+            (Arc::clone(&state), repositories.clone(), access.clone(), request.repo_url.clone());
+        let sources = self.0.sources.clone();
+        let (repository, applications, rules) = off_thread(move || {
+            (
+                impact::find_repository(&live, (&all, &sources), &rights, &url),
+                all.applications(&live),
+                plan_rules(&live),
+            )
+        })
+        .await?;
+        let change = ProposedChange::resolve(&self.0.sources, &repository?, request).await?;
+        let masked = masked_annotations(&state);
+        let live = PlanState { state, applications: Arc::new(applications), has_new_settings: false };
+        Ok(Arc::new(PlanRun { services: Arc::clone(&self.0), live, access, repositories, change, rules, masked }))
+    }
+}
+
+impl PlanRun {
+    async fn finish(self: Arc<Self>) -> Result<ChangePlan, PlanError> {
+        let Followed { draft, stage, affected, findings, mut renders, .. } = self.follow().await?;
+        let mut builder = PlanBuilder::new(ChangePlan { partial: self.access.is_partial(), ..self.change.header() });
+        for (key, findings) in findings.into_iter().filter(|(key, _)| living(draft.state(), key).is_some()) {
+            builder.add_findings(&key, findings);
+        }
+        let mut changed = BTreeSet::new();
+        let reports = affected.into_iter().map(|name| Box::pin(Arc::clone(&self).report(stage.clone(), name)));
+        let mut reports = stream::iter(reports.collect::<Vec<_>>()).buffered(IN_FLIGHT);
+        while let Some(report) = reports.next().await {
+            let Some(report) = report? else { continue };
+            let key = ObjectKey::application(&report.name);
+            builder.add_findings(&key, report.findings);
+            if let Some((render, record)) = report.render.zip(stage.state.object(&key)) {
+                changed.extend(render.version().map(|_| report.name.clone()));
+                renders.record(&report.name, record, render);
+            }
+            if let Some(change) = report.change {
+                builder.add_application(&stage.state, change);
+            }
+        }
+        off_thread(move || {
+            builder.add_rollouts(&stage.state, &renders, &changed, &CronCalendar);
+            builder.finish()
+        })
+        .await
+    }
+}
+
+fn plan_rules(live: &State) -> BTreeMap<String, Arc<SourceRules>> {
+    let projects = live.objects(Kind::AppProject, Some(live.control_namespace()));
+    let rules = projects.map(|(key, record)| {
+        let project = record.value();
+        let mut rules = SourceRules::of(&project);
+        rules.plugins = PermittedPlugins::for_plans(&project);
+        (key.name.name.clone(), Arc::new(rules))
+    });
+    rules.collect()
+}
+
+/// Returns an object unless it is missing or being deleted.
+fn living<'a>(state: &'a State, key: &ObjectKey) -> Option<&'a Arc<windlass_hub_core::ObjectRecord>> {
+    state.object(key).filter(|record| !record.deleting)
+}
+
+/// Runs work that reads Git objects or handles thousands of Applications, off the threads that serve the API.
+async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, PlanError> {
+    let failed = |error| PlanError::Unavailable(format!("a task of the plan ended abnormally: {error}"));
+    tokio::task::spawn_blocking(work).await.map_err(failed)
+}
+
+/// Changes a draft off the threads that serve the API.
+async fn edit<T: Send + 'static>(
+    draft: &mut Draft,
+    work: impl FnOnce(&mut Draft) -> T + Send + 'static,
+) -> Result<T, PlanError> {
+    let mut copy = draft.clone();
+    let result;
+    (result, *draft) = off_thread(move || (work(&mut copy), copy)).await?;
+    Ok(result)
+}

@@ -1,0 +1,408 @@
+//! Renders one Application for a plan, and compares the result with the manifests that the hub has.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State, app_of_apps,
+    change_plan::{ApplicationAction, ApplicationChange, ChangedApplication, Finding, ProblemType, SourceUse},
+    command::TargetChange,
+    planner::{ApplicationRender, PreparedApplication, RenderableApplication},
+    projects::{PLAN_PLUGINS_ANNOTATION, SourceRules},
+    rollouts::{PendingChange, changed_resources},
+    rules,
+};
+use windlass_protocol::{
+    application_status::ApplicationStatus, ids::NamespacedName, json, message::AssignmentPolicy,
+    resource::IN_CLUSTER_NAME, sources, status::conditions,
+};
+use windlass_rollout::Version;
+
+use super::{PlanError, PlanRun, PlanState, Side, impact::ReadCheck, living, off_thread, resources};
+use crate::{
+    plan::damaged,
+    rendering::{Captured, OpenedSource, Rendering, SourceRef},
+};
+
+/// The manifests of an Application before and after a change.
+pub(super) struct Comparison {
+    /// `None` if the Application has no manifests yet.
+    pub(super) from: Option<Arc<Version>>,
+    /// `None` if the Application is deleted.
+    pub(super) to: Option<Arc<Version>>,
+    pub(super) before: Vec<Value>,
+    pub(super) after: Vec<Value>,
+    pub(super) policy: AssignmentPolicy,
+    /// Whether the deletion of the Application includes its resources.
+    pub(super) cascades: bool,
+    /// Whether the project denies one of the new manifests.
+    pub(super) is_denied: bool,
+}
+
+impl Comparison {
+    pub(super) fn is_synced_by_hub(&self) -> bool {
+        self.from.iter().chain(&self.to).any(|version| version.placement.cluster == app_of_apps::CLUSTER)
+    }
+}
+
+/// The effect of a change on the manifests of one Application.
+#[derive(Default)]
+pub(super) struct Evaluation {
+    findings: Vec<Finding>,
+    /// `None` if the manifests stay as they are, or are unknown.
+    pub(super) comparison: Option<Comparison>,
+    /// The planner's result, if it differs from the current one.
+    render: Option<ApplicationRender>,
+}
+
+/// The entries of a plan for one Application.
+pub(super) struct ApplicationReport {
+    pub(super) name: NamespacedName,
+    pub(super) findings: Vec<Finding>,
+    pub(super) render: Option<ApplicationRender>,
+    pub(super) change: Option<ApplicationChange>,
+}
+
+/// The result of rendering an Application on one side.
+struct Attempt {
+    findings: Vec<Finding>,
+    output: Option<Box<Output>>,
+}
+
+struct Output {
+    rendering: Rendering,
+    captured: Captured,
+    change: TargetChange,
+    render: ApplicationRender,
+}
+
+impl From<Finding> for Attempt {
+    fn from(finding: Finding) -> Self {
+        Self { findings: vec![finding], output: None }
+    }
+}
+
+impl From<Finding> for Evaluation {
+    fn from(finding: Finding) -> Self {
+        Self { findings: vec![finding], ..Self::default() }
+    }
+}
+
+impl PlanRun {
+    /// Returns the entries for an Application, or `None` if the caller may not read it.
+    pub(super) async fn report(
+        self: Arc<Self>,
+        stage: PlanState,
+        name: NamespacedName,
+    ) -> Result<Option<ApplicationReport>, PlanError> {
+        if !self.access.may_read(&[&self.live.state, &stage.state], &name) {
+            return Ok(None);
+        }
+        let Evaluation { findings, comparison, render } = Box::pin(self.evaluate(&stage, &name)).await;
+        let key = ObjectKey::application(&name);
+        let is_same_object = is_same_record(&self.live.state, &stage.state, &key);
+        let change = match comparison {
+            None if is_same_object => None,
+            comparison => off_thread(move || self.describe(&stage.state, &key, comparison, is_same_object)).await?,
+        };
+        Ok(Some(ApplicationReport { name, findings, render, change }))
+    }
+
+    pub(super) async fn evaluate(self: &Arc<Self>, stage: &PlanState, name: &NamespacedName) -> Evaluation {
+        let (live, key) = (self.live.state.as_ref(), ObjectKey::application(name));
+        let Some(record) = living(&stage.state, &key) else {
+            return self.evaluate_deletion(&stage.state, &key).await.unwrap_or_else(Evaluation::from);
+        };
+        if !self.access.may_plan(&[live, &stage.state], name) {
+            return Finding::not_planned("it requires the RBAC permission `applications, plan`").into();
+        }
+        if rules::is_skipped(record) || stage.applications.stays_paused(&stage.state, name, record) {
+            return Finding::not_planned("its reconciliation is skipped, or its cluster is paused").into();
+        }
+        let Attempt { mut findings, output } = Box::pin(self.attempt(stage, name, record, Side::Proposed)).await;
+        let (stored, from) = (living(live, &key), live.newest_version(name));
+        let is_deployed = |output: &Output| {
+            from.as_ref().is_some_and(|it| it.bundle.digest == output.rendering.observed.bundle.digest)
+        };
+        let is_as_stored = !stage.has_new_settings && is_same_record(live, &stage.state, &key);
+        if let Some(output) = output.as_ref().filter(|output| is_as_stored && is_deployed(output)) {
+            self.services.renderer.note_reads(record, &output.rendering);
+        }
+        // The base shows which problems are not new, and gives charts the same random values on both sides.
+        let needs_base = findings.iter().any(|it| it.kind != ProblemType::Warning)
+            || output.as_ref().is_some_and(|it| it.captured.has_charts && !is_deployed(it));
+        let mut base = None;
+        if let Some(stored) = stored.filter(|_| needs_base) {
+            let attempt = Box::pin(self.attempt(&self.live, name, stored, Side::Base)).await;
+            if is_as_stored && self.reads_no_change(stored, attempt.output.as_deref()).await {
+                attempt
+                    .output
+                    .iter()
+                    .filter(|it| is_deployed(it))
+                    .for_each(|it| self.services.renderer.note_reads(stored, &it.rendering));
+                return Evaluation::default();
+            }
+            self.mark_existing(&mut findings, &attempt.findings);
+            base = attempt.output.filter(|it| it.captured.has_charts);
+        }
+        if let Some(stored) = stored.filter(|_| !findings.is_empty()) {
+            let known = ApplicationStatus::of(&stored.value()).parse_conditions();
+            findings
+                .retain(|it| it.kind != ProblemType::Warning || !known.iter().any(|known| known.message == it.message));
+        }
+        let Some(output) = output else {
+            let has_failed = findings.iter().any(|it| it.kind != ProblemType::NotPlanned);
+            return Evaluation {
+                findings,
+                comparison: None,
+                render: has_failed.then(|| ApplicationRender::failed(record)),
+            };
+        };
+        match Box::pin(self.compare(from, base, *output)).await {
+            Ok(evaluation) => Evaluation { findings, ..evaluation },
+            Err(finding) => finding.into(),
+        }
+    }
+
+    async fn reads_no_change(self: &Arc<Self>, record: &ObjectRecord, base: Option<&Output>) -> bool {
+        let Some(read) = base.and_then(|base| base.rendering.read.clone()) else { return false };
+        let (run, used) = (Arc::clone(self), SourceUse::of(record));
+        off_thread(move || ReadCheck::new(&run.change).is_unchanged(used.sources(), &read)).await.unwrap_or(false)
+    }
+
+    fn mark_existing(&self, findings: &mut [Finding], known: &[Finding]) {
+        for finding in findings.iter_mut().filter(|finding| finding.kind.is_failure()) {
+            let at_base = finding.message.replace(self.change.label.as_str(), self.change.base_commit.as_str());
+            if known.iter().any(|known| known.message == at_base) {
+                finding.kind = ProblemType::Existing;
+            }
+        }
+    }
+
+    async fn evaluate_deletion(&self, draft: &State, key: &ObjectKey) -> Result<Evaluation, Finding> {
+        let live = self.live.state.as_ref();
+        let Some((stored, assignment)) = living(live, key).zip(live.assignment(&key.name)) else {
+            return Ok(Evaluation::default());
+        };
+        let from = live.newest_version(&key.name);
+        let comparison = Comparison {
+            before: self.stored_manifests(from.as_deref()).await?,
+            after: Vec::new(),
+            from,
+            to: None,
+            policy: assignment.policy.clone(),
+            cascades: resources::cascades(&draft.object(key).unwrap_or(stored).value()),
+            is_denied: false,
+        };
+        Ok(Evaluation { comparison: Some(comparison), ..Evaluation::default() })
+    }
+
+    async fn stored_manifests(&self, version: Option<&Version>) -> Result<Vec<Value>, Finding> {
+        let Some(version) = version else { return Ok(Vec::new()) };
+        let read = self.services.renderer.manifests(&version.bundle.digest).await;
+        read.map_err(|error| Finding::not_planned(format!("its manifests cannot be read: {error}")))
+    }
+
+    async fn compare(
+        &self,
+        from: Option<Arc<Version>>,
+        base: Option<Box<Output>>,
+        output: Output,
+    ) -> Result<Evaluation, Finding> {
+        let Output { rendering, captured, change, render } = output;
+        let Some(to) = render.version().cloned() else { return Ok(Evaluation::default()) };
+        let base = base.filter(|_| captured.has_charts && from.is_some());
+        let is_same = |from: &Arc<Version>| {
+            let digest = base.as_ref().map_or(from.bundle.digest, |base| base.rendering.observed.bundle.digest);
+            digest == rendering.observed.bundle.digest && from.placement == to.placement
+        };
+        if from.as_ref().is_some_and(is_same) {
+            return Ok(Evaluation::default());
+        }
+        let before = match base.and_then(|base| base.captured.manifests) {
+            Some(manifests) => manifests,
+            None => self.stored_manifests(from.as_deref()).await?,
+        };
+        let after = match captured.manifests {
+            Some(manifests) => manifests,
+            None => self.stored_manifests(Some(&to)).await?,
+        };
+        let is_denied = change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR);
+        let comparison =
+            Comparison { from, to: Some(to), before, after, policy: change.policy, cascades: false, is_denied };
+        Ok(Evaluation { findings: Vec::new(), comparison: Some(comparison), render: Some(render) })
+    }
+
+    /// Checks and renders an Application as the planner does.
+    async fn attempt(&self, stage: &PlanState, name: &NamespacedName, record: &ObjectRecord, side: Side) -> Attempt {
+        let mut application = match stage.applications.prepare(name, record) {
+            PreparedApplication::Render(application) => application,
+            PreparedApplication::Blocked(change) => return Attempt { findings: findings(&change), output: None },
+        };
+        let opened = match self.open_permitted(stage, record, &mut application, side).await {
+            Ok(opened) => opened,
+            Err(finding) => return finding.into(),
+        };
+        let (result, captured) =
+            self.services.renderer.render(&application, &opened, &self.repositories, side == Side::Proposed).await;
+        let result = match result {
+            Err(error) if error.is_transient || captured.is_restricted => {
+                return Finding::not_planned(error.problems.join("; ")).into();
+            }
+            Err(error) => Err(error.problems),
+            Ok(rendering) => match self.find_damaged_file(&application, &rendering).await {
+                Some(problem) => Err(vec![problem]),
+                None => Ok(rendering),
+            },
+        };
+        let sources = application.sources.clone();
+        let change = application.finish(result.as_ref().map(|it| it.observed.clone()).map_err(Clone::clone));
+        let findings = findings(&change);
+        let output = result.ok().filter(|_| change.target.is_some()).map(|rendering| {
+            let render = ApplicationRender::of(record, &change, &sources, &rendering.inputs);
+            Box::new(Output { rendering, captured, change, render })
+        });
+        Attempt { findings, output }
+    }
+
+    /// Returns the rules of an Application's live project, if that permits its sources and plugins.
+    fn live_rules(
+        &self,
+        stage: &PlanState,
+        record: &ObjectRecord,
+        application: &RenderableApplication,
+    ) -> Result<Arc<SourceRules>, Finding> {
+        let (name, project) = (application.application(), &application.project);
+        let is_permitted = !stage.has_new_settings
+            || matches!(self.live.applications.prepare(name, record), PreparedApplication::Render(_));
+        let Some(rules) = self.rules.get(project).filter(|_| is_permitted) else {
+            return Err(Finding::not_planned(format!(
+                "it needs the change to project {project} or to the hub's settings. A plan uses the current ones, so merge that change first"
+            )));
+        };
+        let named =
+            application.sources.iter().filter_map(|source| Some(json::text(&source.plugin.as_ref()?.0, &["name"])));
+        let recorded =
+            self.live.state.plugin_runs(name, application.uid()).last().into_iter().flat_map(|run| &run.plugins);
+        let mut plugins = named.filter(|name| !name.is_empty()).chain(recorded.map(String::as_str));
+        if let Some(plugin) = plugins.find(|plugin| !rules.plugins.contains(plugin)) {
+            return Err(Finding::not_planned(format!(
+                "it needs plugin {plugin}, which is not in the annotation {PLAN_PLUGINS_ANNOTATION} of project {project}"
+            )));
+        }
+        Ok(Arc::clone(rules))
+    }
+
+    /// Restricts an Application to its live project, and opens its sources.
+    async fn open_permitted(
+        &self,
+        stage: &PlanState,
+        record: &ObjectRecord,
+        application: &mut RenderableApplication,
+        side: Side,
+    ) -> Result<Vec<OpenedSource>, Finding> {
+        application.rules = self.live_rules(stage, record, application)?;
+        let mut opened = Vec::new();
+        for source in SourceRef::followed(application, &self.repositories) {
+            let (commit, tree) = self.checkout(&application.rules, &source, side).await?;
+            opened.push(OpenedSource::uploaded(commit, tree));
+        }
+        Ok(opened)
+    }
+
+    /// Returns the planner's error if a file that contained manifests can no longer be parsed.
+    async fn find_damaged_file(&self, application: &RenderableApplication, rendering: &Rendering) -> Option<String> {
+        let last = self.live.state.assignment(application.application())?.target.as_ref()?.revision.clone();
+        let sources: Vec<_> =
+            application.sources.iter().zip(sources::split(&last)).zip(rendering.unreadable.iter()).collect();
+        for ((source, last), files) in sources {
+            if !files.is_empty() {
+                let repository = self.repositories.source(source, &application.rules);
+                if let Some(problem) = Box::pin(damaged(&self.services.sources, &repository, last, files)).await {
+                    return Some(problem);
+                }
+            }
+        }
+        None
+    }
+
+    /// Builds the entry of an Application. Returns `None` if neither its object nor its manifests change.
+    fn describe(
+        &self,
+        draft: &State,
+        key: &ObjectKey,
+        comparison: Option<Comparison>,
+        is_same_object: bool,
+    ) -> Option<ApplicationChange> {
+        let (stored, planned) = (living(&self.live.state, key), living(draft, key));
+        let record = planned.or(stored)?;
+        let value = record.value();
+        let objects =
+            stored.zip(planned).filter(|_| !is_same_object).map(|(old, _)| [declared(&old.value()), declared(&value)]);
+        let objects = objects.filter(|[old, new]| old != new);
+        let action = match (stored, planned) {
+            (None, _) => ApplicationAction::Create,
+            (_, None) => ApplicationAction::Delete,
+            _ if comparison.is_none() && objects.is_none() => return None,
+            _ => ApplicationAction::Update,
+        };
+        let current = self.live.state.newest_version(&key.name);
+        let version = comparison.as_ref().and_then(|it| it.to.clone()).or_else(|| current.clone());
+        let written = |field| json::text(&value, &["spec", "destination", field]);
+        let cluster = match version.as_ref().map(|version| version.placement.cluster.as_str()) {
+            Some(app_of_apps::CLUSTER) => IN_CLUSTER_NAME,
+            Some(uid) => draft.cluster(uid).map_or(uid, |cluster| &cluster.name),
+            None if written("name").is_empty() => written("server"),
+            None => written("name"),
+        };
+        let entry = ChangedApplication {
+            name: key.name.to_string(),
+            action,
+            project: record.project().to_owned(),
+            cluster: cluster.to_owned(),
+            namespace: written("namespace").to_owned(),
+            manual_sync: planned.is_some() && comparison.as_ref().is_some_and(|it| it.policy.automated.is_none()),
+            group: None,
+            step: None,
+            resources: comparison.as_ref().map(resources::changes).unwrap_or_default(),
+        };
+        let diff = version.filter(|_| planned.is_some()).map(|to| {
+            let (mut before, mut after) = comparison.map(|it| (it.before, it.after)).unwrap_or_default();
+            // The diff of a parent already shows the change to its child.
+            if let Some([old, new]) = objects.filter(|_| !record.owners.is_empty()) {
+                before.push(old);
+                after.push(new);
+            }
+            let change = PendingChange { application: key.name.clone(), step: String::new(), from: current, to };
+            (change, changed_resources(before, after, &self.masked))
+        });
+        Some(ApplicationChange { entry, diff })
+    }
+}
+
+fn is_same_record(live: &State, draft: &State, key: &ObjectKey) -> bool {
+    live.object(key).zip(draft.object(key)).is_some_and(|(old, new)| Arc::ptr_eq(old, new))
+}
+
+/// Returns the fields of an Application that a manifest or template sets.
+fn declared(application: &Value) -> Value {
+    let mut kept =
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "spec": application.get("spec")});
+    for field in ["name", "namespace", "labels", "annotations", "finalizers"] {
+        if let Some(value) = json::at(application, &["metadata", field]) {
+            json::set(&mut kept, &["metadata", field], value.clone());
+        }
+    }
+    kept
+}
+
+/// Returns the conditions that the planner would set, as problems of a plan.
+fn findings(change: &TargetChange) -> Vec<Finding> {
+    let kind = |condition: &str| match condition {
+        conditions::COMPARISON_ERROR => ProblemType::Error,
+        conditions::SYNC_ERROR => ProblemType::Denied,
+        conditions::INVALID_SPEC_ERROR if change.target.is_none() => ProblemType::Denied,
+        _ => ProblemType::Warning,
+    };
+    change.conditions.iter().map(|it| Finding::new(kind(&it.kind), it.message.as_str())).collect()
+}

@@ -1,0 +1,101 @@
+//! Determines what a sync does with each resource, by the agent's rules for pruning and deletion.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use windlass_engine::{
+    hook::{self, Role},
+    neighbours::may_hold_data,
+    options::SyncOptions,
+    prune::{self, DeletionPermission},
+};
+use windlass_hub_core::{
+    app_of_apps,
+    change_plan::{ChangedResource, ResourceAction},
+};
+use windlass_protocol::{
+    json,
+    manifest::{self, ResourceKey, Scope},
+    resource::{Kind, RESOURCES_FINALIZER},
+};
+use windlass_rollout::Version;
+
+use super::applications::Comparison;
+
+type Resources<'a> = BTreeMap<ResourceKey, &'a Value>;
+
+/// Returns the resources before and after a change, without hooks, and with the destination namespace filled in.
+pub(super) fn by_key(comparison: &Comparison) -> (Resources<'_>, Resources<'_>) {
+    (index(&comparison.before, comparison.from.as_deref()), index(&comparison.after, comparison.to.as_deref()))
+}
+
+fn index<'a>(manifests: &'a [Value], version: Option<&Version>) -> Resources<'a> {
+    let namespace = version.map_or("", |version| &version.placement.namespace);
+    let keyed = manifests.iter().filter(|object| matches!(hook::role(*object), Role::Resource)).map(|object| {
+        let mut key = ResourceKey::of(object);
+        if manifest::scope(&key.group, &key.kind) == Some(Scope::Cluster) {
+            key.namespace.clear();
+        } else if key.namespace.is_empty() {
+            namespace.clone_into(&mut key.namespace);
+        }
+        (key, object)
+    });
+    keyed.collect()
+}
+
+/// Returns the resources that would be created, updated or removed.
+pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
+    let (before, after) = by_key(comparison);
+    let clusters = [&comparison.from, &comparison.to].map(|it| it.as_ref().map(|it| it.placement.cluster.as_str()));
+    let is_moved =
+        matches!(clusters, [Some(old), Some(new)] if old != new && ![old, new].contains(&app_of_apps::CLUSTER));
+    let options = SyncOptions::new(&comparison.policy.sync_options);
+    let describe = |key: &ResourceKey, object: &Value, action| ChangedResource {
+        key: key.clone(),
+        action,
+        may_hold_data: contains_data(key, object),
+    };
+    let applied = after.iter().filter_map(|(key, object)| match before.get(key).filter(|_| !is_moved) {
+        None => Some(describe(key, object, ResourceAction::Create)),
+        Some(old) => (old != object).then(|| describe(key, object, ResourceAction::Update)),
+    });
+    let removed = before.iter().filter(|(key, _)| is_moved || !after.contains_key(*key)).map(|(key, object)| {
+        // Resources on the previous cluster are left unmanaged.
+        describe(key, object, if is_moved { ResourceAction::Keep } else { removal(comparison, object, &options) })
+    });
+    applied.chain(removed).collect()
+}
+
+fn removal(comparison: &Comparison, object: &Value, options: &SyncOptions) -> ResourceAction {
+    let (permission, is_automatic) = match comparison.to {
+        None if !comparison.cascades => return ResourceAction::Keep,
+        None => (prune::delete_permission(object, options), true),
+        Some(_) => {
+            let automated = comparison.policy.automated.as_ref();
+            let prunes = automated.is_some_and(|it| it.prune && (it.allow_empty || !comparison.after.is_empty()));
+            (prune::prune_permission(object, options), prunes)
+        }
+    };
+    match permission {
+        DeletionPermission::Kept => ResourceAction::Keep,
+        _ if !is_automatic => ResourceAction::DeleteWhenPruned,
+        DeletionPermission::NeedsConfirmation => ResourceAction::DeleteAfterConfirmation,
+        DeletionPermission::Allowed => ResourceAction::Delete,
+    }
+}
+
+/// Returns whether deleting an Application also deletes its resources.
+pub(super) fn cascades(application: &Value) -> bool {
+    manifest::finalizers(application).iter().any(|name| name.starts_with(RESOURCES_FINALIZER))
+}
+
+fn contains_data(key: &ResourceKey, object: &Value) -> bool {
+    match Kind::of(manifest::api_version(object), manifest::kind(object)) {
+        Some(Kind::Application) => cascades(object),
+        Some(Kind::AppProject | Kind::RolloutPolicy) => false,
+        _ => {
+            may_hold_data(key)
+                || json::text(object, &["spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted"]) == "Delete"
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Renders unreviewed files for a plan, and remembers which files the deployed manifests were rendered from.
+//!
+//! Invariant: such a render stores no blob, and changes neither the render cache nor the timeouts and metrics of real
+//! renders. It gets neither SOPS keys nor the seed of the deployed random values, which a chart could print.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use serde_json::Value;
+use tokio::sync::Semaphore;
+use windlass_hub_core::{ObjectRecord, planner::RenderableApplication};
+use windlass_hub_state::{blobs::BundleError, repositories::Repositories};
+use windlass_protocol::ids::Digest;
+use windlass_render::{HelmSecrets, Randomness};
+use windlass_source::Repository;
+
+use super::{
+    NotRendered, OpenedSource, ReadPaths, Renderer, Rendering, STRING_OVERHEAD, plugin_jobs::lock,
+    timeouts::RenderTimeouts, work::SourceInput,
+};
+
+/// The interval at which a plan checks whether the real renders have finished.
+const YIELD_STEP: Duration = Duration::from_millis(20);
+/// The number of such checks after which a render of a plan starts anyway, so that a busy hub still finishes plans.
+const YIELDS_MAX: usize = 50;
+
+/// The results of one render that a real render would store or discard.
+#[derive(Debug, Default)]
+pub(crate) struct Captured {
+    /// The manifests, or `None` if the render cache had the bundle.
+    pub(crate) manifests: Option<Vec<Value>>,
+    pub(crate) has_charts: bool,
+    /// Whether the render was refused a key, or a repository outside the project.
+    pub(crate) is_restricted: bool,
+    is_confined: bool,
+}
+
+/// The files from which a bundle of one generation of an Application was rendered.
+#[derive(Debug)]
+pub(crate) struct KnownReads {
+    generation: u64,
+    bundle: Digest,
+    read: Arc<[ReadPaths]>,
+}
+
+/// The renderer of all plans on one hub. Its workers are separate from those of real renders.
+#[derive(Debug)]
+pub(crate) struct PlanRenderer {
+    real: Renderer,
+    workers: Arc<Semaphore>,
+    count: usize,
+}
+
+/// Returns whether a repository is in the `sourceRepos` of the project that it was looked up for, or is scoped to it.
+pub(crate) fn is_within_project(repository: &Repository) -> bool {
+    let scope = repository.origin().scope;
+    !scope.is_unlisted || !scope.project.is_empty()
+}
+
+impl PlanRenderer {
+    /// Creates a renderer with as many workers as `real`, which must be idle.
+    pub(crate) fn new(real: Renderer) -> Self {
+        let count = real.idle_workers();
+        Self { real, workers: Arc::new(Semaphore::new(count)), count }
+    }
+
+    /// Renders an Application without storing anything. If `is_confined`, fetches only repositories of its project.
+    pub(crate) async fn render(
+        &self,
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+        repositories: &Repositories,
+        is_confined: bool,
+    ) -> (Result<Rendering, NotRendered>, Captured) {
+        for _ in (0..YIELDS_MAX).take_while(|_| self.real.idle_workers() < self.count) {
+            tokio::time::sleep(YIELD_STEP).await;
+        }
+        let captured = Arc::new(Mutex::new(Captured { is_confined, ..Captured::default() }));
+        let renderer = Renderer {
+            workers: Arc::clone(&self.workers),
+            timeouts: Arc::new(RenderTimeouts::new(self.real.timeouts.whole())),
+            metrics: Arc::clone(&self.real.unreported),
+            captured: Some(Arc::clone(&captured)),
+            ..self.real.clone()
+        };
+        let result = Box::pin(renderer.render(application, opened, repositories)).await;
+        (result, std::mem::take(&mut *lock(&captured)))
+    }
+
+    pub(crate) async fn manifests(&self, bundle: &Digest) -> Result<Vec<Value>, BundleError> {
+        self.real.bundles.manifests(bundle).await
+    }
+
+    pub(crate) fn note_reads(&self, record: &ObjectRecord, rendering: &Rendering) {
+        self.real.note_reads(record, rendering);
+    }
+
+    /// Returns the files from which `bundle` was rendered for the current spec of an Application, if they are known.
+    pub(crate) fn reads(&self, record: &ObjectRecord, bundle: Digest) -> Option<Arc<[ReadPaths]>> {
+        let known = lock(&self.real.reads).get(&Digest::of(record.uid.as_bytes()))?;
+        (known.generation == record.generation && known.bundle == bundle).then(|| Arc::clone(&known.read))
+    }
+}
+
+impl Renderer {
+    /// Remembers the files that a rendering of a stored Application has read. Only plans use them.
+    pub(crate) fn note_reads(&self, record: &ObjectRecord, rendering: &Rendering) {
+        let Some(read) = rendering.read.clone() else { return };
+        let bytes = read.iter().flatten().map(|(path, _)| path.len() + 3 * STRING_OVERHEAD).sum();
+        let known = KnownReads { generation: record.generation, bundle: rendering.observed.bundle.digest, read };
+        lock(&self.reads).insert(Digest::of(record.uid.as_bytes()), known, bytes);
+    }
+
+    /// Passes newly rendered manifests to the plan, if this render is for one.
+    pub(super) fn capture(&self, manifests: Vec<Value>, has_charts: bool) {
+        if let Some(captured) = &self.captured {
+            let mut captured = lock(captured);
+            (captured.manifests, captured.has_charts) = (Some(manifests), has_charts);
+        }
+    }
+
+    /// Withholds the project's SOPS keys from a plan, and gives its charts a seed that does not reveal the real one.
+    pub(super) fn withhold_secrets(&self, parts: &mut [SourceInput]) {
+        let Some(captured) = &self.captured else { return };
+        for SourceInput { environment, .. } in parts {
+            if let Randomness::Kept(chance) = &mut environment.chance {
+                chance.seed = Digest::keyed(&chance.seed, b"plan").0;
+            }
+            if !matches!(environment.sops.helm, HelmSecrets::Refuse) {
+                environment.sops.helm = HelmSecrets::Unavailable("a plan does not decrypt Helm value files".to_owned());
+                lock(captured).is_restricted = true;
+            }
+        }
+    }
+
+    /// Fails if this render is confined to its project and `repository` is outside of it.
+    pub(super) fn check_reach(
+        &self,
+        application: &RenderableApplication,
+        repository: impl FnOnce() -> Repository,
+    ) -> Result<(), NotRendered> {
+        let Some(captured) = self.captured.as_ref().filter(|captured| lock(captured).is_confined) else {
+            return Ok(());
+        };
+        let repository = repository();
+        if is_within_project(&repository) {
+            return Ok(());
+        }
+        lock(captured).is_restricted = true;
+        let (url, project) = (windlass_hub_core::access::without_password(&repository.url), &application.project);
+        Err(vec![format!("a plan does not fetch {url}, because it is not in the sourceRepos of project {project}")]
+            .into())
+    }
+}
