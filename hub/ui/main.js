@@ -11,6 +11,7 @@ import { may } from "./lib/rights.js";
 import { isFinished, pendingApprovalId } from "./lib/status.js";
 import { define, redraw, View } from "./lib/view.js";
 import { number } from "./lib/words.js";
+import { announcement } from "./views/banner.js";
 import { fleet } from "./views/fleet.js";
 
 /** The interval between session renewals. It is much shorter than the lifetime of the session cookie. */
@@ -106,7 +107,14 @@ class Page extends View {
     return [
       h("a.skip", { href: "#main" }, "Skip to content"),
       sidebar(section),
-      h("main", { id: "main", tabindex: -1 }, h("div", { role: "alert" }, banners()), h("div.view", { key: location.pathname }, view)),
+      h(
+        "main",
+        { id: "main", tabindex: -1 },
+        announcement(this, "top"),
+        h("div", { role: "alert" }, banners()),
+        h("div.view", { key: location.pathname }, view),
+        announcement(this, "bottom"),
+      ),
     ];
   }
 }

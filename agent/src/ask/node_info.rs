@@ -8,6 +8,10 @@ use windlass_protocol::{
     manifest::{self, ResourceKey},
 };
 
+/// The maximum number of link annotations per resource, and the maximum length of one. They bound the size of a node.
+const LINKS_MAX: usize = 10;
+const LINK_BYTES_MAX: usize = 2048;
+
 /// Returns the revision and ready replicas of a workload, and the state of a Pod, as a list of names and values.
 pub(super) fn info(object: &Value) -> Vec<Value> {
     let mut items = Vec::new();
@@ -74,7 +78,7 @@ fn pod_reason<'a>(pod: &'a Value, statuses: &'a [Value]) -> Option<&'a str> {
     of_containers.chain(of_pod).find(|reason| !reason.is_empty())
 }
 
-/// Returns the labels of a Pod, or the targets and addresses of a Service or an Ingress.
+/// Returns the labels of a Pod, the targets and addresses of a Service or an Ingress, and the links of any resource.
 pub(super) fn networking(object: &Value) -> Option<Value> {
     let key = ResourceKey::of(object);
     let addresses = list(object, &["status", "loadBalancer", "ingress"]);
@@ -87,10 +91,23 @@ pub(super) fn networking(object: &Value) -> Option<Value> {
             let targets: Vec<Value> = services.into_iter().map(target).collect();
             json!({"targetRefs": targets, "externalURLs": urls, "ingress": addresses})
         }
-        _ => return None,
+        // The annotations of a Secret can be sensitive.
+        ("", "Secret") => return None,
+        _ => json!({}),
     };
+    add_annotated_links(object, &mut info);
     info.as_object_mut()?.retain(|_, value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty));
-    Some(info)
+    Some(info).filter(|info| *info != json!({}))
+}
+
+/// Adds the values of the link annotations to `externalURLs`. They replace an Ingress's own URLs if it ignores those.
+fn add_annotated_links(object: &Value, info: &mut Value) {
+    let ignores_own = manifest::annotation(object, "argocd.argoproj.io/ignore-default-links") == Some("true");
+    let annotations = json::at(object, &["metadata", "annotations"]).and_then(Value::as_object).into_iter().flatten();
+    let links = annotations.filter(|(key, _)| key.starts_with("link.argocd.argoproj.io/")).map(|(_, url)| url);
+    let links = links.filter(|url| url.as_str().is_some_and(|url| url.len() <= LINK_BYTES_MAX)).take(LINKS_MAX);
+    let urls = links.chain(list(info, &["externalURLs"]).iter().filter(|_| !ignores_own)).cloned().collect();
+    json::set(info, &["externalURLs"], urls);
 }
 
 /// Returns the names of an Ingress's Services, and its URLs.

@@ -17,14 +17,17 @@ mod clusters;
 pub(crate) mod connection_states;
 mod diff;
 mod error;
+mod expectations;
 mod fields;
 mod gpg_keys;
 pub(crate) mod grpc;
+mod links;
 mod listing;
 mod live;
 mod notifications;
 mod operations;
 mod overrides;
+mod overwrites;
 mod parameters;
 mod projects;
 mod repositories;
@@ -147,6 +150,9 @@ impl ApiServer {
 async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Body) -> ArgoResult {
     match path {
         ["account", "can-i", resource, action, object @ ..] => can_i(gate, resource, action, &object.join("/")).await,
+        ["settings", "banner"] if gate.method == Method::GET => {
+            Ok(request::json(&links::banner(&gate.api.context.replica.state())))
+        }
         ["settings", "plugins"] => Ok(request::json(&serde_json::json!({"plugins": []}))),
         ["settings", "warnings"] if gate.method == Method::GET => warnings::list(gate).await,
         ["account", rest @ ..] => session::accounts(gate, rest, body).await,

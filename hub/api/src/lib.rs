@@ -35,6 +35,7 @@ mod administration;
 mod argo;
 mod authentication;
 mod authorization;
+mod deep_links;
 mod kubernetes;
 mod server;
 mod subresources;

@@ -224,6 +224,9 @@ export function annotate(kind, objectName, annotations) {
   return call("PATCH", pathOf(kind, objectName), { body: { metadata: { annotations } }, type: "application/merge-patch+json" });
 }
 
+/** @param {Kind} kind @param {ObjectName} objectName @param {unknown[]} body the operations of a JSON patch */
+export const jsonPatch = (kind, objectName, body) => call("PATCH", pathOf(kind, objectName), { body, type: "application/json-patch+json" });
+
 /** @param {Kind} kind @param {ObjectName} objectName */
 export const remove = (kind, objectName) => call("DELETE", pathOf(kind, objectName));
 

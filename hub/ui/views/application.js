@@ -1,4 +1,4 @@
-// The Application view: status, actions, and tabs for resources, diff, history, last operation, events, logs and manifest.
+// The Application view: status, actions, and tabs for resources, diff, history, last operation, events, logs, parameters and manifest.
 
 import { urlWith } from "../lib/address.js";
 import * as api from "../lib/api.js";
@@ -17,7 +17,6 @@ import {
   notice,
   renderContent,
   renderResult,
-  revisions,
   status,
   table,
   tabs,
@@ -25,17 +24,20 @@ import {
   time,
 } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
-import { asArray, displayPhaseOf, phaseOf, revisionsOf, sourcesOf } from "../lib/status.js";
+import { asArray, displayPhaseOf, phaseOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { formatMessage } from "../lib/words.js";
 import { clusterLink } from "./application-table.js";
 import { commits } from "./commit.js";
 import { dependencies } from "./dependencies.js";
 import { history, initiator } from "./history.js";
+import { applicationLinks, externalLink, revisionLinks, sourceLinks } from "./links.js";
 import { logs } from "./logs.js";
 import { operationButtons } from "./operations.js";
+import { parameters } from "./parameters.js";
 import { events } from "./resource.js";
 import { rolloutsOf } from "./rollouts.js";
+import { syncPolicy } from "./spec-edit.js";
 import { tree } from "./tree.js";
 
 /** The title and the suggested next step for each condition type. @type {Record<string, [title: string, advice: string] | undefined>} */
@@ -80,7 +82,7 @@ class Application extends View {
     return [
       heading(app.name, [status(app.health), status(app.sync), status(app.activity)], buttons),
       renderResult(result, (fullApp) => [
-        overview(app, fullApp),
+        overview(app, fullApp, applicationLinks(this, app, fullApp)),
         h(
           "div.stack",
           {},
@@ -106,6 +108,7 @@ class Application extends View {
           Operation: () => operation(fullApp.status?.operationState),
           Events: () => events(this, app, {}),
           Logs: mayApp("get", app, "logs") && (() => logs({ app, query: {} })),
+          Parameters: () => parameters(app, fullApp),
           Manifest: () => manifest({ ...fullApp, status: undefined }),
         }),
       ]),
@@ -115,38 +118,31 @@ class Application extends View {
 
 export const application = define("wl-application", Application);
 
-/** @param {ApplicationRow} app @param {Api.Application} fullApp */
-function overview(app, { spec, status: appStatus }) {
-  const automated = spec.syncPolicy?.automated;
-  const policy =
-    automated && automated.enabled !== false ? ["automated", automated.selfHeal && "self-heal", automated.prune && "prune"] : ["manual"];
+/** @param {ApplicationRow} app @param {Api.Application} fullApp @param {Content} links */
+function overview(app, fullApp, links) {
+  const { spec, status: appStatus } = fullApp;
   const set = app.set && { namespace: app.namespace, name: app.set };
   const ofProject = rolloutsOf("AppProject", { namespace: api.controlNamespace(), name: app.project }).filter(({ object }) =>
     app.revisions.includes(object.spec?.revision ?? ""),
   );
   const [rollout] = set ? rolloutsOf("ApplicationSet", set) : [...ofProject, ...rolloutsOf("Application", app)];
-  const sources = sourcesOf(spec).map(({ repoURL, path, chart, ref, targetRevision }, index) => {
-    const parts = [repoURL, chart || path, ref && `$${ref}`, targetRevision || "HEAD"].filter(Boolean);
-    return h("div", {}, parts.join(" · "), " ", revisions(app.revisions.slice(index, index + 1)));
-  });
+  const sources = sourcesOf(spec).map((source, index) => sourceLinks(source, app.revisions[index]));
   return facts([
     [sources.length > 1 ? "Sources" : "Source", sources],
     ["Commit", commits(app, app.revisions)],
-    ["Last deployed", app.sync !== "Synced" && revisions(revisionsOf(asArray(appStatus?.history).at(-1)))],
+    ["Last deployed", app.sync !== "Synced" && revisionLinks(asArray(appStatus?.history).at(-1))],
     ["Cluster", clusterLink(app)],
     ["Namespace", spec.destination?.namespace],
     ["Project", app.project],
-    ["Sync", policy.filter(Boolean).join(", ")],
+    ["Sync", syncPolicy(app, fullApp)],
     ["ApplicationSet", set && link("applicationsets", set)],
     ["Rollout", rollout && displayPhaseOf(rollout) !== "Manual sync" && link("rollouts", rollout, displayPhaseOf(rollout))],
     ["Images", tags(asArray(appStatus?.summary?.images))],
     ["Labels", labels(app)],
-    ...asArray(spec.info).map(({ name, value }) => /** @type {[string, Content]} */ ([name, linked(value)])),
+    ["Links", links],
+    ...asArray(spec.info).map(({ name, value }) => /** @type {[string, Content]} */ ([name, externalLink(value, value)])),
   ]);
 }
-
-/** @param {string} text */
-const linked = (text) => (/^https?:\/\/\S+$/.test(text) ? h("a", { href: text, target: "_blank", rel: "noreferrer" }, text) : text);
 
 /** Renders the parts of a message that are in backticks as code. @param {string} text */
 const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
@@ -231,7 +227,7 @@ function operation(state) {
   return [
     facts([
       [state.operation?.sync?.dryRun ? "Dry run" : "Phase", status(state.phase)],
-      ["Revision", revisions(revisionsOf(state.syncResult))],
+      ["Revision", revisionLinks(state.syncResult)],
       ["Initiated by", initiator(state.operation)],
       ["Started", time(state.startedAt)],
       ["Finished", time(state.finishedAt)],

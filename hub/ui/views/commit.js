@@ -3,13 +3,11 @@
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { time } from "../lib/parts.js";
+import { isCommit } from "../lib/urls.js";
 import { define, View } from "../lib/view.js";
 
 /** The maximum number of characters of the subject line that are shown while it is collapsed. */
 const SUBJECT_MAX = 160;
-
-/** Returns whether a revision is a Git commit SHA, as opposed to a chart version or a digest. @param {string} revision */
-const isCommit = (revision) => /^[0-9a-f]{40}$/.test(revision);
 
 /** @typedef {{app: ObjectName, revision: string}} Props */
 

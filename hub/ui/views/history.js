@@ -5,13 +5,14 @@ import * as api from "../lib/api.js";
 import { checkbox, dialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { manifestDiffs } from "../lib/manifest.js";
-import { button, renderContent, revisions, row, section, table, time } from "../lib/parts.js";
+import { button, renderContent, row, section, table, time } from "../lib/parts.js";
 import { mayApp } from "../lib/rights.js";
 import { asArray, revisionsOf, sourcesOf } from "../lib/status.js";
 import { findRollbacks } from "../lib/versions.js";
 import { define, View } from "../lib/view.js";
 import { shortenShas } from "../lib/words.js";
 import { commits } from "./commit.js";
+import { revisionLinks } from "./links.js";
 import { getUnlessRecreated } from "./operations.js";
 
 /**
@@ -65,7 +66,7 @@ class History extends View {
           ["From", (entry) => radio("from", entry, entry === from), "narrow"],
           ["To", (entry) => radio("to", entry, entry === to), "narrow"],
           ["ID", (entry) => entry.id, "minor narrow"],
-          ["Revision", (entry) => row(revisions(revisionsOf(entry)), marks(entry))],
+          ["Revision", (entry) => row(revisionLinks(entry), marks(entry))],
           ["Commit", (entry) => commits(app, revisionsOf(entry)), "prose minor"],
           ["Deployed", (entry) => time(entry.deployedAt)],
           ["Initiated by", initiator, "minor"],

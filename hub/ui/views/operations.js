@@ -7,8 +7,9 @@ import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { button, revisions, tags } from "../lib/parts.js";
 import { mayApp, maySync } from "../lib/rights.js";
-import { asArray, revisionsOf, sourcesOf } from "../lib/status.js";
+import { asArray, sourcesOf } from "../lib/status.js";
 import { count, messageOf, number } from "../lib/words.js";
+import { SyncReview, syncReview } from "./sync-review.js";
 
 /** The maximum number of concurrent requests in a bulk action. */
 const CONCURRENCY = 6;
@@ -74,25 +75,43 @@ export async function getUnlessRecreated(app) {
 }
 
 /**
+ * Returns the parameters with which the hub refuses a sync or a deletion if the Application is no longer the one that the dialog shows.
+ * @param {ApplicationRow} app @param {Api.Application | undefined} fullApp absent in a bulk action, whose dialog shows only names
+ * @param {string[]} shownRevisions
+ */
+function expectations(app, fullApp, shownRevisions) {
+  if (!fullApp) return { expectedCreationTimestamp: app.createdAt };
+  const { uid, generation = "" } = fullApp.metadata;
+  return { expectedUID: uid, expectedGeneration: String(generation), expectedRevision: shownRevisions.join(",") };
+}
+
+/**
  * Opens the sync dialog.
  * @param {ApplicationRow[]} apps
  * @param {Api.Application} [fullApp] the full object, when syncing from the Application view
- * @param {Api.ResourceKey} [resource] the only resource to sync
+ * @param {Api.ResourceKey} [resource] the only resource that is selected at first
  */
 export function sync(apps, fullApp, resource) {
   const remaining = new Set(apps);
   const own = asArray(fullApp?.spec.syncPolicy?.syncOptions);
   const sources = sourcesOf(fullApp?.spec);
-  const subject = resource ? `${resource.kind} ${resource.name}` : titleOf(apps);
+  const review = fullApp && new SyncReview(apps[0], fullApp, resource);
   const more = columns(
     Object.entries(SYNC_OPTIONS).map(([option, label]) => checkbox(label, option, own.includes(option))),
     select("Prune propagation policy", PROPAGATION, ["as configured", "foreground", "background", "orphan"]),
     field("Retries", "retries", { type: "number", min: 0, placeholder: "as configured" }),
   );
   dialog({
-    title: `Sync ${subject}`,
+    title: `Sync ${titleOf(apps)}`,
     body: [
       namesOf(apps),
+      review && syncReview({ review }),
+      columns(
+        checkbox("Prune", "prune", false, "Delete resources that are no longer in Git."),
+        checkbox("Dry run", "dryRun", false, "Preview the sync without changing the cluster."),
+        checkbox("Apply only", "applyOnly", false, "Skip hooks."),
+        checkbox("Force", "force", false, "Delete and recreate resources that cannot be updated."),
+      ),
       checkbox(
         "Bypass rollout gates",
         "pass",
@@ -100,40 +119,35 @@ export function sync(apps, fullApp, resource) {
         "Sync even if a rollout has not reached the Application yet or has rolled the revision back.",
       ),
       sources.length === 1 && field("Revision", "revision", { placeholder: sources[0].targetRevision || "HEAD" }),
-      fullApp &&
-        apps[0].revisions.length > 0 &&
-        h("p.dim", {}, "The latest revision that the hub has fetched is ", revisions(apps[0].revisions), "."),
-      columns(
-        checkbox("Prune", "prune", false, "Delete resources that are no longer in Git."),
-        checkbox("Dry run", "dryRun", false, "Preview the sync without changing the cluster."),
-        checkbox("Apply only", "applyOnly", false, "Skip hooks."),
-        checkbox("Force", "force", false, "Delete and recreate resources that cannot be updated."),
-      ),
       h("details", {}, h("summary", {}, "More options"), more),
     ],
     verb: "Sync",
     async run(values) {
+      const resources = review?.resources();
+      const shown = review && { fullApp: review.fullApp, revisions: values.revision ? [] : review.revisions };
       await forEach(remaining, async (app) => {
-        const now = await getUnlessRecreated(app);
-        const hasRevisionChanged = app.revisions.length > 0 && String(revisionsOf(now.status?.sync)) !== String(app.revisions);
-        if (fullApp && hasRevisionChanged && !values.revision)
-          throw new Error("The target revision changed after this dialog was opened. Cancel and review the new diff.");
+        const now = await api.get("applications", app);
         const blocker = asArray(now.status?.conditions).find(({ type }) => ["Quarantined", "RolloutPending"].includes(type));
         if (blocker && !values.pass && !values.dryRun)
           throw new Error(`The sync is blocked. Select "Bypass rollout gates" to sync anyway.\n${blocker.message}`);
         // In the Application view, the checkboxes replace the Application's sync options. In a bulk sync, they add to each Application's
         // options.
-        const kept = fullApp ? own.filter((option) => !(option in SYNC_OPTIONS)) : asArray(now.spec.syncPolicy?.syncOptions);
+        const kept = asArray(now.spec.syncPolicy?.syncOptions).filter((option) => !(fullApp && option in SYNC_OPTIONS));
         const canOverride = blocker?.type === "Quarantined" && values.pass && (await api.review("override", "applications", app));
         const body = {
           ...syncRequest(values, canOverride ? [...kept, "Override=true"] : kept),
           appNamespace: app.namespace,
-          resources: resource && [resource],
+          resources,
+          ...expectations(app, shown?.fullApp, shown?.revisions ?? []),
         };
-        return api.argo("POST", ["applications", app.name, "sync"], { body });
+        return api.argo("POST", ["applications", app.name, "sync"], { body }).catch((error) => {
+          // Git may have a commit that the hub has not planned yet.
+          review?.poll();
+          throw error;
+        });
       });
       if (fullApp && values.dryRun) setParams({ tab: "operation" });
-      return `Requested a ${values.dryRun ? "dry run" : "sync"} of ${subject}.`;
+      return `Requested a ${values.dryRun ? "dry run" : "sync"} of ${resources ? `${count(resources.length, "resource")} of ` : ""}${titleOf(apps)}.`;
     },
   });
 }
@@ -162,13 +176,14 @@ function refresh(apps, mode) {
   reportOutcome(work, `Requested a refresh of ${titleOf(apps)}.`);
 }
 
-/** @param {ApplicationRow[]} apps */
-function remove(apps) {
+/** @param {ApplicationRow[]} apps @param {Api.Application} [fullApp] */
+function remove(apps, fullApp) {
   const [remaining, subject] = [new Set(apps), titleOf(apps)];
   dialog({
     title: `Delete ${subject}?`,
     body: [
       namesOf(apps) || h("p", {}, `This Application deploys to ${[apps[0].cluster, apps[0].destination].filter(Boolean).join(" / ")}.`),
+      fullApp && apps[0].revisions.length > 0 && h("p", {}, "Its target revision is ", revisions(apps[0].revisions), "."),
       checkbox("Also delete the resources in the cluster", "cascade", true, "Otherwise they keep running and are no longer managed."),
       h("p.dim", {}, "An Application that is managed by an ApplicationSet or a parent Application may be recreated."),
       field(`Type “${subject}” to confirm`, "typed", { required: true }),
@@ -177,9 +192,9 @@ function remove(apps) {
     isDangerous: true,
     async run({ cascade, typed }) {
       if (typed.trim() !== subject) throw new Error(`Nothing was deleted. Type “${subject}” to confirm.`);
-      await forEach(remaining, async (app) => {
-        await getUnlessRecreated(app);
-        await api.argo("DELETE", ["applications", app.name], { query: { appNamespace: app.namespace, cascade: Boolean(cascade) } });
+      await forEach(remaining, (app) => {
+        const query = { appNamespace: app.namespace, cascade: Boolean(cascade), ...expectations(app, fullApp, app.revisions) };
+        return api.argo("DELETE", ["applications", app.name], { query });
       });
       if (location.pathname !== "/applications") navigate("/applications");
       return `Started deleting ${subject}.`;
@@ -204,7 +219,7 @@ export function operationButtons(apps, fullApp, more) {
     apps.length > 0 && button("Refresh", () => refresh(apps, "normal")),
     fullApp && button("Hard refresh", () => refresh(apps, "hard")),
     more,
-    sample.filter(mayDelete).length > 0 && button("Delete", () => remove(permitted(mayDelete)), "danger"),
+    sample.filter(mayDelete).length > 0 && button("Delete", () => remove(permitted(mayDelete), fullApp), "danger"),
   ];
 }
 

@@ -9,6 +9,7 @@ import { actions, button, renderContent, renderResult, row, status, table, tabs,
 import { mayApp, maySync } from "../lib/rights.js";
 import { asArray } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
+import { resourceLinks } from "./links.js";
 import { logs } from "./logs.js";
 import { sync } from "./operations.js";
 import { podSummary } from "./pod-summary.js";
@@ -50,6 +51,7 @@ class Resource extends View {
       row(h("h2", {}, h("span.dim", {}, node.kind), " ", node.name), actions(button("Close", closeResource, "plain"))),
       row(status(node.health?.status), status(node.sync), time(node.createdAt), tags(asArray(node.images))),
       node.health?.message && h("p", {}, node.health.message),
+      resourceLinks(this, app, node),
       row(this.#buttons(isManaged)),
       tabs("part", {
         Live: () => this.#withDiffs("live", ([one]) => liveState(parseState(one?.liveState ?? "null"))),

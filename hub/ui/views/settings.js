@@ -11,6 +11,7 @@ import { define, every, View } from "../lib/view.js";
 import { filterBySearch } from "../lib/words.js";
 import { yaml } from "../lib/yaml.js";
 import { accounts } from "./accounts.js";
+import { projectLinks } from "./links.js";
 import { repositories } from "./repositories.js";
 import { settingWarnings } from "./warnings.js";
 
@@ -96,7 +97,7 @@ class Settings extends View {
             "minor",
           ],
           ["Roles", ({ spec }) => tags(asArray(spec?.roles).map(({ name }) => name)), "minor"],
-          ["Description", ({ spec }) => spec?.description, "minor prose"],
+          ["Description", (project) => [project.spec?.description, projectLinks(project)], "minor prose"],
         ],
         "The project's roles and their tokens will stop working. A project that still has Applications cannot be deleted.",
       ),

@@ -104,6 +104,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "windlass-hub-state",
             "windlass-notify",
             "windlass-airgap",
+            "windlass-expr",
+            "windlass-template",
         ],
     ),
     (

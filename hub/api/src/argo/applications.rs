@@ -18,6 +18,7 @@ use windlass_protocol::{
 use super::{
     ArgoResult,
     error::{ArgoError, Code},
+    expectations::Expectations,
     fields::Fields,
     listing, live, operations,
     request::{self, ArgoRequest, collection, object},
@@ -372,6 +373,8 @@ fn default_cascade(gate: &ArgoRequest<'_>) -> Option<bool> {
 async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
     let application = fetch(gate, name).await?;
+    let expected = Expectations::read(|name| gate.query(name));
+    expected.check(&application)?;
     // The UID precondition ensures that the deleted Application is the one that passed the checks.
     let mut options = json!({"preconditions": {"uid": json::text(&application, &["metadata", "uid"])}});
     let policy = gate.query("propagationPolicy").to_lowercase();
@@ -397,6 +400,7 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
             // A caller who may not delete the Application must not leave a finalizer on it.
             gate.delete(&path, &json!({"dryRun": ["All"]})).await?;
             let changed = gate.change(&path, |application| {
+                expected.check(application)?;
                 let old = json::at(application, &["metadata", "finalizers"]).and_then(Value::as_array).cloned();
                 let theirs = |one: &Value| !one.as_str().is_some_and(|name| name.starts_with(RESOURCES_FINALIZER));
                 let mut finalizers: Vec<Value> = old.unwrap_or_default().into_iter().filter(theirs).collect();
@@ -407,6 +411,30 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
             changed.await?;
         }
     }
-    gate.delete(&path, &options).await?;
+    delete_if_expected(gate, name, &expected, options).await?;
     Ok(request::json(&json!({})))
+}
+
+/// Deletes exactly the version of an Application that meets the expectations, and retries on conflicts.
+async fn delete_if_expected(
+    gate: &ArgoRequest<'_>,
+    name: &str,
+    expected: &Expectations,
+    mut options: Value,
+) -> Result<(), ArgoError> {
+    let (path, mut attempt) = (object(Kind::Application, gate.namespace(), name), 1);
+    loop {
+        if !expected.is_empty() {
+            let application = fetch(gate, name).await?;
+            expected.check(&application)?;
+            let version = json::text(&application, &["metadata", "resourceVersion"]);
+            json::set(&mut options, &["preconditions", "resourceVersion"], json!(version));
+        }
+        match gate.delete(&path, &options).await {
+            Err(error) if error.is_conflict() && !expected.is_empty() && attempt < operations::ATTEMPTS_MAX => {
+                attempt += 1
+            }
+            done => return done.map(drop),
+        }
+    }
 }

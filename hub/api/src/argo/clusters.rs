@@ -85,7 +85,7 @@ pub(super) fn is_at(cluster: &Value, server: &str) -> bool {
     json::text(cluster, &["server"]).trim_end_matches('/') == server.trim_end_matches('/')
 }
 
-fn to_argo_cluster(cluster: &Value) -> Value {
+pub(super) fn to_argo_cluster(cluster: &Value) -> Value {
     let name = request::name(cluster);
     let server = json::at(cluster, &["spec", "servers", "0"]).or_else(|| cluster.pointer("/spec/servers/0"));
     let server = server.and_then(Value::as_str).map_or_else(|| own_server(name), str::to_owned);

@@ -60,10 +60,9 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, name: &str, path: &[&str], 
             let input = gate.body(body).await?;
             run_action(gate, name, &input).await
         }
-        ("GET", ["links"] | ["resource", "links"]) => {
-            applications::fetch(gate, name).await?;
-            Ok(request::json(&json!({"items": []})))
-        }
+        ("GET", ["links"]) => super::links::of_application(gate, name).await,
+        ("GET", ["resource", "links"]) => super::links::of_resource(gate, name).await,
+        ("POST", ["overwrites"]) => super::overwrites::list(gate, name, &gate.body(body).await?).await,
         ("GET", ["syncwindows"]) => sync_windows(gate, name).await,
         ("GET", ["revisions", revision, "metadata"]) => revisions::metadata(gate, name, revision).await,
         ("DELETE", ["resource"]) => {
@@ -165,6 +164,11 @@ async fn logs(gate: &ArgoRequest<'_>, name: &str, pod: &str) -> ArgoResult {
 
 /// Returns the live state of one resource as `{"manifest": "<json>"}`.
 async fn resource(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
+    Ok(request::json(&json!({"manifest": live_state(gate, name).await?})))
+}
+
+/// Returns the JSON of the live resource that the query identifies.
+pub(super) async fn live_state(gate: &ArgoRequest<'_>, name: &str) -> Result<String, ArgoError> {
     let resource = gate.query("resourceName");
     let query = forward(gate, &["group", "kind", "namespace"], &[("name", resource)]);
     let mut list = part(gate, name, "managedresources", &query).await?;
@@ -175,7 +179,7 @@ async fn resource(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         let message = format!("{kind} {group} {resource} not found as part of application {name}");
         return Err(ArgoError::invalid(message));
     }
-    Ok(request::json(&json!({"manifest": state})))
+    Ok(state.to_owned())
 }
 
 /// Patches a live resource. The request body is the patch, usually encoded as a JSON string.

@@ -14,15 +14,16 @@ use windlass_protocol::{
 use super::{
     ArgoResult, applications,
     error::ArgoError,
+    expectations::Expectations,
     request::{self, ArgoRequest, object},
     sync_checks,
 };
 
 /// The minimum length of an abbreviated commit SHA, as in Git.
 const REVISION_MIN: usize = 7;
-/// The maximum number of attempts to start or terminate an operation. Every status update causes a conflict, and a busy
+/// The maximum number of attempts for a write that depends on the status. Every status update causes a conflict, and a busy
 /// Application has several per second.
-const ATTEMPTS_MAX: usize = 100;
+pub(super) const ATTEMPTS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperationKind {
@@ -162,8 +163,10 @@ async fn operate(
 ) -> ArgoResult {
     let path = object(Kind::Application, gate.namespace(), name);
     let (mut attempt, mut commits) = (1, Vec::new());
+    let expected = Expectations::read(|field| json::text(input, &[field]));
     loop {
         let application = applications::fetch(gate, name).await?;
+        expected.check(&application)?;
         if json::at(&application, &["metadata", "deletionTimestamp"]).is_some() {
             return Err(ArgoError::precondition("application is deleting"));
         }
@@ -180,10 +183,14 @@ async fn operate(
         if let Some(retry) = input.get("retryStrategy").filter(|retry| retry.is_object()).or(own) {
             json::set(&mut operation, &["retry"], retry.clone());
         }
+        expected.record(&application, &mut operation)?;
         if kind == OperationKind::Sync && attempt == 1 {
             // The dry run authorizes the caller before the hub contacts a repository.
             gate.merge(&format!("{path}?dryRun=All"), &json!({"operation": operation})).await?;
             commits = sync_checks::check(gate, &application, &sync).await?;
+            if !commits.is_empty() {
+                expected.check_revision(&sources::join(commits.iter().map(String::as_str)))?;
+            }
         }
         let revision = json::text(&application, &["metadata", "resourceVersion"]);
         let patch = json!({"metadata": {"resourceVersion": revision}, "operation": operation});

@@ -67,7 +67,10 @@ fn check(
     if let (Some(fields), Some(known)) = (body.as_object_mut(), &in_body) {
         checker.check_fields(fields, known)?;
     }
-    if route.is_some_and(Route::takes_application) {
+    if route.is_some_and(Route::has_namespace_alias) {
+        let alias = normalized.iter().find(|(name, _)| name == "namespace").map(|(_, value)| value.clone());
+        merge_scope(&mut normalized, "appNamespace", &alias.unwrap_or_default())?;
+    } else if route.is_some_and(Route::takes_application) {
         merge_scope(&mut normalized, "appNamespace", json::text(body, &["metadata", "namespace"]))?;
     } else if in_body.iter().flatten().any(|field| field.name == "appNamespace") {
         for name in ["appNamespace", "project"] {

@@ -30,11 +30,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
             let project = gate.get(&address(name)).await?;
             Ok(request::json(&json!({"items": global_projects(gate, &project)})))
         }
-        ("GET", [name, "links"]) => {
-            // Windlass does not support deep links, so the list is always empty.
-            gate.get(&address(name)).await?;
-            Ok(request::json(&json!({"items": []})))
-        }
+        ("GET", [name, "links"]) => super::links::of_project(gate, name).await,
         ("GET", [name, "syncwindows"]) => {
             let project = gate.get(&address(name)).await?;
             let mut windows = json::at(&project, &["spec", "syncWindows"]).cloned().unwrap_or_else(|| json!([]));

@@ -60,6 +60,11 @@ impl Route {
     pub(super) fn takes_application(&self) -> bool {
         matches!(self.pattern, "POST applications" | "PUT applications/*")
     }
+
+    /// Returns whether the query parameter `namespace` is the Application's namespace, and not a resource's.
+    pub(super) fn has_namespace_alias(&self) -> bool {
+        self.pattern == "GET applications/*/links"
+    }
 }
 
 const fn route(pattern: &'static str, query: Parameters) -> Route {
@@ -135,6 +140,13 @@ const SYNC: &[Parameter] = &[
     limiting("sourcePositions", Shape::List),
     limiting("strategy", Shape::Fields(&[limiting("apply", Shape::Any), any("hook")])),
     limiting("syncOptions", Shape::Fields(&[limiting("items", Shape::List)])),
+];
+/// The properties that an Application must still have. See [`super::expectations`].
+const EXPECTED: &[Parameter] = &[
+    selecting("expectedCreationTimestamp"),
+    selecting("expectedGeneration"),
+    selecting("expectedRevision"),
+    selecting("expectedUID"),
 ];
 const CLUSTER_ID: &[Parameter] = &[ID_TYPE, selecting("name"), selecting("server")];
 /// The body fields of a cluster. `connectionState`, `info` and `serverVersion` are read-only, but clients send them
@@ -221,9 +233,13 @@ const ROUTES: &[Route] = &[
         &[APPLICATION],
         &[APPLICATION_BODY, &[plain("patch", Shape::Text), selecting("patchType")]],
     ),
-    route("DELETE applications/*", &[APPLICATION, &[limiting("cascade", Shape::Flag), selecting("propagationPolicy")]]),
+    route(
+        "DELETE applications/*",
+        &[APPLICATION, EXPECTED, &[limiting("cascade", Shape::Flag), selecting("propagationPolicy")]],
+    ),
     with_object("PUT applications/*/spec", &[APPLICATION, &[VALIDATE]]),
-    with_body("POST applications/*/sync", &[APPLICATION], &[APPLICATION_BODY, OPERATION, SYNC]),
+    with_body("POST applications/*/sync", &[APPLICATION], &[APPLICATION_BODY, OPERATION, SYNC, EXPECTED]),
+    with_body("POST applications/*/overwrites", &[APPLICATION], &[&[any("spec")]]),
     with_body(
         "POST applications/*/rollback",
         &[APPLICATION],
@@ -234,7 +250,7 @@ const ROUTES: &[Route] = &[
         "GET applications/*/events",
         &[APPLICATION, &[any("resourceNamespace"), any("resourceName"), any("resourceUID")]],
     ),
-    route("GET applications/*/links", &[APPLICATION]),
+    route("GET applications/*/links", &[APPLICATION, &[selecting("namespace")]]),
     route("GET applications/*/logs", &[APPLICATION, LOGS]),
     route("GET applications/*/pods/*/logs", &[APPLICATION, LOGS]),
     route("GET applications/*/managed-resources", &[APPLICATION, RESOURCE_FILTER]),

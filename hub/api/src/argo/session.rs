@@ -131,6 +131,10 @@ pub(super) async fn settings(gate: &ArgoRequest<'_>) -> ArgoResult {
         ] {
             json::set(&mut settings, &[field], value);
         }
+        for (field, value) in super::links::banner(&gate.api.context.replica.state()).as_object().into_iter().flatten()
+        {
+            json::set(&mut settings, &[field], value.clone());
+        }
     }
     Ok(request::json(&settings))
 }

@@ -41,6 +41,7 @@ fn collect(view: &View) -> Value {
             .into_iter()
             .chain(link)
             .chain(notifications)
+            .chain(crate::deep_links::warnings(key, &object))
         {
             if by_message.len() >= WARNINGS_MAX && !by_message.contains_key(&message) {
                 is_truncated = true;

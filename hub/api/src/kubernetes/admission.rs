@@ -193,6 +193,7 @@ fn ineffective_settings(
         [
             settings::warnings(state.control_namespace(), key, object),
             super::notification_settings::warnings(state, sealer, key, object),
+            crate::deep_links::warnings(key, object),
         ]
         .concat()
     };

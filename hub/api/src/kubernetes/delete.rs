@@ -180,7 +180,7 @@ impl ApiServer {
             let finalizers = options.finalizers(key, &value);
             if let Some(finalizers) = &finalizers {
                 // Set the finalizers and start the deletion in one command, on exactly this revision of the object.
-                revision = Some(record.revision);
+                revision = revision.or(Some(record.revision));
                 writes.push(with_finalizers(key, value, finalizers));
             }
             // An object that is already being deleted disappears when its last finalizer is removed.

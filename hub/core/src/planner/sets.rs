@@ -223,7 +223,7 @@ fn can_be_adopted(
         && !deletion_safeguard::changes_placement(&record.value(), &content.application(wanted, None))
 }
 
-const fn may_update(sync: ApplicationsSync) -> bool {
+pub(super) const fn may_update(sync: ApplicationsSync) -> bool {
     matches!(sync, ApplicationsSync::Sync | ApplicationsSync::CreateUpdate)
 }
 

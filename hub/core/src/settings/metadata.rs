@@ -44,6 +44,7 @@ const ANNOTATIONS: &[Entry] = &[
     ("deletion-approved", Target::Any, Values::Any),
     ("hook", Target::Any, Values::ListOf(HOOKS)),
     ("hook-delete-policy", Target::Any, Values::ListOf(&["HookSucceeded", "HookFailed", "BeforeHookCreation"])),
+    ("ignore-default-links", Target::Any, Values::OneOf(BOOLEANS)),
     ("ignore-healthcheck", Target::Any, Values::OneOf(BOOLEANS)),
     ("ignore-restart-policy", Target::Any, Values::OneOf(BOOLEANS)),
     // Argo CD writes it, and the agent removes it when it takes a resource over.

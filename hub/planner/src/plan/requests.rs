@@ -11,6 +11,7 @@ use windlass_hub_core::{
     planner::{
         self, PendingRequest, PreparedApplication, RenderableApplication,
         requests::{self, GitWait, RequestedSync, SyncSource},
+        reviewed,
     },
     rollouts,
 };
@@ -135,7 +136,10 @@ impl Planner {
         let state = self.replica.state();
         let admitted = requests::admit(&state, (&application, &record), asked, calendar::moment(&state));
         let resolved = match admitted {
-            Ok(asked) => self.resolve(&application, &record, &asked, since, repositories).await,
+            Ok(asked) => {
+                let resolved = self.resolve(&application, &record, &asked, since, repositories).await;
+                resolved.and_then(|resolved| self.keep_to_review(&application, &record, &asked, resolved))
+            }
             Err(message) => Err(message),
         };
         let state = self.replica.state();
@@ -166,6 +170,22 @@ impl Planner {
         };
         self.propose("operation", command).await;
         RequestOutcome::Done
+    }
+
+    /// Rejects a sync that would apply other manifests than those that its user reviewed.
+    fn keep_to_review(
+        &self,
+        application: &NamespacedName,
+        record: &ObjectRecord,
+        asked: &ApplicationOperation,
+        mut resolved: ResolvedOperation,
+    ) -> Result<ResolvedOperation, String> {
+        if let ResolvedOperation::Begin(operation, commits) = &mut resolved {
+            let (state, polled) = (self.replica.state(), commits.as_deref().map(rendering::revision));
+            let status = state.status_inputs(application, &record.uid);
+            reviewed::pin((record, &status), asked, polled.as_deref(), operation).map_err(|error| error.to_string())?;
+        }
+        Ok(resolved)
     }
 
     /// Resolves a requested sync to an operation and its manifests. Returns an error message if the sync is rejected.

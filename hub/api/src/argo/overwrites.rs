@@ -1,0 +1,38 @@
+//! `POST applications/NAME/overwrites`: the objects that would overwrite an edit of an Application's spec. It changes
+//! nothing. Argo CD has no such route.
+
+use serde_json::{Value, json};
+use windlass_hub_core::{
+    ObjectKey,
+    planner::overwrites::{Overwrite, SpecEdit},
+};
+use windlass_protocol::{ids::NamespacedName, resource::Kind};
+
+use super::{
+    ArgoResult, applications,
+    error::ArgoError,
+    request::{self, ArgoRequest, object},
+};
+
+/// Returns `{"items": [{"kind", "namespace", "name", "when"}]}` for the body `{"spec": {...}}`.
+pub(super) async fn list(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
+    let spec = input.get("spec").filter(|spec| spec.is_object());
+    let spec = spec.ok_or_else(|| ArgoError::invalid("the body field `spec` must contain the edited spec"))?;
+    // The result reveals parts of the parent's manifests, so the caller must be allowed to update the Application.
+    gate.merge(&format!("{}?dryRun=All", object(Kind::Application, gate.namespace(), name)), &json!({})).await?;
+    let (state, name) = (gate.api.context.replica.state(), NamespacedName::new(gate.namespace(), name));
+    let record = state.object(&ObjectKey::application(&name)).ok_or_else(|| applications::not_found(&name.name))?;
+    let edit = SpecEdit::new(&state, &name, record, spec.clone());
+    let mut found = Vec::from_iter(edit.overwritten_by_set());
+    if let Some(parent) = edit.parent() {
+        match gate.api.context.backend.manifests(&parent).await {
+            Ok(manifests) => found.extend(edit.overwritten_by_parent(&parent, &manifests)),
+            Err(_) => found.push(Overwrite::by_unreadable_parent(&parent)),
+        }
+    }
+    let item = |Overwrite { by, when }: Overwrite| {
+        let NamespacedName { namespace, name } = by.name;
+        json!({"kind": by.kind.info().name, "namespace": namespace, "name": name, "when": when})
+    };
+    Ok(request::json(&json!({"items": found.into_iter().map(item).collect::<Vec<_>>()})))
+}
