@@ -52,6 +52,7 @@ mod orphans;
 mod outage;
 mod packages;
 mod paused;
+mod plan;
 mod plugins;
 mod power;
 mod reference;

@@ -6,10 +6,12 @@
 //! | variable | test | meaning |
 //! |---|---|---|
 //! | `WINDLASS_SIZE_APPLICATIONS`, `WINDLASS_SIZE_REPOSITORIES` | `applications` | number of Applications and of repositories |
+//! | `WINDLASS_SIZE_APPLICATIONS` | `plan::plans` | number of Applications |
 //! | `WINDLASS_SIZE_FILES`, `WINDLASS_SIZE_MIB`, `WINDLASS_SIZE_COMMITS` | `files` | number of files, their total size, and number of commits that change all of them |
 //! | `WINDLASS_SIZE_REFERENCES` | `references` | number of branches, each with one Application |
 
 mod cost;
+mod plan;
 mod site;
 
 use std::time::{Duration, Instant};

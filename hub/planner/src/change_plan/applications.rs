@@ -13,8 +13,13 @@ use windlass_hub_core::{
     rules,
 };
 use windlass_protocol::{
-    application_status::ApplicationStatus, ids::NamespacedName, json, message::AssignmentPolicy,
-    resource::IN_CLUSTER_NAME, sources, status::conditions,
+    application_status::ApplicationStatus,
+    ids::NamespacedName,
+    json,
+    message::AssignmentPolicy,
+    resource::{ApplicationSource, ApplicationSpec, IN_CLUSTER_NAME},
+    sources,
+    status::conditions,
 };
 use windlass_rollout::Version;
 
@@ -158,6 +163,12 @@ impl PlanRun {
                 render: has_failed.then(|| ApplicationRender::failed(record)),
             };
         };
+        if stored.is_some_and(|stored| has_encrypted_values(stored)) {
+            return Finding::not_planned(
+                "its current manifests contain decrypted Helm values, which a plan does not show",
+            )
+            .into();
+        }
         match Box::pin(self.compare(from, base, *output)).await {
             Ok(evaluation) => Evaluation { findings, ..evaluation },
             Err(finding) => finding.into(),
@@ -378,6 +389,16 @@ impl PlanRun {
         });
         Some(ApplicationChange { entry, diff })
     }
+}
+
+/// Returns whether an Application's spec has a Helm value file that the hub decrypts.
+fn has_encrypted_values(application: &ObjectRecord) -> bool {
+    let spec = || serde_json::from_value::<ApplicationSpec>(application.value().get_mut("spec")?.take()).ok();
+    let is_encrypted = |source: &ApplicationSource| {
+        let files = source.helm.as_ref().and_then(|helm| helm.0.get("valueFiles")).map(Value::to_string);
+        files.is_some_and(|files| files.contains("secrets") && files.contains("://"))
+    };
+    application.body.contains("secrets") && spec().is_some_and(|spec| spec.all_sources().iter().any(is_encrypted))
 }
 
 fn is_same_record(live: &State, draft: &State, key: &ObjectKey) -> bool {
