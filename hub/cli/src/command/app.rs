@@ -7,7 +7,7 @@ mod connection;
 mod create;
 mod delete;
 pub(super) mod dependencies;
-mod diff;
+pub(super) mod diff;
 mod get;
 mod history;
 mod local;
