@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use tokio::runtime::Handle;
 use windlass_generate::Selection;
 use windlass_hub_core::{
     ObjectKey, State,
@@ -13,7 +14,10 @@ use windlass_hub_core::{
     projects::SourceRules,
 };
 use windlass_hub_state::repositories::Repositories;
-use windlass_protocol::resource::{GitGenerator, Kind};
+use windlass_protocol::{
+    resource::{GitGenerator, Kind},
+    sources,
+};
 use windlass_render::{EntryKind, Tree};
 use windlass_source::{Repository, Sources, normalize_url};
 
@@ -22,6 +26,8 @@ use crate::rendering::ReadPaths;
 
 /// The length of a Git object ID. The IDs of fetched charts and of directories that contain them are longer.
 const GIT_ID_CHARS: usize = 40;
+/// The number of Applications from one commit at which that commit is compared with the change as a whole.
+const COMPARED_MIN: usize = 50;
 
 /// Returns the repository at `url`, with the credentials of an object that uses it and that the caller may plan. A
 /// plan therefore never contacts a URL that the caller has chosen.
@@ -62,11 +68,13 @@ pub(super) struct ReadCheck<'a> {
     change: &'a ProposedChange,
     /// The ID of each path in the change, or `None` if it cannot be read. Many Applications share a base.
     ids: BTreeMap<String, Option<Option<String>>>,
+    /// For each earlier commit, the number of Applications that were rendered from it, and the paths changed since.
+    commits: BTreeMap<String, (usize, Option<BTreeSet<String>>)>,
 }
 
 impl<'a> ReadCheck<'a> {
     pub(super) fn new(change: &'a ProposedChange) -> Self {
-        Self { change, ids: BTreeMap::new() }
+        Self { change, ids: BTreeMap::new(), commits: BTreeMap::new() }
     }
 
     fn reaches(&self, source: &UsedSource) -> bool {
@@ -74,20 +82,40 @@ impl<'a> ReadCheck<'a> {
         source.repo_url.as_ref().is_some_and(|url| self.change.reaches(url, revision))
     }
 
-    /// Returns whether the change leaves all files that were read from its branch as they were.
-    pub(super) fn is_unchanged(&mut self, sources: &[UsedSource], read: &[ReadPaths]) -> bool {
+    /// Returns whether the change leaves all files that were read from its branch as they were. `revision` has the
+    /// commits at which they were read.
+    pub(super) fn is_unchanged(&mut self, sources: &[UsedSource], read: &[ReadPaths], revision: &str) -> bool {
         let reached: Vec<bool> = sources.iter().map(|source| self.reaches(source)).collect();
-        let mut paths = read.iter().zip(&reached).flat_map(|(paths, own)| paths.iter().map(move |path| (path, *own)));
+        let paths = read.iter().zip(&reached).flat_map(|(paths, own)| paths.iter().map(move |path| (path, *own)));
+        let paths = paths.filter_map(|((path, id), own)| {
+            let referred = path.strip_prefix('$').and_then(|path| {
+                let (name, inside) = path.split_once('/').unwrap_or((path, ""));
+                let found = sources.iter().zip(&reached).find(|(it, _)| it.reference.as_deref() == Some(name))?;
+                Some((*found.1, inside))
+            });
+            let (is_reached, path) = referred.unwrap_or((own, path));
+            is_reached.then_some((path, id.as_ref()))
+        });
+        let paths: Vec<(&str, Option<&String>)> = paths.collect();
+        let commit = sources::split(revision).into_iter().zip(&reached).find(|(_, is_reached)| **is_reached);
         read.len() == sources.len()
-            && paths.all(|((path, id), own)| {
-                let referred = path.strip_prefix('$').and_then(|path| {
-                    let (name, inside) = path.split_once('/').unwrap_or((path, ""));
-                    let found = sources.iter().zip(&reached).find(|(it, _)| it.reference.as_deref() == Some(name))?;
-                    Some((*found.1, inside))
-                });
-                let (is_reached, path) = referred.unwrap_or((own, path));
-                !is_reached || self.is_same(path, id.as_ref())
-            })
+            && (commit.is_some_and(|(commit, _)| self.is_untouched_since(commit, &paths))
+                || paths.iter().all(|(path, id)| self.is_same(path, *id)))
+    }
+
+    /// Returns whether a comparison with `commit` shows that none of the paths has changed. That needs no lookup per
+    /// path, but pays off only if many Applications were rendered from the commit.
+    fn is_untouched_since(&mut self, commit: &str, paths: &[(&str, Option<&String>)]) -> bool {
+        let (uses, changed) = self.commits.entry(commit.to_owned()).or_default();
+        *uses += 1;
+        if *uses == COMPARED_MIN {
+            *changed = Handle::current().block_on(self.change.changes_since(commit));
+        }
+        // The ID of a path with a symbolic link is longer, and the comparison does not follow links.
+        let is_untouched = |changed: &BTreeSet<String>, (path, id): &(&str, Option<&String>)| {
+            id.is_none_or(|id| id.len() == GIT_ID_CHARS) && !changed.contains(*path) && !self.change.files.touch(path)
+        };
+        changed.as_ref().is_some_and(|changed| paths.iter().all(|path| is_untouched(changed, path)))
     }
 
     fn is_same(&mut self, path: &str, read: Option<&String>) -> bool {
@@ -119,7 +147,7 @@ impl PlanRun {
             }
             let read =
                 live.newest_version(&key.name).and_then(|it| self.services.renderer.reads(record, it.bundle.digest));
-            !read.is_some_and(|read| check.is_unchanged(used.sources(), &read))
+            !read.is_some_and(|it| check.is_unchanged(used.sources(), &it.read, &it.revision))
         });
         let sets = live.objects(Kind::ApplicationSet, None).filter(|(_, set)| self.affects_set(&set.value()));
         applications.chain(sets).filter(|(_, record)| !record.deleting).map(|(key, _)| key.clone()).collect()

@@ -41,6 +41,11 @@ impl LocalFiles {
         self.0.range(prefix.clone()..).map_while(move |(path, content)| Some((path.strip_prefix(&prefix)?, content)))
     }
 
+    /// Returns whether a file or directory is, or contains, one of the files.
+    pub(super) fn touch(&self, path: &str) -> bool {
+        !self.0.is_empty() && (self.0.contains_key(path) || self.below(path).next().is_some())
+    }
+
     /// Returns a digest of the files below a directory and of `seed`.
     pub(super) fn digest(&self, directory: &str, seed: &str) -> Digest {
         let files = self.below(directory).map(|(path, content)| (path, content.as_deref().map(Digest::of)));

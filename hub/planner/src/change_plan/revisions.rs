@@ -1,7 +1,7 @@
 //! Resolves the change that a plan is about, and opens sources with that change in place of the base branch.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -29,6 +29,8 @@ type SharedCheckout = Arc<OnceCell<Result<Checkout, Finding>>>;
 
 /// The base branch of a repository, and the files that would replace it.
 pub(super) struct ProposedChange {
+    sources: Sources,
+    repository: Repository,
     /// The repository's URL, as an Application has it.
     url: String,
     normalized_url: String,
@@ -40,7 +42,7 @@ pub(super) struct ProposedChange {
     commit: CommitId,
     /// The ID that renders see. It differs from `commit` if files were uploaded, so that no cache confuses the two.
     pub(super) label: CommitId,
-    files: Arc<LocalFiles>,
+    pub(super) files: Arc<LocalFiles>,
     /// The files on each side, without submodules.
     pub(super) base_tree: Arc<dyn Tree>,
     pub(super) tree: Arc<dyn Tree>,
@@ -85,6 +87,8 @@ impl ProposedChange {
         let (old, new) = (Arc::clone(&base_tree), Arc::clone(&tree));
         let new_submodules = off_thread(move || new_submodules(old.as_ref(), new.as_ref())).await?;
         Ok(Self {
+            sources: sources.clone(),
+            repository: repository.clone(),
             url: without_password(&repository.url),
             normalized_url: normalize_url(&repository.url),
             label: label.unwrap_or_else(|| commit.clone()),
@@ -113,6 +117,12 @@ impl ProposedChange {
             local_files: self.files.len(),
             ..ChangePlan::default()
         }
+    }
+
+    /// Returns the committed paths that differ from an earlier commit, if that is known without a fetch.
+    pub(super) async fn changes_since(&self, commit: &str) -> Option<BTreeSet<String>> {
+        let old = self.sources.cached_revision(&self.repository, commit).await?;
+        self.sources.changes(&self.repository, &old, &self.commit).await.ok()?
     }
 
     pub(super) fn is_empty(&self) -> bool {

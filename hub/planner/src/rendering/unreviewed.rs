@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use windlass_hub_core::{ObjectRecord, planner::RenderableApplication};
 use windlass_hub_state::{blobs::BundleError, repositories::Repositories};
-use windlass_protocol::ids::Digest;
+use windlass_protocol::{ids::Digest, message::BundleRef};
 use windlass_render::{HelmSecrets, Randomness};
 use windlass_source::Repository;
 
@@ -42,7 +42,9 @@ pub(crate) struct Captured {
 pub(crate) struct KnownReads {
     generation: u64,
     bundle: Digest,
-    read: Arc<[ReadPaths]>,
+    /// The commit of each source, separated by commas.
+    pub(crate) revision: String,
+    pub(crate) read: Arc<[ReadPaths]>,
 }
 
 /// The renderer of all plans on one hub. Its workers are separate from those of real renders.
@@ -98,9 +100,9 @@ impl PlanRenderer {
     }
 
     /// Returns the files from which `bundle` was rendered for the current spec of an Application, if they are known.
-    pub(crate) fn reads(&self, record: &ObjectRecord, bundle: Digest) -> Option<Arc<[ReadPaths]>> {
+    pub(crate) fn reads(&self, record: &ObjectRecord, bundle: Digest) -> Option<Arc<KnownReads>> {
         let known = lock(&self.real.reads).get(&Digest::of(record.uid.as_bytes()))?;
-        (known.generation == record.generation && known.bundle == bundle).then(|| Arc::clone(&known.read))
+        (known.generation == record.generation && known.bundle == bundle).then_some(known)
     }
 }
 
@@ -109,7 +111,8 @@ impl Renderer {
     pub(crate) fn note_reads(&self, record: &ObjectRecord, rendering: &Rendering) {
         let Some(read) = rendering.read.clone() else { return };
         let bytes = read.iter().flatten().map(|(path, _)| path.len() + 3 * STRING_OVERHEAD).sum();
-        let known = KnownReads { generation: record.generation, bundle: rendering.observed.bundle.digest, read };
+        let BundleRef { digest: bundle, revision } = rendering.observed.bundle.clone();
+        let known = KnownReads { generation: record.generation, bundle, revision, read };
         lock(&self.reads).insert(Digest::of(record.uid.as_bytes()), known, bytes);
     }
 
