@@ -17,21 +17,21 @@ use windlass_chaos::cluster::{
 };
 use windlass_tests::{Binaries, GitRepo, GitServer, WAIT_DEADLINE, Workdir, wait_until};
 
-const ARGO: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd";
+pub(crate) const ARGO: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd";
 const CLUSTERS: [&str; 2] = ["east", "west"];
 const FINALIZER: &str = "resources-finalizer.argocd.argoproj.io";
 
 /// Hubs, two clusters, and a repository whose directory `apps` an app-of-apps deploys.
-struct Fixture {
-    group: Group,
+pub(crate) struct Fixture {
+    pub(crate) group: Group,
     sites: Vec<Site>,
     git: GitServer,
-    repository: GitRepo,
+    pub(crate) repository: GitRepo,
     _repositories: Workdir,
 }
 
 impl Fixture {
-    async fn start(hubs: usize) -> Result<Self> {
+    pub(crate) async fn start(hubs: usize) -> Result<Self> {
         let programs = Programs::within(Binaries::locate()?.dir().to_path_buf());
         let options =
             GroupOptions { programs, size: hubs, seed: 42, network: Network::Direct, environment: Vec::new() };
@@ -44,7 +44,7 @@ impl Fixture {
         Ok(Self { repository: git.create("fleet")?, group, sites, git, _repositories: repositories })
     }
 
-    fn write(&self, path: &str, object: &Value) -> Result<()> {
+    pub(crate) fn write(&self, path: &str, object: &Value) -> Result<()> {
         self.repository.write(path, &object.to_string())
     }
 
@@ -53,7 +53,7 @@ impl Fixture {
     }
 
     /// Returns an Application that deploys the directory `name` to the namespace `name` of the cluster `east`.
-    fn application(&self, name: &str) -> Value {
+    pub(crate) fn application(&self, name: &str) -> Value {
         json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
             "metadata": {"name": name, "finalizers": [FINALIZER]},
@@ -79,11 +79,11 @@ impl Fixture {
         })
     }
 
-    async fn create(&self, path: &str, object: &Value) -> Result<()> {
+    pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<()> {
         self.group.request_until_accepted(Method::POST, path, Some(object)).await.map(drop)
     }
 
-    async fn create_root(&self) -> Result<()> {
+    pub(crate) async fn create_root(&self) -> Result<()> {
         let mut root = self.application("apps");
         root["spec"]["destination"] = json!({"server": "https://kubernetes.default.svc", "namespace": "argocd"});
         root["spec"]["syncPolicy"] = json!({"automated": {"prune": true}});
@@ -91,7 +91,7 @@ impl Fixture {
     }
 
     /// Commits the working tree and pushes it to a branch.
-    fn push(&self, branch: &str) -> Result<String> {
+    pub(crate) fn push(&self, branch: &str) -> Result<String> {
         self.repository.git(&["add", "--all"])?;
         self.repository.git(&["commit", "--quiet", "--allow-empty", "--message", branch])?;
         self.merge(branch)
@@ -104,7 +104,7 @@ impl Fixture {
     }
 
     /// Pushes the working tree to the branch `change`, and returns to the head of `main`.
-    fn propose(&self) -> Result<()> {
+    pub(crate) fn propose(&self) -> Result<()> {
         self.push("change")?;
         self.repository.git(&["reset", "--quiet", "--hard", "origin/main"]).map(drop)
     }
@@ -115,7 +115,7 @@ impl Fixture {
     }
 
     /// Waits until there are exactly `count` Applications, and all are synced to `commit`.
-    async fn settle(&self, commit: &str, count: usize) -> Result<()> {
+    pub(crate) async fn settle(&self, commit: &str, count: usize) -> Result<()> {
         wait_until(WAIT_DEADLINE, format!("{count} Applications at {commit}"), async || {
             let applications = self.applications().await?;
             ensure!(applications.len() == count, "there are {}", applications.len());
@@ -147,14 +147,14 @@ impl Fixture {
     }
 
     /// Returns the exit code and the status of a plan.
-    async fn plan(&self, arguments: &[&str]) -> Result<(i32, Value)> {
+    pub(crate) async fn plan(&self, arguments: &[&str]) -> Result<(i32, Value)> {
         let (code, output, errors) = self.run_plan(&[arguments, &["-o", "json"]].concat()).await?;
         let mut plan: Value = serde_json::from_str(&output).with_context(|| format!("exit code {code}: {errors}"))?;
         Ok((code, plan["status"].take()))
     }
 }
 
-fn config_map(name: &str, value: impl ToString) -> Value {
+pub(crate) fn config_map(name: &str, value: impl ToString) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value.to_string()}})
 }
 
@@ -163,7 +163,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Fails unless the plan has a problem of this type for the object, whose message contains `text`.
-fn has_problem(plan: &Value, kind: &str, object: &str, text: &str) -> Result<()> {
+pub(crate) fn has_problem(plan: &Value, kind: &str, object: &str, text: &str) -> Result<()> {
     let is_it = |problem: &Value| {
         problem["type"] == kind
             && items(&problem["objects"]).any(|it| it.as_str().unwrap().ends_with(&format!("/{object}")))

@@ -1,5 +1,7 @@
 //! Tests config management plugins against the real `argocd-cmp-server`.
 
+mod plan;
+
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};

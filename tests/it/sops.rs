@@ -2,6 +2,7 @@
 
 mod formats;
 mod installation;
+mod plan;
 mod rendering;
 
 use std::{fs, path::PathBuf, process::Command};

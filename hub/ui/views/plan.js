@@ -52,10 +52,13 @@ function summary({ summary: totals, revision, commit, base, baseCommit, partial,
     ? "No changes"
     : `Applications: ${number(totals.created)} to create, ${number(totals.updated)} to update, ${number(totals.deleted)} to delete`;
   return [
-    notice(totals.errors > 0 ? "bad" : isQuiet ? "good" : "idle", title, [
-      `${revision} at `,
+    notice(isQuiet ? "good" : "idle", title, [
+      h("code", {}, revision),
+      " at ",
       revisions([commit]),
-      `, merged into ${base} at `,
+      ", merged into ",
+      h("code", {}, base),
+      " at ",
       revisions([baseCommit]),
       partial && ". This plan covers only the Applications that you may read and plan.",
     ]),
@@ -118,7 +121,7 @@ function diffs({ groups, applications }) {
     const example = group.applications > 1 ? ` Names and unchanged lines are from ${group.example}.` : "";
     return section(
       `${count(group.applications, "Application")} on ${count(group.clusters, "cluster")}`,
-      h("p.quiet", {}, names(members, group.applications)),
+      row(names(members, group.applications)),
       group.omittedDiffs > 0 && notice("warn", `${count(group.omittedDiffs, "changed resource")} not shown`, "The diff is too large."),
       manifestDiffs(versions, `− is the current manifest, + is this change.${example}`, "There is no difference to show."),
     );

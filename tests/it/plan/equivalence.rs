@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use windlass_tests::scenario;
+use windlass_tests::{WAIT_DEADLINE, scenario, wait_until};
 
 use super::{CLUSTERS, Fixture, config_map, items};
 use crate::embedded;
@@ -81,6 +81,35 @@ impl Content {
         }
         Ok(1 + services.count() * CLUSTERS.len() + self.children.iter().filter(|kind| **kind > 0).count())
     }
+}
+
+/// Waits until the merged content is deployed. An Application can sync the commit before its parent has changed its spec.
+async fn converge(fixture: &Fixture, content: &Content, commit: &str, count: usize) -> Result<()> {
+    wait_until(WAIT_DEADLINE, "the specs of the commit", async || {
+        for application in fixture.applications().await? {
+            let (metadata, spec) = (&application["metadata"], &application["spec"]);
+            let name = metadata["name"].as_str().unwrap();
+            if let Some(number) = name.strip_prefix('c') {
+                let namespace = format!("{name}-{}", content.children[number.parse::<usize>()?]);
+                ensure!(spec["destination"]["namespace"] == namespace, "{spec}");
+            } else if name.starts_with('s') {
+                let found = (spec["source"]["kustomize"].is_object(), metadata["labels"]["team"].is_string());
+                ensure!(found == (content.template == 1, content.template == 2), "{metadata} {spec}");
+            }
+        }
+        let observed = observe(fixture).await?;
+        for (name, map) in observed.iter().filter(|(name, _)| !name.starts_with("Application")) {
+            match name.split_once(" c").and_then(|(_, rest)| rest.split_once('/')?.0.split_once('-')) {
+                Some((number, kind)) => {
+                    ensure!(content.children[number.parse::<usize>()?] == kind.parse::<u8>()?, "{name}")
+                }
+                None => ensure!(map[1].is_string() == (content.template == 1), "{name}: {map}"),
+            }
+        }
+        Ok(Some(()))
+    })
+    .await?;
+    fixture.settle(commit, count).await
 }
 
 /// The Applications on the hub and the ConfigMaps in the clusters, by a name that includes their place.
@@ -169,9 +198,10 @@ fn a_plan_equals_what_the_merged_commit_does() -> Result<()> {
             let case = format!("seed {seed}, round {round}, {content:?}: {plan:#}");
             ensure!(plan["problems"] == json!([]), "{case}");
             ensure!(["applications", "groups"].iter().all(|it| local[it] == plan[it]), "--local has {local:#}\n{case}");
-            ensure!(observe(&fixture).await? == before, "the plan changed something: {case}");
+            let touched = happened(&before, &observe(&fixture).await?);
+            ensure!(touched.is_empty(), "the plan changed {touched:?}: {case}");
 
-            fixture.settle(&fixture.merge("main")?, count).await?;
+            converge(&fixture, &content, &fixture.merge("main")?, count).await?;
             let after = observe(&fixture).await?;
             let (expected, actual) = (predicted(&plan), happened(&before, &after));
             ensure!(expected == actual, "planned {expected:#?}, but got {actual:#?}\n{case}");

@@ -107,7 +107,6 @@ fn a_plan_reports_errors_deletions_and_the_safeguard() -> Result<()> {
         for format in ["text", "markdown", "json"] {
             let (_, output, _) = fixture.run_plan(&[&CHANGE[..], &["-o", format]].concat()).await?;
             ensure!(output.contains("orders") && output.contains("login") && !output.contains("-password"), "{output}");
-            println!("{}", if format == "json" { "" } else { &output });
         }
         check_markdown(&fixture).await?;
 

@@ -66,7 +66,7 @@ fn plans() -> Result<()> {
                 site.git.import(
                     "team-0",
                     branch,
-                    [if affected == 1 { overlay(0, round + 1) } else { deployment(round) }],
+                    [if affected == 1 { overlay(applications - 1, round + 1) } else { deployment(round) }],
                 )?;
                 let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass")?);
                 command.args(["plan", "--repo", &url, "--revision", branch, "-o", "json", "--request-timeout", "600"]);
