@@ -19,7 +19,7 @@ const STRINGS: [&str; 16] = [
     "a: b # c",
     "line\nbreak\n",
     "tab\there",
-    "\"quoted\" \\",
+    "\"quoted\" \\ word",
     "ünï 🔑",
     " padded ",
     "null",
