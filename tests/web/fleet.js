@@ -95,24 +95,20 @@ export class Fleet {
   killHub = () => kill(this.hub);
 
   /** Joins a second voter and kills it, which leaves the first hub without a majority. */
-  loseMajority = () => this.#withVoter(() => {});
+  async loseMajority() {
+    await this.startSecondHub();
+    await kill(this.secondHub);
+  }
 
-  /** Calls `use` with the URL of a second hub, to which no agent is connected, and then removes that hub. */
-  withSecondHub = (use) =>
-    this.#withVoter((url, node) => use(url).finally(() => this.api("POST", `${WINDLASS_API}/hubs/${node}/remove`, {})));
-
-  async #withVoter(use) {
+  /** Joins a second voter, to which no agent is connected, and returns its URL. */
+  async startSecondHub() {
     const { status } = await this.api("POST", `${WINDLASS_API}/hubtokens`, {});
     const [address, peers] = [await freeAddress(), await freeAddress()];
     const listen = `--listen-api ${address} --listen-agents ${address} --listen-peers ${peers}`;
     const flags = `--operator-key-file hub/operator.key --join ${status.hubs[0]} --token ${status.token}`;
-    const second = this.#spawn(`windlass-hub serve --data ${this.folder}/second ${listen} ${flags}`);
-    try {
-      await until(async () => (await this.api("GET", `${WINDLASS_API}/hubstatus`)).status.voters.length === 2);
-      await use(`https://${address}`, 2);
-    } finally {
-      await kill(second);
-    }
+    this.secondHub = this.#spawn(`windlass-hub serve --data ${this.folder}/second ${listen} ${flags}`);
+    await until(async () => (await this.api("GET", `${WINDLASS_API}/hubstatus`)).status.voters.length === 2);
+    return `https://${address}`;
   }
 
   /** Returns the hub's CPU time and resident memory. */
@@ -132,7 +128,7 @@ export class Fleet {
   }
 
   async stop() {
-    await Promise.all([this.hub, ...this.agents].filter(Boolean).map(kill));
+    await Promise.all([this.hub, this.secondHub, ...this.agents].filter(Boolean).map(kill));
     if (!process.env.WINDLASS_KEEP) rmSync(this.folder, { recursive: true });
   }
 

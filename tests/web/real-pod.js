@@ -13,7 +13,8 @@ const { keyboard } = user.page;
 const waitForOutput = (text) => user.waitForText(text, "wl-lines");
 
 async function logs() {
-  await user.waitForText("1,000 lines from the end of the log");
+  // The kubelet counts each 16 KiB of a long line as a line of the tail.
+  await user.waitForText(/^9\d\d lines from the end of the log/);
   assert.equal(await user.page.locator(".log span", { hasText: "orange" }).evaluate((span) => span.style.color), "rgb(255, 135, 0)");
   await user.find("checkbox", "Timestamps").check();
   await waitForOutput(/^\d{4}-\d\d-\d\dT[\d:.]+Z/);
@@ -49,7 +50,7 @@ async function terminal() {
   await waitForOutput("done 0");
 
   await user.press("Full screen");
-  await user.page.locator(".full-screen .screen").click();
+  await user.waitForText("Exit full screen");
   await keyboard.type("vi /note\n");
   await waitForOutput("/note 1/1");
   await keyboard.type("ifirst\nsecond");
@@ -57,11 +58,12 @@ async function terminal() {
   await waitForOutput("- /note [Modified]");
   await keyboard.press("ArrowUp");
   await keyboard.type("dd");
-  await waitForOutput("[Modified] 1/1");
+  await waitForOutput("Delete 1 lines");
   await user.saveScreenshot("real-vi");
   const rows = await user.page.locator("wl-lines > div").count();
   await keyboard.type(":wq\n");
   await until(() => inPod("cat /note || true") === "second\n");
+  await waitForOutput(/^\/ #\s*$/);
   await keyboard.type("clear; stty size\n");
   await waitForOutput(new RegExp(`^${rows} 1\\d\\d$`));
 
@@ -70,6 +72,7 @@ async function terminal() {
   await keyboard.type(" ");
   await waitForOutput(`line-${rows + 5}`);
   await keyboard.type("q");
+  await waitForOutput(/^\/ #\s*$/);
   await keyboard.type("top\n");
   await waitForOutput("Load average");
   await user.saveScreenshot("real-top");

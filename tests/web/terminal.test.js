@@ -17,7 +17,14 @@ let ann;
 
 const configure = (name, data) => fleet.api("PATCH", `${CONFIG_MAPS}/${name}`, { data });
 const open = (changes, headers) => TerminalClient.open(fleet, { ...target.shop, ...changes }, headers);
-const audited = async () => (await fleet.api("GET", `${WINDLASS_API}/auditrecords?limit=1000`)).items;
+
+async function audited() {
+  const { items } = await fleet.api("GET", `${WINDLASS_API}/auditrecords`);
+  return items.map(({ decision: { by, verdict, inputs } }) => {
+    const { verb, object, changed } = Object.fromEntries(inputs);
+    return { subject: by, verdict, verb, object, detail: changed ?? "" };
+  });
+}
 
 before(async () => {
   await fleet.start();
@@ -67,18 +74,17 @@ test("a terminal needs the setting, the permission, the hub's origin and the age
 });
 
 test("a terminal works through a hub that the agent is not connected to, and is audited without its content", async () => {
-  await fleet.withSecondHub(async (url) => {
-    const terminal = await TerminalClient.open({ ...fleet, url }, target.shop);
-    assert.deepEqual(terminal.start, { operation: "start", container: "shop", shell: "sh" });
-    terminal.send({ operation: "resize", cols: 101, rows: 33 });
-    await terminal.run("stty size", "33 101");
-    const words = Array.from({ length: 60 }, (_, index) => `hunter${index}é`).join(" ");
-    for (const key of `echo ${words}`) terminal.type(key);
-    await terminal.run("", `\n${words}\r`);
-    terminal.type("exit 3\r");
-    await terminal.ended();
-    assert.equal(terminal.exit.code, 3);
-  });
+  const url = await fleet.startSecondHub();
+  const terminal = await TerminalClient.open({ ...fleet, url }, target.shop);
+  assert.deepEqual(terminal.start, { operation: "start", container: "shop", shell: "sh" });
+  terminal.send({ operation: "resize", cols: 101, rows: 33 });
+  await terminal.run("stty size", "33 101");
+  const words = Array.from({ length: 60 }, (_, index) => `hunter${index}é`).join(" ");
+  for (const key of `echo ${words}`) terminal.type(key);
+  await terminal.run("", `\n${words}\r`);
+  terminal.type("exit 3\r");
+  await terminal.ended();
+  assert.equal(terminal.exit.code, 3);
   const records = await audited();
   const end = records.find(({ verb, detail }) => verb === "exec/end" && detail.endsWith("exited with code 3"));
   const start = records.find(({ verb, detail }) => verb === "exec" && detail.startsWith(end.detail.split(",")[0]));

@@ -361,7 +361,7 @@ impl Session {
                 HubAction::Control(message) => streams.control.send(&self.pack(message)).await?,
                 HubAction::ReceiptReply(reply) => streams.receipts.send(&reply).await?,
                 HubAction::Admit { incarnation, agreed } => {
-                    self.capabilities = agreed.capabilities.iter().cloned().collect();
+                    self.capabilities.clone_from(&agreed.capabilities);
                     self.takes_ended = agreed.has_capability(ENDED_CAPABILITY);
                     self.takes_dismissals = agreed.has_capability(DISMISSAL_CAPABILITY);
                     self.histories = agreed.has_capability(COMPRESSED_MESSAGES_CAPABILITY).then(Histories::default);

@@ -83,6 +83,7 @@ export const styledLines = (props, label, classes) =>
 export function fullScreenButton(view) {
   const toggle = () => {
     view.classList.toggle("full-screen");
+    view.querySelector("textarea")?.focus();
     redraw();
   };
   return h("button", { type: "button", onclick: toggle }, view.classList.contains("full-screen") ? "Exit full screen" : "Full screen");

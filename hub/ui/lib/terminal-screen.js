@@ -290,7 +290,7 @@ function runsOf(cells, cursor = -1) {
   const end = cells.findLastIndex(({ text, style }, x) => x === cursor || text !== " " || style.background || style.inverse) + 1;
   cells.slice(0, end).forEach((cell, x) => {
     const last = runs.at(-1);
-    const kind = x === cursor ? `${cell.kind ?? ""} cursor`.trim() : cell.kind;
+    const kind = x === cursor ? `${cell.kind ?? ""} caret`.trim() : cell.kind;
     if (last && !last.kind && !kind && last.style === cell.style) last.text += cell.text;
     else runs.push({ ...cell, kind });
   });

@@ -126,6 +126,7 @@ class Terminal extends View {
     socket.onopen = () => {
       socket.onerror = null;
     };
+    this.scrollIntoView({ block: "nearest" });
     this.querySelector("textarea")?.focus({ preventScroll: true });
     redraw();
   }
