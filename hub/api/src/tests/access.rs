@@ -81,6 +81,9 @@ routes! {
         "/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/actions",
         "/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/resourcetree",
     ],
+    // `/terminal` is served before routing, so no path leads to this route.
+    Route::Terminal { .. } => Admin [],
+    Route::Plan => Admin ["/apis/windlass.io/v1alpha1/plans"],
     Route::Generate { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applicationsets/generate"],
     Route::Undelete { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applicationsets/b/undelete"],
     Route::RepositoryCheck => Admin ["/apis/windlass.io/v1alpha1/repositorychecks"],
