@@ -135,6 +135,8 @@ impl World {
                     Some(1) => &[DEPENDANTS],
                     Some(_) => &[BELOW, DEPENDANTS],
                 };
+                // Dependants without a policy have nothing that keeps a bad commit in a first step.
+                let flaw = flaw.filter(|_| changed.contains(&BELOW) || self.time.seed % 4 != 3);
                 self.git.release(changed, flaw);
                 self.coverage.releases += 1;
                 self.coverage.crashes += u64::from(flaw == Some(CRASHES));

@@ -65,6 +65,9 @@ pub trait Fleet {
     fn dependencies(&self, application: &NamespacedName) -> &[NamespacedName];
 
     fn dependency_state(&self, application: &NamespacedName) -> DependencyState;
+
+    /// Returns whether an Application waits for a version that its dependency has not received yet.
+    fn awaits_release_of(&self, application: &NamespacedName, dependency: &NamespacedName) -> bool;
 }
 
 /// The state of an Application's dependencies, for its current release.

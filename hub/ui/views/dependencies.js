@@ -3,7 +3,6 @@
 import { h } from "../lib/dom.js";
 import { facts, link, section, status, table } from "../lib/parts.js";
 import { asArray } from "../lib/status.js";
-import { formatMessage } from "../lib/words.js";
 
 /** @type {Record<string, Tone | undefined>} */
 const TONES = { Ready: "good", Waiting: "busy", RolledBack: "warn", Failed: "bad" };
@@ -21,7 +20,7 @@ export function dependencies(fullApp) {
     table(all, [
       ["Application", (one) => link("applications", one), "name"],
       ["State", (one) => status(one.state, TONES[one.state ?? ""])],
-      ["Message", (one) => formatMessage(`${one.name} ${one.message ?? ""}`.replaceAll("`", "")), "prose"],
+      ["Message", (one) => `${one.name} ${one.message ?? ""}`.replaceAll("`", ""), "prose"],
     ]),
   );
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use windlass_protocol::ids::NamespacedName;
-use windlass_rollout::{MemberState, RolloutId, ScopeId};
+use windlass_rollout::{MemberState, RolloutId, ScopeId, Stage, Wait};
 
-use super::{Dependant, graph::find_cycle, progress::DependencyProgress};
+use super::{Dependant, graph::find_cycle};
 use crate::state::State;
 
 type RolloutKey<'a> = (&'a ScopeId, RolloutId);
@@ -16,11 +16,8 @@ pub(crate) fn deadlocked(state: &State) -> BTreeMap<&NamespacedName, &Namespaced
     let (mut rollouts, mut waits) = (BTreeMap::new(), Vec::new());
     for name in state.dependencies.values().flat_map(|records| records.keys()) {
         let Some((own, dependant)) = updating_in(state, name).zip(Dependant::of(state, name)) else { continue };
-        for dependency in dependant.requires().iter().filter(|_| dependant.has_unstarted_release()) {
-            let other = waiting_in(state, dependency, own);
-            let Some(other) = other.filter(|_| dependant.progress(dependency) == DependencyProgress::Unreleased) else {
-                continue;
-            };
+        for dependency in dependant.requires().iter().filter(|it| dependant.awaits_release_of(it)) {
+            let Some(other) = waiting_in(state, dependency, own) else { continue };
             let [from, to] = [own, other].map(|rollout| {
                 let next = rollouts.len();
                 *rollouts.entry(rollout).or_insert(next)
@@ -51,7 +48,11 @@ fn waiting_in<'a>(state: &'a State, name: &NamespacedName, own: RolloutKey<'a>) 
     let (id, scope, _) = state.ledger().track(name)?;
     let mut open = scope.rollouts().filter(|(_, rollout)| rollout.is_open()).filter_map(|(number, rollout)| {
         let member = scope.member(number, name).filter(|member| member.state == MemberState::Waiting)?;
-        Some(((id, number), member.step > rollout.step))
+        Some(match rollout.wait {
+            // Within one scope, the rollout rules let the dependency's rollout pass.
+            Wait::Busy(earlier) if rollout.stage == Stage::Waiting && (id, earlier) != own => ((id, earlier), true),
+            _ => ((id, number), member.step > rollout.step),
+        })
     });
     // An older rollout is further ahead, unless the dependency shares the dependant's rollout.
     let (oldest, is_later) = open.next()?;

@@ -17,7 +17,7 @@ use crate::{
 
 /// The state of one dependency, for the released bundle of a dependant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DependencyProgress {
+enum DependencyProgress {
     Ready,
     /// The dependency is healthy with the required bundle, but has a newer target. Only the agent knows whether it has
     /// drifted from that bundle.
@@ -94,7 +94,7 @@ impl<'a> Dependant<'a> {
         receipt.applied != Some(released) && !is_started && !(is_rollback && receipt.applied.is_some())
     }
 
-    pub(super) fn progress(&self, name: &NamespacedName) -> DependencyProgress {
+    fn progress(&self, name: &NamespacedName) -> DependencyProgress {
         let position = self.released().and_then(|released| self.record.position_of(released));
         let found = self.state.assignment(name).zip(self.records.get(name));
         let Some((other, record)) = found.filter(|_| position.is_some() || !self.record.unrendered.contains(name))
@@ -136,6 +136,11 @@ impl<'a> Dependant<'a> {
             HealthStatus::Healthy => DependencyProgress::Unsynced,
             health => DependencyProgress::Unhealthy(health),
         }
+    }
+
+    /// Returns whether the released bundle waits for a version that a dependency has not received yet.
+    pub(crate) fn awaits_release_of(&self, dependency: &NamespacedName) -> bool {
+        self.has_unstarted_release() && self.progress(dependency) == DependencyProgress::Unreleased
     }
 
     /// Returns the dependencies with their state.

@@ -382,6 +382,10 @@ impl Fleet for HubFleet<'_> {
         Dependant::of(self.hub.state, application).map(|dependant| dependant.requires()).unwrap_or_default()
     }
 
+    fn awaits_release_of(&self, application: &NamespacedName, dependency: &NamespacedName) -> bool {
+        Dependant::of(self.hub.state, application).is_some_and(|dependant| dependant.awaits_release_of(dependency))
+    }
+
     fn dependency_state(&self, application: &NamespacedName) -> DependencyState {
         let Surroundings { state, deadlocked, .. } = self.hub;
         let find = || dependencies::deadlocked(state).into_keys().cloned().collect();

@@ -45,7 +45,7 @@ impl ObjectRecord {
     /// Returns the value of `windlass.io/depends-on`, or an empty string.
     pub(crate) fn depends_on(&self) -> &str {
         self.known.depends_on.get_or_init(|| {
-            let value = self.body.contains(DEPENDS_ON_ANNOTATION).then(|| self.value()).unwrap_or_default();
+            let value = if self.body.contains(DEPENDS_ON_ANNOTATION) { self.value() } else { serde_json::Value::Null };
             manifest::annotation(&value, DEPENDS_ON_ANNOTATION).unwrap_or_default().trim().into()
         })
     }

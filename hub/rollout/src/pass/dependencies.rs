@@ -28,6 +28,18 @@ impl Pass<'_> {
         members.any(|member| member.step == step && member.state == MemberState::Waiting)
     }
 
+    /// Returns whether the rollout `running` waits for a dependency that only the rollout `id` can update. It must then let
+    /// that one pass.
+    pub(super) fn needs_rollout(&self, running: RolloutId, id: RolloutId) -> bool {
+        let is_queued = |id, name| self.scope.member(id, name).is_some_and(|it| it.state == MemberState::Waiting);
+        let mut updating = self.scope.members(running).filter(|(_, member)| member.state == MemberState::Updating);
+        updating.any(|(name, _)| {
+            let mut dependencies = self.fleet.dependencies(name).iter();
+            dependencies
+                .any(|it| is_queued(id, it) && !is_queued(running, it) && self.fleet.awaits_release_of(name, it))
+        })
+    }
+
     /// Draws the changed dependencies of a step's members as further canaries, because the members cannot sync without them.
     pub(super) fn draw_dependencies(&mut self, id: RolloutId, step: usize) {
         let fleet = self.fleet;

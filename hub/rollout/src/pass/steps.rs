@@ -113,7 +113,10 @@ impl Pass<'_> {
             .members(id)
             .any(|(_, it)| it.state == MemberState::Updating && !it.is_late && it.step < rollout.step);
         let is_in_way = |(other, running): &(RolloutId, &Arc<Rollout>)| {
-            *other != id && running.is_active() && self.contends(*other, running, id, rollout)
+            *other != id
+                && running.is_active()
+                && self.contends(*other, running, id, rollout)
+                && !self.needs_rollout(*other, id)
         };
         let busy = self.scope.rollouts().find(is_in_way).map(|(other, _)| Wait::Busy(other));
         busy.or_else(|| has_unhealthy.then_some(Wait::EarlierStep))

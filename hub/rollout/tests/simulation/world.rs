@@ -264,6 +264,10 @@ impl Fleet for World {
         &[]
     }
 
+    fn awaits_release_of(&self, _: &NamespacedName, _: &NamespacedName) -> bool {
+        false
+    }
+
     fn dependency_state(&self, _: &NamespacedName) -> windlass_rollout::DependencyState {
         windlass_rollout::DependencyState::Met
     }

@@ -132,6 +132,7 @@ fn waiting_for_a_dependency_does_not_use_up_the_deadline() {
     site.push(&["a", "b", "c", "d"], "v1.1");
     site.work(200);
     site.decide_for("a", "pause");
+    site.push(&["a", "b", "c", "d"], "v2");
     site.commit("v2");
     site.wait(3_600);
     assert_eq!(
@@ -155,6 +156,8 @@ impl Site {
 fn after_the_dependency_was_rolled_back() -> Site {
     let mut site = site(CANARY);
     site.add_dependants("apps", "0a");
+    // These Applications share no repository, so the dependency must change first.
+    site.push(&["a", "b", "c", "d"], "v2");
     site.commit("v2");
     site.work(20);
     site.decide_for("a", "rollback");
@@ -188,6 +191,21 @@ fn a_canary_takes_its_dependency_along_and_lets_it_go_first() {
     assert_eq!(site.runs(), "v1 v1 v2 v1 v1 v1");
     site.report("a", Healthy);
     assert_eq!(site.runs(), "v2 v1 v2 v1 v1 v1");
+}
+
+#[test]
+fn a_rollout_that_waits_lets_the_fix_of_its_dependency_pass() {
+    let mut site = site(CANARY);
+    site.add_dependants("fleet", "0a");
+    // The dependant's rollout starts with a dependency whose next version belongs to a later rollout.
+    site.follow_repository("a", "https://git.example.com/fleet");
+    site.follow_repository("0a", "https://git.example.com/fleet");
+    site.push(&["0a"], "v2");
+    site.run();
+    site.record_tried("0a", "v3", TriedOutcome::Same);
+    site.push(&["a"], "v3");
+    site.wait(60);
+    assert_eq!(site.runs(), "v2 v1 v3 v1 v1 v1");
 }
 
 #[test]
