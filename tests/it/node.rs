@@ -68,6 +68,11 @@ fn the_chart_and_an_applicationset_take_over_an_installed_agent() -> Result<()> 
 
 #[test]
 fn a_user_reads_logs_and_opens_a_terminal_in_the_browser() -> Result<()> {
+    // The node has no network, so the browser's test tools are installed first.
+    if skip::short_or_long(false, true) {
+        let status = Command::new(workspace_root().join("tests/web/run")).arg("install").status()?;
+        ensure!(status.success(), "tests/web/run install failed ({status})");
+    }
     run_on_node("logs-and-terminal")
 }
 
