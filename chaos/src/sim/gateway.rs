@@ -32,6 +32,8 @@ use crate::Plant;
 const FRAME_BYTES_MAX: usize = 1024 * 1024;
 /// The interval at which a hub reconciles its sessions with the replicated state.
 const REVIEW: Millis = Millis(3_000);
+/// The number of unapplied log entries from which a hub counts as replaying its log.
+const REPLAY_LAG: usize = 10;
 
 /// The hub's state for one agent connection.
 #[derive(Debug)]
@@ -217,6 +219,8 @@ impl World {
                 HubAction::Delta { epoch, generation } => {
                     if generation == Generation::ZERO {
                         self.send_last_reports(id);
+                    } else if self.has_dependants() {
+                        self.send_rules(id);
                     }
                     let Some(node) = self.hubs.get(&hub) else { return };
                     let state = node.older.as_ref().unwrap_or(&node.state);
@@ -238,8 +242,16 @@ impl World {
     }
 
     fn admit(&mut self, id: u64, incarnation: Incarnation) {
+        let has_dependants = self.has_dependants();
         let Some(link) = self.links.get_mut(&id) else { return };
         let Some(node) = self.hubs.get(&link.hub) else { return };
+        // A real hub sends rules only after the admission is committed. This one sends them at once, so it must not
+        // admit an agent while it replays the log, or the agent would lose its dependency rules.
+        if has_dependants && node.applied + REPLAY_LAG < self.log.len() {
+            let message =
+                HubControl::Refused { reason: "the hub is replaying its log".to_owned(), retry: Retry::Later };
+            return self.send(id, Stream::HubControl, encode(&message));
+        }
         let (hub, cluster, serial) = (link.hub, link.cluster.clone(), link.serial);
         match node.state.admit(&cluster, &serial, incarnation) {
             Ok(()) => {
