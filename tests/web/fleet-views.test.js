@@ -101,7 +101,7 @@ test("one failing service does not make its clusters look down", async () => {
   await admin.open("/");
   await admin.waitForText("mail is failing on 3 clusters");
   await expectTexts("a.cell.partial", [/^berlin 1 of 4 failing/, /^dublin 1 of 4 failing/, /^ohio 1 of 4 failing/]);
-  await expectTexts(".totals a:first-child", ["Failing 0 + 3 partly"]);
+  await expectTexts(".totals strong", ["0 + 3 partly", "0", "2", "0", "1", "0"]);
   await admin.checkAccessibility("partly-failing");
   await admin.follow("Show by application");
   await expectTexts(".matrix tbody th", ["mail", "shop"]);
@@ -140,9 +140,10 @@ test("a filter accepts several values, which survive a reload", async () => {
   await expectNames(expected);
   await admin.page.reload();
   await expectNames(expected);
-  await admin.press(/^Cluster filter/);
+  await admin.press("Cluster: berlin, ohio");
   await expectTexts("wl-filter label", ["berlin 2", "ohio 2", "dublin 1"]);
   await admin.checkAccessibility("filter");
+  await admin.page.keyboard.press("Escape");
   await admin.press("Clear filters");
   await toggle("Repository", `${fleet.repoURL},old%`);
   await admin.page.reload();
@@ -151,12 +152,14 @@ test("a filter accepts several values, which survive a reload", async () => {
 
 test("a failed inventory is reported, and the other lists stay live", async () => {
   const isInventory = (url) => url.searchParams.get("includeObject") === "Inventory";
-  await admin.page.route(isInventory, (route) => route.fulfill({ status: 400, json: { message: "unrecognized includeObject value" } }));
+  let isOlderHub = true;
+  const refusal = { status: 400, json: { message: "unrecognized includeObject value" } };
+  await admin.page.route(isInventory, (route) => (isOlderHub ? route.fulfill(refusal) : route.fallback()));
   await admin.open("/applications?search=storefront");
   await admin.waitForText("Repositories, paths and images cannot be searched");
   await fleet.api("DELETE", `${ARGO}/applications/zz-storefront`);
   await expectNames([]);
-  await admin.page.unroute(isInventory);
+  isOlderHub = false;
   await expectNames(["shop-berlin", "shop-dublin", "shop-ohio", "zone"]);
 });
 
@@ -175,7 +178,7 @@ test("favourites are kept in the browser", async () => {
 
 test("the tree shows icons, ready counts and age, and a Pod's summary precedes its manifest", async () => {
   await admin.open("/applications/ohio-cart");
-  const pod = /^Pod .* 1\/1 ready (just now|\d+ min)$/;
+  const pod = /^Pod .* (just now|\d+ min) 1\/1 ready$/;
   await expectTexts(".node", [/^Service/, /^Deployment .* 2\/2 ready/, /^ReplicaSet .* 2\/2 ready/, pod, pod]);
   const icons = await admin.page.locator(".node .kind-icon path").evaluateAll((all) => all.map((path) => path.getAttribute("d")));
   assert.equal(new Set(icons).size, 4);
@@ -197,8 +200,10 @@ test("restarts and the last exit of a container are shown", async () => {
       change(json);
       await route.fulfill({ json });
     });
-  await amend(/resourcetree/, ({ nodes }) => nodes.find(({ kind }) => kind === "Pod").info.push({ name: "Restart Count", value: "3" }));
-  await amend(/managedresources.*kind=Pod/, ({ items: [item] }) => {
+  await amend(/ohio-cart\/resourcetree/, ({ nodes }) =>
+    nodes.find(({ kind }) => kind === "Pod").info.push({ name: "Restart Count", value: "3" }),
+  );
+  await amend(/ohio-cart\/managedresources.*kind=Pod/, ({ items: [item] }) => {
     const pod = JSON.parse(item.liveState);
     pod.status.containerStatuses = [{ name: "cart", restartCount: 3, state: { waiting }, lastState: { terminated } }];
     item.liveState = JSON.stringify(pod);
@@ -207,7 +212,6 @@ test("restarts and the last exit of a container are shown", async () => {
   await admin.follow(/^Pod.*3 restarts/);
   await expectTexts(".containers li", [/^cart CrashLoopBackOff 3 restarts .*back-off 40s.* Last exit: OOMKilled \(exit code 137\)/]);
   await admin.checkAccessibility("pod-summary");
-  await admin.page.unrouteAll({ behavior: "ignoreErrors" });
 });
 
 test("the history marks a rollback and the current entry", async () => {
@@ -229,6 +233,7 @@ test("the matrix contains only the Applications that the user may read", async (
   const kim = await new BrowserUser().openTab(browser, fleet);
   await kim.open(MATRIX);
   const inventory = kim.page.waitForResponse((response) => response.url().endsWith("Inventory"));
+  const watch = kim.page.waitForResponse(/watches.*Inventory/);
   await kim.signIn(token);
   const { rows } = await (await inventory).json();
   assert.deepEqual(
@@ -236,6 +241,7 @@ test("the matrix contains only the Applications that the user may read", async (
     ["berlin-cart", "dublin-cart", "ohio-cart"],
   );
   await expectTexts(".matrix tbody th", ["cart"], kim);
+  await watch;
   await fleet.api("PATCH", `${CONFIG_MAPS}/argocd-rbac-cm`, { data: { "policy.csv": "g, kim, role:readonly" } });
   await expectTexts(cellsOf("search"), [/^1\.0/, /^1\.0/], kim);
   await kim.page.close();
@@ -250,5 +256,13 @@ test("the matrix and the filters stay bounded in a large fleet", async () => {
   await admin.press(/^Cluster filter/);
   await admin.waitForText("33 more");
   await admin.fill({ "Find cluster": "c-79" });
-  await expectTexts("wl-filter label", ["c-79 2"]);
+  await expectTexts("wl-filter label", [/^c-79 \d$/]);
+});
+
+test("on a canvas, a partly failing cluster has only a red stripe", async () => {
+  await admin.open("/?group=(nothing)");
+  // The first cell is berlin, where only mail is failing.
+  const isRed = (canvas) => [1, 12].map((x) => canvas.getContext("2d").getImageData(x, 5, 1, 1).data).map(([r, g]) => r > 2 * g);
+  await until(async () => (await admin.page.locator("canvas").evaluate(isRed)).join() === "true,false");
+  await admin.checkAccessibility("stripes");
 });

@@ -25,6 +25,11 @@ test("every naming template gives one service per directory", () => {
     }
 });
 
+test("a user who may read only one service of an ApplicationSet sees the same name", () => {
+  const apps = ["east", "west"].map((on) => app(`${on}-cart`, on, { set: "everything" }));
+  assert.deepEqual(apps.map(serviceNamer(apps)), ["cart", "cart"]);
+});
+
 test("a label or an ApplicationSet with one Application per cluster names the service", () => {
   const apps = [
     app("a1", "east", { set: "shop" }),

@@ -10,6 +10,8 @@ import { filterBySearch, number } from "./words.js";
 const OPTIONS_MAX = 50;
 /** A list with more values than this gets a search field. */
 const UNSEARCHED_MAX = 8;
+/** The button shows the number of selected values instead of their names if these have more characters than this. */
+const LABEL_MAX = 24;
 
 /** Returns the values of a filter parameter. As in Argo CD's links, they are separated by commas and may be percent-encoded. @param {string} text */
 export const parseValues = (text) => text.split(",").filter(Boolean).map(decode);
@@ -79,13 +81,14 @@ class Filter extends View {
   render() {
     const { label } = this.props;
     const chosen = this.#chosen;
-    const state = chosen.length > 2 ? `${chosen.length} values` : chosen.join(", ");
-    const attributes = { type: "button", title: chosen.join("\n"), "aria-label": `${label} filter: ${state || "all"}` };
+    const state = chosen.length > 1 && chosen.join().length > LABEL_MAX ? `${chosen.length} values` : chosen.join(", ");
+    const attributes = { type: "button", title: chosen.join("\n"), "aria-label": state ? `${label}: ${state}` : `${label} filter` };
     return [
       h(
         chosen.length > 0 ? "button.active" : "button",
         { ...attributes, "aria-expanded": this.#isOpen, onclick: () => this.#setOpen(!this.#isOpen) },
         h("span.dim", {}, label),
+        " ",
         state && h("span", {}, state),
         pathIcon("M4.5 6.5L8 10l3.5-3.5"),
       ),

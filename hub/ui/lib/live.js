@@ -132,6 +132,8 @@ export async function follow() {
     try {
       await Promise.all(LISTS.filter((list) => !list.version).map((list) => list.load()));
       await watch([...LISTS, ...(inventory.version ? [inventory] : [])].filter((list) => !list.isForbidden));
+      // Do not pause before a restart, because the hub reports a change of permissions only to an open watch.
+      if (currentWatch?.signal.reason === RESTART) continue;
     } catch (error) {
       connectionError = error instanceof api.ApiError ? error.message : "The connection to the hub was lost.";
       // A hub restored from a backup may never reach the requested resource version, so fetch the lists again. An older hub has no

@@ -20,18 +20,23 @@ function withoutCluster({ name, cluster }) {
  * @param {ApplicationRow[]} apps @returns {(app: ApplicationRow) => string}
  */
 export function serviceNamer(apps) {
-  /** @type {Map<string, Set<string>>} */
-  const clustersOfSet = new Map();
-  // An ApplicationSet with two Applications on one cluster, such as one with a matrix generator, deploys several services.
-  const mixedSets = new Set();
-  for (const { set, namespace, cluster } of apps) {
-    if (!set) continue;
-    const key = `${namespace}/${set}`;
-    const clusters = clustersOfSet.get(key) ?? new Set();
-    if (clusters.has(cluster)) mixedSets.add(key);
-    clustersOfSet.set(key, clusters.add(cluster));
-  }
-  return (app) => app.labels[NAME_LABEL] || (app.set && !mixedSets.has(`${app.namespace}/${app.set}`) ? app.set : withoutCluster(app));
+  /** @type {Map<string | undefined, boolean>} */
+  const isNamedAfterSet = new Map();
+  /** @param {ApplicationRow} app */
+  const setOf = ({ set, namespace }) => set && `${namespace}/${set}`;
+  const sets = Map.groupBy(apps, setOf);
+  /**
+   * Returns whether the Applications of an ApplicationSet are one service although their names differ in more than the cluster. An
+   * ApplicationSet with two Applications on one cluster, such as one with a matrix generator, deploys several services.
+   * @param {ApplicationRow[]} members
+   */
+  const needsSetName = (members) =>
+    new Set(members.map(({ cluster }) => cluster)).size === members.length && new Set(members.map(withoutCluster)).size > 1;
+  return (app) => {
+    const key = setOf(app);
+    if (!isNamedAfterSet.has(key)) isNamedAfterSet.set(key, Boolean(key) && needsSetName(sets.get(key) ?? []));
+    return app.labels[NAME_LABEL] || (app.set && isNamedAfterSet.get(key) ? app.set : withoutCluster(app));
+  };
 }
 
 /**

@@ -90,14 +90,23 @@ class ClusterCell {
   }
 }
 
+/** Counts the cells by the tone of their area, and by the tone of their stripe. @param {ClusterCell[]} cells */
+function countCells(cells) {
+  const [counts, partialCounts] = [countByTone([]), countByTone([])];
+  for (const { tone, baseTone } of cells) {
+    counts[baseTone ?? tone] += 1;
+    if (baseTone) partialCounts[tone] += 1;
+  }
+  return { counts, partialCounts };
+}
+
 const summarizeFleet = memo(
   (/** @type {ClusterRow[]} */ clusters, /** @type {ApplicationRow[]} */ apps, /** @type {boolean} */ isStale) => {
     const appsOfCluster = Map.groupBy(apps, (app) => app.cluster);
     const cells = clusters.map((cluster) => new ClusterCell(cluster, appsOfCluster.get(cluster.name) ?? [], isStale));
     return {
       cells,
-      counts: countByTone(cells.filter(({ baseTone }) => !baseTone)),
-      partialCounts: countByTone(cells.filter(({ baseTone }) => baseTone)),
+      ...countCells(cells),
       failures: widespreadFailures(apps),
       keys: [...new Set(clusters.flatMap(({ labels }) => Object.keys(labels)))].sort(),
       needAttention: apps
@@ -110,17 +119,18 @@ const summarizeFleet = memo(
 /** @param {ClusterCell[]} cells @param {string} label @param {string} searchText @param {string} tone */
 function grouped(cells, label, searchText, tone) {
   const shown = filterBySearch(cells, searchText, (cell) => [cell.name, ...labelPairs(cell.labels)]).filter(
-    (cell) => !tone || cell.tone === tone,
+    (cell) => !tone || cell.tone === tone || cell.baseTone === tone,
   );
   const without = label === UNGROUPED ? "All clusters" : `without ${label}`;
   const groups = [...Map.groupBy(shown, (cell) => cell.labels[label] || without)].sort(([a], [b]) => (a < b ? -1 : 1));
   const rest = groups.splice(GROUPS_MAX);
   if (rest.length > 0) groups.push([count(rest.length, "other value"), rest.flatMap(([, members]) => members)]);
   const cards = groups.map(([title, members]) => {
-    const [all, partial] = [members, members.filter(({ baseTone }) => baseTone)].map(countByTone);
+    const { counts, partialCounts } = countCells(members);
     const shares = TONES.map((one) => {
-      const parts = [all[one] > partial[one] && number(all[one] - partial[one]), partial[one] > 0 && `${number(partial[one])} partly`];
-      return all[one] > 0 && h("span", { title: TONE_TITLES[one] }, status(parts.filter(Boolean).join(" + "), one));
+      const parts = [counts[one] > 0 && number(counts[one]), partialCounts[one] > 0 && `${number(partialCounts[one])} partly`];
+      const label = parts.filter(Boolean).join(" + ");
+      return label && h("span", { title: TONE_TITLES[one] }, status(label, one));
     });
     return h(
       members.length > NARROW_MAX ? "section.card.stack.wide" : "section.card.stack",

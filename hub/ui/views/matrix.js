@@ -109,7 +109,8 @@ const grid = memo((/** @type {Model} */ { rows, columns, columnOf }, /** @type {
   const head = h(
     "tr",
     {},
-    ["Application", ...columns.map(({ title }) => title)].map((title) => h("th", { scope: "col" }, title)),
+    h("th", { scope: "col" }, "Application"),
+    columns.map(({ title }) => h("th", { scope: "col", style: `width: ${100 / columns.length}%` }, title)),
   );
   return paged(rows, (some) =>
     h("div.table.matrix", { tabindex: 0 }, h("table", {}, h("thead", {}, head), h("tbody", {}, some.map(line)))),
@@ -147,7 +148,7 @@ const members = memo((/** @type {Model} */ { rows, columns, columnOf }) => {
   const inOrder = live.sorted([...byKey.keys()]).flatMap((key) => byKey.get(key) ?? []);
   /** @type {Column<ApplicationRow>[]} */
   const running = [
-    ["Images", (app) => tags(live.inventory.withKey(app.key)?.images ?? []), "prose"],
+    ["Images", (app) => tags(live.inventory.withKey(app.key)?.images ?? [])],
     ["Deployed revision", (app) => revisions(live.inventory.withKey(app.key)?.revisions ?? []), "minor"],
     ["Step", (app) => live.inventory.withKey(app.key)?.step, "minor"],
   ];

@@ -15,7 +15,9 @@ export function nodeFacts({ info, createdAt }) {
     ready && !isFinished && h("span", {}, ready === "0/0" ? "no replicas" : `${ready} ready`),
     reason && reason !== "Running" && h("span", {}, reason),
     restarts > 0 && h("span.status.warn", {}, count(restarts, "restart")),
-    createdAt && h("time", { title: `Created ${new Date(createdAt)}` }, ago(createdAt).replace(" ago", "")),
   ];
-  return facts.some(Boolean) && h("span.node-facts", {}, facts);
+  return [
+    createdAt && h("time", { title: `Created ${new Date(createdAt)}` }, ago(createdAt).replace(" ago", "")),
+    facts.some(Boolean) && h("span.node-facts", {}, facts),
+  ];
 }
