@@ -17,7 +17,8 @@ use windlass_hub_api::{
 use windlass_hub_core::{Command, ObjectKey, planner::Applications, projects::SourceRules, validate::OBJECT_BYTES_MAX};
 use windlass_hub_core::{
     State,
-    change_plan::{ChangePlan, PlanAccess, PlanRequest},
+    access::PlanAccess,
+    change_plan::{ChangePlan, PlanRequest},
 };
 use windlass_hub_planner::{
     change_plan::{ChangePlanner, PlanError},

@@ -15,6 +15,7 @@ mod list_filter;
 mod need;
 mod objects;
 mod pattern;
+mod plans;
 mod policy;
 mod rights;
 pub mod sets;
@@ -26,6 +27,7 @@ pub use self::{
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},
     objects::{Authorizer, Verb, qualified},
+    plans::PlanAccess,
     policy::Policy,
     rights::Rights,
 };

@@ -1,12 +1,10 @@
 //! The pure parts of `windlass plan`, which reports what merging a revision would do to the fleet.
 //!
 //! - [`Draft`] is a copy of the state, to which the changes to Applications, ApplicationSets and projects are applied.
-//! - [`PlanAccess`] decides which objects the caller may plan and see.
 //! - [`PlanBuilder`] collects the results into a [`ChangePlan`] of limited size.
 //!
 //! Invariant: the draft decides what *would happen*, and only the live state decides what a plan *may read*.
 
-mod access;
 mod builder;
 mod draft;
 mod report;
@@ -16,7 +14,6 @@ mod tests;
 mod usage;
 
 pub use self::{
-    access::{PLAN_ACTION, PlanAccess},
     builder::{ApplicationChange, PlanBuilder},
     draft::{Draft, SetChanges},
     report::{

@@ -23,7 +23,8 @@ use tokio::sync::Semaphore;
 use windlass_generate::GenerateLimits;
 use windlass_hub_core::{
     ObjectKey, State,
-    change_plan::{ChangePlan, Draft, PlanAccess, PlanBuilder, PlanRequest},
+    access::PlanAccess,
+    change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest},
     planner::Applications,
     projects::{PermittedPlugins, SourceRules},
     rules::access::masked_annotations,

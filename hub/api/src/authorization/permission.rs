@@ -4,7 +4,7 @@ use http::Method;
 use serde_json::Value;
 use windlass_hub_core::{
     ObjectKey,
-    access::{Authorizer, Identity, Permission, Resource, Verb, sets},
+    access::{Authorizer, Identity, Permission, PlanAccess, Resource, Verb, sets},
 };
 use windlass_protocol::{ids::NamespacedName, json, manifest, resource::Kind};
 
@@ -92,7 +92,7 @@ impl Route {
             Self::Undelete { namespace, name } => {
                 named(if is_read { Verb::Get } else { Verb::Update }, Kind::ApplicationSet, namespace, name)
             }
-            Self::Plan => windlass_hub_core::change_plan::PlanAccess::permission(),
+            Self::Plan => PlanAccess::permission(),
             Self::RepositoryCheck => objects
                 .on_repository_check(input.body.get("spec").filter(|spec| spec.is_object()).unwrap_or(input.body)),
         }

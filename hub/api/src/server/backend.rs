@@ -10,7 +10,8 @@ use serde_json::Value;
 use windlass_engine::sync::ManagedObject;
 use windlass_hub_core::{
     ObjectKey, State,
-    change_plan::{ChangePlan, PlanAccess, PlanRequest},
+    access::PlanAccess,
+    change_plan::{ChangePlan, PlanRequest},
 };
 use windlass_hub_state::replica::CommandError;
 use windlass_protocol::{

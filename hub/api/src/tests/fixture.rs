@@ -13,8 +13,11 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use windlass_engine::sync::ManagedObject;
-use windlass_hub_core::change_plan::{ChangePlan, PlanAccess, PlanRequest};
 use windlass_hub_core::{Command, ObjectKey};
+use windlass_hub_core::{
+    access::PlanAccess,
+    change_plan::{ChangePlan, PlanRequest},
+};
 use windlass_hub_state::{
     live::LiveState,
     replica::{Replica, wall_clock},

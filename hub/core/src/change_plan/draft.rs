@@ -12,9 +12,7 @@ use windlass_protocol::{
 
 use super::{Finding, ProblemType};
 use crate::{
-    Command, Envelope, ObjectKey, ObjectRecord, State,
-    access::hub_objects,
-    adoption,
+    Command, Envelope, ObjectKey, ObjectRecord, State, adoption,
     app_of_apps::DEPTH_MAX,
     command::{Part, Write},
     planner::{owners, regeneration, sets},
@@ -83,18 +81,16 @@ impl Draft {
         regeneration::batches(writes).into_iter().try_for_each(|writes| self.apply(Command::Write { writes }))
     }
 
-    /// Applies a manifest of an app-of-apps parent. `previous` is the manifest that the parent had before the change.
+    /// Applies a manifest that an app-of-apps parent is authorized to write. `previous` is its manifest before the change.
     ///
     /// # Errors
     /// Returns the reason for which the hub would reject the manifest.
     pub fn apply_manifest(
         &mut self,
-        parent: &NamespacedName,
         key: &ObjectKey,
         previous: Option<&Value>,
         manifest: &Value,
     ) -> Result<(), String> {
-        hub_objects::authorize(&self.state, parent, key, manifest).map_err(|denied| denied.to_string())?;
         if key.kind == Kind::Secret {
             // A plan uses only the credentials and clusters of the live state.
             return Ok(());

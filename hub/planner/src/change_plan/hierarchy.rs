@@ -10,7 +10,7 @@ use serde_json::Value;
 use windlass_engine::prepare::prepare;
 use windlass_hub_core::{
     ObjectKey,
-    access::sets,
+    access::{hub_objects, sets},
     app_of_apps::{self, is_hub_object},
     change_plan::{Draft, Finding, ProblemType, ResourceAction, SourceUse},
     planner::{Renders, build_options},
@@ -201,7 +201,9 @@ fn sync(draft: &mut Draft, parent: &NamespacedName, comparison: &Comparison) -> 
         let prepared = |object: &&Value| prepare(object, &resource.key, &tracking);
         match (resource.action, new) {
             (ResourceAction::Create | ResourceAction::Update, Some(new)) => {
-                let applied = draft.apply_manifest(parent, &key, old.map(prepared).as_ref(), &prepared(new));
+                let (old, new) = (old.map(prepared), prepared(new));
+                let allowed = hub_objects::authorize(draft.state(), parent, &key, &new).map_err(|it| it.to_string());
+                let applied = allowed.and_then(|()| draft.apply_manifest(&key, old.as_ref(), &new));
                 findings.extend(applied.err().map(|rejection| Finding::new(ProblemType::Denied, rejection)));
                 if key.kind == Kind::Secret {
                     let message = format!("a plan uses the current credentials and clusters, not the changed {key}");

@@ -9,8 +9,8 @@ use tokio::runtime::Handle;
 use windlass_generate::Selection;
 use windlass_hub_core::{
     ObjectKey, State,
-    access::without_password,
-    change_plan::{PlanAccess, SourceUse, UsedSource, git_generators},
+    access::{PlanAccess, without_password},
+    change_plan::{SourceUse, UsedSource, git_generators},
     projects::SourceRules,
 };
 use windlass_hub_state::repositories::Repositories;

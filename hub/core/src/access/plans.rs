@@ -5,13 +5,11 @@ use std::sync::Arc;
 use serde_json::Value;
 use windlass_protocol::{ids::NamespacedName, resource::Kind};
 
-use crate::{
-    ObjectKey, State,
-    access::{Need, Permission, Resource, Rights, qualified, sets},
-};
+use super::{Need, Permission, Resource, Rights, qualified, sets};
+use crate::{ObjectKey, State};
 
 /// The RBAC action on `applications` that permits a plan.
-pub const PLAN_ACTION: &str = "plan";
+const PLAN_ACTION: &str = "plan";
 
 /// The caller's permissions under the live RBAC policy.
 #[derive(Clone, Debug)]
