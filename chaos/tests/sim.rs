@@ -101,7 +101,7 @@ fn dependants_sync_after_their_dependencies() {
         let coverage = holds(&Options { trouble: Some(Trouble::Dependencies), ..Options::new(seed) });
         assert!(coverage.ordered > 0, "seed {seed} does not test dependencies: {coverage}");
     }
-    is_found_with(Some(Trouble::Dependencies), Plant::AcceptsAnyCommit, 2..=6);
+    is_found_with(Some(Trouble::Dependencies), Plant::AcceptsAnyCommit, 3..=6);
 }
 
 #[test]

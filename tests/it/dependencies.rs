@@ -79,7 +79,7 @@ fn applications_are_synced_and_deleted_in_the_order_of_their_dependencies() -> R
     scenario(async {
         let mut fleet = Fleet::start(["east"]).await?;
         let repository = fleet.repository("fleet")?;
-        commit_both(&repository, "one")?;
+        let first = commit_both(&repository, "one")?;
         create(&fleet, &repository, "shop", json!({DEPENDS_ON_ANNOTATION: "role=operator"})).await?;
         until_condition(&fleet, "shop", DEPENDENCY_ERROR, "role=operator").await?;
         create(&fleet, &repository, "operator", json!({})).await?;
@@ -91,6 +91,7 @@ fn applications_are_synced_and_deleted_in_the_order_of_their_dependencies() -> R
         make_operator_healthy(&fleet, "one").await?;
         until_shop_runs(&fleet, "one").await?;
         fleet.hub.restart().await?;
+        fleet.hub.settled("shop", &first).await?;
 
         // While the next commit waits, self-heal restores the previous one.
         let second = commit_both(&repository, "two")?;
