@@ -61,7 +61,9 @@ impl fmt::Display for Reference {
 }
 
 impl Reference {
-    fn parse(text: &str) -> Option<Self> {
+    /// Returns the reference that a whole string is, if any.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
         let parts: Vec<&str> = text.strip_prefix(PREFIX)?.splitn(4, ':').collect();
         let [file, selection, index, encoding] = parts.as_slice() else { return None };
         let selection = match (*selection, index.parse().ok()?) {

@@ -119,7 +119,10 @@ fn the_hub_refuses_files_that_no_agent_may_decrypt() -> Result<()> {
     let copying = "resources: [db.yaml]\nreplacements: [{source: {kind: Secret, fieldPath: stringData.password}, targets: \
                    [{select: {kind: Secret}, fieldPaths: [metadata.labels.a], options: {create: true}}]}]";
     let files = [("app/db.yaml", text.as_str()), ("app/kustomization.yaml", copying)];
-    refusal(&files, &source, &permitting, &["metadata.labels.a cannot be encrypted"])
+    refusal(&files, &source, &permitting, &["metadata.labels.a cannot be encrypted"])?;
+    let splitting = copying.replace("stringData.password}", "stringData.password, options: {delimiter: ':'}}");
+    let files = [("app/db.yaml", text.as_str()), ("app/kustomization.yaml", splitting.as_str())];
+    refusal(&files, &source, &permitting, &["cannot split"])
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn helm_values_are_decrypted_only_with_supplied_keys() -> Result<()> {
         let helm = HelmSecrets::Decrypt { keys: Arc::new(keys), version: String::new() };
         BuildEnvironment { sops: SopsOptions { project: None, helm }, ..in_project(policy(&[])) }
     };
-    for url in ["secrets://secrets.yaml", "secrets+age-import:///keys/age.txt?secrets.yaml"] {
+    for url in ["secrets://secrets.yaml", "secrets://sec*.yaml", "secrets+age-import:///keys/age.txt?secrets.yaml"] {
         let source = json!({"path": "app", "helm": {"valueFiles": [url], "ignoreMissingValueFiles": true}});
         let manifests = rendered(&files, &source, &with_keys(ALICE.keyring()?))?;
         ensure!(decoded(manifests.first().context("a Secret")?, "p")? == MARKER);

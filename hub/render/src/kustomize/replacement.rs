@@ -87,6 +87,7 @@ fn refined(node: &Node, options: Option<&FieldOptions>, is_secret: bool) -> Resu
     let Node::Scalar(scalar) = node else {
         return Err(refuse("delimiter option can only be used with scalar nodes"));
     };
+    check_splittable(scalar)?;
     let part = usize::try_from(options.index).ok().and_then(|index| scalar.text.split(&options.delimiter).nth(index));
     let Some(part) = part else {
         let parts = scalar.text.split(&options.delimiter).count();
@@ -95,6 +96,14 @@ fn refined(node: &Node, options: Option<&FieldOptions>, is_secret: bool) -> Resu
         return Err(refuse(message));
     };
     Ok(Node::Scalar(Scalar { text: part.to_owned(), ..scalar.clone() }))
+}
+
+/// Refuses to split an encrypted value, because the result would be a part of its reference and not of the value.
+fn check_splittable(scalar: &Scalar) -> Result<(), Problem> {
+    match windlass_sops::Reference::parse(&scalar.text) {
+        Some(_) => Err(refuse("the delimiter option cannot split a value that is encrypted with SOPS")),
+        None => Ok(()),
+    }
 }
 
 fn write(
@@ -174,6 +183,7 @@ fn set_value(place: &mut Node, value: &Node, options: Option<&FieldOptions>) -> 
         let Node::Scalar(old) = &*place else {
             return Err(refuse("delimiter option can only be used with scalar nodes"));
         };
+        check_splittable(old)?;
         let part = value.text().to_owned();
         let mut parts: Vec<&str> = old.text.split(&options.delimiter).collect();
         match usize::try_from(options.index) {

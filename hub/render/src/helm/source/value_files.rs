@@ -130,7 +130,18 @@ impl FileResolver<'_> {
             if is_web_address(&name) {
                 entries.push(ListedFile { path: reader.remote(&name)?, is_pattern: false, is_encrypted: false });
             } else if let Some(file) = encrypted_file(written).filter(|_| reader.sops.reads_helm_values()) {
-                entries.push(ListedFile { path: self.locate(&file)?, is_pattern: false, is_encrypted: true });
+                // `ignoreMissingValueFiles` would otherwise skip these as missing paths.
+                if file.contains("://") || file.starts_with('?') {
+                    let message = "secrets:// must be followed by the path of a file in a source of the Application";
+                    return Err(
+                        Problem::new(ProblemKind::UnresolvedSecret, message).in_field(format!("{FIELD}[{index}]"))
+                    );
+                }
+                entries.push(ListedFile {
+                    path: self.locate(&file)?,
+                    is_pattern: file.contains(marks),
+                    is_encrypted: true,
+                });
             } else if let Some(scheme) = self.url_scheme(reader, written)? {
                 let field = format!("{FIELD}[{index}]");
                 if !(ignores_missing && self.environment.allows_unresolved_secrets) {
