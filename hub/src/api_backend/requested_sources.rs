@@ -13,7 +13,7 @@ use windlass_protocol::{ids::NamespacedName, sources};
 use super::NodeBackend;
 
 impl NodeBackend {
-    /// Checks an Application against its project and destination.
+    /// Checks an Application against its project and destination, for a render that is never deployed.
     pub(super) fn prepare(
         &self,
         name: &NamespacedName,
@@ -23,7 +23,10 @@ impl NodeBackend {
         let repositories = Repositories::new(&state, &self.sealer);
         let prepared = repositories.applications(&state).prepare(name, &ObjectRecord::unstored(application));
         match prepared {
-            PreparedApplication::Render(render) => Ok((render, repositories)),
+            PreparedApplication::Render(mut render) => {
+                render.is_preview = true;
+                Ok((render, repositories))
+            }
             PreparedApplication::Blocked(change) => {
                 let reasons: Vec<&str> = change.conditions.iter().map(|it| it.message.as_str()).collect();
                 Err(BackendError::Invalid(reasons.join("; ")))

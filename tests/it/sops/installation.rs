@@ -219,7 +219,16 @@ impl Installation {
         hub.apply(&application).await?;
         self.reports("chart", "windlass.io/sops-project").await?;
         hub.apply(&key("default")).await?;
-        has_password(&self.fleet.first()?.look, "chart", "helm").await
+        has_password(&self.fleet.first()?.look, "chart", "helm").await?;
+
+        let printing = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {p: {{ .Values.p }} }";
+        repository.write("chart/templates/b.yaml", printing)?;
+        repository.commit("unreviewed")?;
+        repository.git(&["push", "origin", "HEAD:refs/heads/unreviewed"])?;
+        let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/chart/manifests?revision=unreviewed";
+        let refusal = hub.kubectl.run(&["get", "--raw", path]).await.err().context("the preview was rendered")?;
+        ensure!(format!("{refusal:#}").contains("for a preview"), "{refusal:#}");
+        Ok(())
     }
 
     async fn heals_without_a_hub(&mut self) -> Result<()> {

@@ -84,6 +84,8 @@ pub struct RenderableApplication {
     pub has_listed_sources: bool,
     /// Whether the Application has the annotation that permits ciphertext and placeholders.
     pub allows_unresolved_secrets: bool,
+    /// Whether the result is only shown to the user who chose its revision or files. It then gets no SOPS keys.
+    pub is_preview: bool,
     change: TargetChange,
     /// Set if the destination is `in-cluster`, where some manifests may be for the hub's own API.
     in_cluster: Option<InCluster>,
@@ -235,6 +237,7 @@ impl Applications {
             state_version: self.version,
             has_listed_sources: !spec.sources.is_empty(),
             allows_unresolved_secrets: resource::allows_unresolved_secrets(&value),
+            is_preview: false,
             change,
             in_cluster,
         };

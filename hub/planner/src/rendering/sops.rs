@@ -13,13 +13,21 @@ use windlass_protocol::{
 };
 use windlass_render::{HelmSecrets, SopsOptions};
 
+const NOT_IN_PREVIEWS: &str = "the hub does not decrypt Helm values for a preview of another revision or of uploaded files. \
+                               Merge the change, then run `windlass app diff` without a revision";
+
 /// Returns the SOPS settings for rendering an Application.
 pub(super) fn options(state: &State, sealer: &Sealer, application: &RenderableApplication) -> SopsOptions {
     let mut files =
         application.sources.iter().filter_map(|it| it.helm.as_ref()?.0.get("valueFiles")?.as_array()).flatten();
     let needs_keys =
         files.any(|file| file.as_str().is_some_and(|name| name.contains("secrets") && name.contains("://")));
-    let helm = if needs_keys { helm_keys(state, sealer, &application.project) } else { HelmSecrets::Refuse };
+    let helm = match (needs_keys, application.is_preview) {
+        (false, _) => HelmSecrets::Refuse,
+        // An unreviewed chart could print the values into any resource.
+        (true, true) => HelmSecrets::Unavailable(NOT_IN_PREVIEWS.to_owned()),
+        (true, false) => helm_keys(state, sealer, &application.project),
+    };
     SopsOptions { project: Some(application.rules.sops.clone()), helm }
 }
 
